@@ -21,10 +21,10 @@ const (
 	maxBackupRequests = 8
 	// backupReadBytes bounds a response, except that a larger record is sent whole.
 	backupReadBytes = 4 << 20
-	// backupLease is how long a cut is kept without a request. After backupEvictAfter a new cut may evict it if all
-	// slots are taken.
-	backupLease      = time.Minute
-	backupEvictAfter = 5 * time.Second
+	// backupCutLeaseDuration is how long a cut is kept without a request. After backupEvictAfterIdle a new cut may
+	// evict it if all slots are taken.
+	backupCutLeaseDuration = time.Minute
+	backupEvictAfterIdle   = 5 * time.Second
 	// backupTimeout bounds the work for one request, and backupPollInterval is the pause while it waits for a commit or
 	// for writeback.
 	backupTimeout      = 10 * time.Second
@@ -36,9 +36,9 @@ var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w",
 // backupServer serves BACKUP. Each request runs on a goroutine of its own, which asks the coordinator, the shards and
 // the stores in turn.
 type backupServer struct {
-	e        *Engine
-	lease    time.Duration
-	requests atomic.Int32
+	e              *Engine
+	leaseDuration  time.Duration
+	activeRequests atomic.Int32
 
 	mu   sync.Mutex
 	cuts map[uint64]*cutLease
@@ -52,18 +52,18 @@ type cutLease struct {
 }
 
 func newBackupServer(e *Engine) *backupServer {
-	return &backupServer{e: e, lease: backupLease, cuts: map[uint64]*cutLease{}}
+	return &backupServer{e: e, leaseDuration: backupCutLeaseDuration, cuts: map[uint64]*cutLease{}}
 }
 
-// request takes a BACKUP on an event loop. payload is borrowed.
-func (b *backupServer) request(c coord.Client, req uint64, payload []byte) {
+// handleRequest takes a BACKUP on an event loop. payload is borrowed.
+func (b *backupServer) handleRequest(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Backup
 	if err := m.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpBackup, err.Error()))
 		return
 	}
-	if b.requests.Add(1) > maxBackupRequests {
-		b.requests.Add(-1)
+	if b.activeRequests.Add(1) > maxBackupRequests {
+		b.activeRequests.Add(-1)
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpBackup, "too many backup requests in progress: try again"))
 		return
 	}
@@ -71,7 +71,7 @@ func (b *backupServer) request(c coord.Client, req uint64, payload []byte) {
 		ctx, cancel := context.WithTimeout(context.Background(), backupTimeout)
 		defer cancel()
 		result, err := b.serve(ctx, &m)
-		b.requests.Add(-1)
+		b.activeRequests.Add(-1)
 		c.Complete(req, backupResponse(result, err))
 		c.Flush()
 	}()
@@ -91,9 +91,9 @@ func backupResponse(result []byte, err error) []byte {
 func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, error) {
 	switch m.Action {
 	case protocol.BackupBegin:
-		return b.begin(ctx)
+		return b.beginBackup(ctx)
 	case protocol.BackupEnd:
-		b.release(m.Cut)
+		b.releaseCut(m.Cut)
 		return nil, nil
 	case protocol.BackupFence, protocol.BackupUnfence:
 		_, err := awaitReply(ctx, b.e, func(reply func(struct{}, error)) {
@@ -101,7 +101,7 @@ func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, e
 		})
 		return nil, err
 	default:
-		cut := b.renew(m.Cut)
+		cut := b.renewCutLease(m.Cut)
 		switch {
 		case cut == nil:
 			return nil, errCutGone
@@ -112,16 +112,16 @@ func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, e
 	}
 }
 
-func (b *backupServer) begin(ctx context.Context) ([]byte, error) {
+func (b *backupServer) beginBackup(ctx context.Context) ([]byte, error) {
 	// Wait before reserving a cut, because a reservation delays the trim that ends these quarantines.
 	b.e.awaitHiddenQuarantines(ctx)
-	id, lease := b.reserve()
+	id, lease := b.reserveCutSlot()
 	if lease == nil {
 		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)
 	}
 	cut, err := b.e.takeCut(ctx)
 	if err != nil {
-		b.release(id)
+		b.releaseCut(id)
 		return nil, err
 	}
 	b.mu.Lock()
@@ -130,22 +130,22 @@ func (b *backupServer) begin(ctx context.Context) ([]byte, error) {
 	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.stateItems[0]))}).Append(nil), nil
 }
 
-// reserve takes a slot for a cut, evicting an idle one if necessary, and holds back trims from now on. It returns a nil
-// lease if no slot is free.
-func (b *backupServer) reserve() (uint64, *cutLease) {
+// reserveCutSlot takes a slot for a cut, evicting an idle one if necessary, and holds back trims from now on. It
+// returns a nil lease if no slot is free.
+func (b *backupServer) reserveCutSlot() (uint64, *cutLease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, lease := range b.cuts {
-		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.lastUsed) > backupEvictAfter {
-			b.drop(id)
+		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.lastUsed) > backupEvictAfterIdle {
+			b.dropCutLocked(id)
 		}
 	}
 	if len(b.cuts) == maxBackupCuts {
 		return 0, nil
 	}
 	id := rand.Uint64() // not a counter: a client must not find its id in use on the next leader
-	b.cuts[id] = &cutLease{expiry: time.AfterFunc(b.lease, func() {
-		if b.release(id) {
+	b.cuts[id] = &cutLease{expiry: time.AfterFunc(b.leaseDuration, func() {
+		if b.releaseCut(id) {
 			b.e.log.Warn("backup client stopped sending requests; releasing its cut", logevent.BackupAbandoned.Attr())
 		}
 	})}
@@ -153,8 +153,8 @@ func (b *backupServer) reserve() (uint64, *cutLease) {
 	return id, b.cuts[id]
 }
 
-// renew returns a cut and extends its lease. It returns nil if there is no such cut.
-func (b *backupServer) renew(id uint64) *backupCut {
+// renewCutLease returns a cut and extends its lease. It returns nil if there is no such cut.
+func (b *backupServer) renewCutLease(id uint64) *backupCut {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lease := b.cuts[id]
@@ -162,23 +162,23 @@ func (b *backupServer) renew(id uint64) *backupCut {
 		return nil
 	}
 	lease.lastUsed = time.Now()
-	lease.expiry.Reset(b.lease)
+	lease.expiry.Reset(b.leaseDuration)
 	return lease.cut
 }
 
-// release drops a cut and reports whether it existed.
-func (b *backupServer) release(id uint64) bool {
+// releaseCut drops a cut and reports whether it existed.
+func (b *backupServer) releaseCut(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, found := b.cuts[id]
 	if found {
-		b.drop(id)
+		b.dropCutLocked(id)
 	}
 	return found
 }
 
-// drop removes a cut and releases its hold on trims. The caller holds mu.
-func (b *backupServer) drop(id uint64) {
+// dropCutLocked removes a cut and releases its hold on trims. The caller holds mu.
+func (b *backupServer) dropCutLocked(id uint64) {
 	b.cuts[id].expiry.Stop()
 	delete(b.cuts, id)
 	b.e.shards.HoldTrims(-1)

@@ -92,7 +92,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
-	e.backups.lease = time.Hour // only the backup's end may release the files
+	e.backups.leaseDuration = time.Hour // only the backup's end may release the files
 	if e.shards.Room() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}
@@ -167,8 +167,8 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 		}
 	}
 
-	e.backups.lease = time.Millisecond
-	e.backups.renew(cut.ID)
+	e.backups.leaseDuration = time.Millisecond
+	e.backups.renewCutLease(cut.ID)
 	await.True(t, "the lease ends", func() bool {
 		e.backups.mu.Lock()
 		defer e.backups.mu.Unlock()

@@ -25,7 +25,7 @@ func TestBudgets_ShardsOfOneDeviceScrubAtOneRate(t *testing.T) {
 	o, clock, disk := testOptions(t.TempDir()), &simClock{}, simdisk.New(simdisk.Options{})
 	o.Shards, o.JournalFileBytes, o.MaxRoundBytes = shards, 512<<10, 64<<10
 	// Each read counts as a second's worth, and passes follow one another.
-	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = minScrubBytes, time.Millisecond, time.Millisecond
+	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = minScrubBytesPerSecond, time.Millisecond, time.Millisecond
 	o.Clock, o.Stepped, o.Seed = clock, true, 1
 	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
 	e := mustOpen(t, o)

@@ -22,26 +22,26 @@ type catchupReceiver struct {
 	fetch    *roundFetch // the elected node's fetch that needs this catch-up; nil on a follower
 	transfer peerwire.Transfer
 	stage    catchupStage
-	// floor is a committed point that the log must reach before it counts as complete.
-	floor replica.Point
+	// completionFloor is a committed point that the log must reach before it counts as complete.
+	completionFloor replica.Point
 	// heldFrames arrived before the log could accept them.
 	heldFrames []heldFrame
 	// lowSpaceTrial is set for a transfer that is attempted on a nearly full disk. Nothing is written until all of it
-	// has arrived; see onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time
+	// has arrived; see onTrialFrame. trialSucceeded is set once a trial has succeeded. nextTrialAt is the earliest time
 	// for another trial, and trialBytes counts the bytes received in this one.
-	lowSpaceTrial, smallBacklog bool
-	nextTrialAt                 time.Duration
-	trialBytes                  int64
-	progressFile                *wal.CatchupFile
-	// retryAt is when to repeat the request if nothing arrives, or 0.
-	retryAt     time.Duration
-	lastFrameAt time.Duration
-	// afterSave continues a catch-up whose progress file could not be saved for lack of space or descriptors. The save
-	// is retried at saveRetryAt.
-	afterSave   func()
-	saveRetryAt time.Duration
-	// reclaimAt is the earliest time to ask the stores for space again.
-	reclaimAt time.Duration
+	lowSpaceTrial, trialSucceeded bool
+	nextTrialAt                   time.Duration
+	trialBytes                    int64
+	progressFile                  *wal.CatchupFile
+	// requestRetryAt is when to repeat the request if nothing arrives, or 0.
+	requestRetryAt time.Duration
+	lastFrameAt    time.Duration
+	// afterProgressSaved continues a catch-up whose progress file could not be saved for lack of space or descriptors.
+	// The save is retried at saveRetryAt.
+	afterProgressSaved func()
+	saveRetryAt        time.Duration
+	// nextSpaceReclaimAt is the earliest time to ask the stores for space again.
+	nextSpaceReclaimAt time.Duration
 	// suspectConfirmDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
 	suspectConfirmDeadline time.Duration
 }
@@ -56,8 +56,8 @@ type catchupStage uint8
 const (
 	// In catchupRequesting, data has been requested, and nothing is discarded yet.
 	catchupRequesting catchupStage = iota
-	// In catchupPersisting, the progress file is being saved, before anything is discarded.
-	catchupPersisting
+	// In catchupSavingProgress, the progress file is being saved, before anything is discarded.
+	catchupSavingProgress
 	// In catchupReceiving, the uncommitted rounds are discarded, and frames go to the shard.
 	catchupReceiving
 )
@@ -87,7 +87,7 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.stateMachine.Leader()
 	log := int(b.Log)
 	s := n.shard(log)
-	if from != leader || b.Epoch != epoch || s == nil || n.logs.peek(b.Log).catchup != nil {
+	if from != leader || b.Epoch != epoch || s == nil || n.logs.copyOrZero(b.Log).catchup != nil {
 		return
 	}
 	s.Behind(b, func() {
@@ -95,15 +95,15 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 			if n.stateMachine.State().Promised != epoch {
 				return // a newer epoch has resumed the log
 			}
-			n.logs.at(log).nextFloor = b.Committed
+			n.logs.at(log).nextCatchupFloor = b.Committed
 			n.stateMachine.Behind(n.now(), log)
 		})
 	})
 }
 
 func (n *Node) raiseCatchupFloor(log int, p replica.Point) {
-	if n.logs.at(log).floor.Less(p) {
-		n.logs.at(log).floor = p
+	if n.logs.at(log).catchupFloor.Less(p) {
+		n.logs.at(log).catchupFloor = p
 	}
 }
 
@@ -114,21 +114,21 @@ func (n *Node) ensureCatchup(log int, floor replica.Point) *catchupReceiver {
 		c = &catchupReceiver{}
 		n.logs.at(log).catchup = c
 	}
-	if c.floor.Less(floor) {
-		c.floor = floor
+	if c.completionFloor.Less(floor) {
+		c.completionFloor = floor
 	}
 	return c
 }
 
 // startCatchup starts a catch-up, or restarts it from another leader.
 func (n *Node) startCatchup(o replica.StartCatchup) {
-	if n.deposed {
+	if n.deposedUntilRestart {
 		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(),
 			"log", o.Log)
 		return
 	}
-	c := n.ensureCatchup(o.Log, n.logs.at(o.Log).nextFloor)
-	n.logs.at(o.Log).nextFloor = replica.Point{}
+	c := n.ensureCatchup(o.Log, n.logs.at(o.Log).nextCatchupFloor)
+	n.logs.at(o.Log).nextCatchupFloor = replica.Point{}
 	c.request, c.suspectConfirmDeadline = o, n.now()+suspectAnnounceTimeout
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
@@ -152,11 +152,11 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 // persistFloorAndDiscard persists the log's floor and then lets the shard discard its uncommitted rounds for the
 // transfer. From here on the catch-up cannot be cancelled.
 func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
-	c.stage = catchupPersisting
+	c.stage = catchupSavingProgress
 	if c.fetch == nil {
 		n.stateMachine.GivesUp(log)
 	}
-	n.raiseCatchupFloor(log, c.floor)
+	n.raiseCatchupFloor(log, c.completionFloor)
 	from := c.request.Leader
 	n.persistCatchup(log, c, func() {
 		c.stage = catchupReceiving
@@ -192,10 +192,10 @@ func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.shards().Room() < 2*c.trialBytes-n.opts.Engine.spaceReserve() {
+	if n.shards().Room() < 2*c.trialBytes-n.opts.Engine.spaceReserveBytes() {
 		return // something else has filled the disk
 	}
-	c.lowSpaceTrial, c.smallBacklog = false, true
+	c.lowSpaceTrial, c.trialSucceeded = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
 		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialBytes)
 	if c.stage == catchupReceiving {
@@ -208,7 +208,7 @@ func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 // persistCatchup durably records the log's floor and that its rounds will be discarded, and then calls then. It retries
 // while disk space or file descriptors are exhausted. Any other error counts as a disk failure.
 func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
-	c.afterSave = nil
+	c.afterProgressSaved = nil
 	failed := func(err error) {
 		err = fmt.Errorf("saving catch-up progress: %w", err)
 		transient := []error{unix.ENOSPC, unix.EDQUOT, unix.EMFILE, unix.ENFILE}
@@ -218,7 +218,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 		}
 		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying",
 			logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
-		c.afterSave, c.saveRetryAt = then, n.now()+catchupSaveRetryInterval
+		c.afterProgressSaved, c.saveRetryAt = then, n.now()+catchupSaveRetryInterval
 	}
 	if c.progressFile != nil && c.progressFile.Err() != nil {
 		_ = c.progressFile.Close(deviceWaiter(n.disk)) // its error is known
@@ -232,7 +232,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 			return
 		}
 	}
-	floor := n.logs.at(log).floor
+	floor := n.logs.at(log).catchupFloor
 	c.progressFile.Save(wal.CatchupState{
 		Leader: uint16(c.request.Leader), Epoch: wal.Epoch(c.request.Epoch), BegunMs: n.wallMs(),
 		Target: wal.LogPoint{Epoch: wal.Epoch(floor.Epoch), Index: wal.LogIndex(floor.Index)},
@@ -254,26 +254,26 @@ func (n *Node) wallMs() uint64 { return n.time.clock.Ms() }
 
 // requestCatchup starts a new transfer by sending the source the next sequence of each of the log's streams.
 func (n *Node) requestCatchup(log int, c *catchupReceiver) {
-	if c.stage == catchupPersisting {
+	if c.stage == catchupSavingProgress {
 		return // the held frames are processed first, once the save completes
 	}
 	if l := n.logs.at(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
 		n.now() < c.suspectConfirmDeadline {
 		// Wait until the leader knows that this node is suspect. The request may make the leader find damage of its
 		// own. If it still counted on this node, it would become suspect too, and nothing could be committed.
-		c.transfer, c.retryAt = peerwire.Transfer{}, n.now()+pollInterval
+		c.transfer, c.requestRetryAt = peerwire.Transfer{}, n.now()+pollInterval
 		return
 	}
 	if c.lowSpaceTrial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}
 		c.releaseHeldFrames()
 	}
-	c.smallBacklog, c.trialBytes = false, 0
+	c.trialSucceeded, c.trialBytes = false, 0
 	// A full disk allows only a trial. A repair may start without one, because it frees space as it goes.
-	c.lowSpaceTrial = n.disks.space.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
+	c.lowSpaceTrial = n.disks.localSpace.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
 	if c.lowSpaceTrial && n.now() < c.nextTrialAt {
 		c.lowSpaceTrial = false
-		c.retryAt = n.now() + catchupRetryInterval
+		c.requestRetryAt = n.now() + catchupRetryInterval
 		return
 	}
 	c.nextTrialAt = n.now() + lowSpaceTrialInterval
@@ -281,7 +281,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	c.releaseHeldFrames()
 	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastBulkTransferID}
 	c.lastFrameAt = n.now()
-	c.retryAt = c.lastFrameAt + catchupRetryInterval
+	c.requestRetryAt = c.lastFrameAt + catchupRetryInterval
 	leader, transfer := c.request.Leader, c.transfer
 	// Ask for fragments of damaged records only if the log has discarded rounds already and no election depends on it.
 	// A fragment counts as data, so it would make an intact log discard rounds, or keep an election alive.
@@ -309,7 +309,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
-		s.BeginCatchup(c.request.Leader, transfer, n.logs.at(log).floor, c.smallBacklog, positions, func(err error) {
+		s.BeginCatchup(c.request.Leader, transfer, n.logs.at(log).catchupFloor, c.trialSucceeded, positions, func(err error) {
 			n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
 		})
 	}
@@ -334,7 +334,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
 	// If another log's catch-up has just started a reopening, that also loads this log's data.
-	if !n.reopener.active {
+	if !n.reopener.inProgress {
 		n.reopen(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
@@ -355,7 +355,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 // scheduleCatchupRetry abandons the current transfer and requests another in a second.
 func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 	n.log.Warn("bulk catch-up was interrupted; retrying", logevent.CatchupInterrupted.Attr(), "log", log, "err", err)
-	c.retryAt = n.now() + time.Second
+	c.requestRetryAt = n.now() + time.Second
 	c.transfer = peerwire.Transfer{} // its remaining frames are ignored
 }
 
@@ -364,18 +364,18 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for log := range len(n.shards()) {
 		c := n.logs.at(log).catchup
-		if c != nil && c.afterSave != nil {
+		if c != nil && c.afterProgressSaved != nil {
 			if now >= c.saveRetryAt {
-				n.persistCatchup(log, c, c.afterSave)
+				n.persistCatchup(log, c, c.afterProgressSaved)
 			}
 			next = min(next, now+catchupSaveRetryInterval)
 		}
-		if c == nil || c.retryAt == 0 || c.stage == catchupPersisting || n.engine.Load() == nil {
+		if c == nil || c.requestRetryAt == 0 || c.stage == catchupSavingProgress || n.engine.Load() == nil {
 			continue
 		}
 		n.reclaimDamagedDataSpace(now, c)
 		switch {
-		case now < c.retryAt:
+		case now < c.requestRetryAt:
 		case c.stage == catchupRequesting && n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.lowSpaceTrial:
 			// The source is silent, but an earlier catch-up has already discarded this log's rounds. Starting without
 			// data loses nothing, and the kept segments may have what the source cannot send.
@@ -383,7 +383,7 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		default:
 			n.requestCatchup(log, c)
 		}
-		next = min(next, c.retryAt)
+		next = min(next, c.requestRetryAt)
 	}
 	return min(next, n.catchupSource.step(now))
 }
@@ -391,11 +391,11 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 // reclaimDamagedDataSpace frees data that was moved aside as damaged when a non-voter runs short of space, so that its
 // resync does not need space for two copies.
 func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
-	if now < c.reclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
+	if now < c.nextSpaceReclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserveBytes() {
 		return
 	}
 	// The request is repeated, because a reopened engine would not remember it.
-	c.reclaimAt = now + time.Second
+	c.nextSpaceReclaimAt = now + time.Second
 	for _, s := range n.shards() {
 		s.ReclaimSetAside(n.opts.Engine.DataDir)
 	}
@@ -406,7 +406,7 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 	case *peerwire.Catchup:
 		// A newly elected node catches up from those that have promised it the epoch.
 		legitimate := n.ledEpoch != 0 || n.stateMachine.State().Candidate == ev.from
-		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.peek(f.Log).catchupUnfinished)
+		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.copyOrZero(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
 		n.catchupSource.onAck(ev.from, f)
 	case *peerwire.Records, *peerwire.Skip, *peerwire.Snapshot, *peerwire.CatchupDone, *peerwire.CatchupCancel:
@@ -419,14 +419,14 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 // ev.payload if it takes ownership.
 func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
-	c := n.logs.peek(t.Log).catchup
+	c := n.logs.copyOrZero(t.Log).catchup
 	if c == nil || c.transfer != t || c.request.Leader != ev.from || n.shard(int(t.Log)) == nil {
 		return
 	}
 	c.lastFrameAt = n.now()
-	c.retryAt = c.lastFrameAt + catchupRetryInterval
+	c.requestRetryAt = c.lastFrameAt + catchupRetryInterval
 	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.lowSpaceTrial {
-		c.retryAt = c.lastFrameAt + catchupWriteTimeout
+		c.requestRetryAt = c.lastFrameAt + catchupWriteTimeout
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
 	switch {

@@ -62,9 +62,9 @@ func (s steppedStore) save(r *wallclock.Record) {
 // clockFile stores the broker's time in the data directory. A failure never stops the broker: an old record only makes
 // the downtime look longer at the next start, which delays removal by age.
 type clockFile struct {
-	dir     string
-	log     *slog.Logger
-	failing bool
+	dir         string
+	log         *slog.Logger
+	saveFailing bool
 }
 
 func (f *clockFile) load() *wallclock.Record {
@@ -95,15 +95,15 @@ func (f *clockFile) save(r *wallclock.Record) {
 	if err == nil {
 		err = replaceFile(filepath.Join(f.dir, clockFileName), b)
 	}
-	if err != nil && !f.failing {
+	if err != nil && !f.saveFailing {
 		f.log.Warn("cannot store the time; retrying every minute", logevent.ClockFileFailed.Attr(), "err", err)
 	}
-	f.failing = err != nil
+	f.saveFailing = err != nil
 }
 
-// estimateLastTime stands in for the clock file after an upgrade, a restore or damage. It returns when the data was
-// last written, or nil for a new directory.
-func (o *Options) estimateLastTime() *wallclock.Record {
+// estimateLastWriteTime stands in for the clock file after an upgrade, a restore or damage. It returns when the data
+// was last written, or nil for a new directory.
+func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
 	for _, path := range o.dataFiles("journal/*/*") {
 		if info, err := os.Stat(path); err == nil && info.ModTime().After(last) {

@@ -32,11 +32,11 @@ type clusterOptions struct {
 	onDiskFailure func(error)
 	onLogDamaged  func(log int)
 	logsKnown
-	// raiseLevel is Node.raiseLevel.
-	raiseLevel func() error
+	// raiseFeatureLevel is Node.raiseFeatureLevel.
+	raiseFeatureLevel func() error
 	// clock and reads belong to the node, because they outlive an engine.
-	clock *wallclock.Clock
-	reads *delivery.Replica
+	clock        *wallclock.Clock
+	replicaReads *delivery.Replica
 	// historyBytes is NodeOptions.HistoryBytes, or its default.
 	historyBytes int64
 	// leavingCluster is set when a node that is not suspect starts without its peers for the first time.

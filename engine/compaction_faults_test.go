@@ -275,10 +275,10 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 		m = r.next()
 	}
 
-	f.free.Store(spaceReserve/2 - 1)
+	f.free.Store(defaultSpaceReserveBytes/2 - 1)
 	await.True(t, "the disk is full", func() bool {
 		shard.Hooks(e.shards[0]).Sweep()
-		return e.shards.Room() < -spaceReserve/2
+		return e.shards.Room() < -defaultSpaceReserveBytes/2
 	})
 	ack := protocol.Ack{
 		SubscriptionID: m.SubscriptionID, TopicID: k.id, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
@@ -292,7 +292,7 @@ func TestEngine_CompactsOnAFullDisk(t *testing.T) {
 		return s.Survivors == 0 && strings.Contains(s.Stall.Reason, "nearly full")
 	})
 
-	f.free.Store(spaceReserve - 1)
+	f.free.Store(defaultSpaceReserveBytes - 1)
 	k.awaitSurvivors(keys)
 	await.True(t, "the space is freed", func() bool {
 		shard.Hooks(e.shards[0]).Sweep()
@@ -325,7 +325,7 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 		c.commit(m)
 	}
 	for id := range c.nodes {
-		f[id].free.Store(spaceReserve - 1)
+		f[id].free.Store(defaultSpaceReserveBytes - 1)
 	}
 	c.eventually("all disks are full", func() bool {
 		for _, n := range c.nodes {

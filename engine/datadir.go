@@ -26,20 +26,20 @@ func (e *Engine) openStandalone() (err error) {
 	}
 	// Check the directories before openLayout, which would write a new layout into a wrong root directory. The number
 	// of shards is not known yet.
-	if err := e.withVolumes(func(v volumes) error { return v.check(0) }); err != nil {
+	if err := e.withVolumes(func(v volumeChecker) error { return v.check(0) }); err != nil {
 		return err
 	}
-	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxLevel())
+	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxFeatureLevel())
 	if err != nil {
 		return err
 	}
-	if err := o.checkLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {
+	if err := o.checkFeatureLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {
 		return err
 	}
-	if err := e.withVolumes(func(v volumes) error { return v.check(e.layout.Journals) }); err != nil {
+	if err := e.withVolumes(func(v volumeChecker) error { return v.check(e.layout.Journals) }); err != nil {
 		return err
 	}
-	o.removeCopyOnWrite(e.log)
+	o.disableCopyOnWrite(e.log)
 	return nil
 }
 
@@ -65,7 +65,7 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 // checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any
 // is recovered, because recovery writes, and because damage in one file must not make a node set a newer file aside.
 func (o *Options) checkVersions() error {
-	if err := o.checkRestore(); err != nil {
+	if err := o.checkRestoreComplete(); err != nil {
 		return err
 	}
 	paths := o.dataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
@@ -90,24 +90,24 @@ func newestSnapshotVersion(kind wal.SnapshotKind) uint8 {
 	return coord.NewestSnapshot(kind)
 }
 
-// versionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as
+// recordVersionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as
 // malformed.
-type versionGuard struct{ recovery }
+type recordVersionGuard struct{ recovery }
 
-func (g versionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
+func (g recordVersionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
 	if newest := coord.NewestRecord(s.Kind); s.Kind != wal.Messages && len(r.Value) > 0 && r.Value[0] > newest {
 		return &wal.VersionError{Path: fmt.Sprintf("a %v record", s), Version: r.Value[0], Supported: newest, Intact: true}
 	}
 	return g.recovery.Record(s, r, fromJournal)
 }
 
-// removeCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get
+// disableCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get
 // this from ring.InPlace; existing ones may predate it, or have been copied or restored.
-func (o *Options) removeCopyOnWrite(log *slog.Logger) {
+func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 	var replaced int
 	var failures []error
 	for _, path := range o.dataFiles(".", wal.ReplicaStateName, "journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
-		done, err := nocow.Ensure(path, o.spaceReserve())
+		done, err := nocow.Ensure(path, o.spaceReserveBytes())
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", path, err))
 		} else if done {

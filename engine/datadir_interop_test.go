@@ -120,7 +120,7 @@ func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 	runTool(t, "cp", "-a", "--reflink=always", o.DataDir, filepath.Join(mount, "backup"))
 	start := func() string {
 		var log strings.Builder
-		o.removeCopyOnWrite(slog.New(slog.NewTextHandler(&log, nil)))
+		o.disableCopyOnWrite(slog.New(slog.NewTextHandler(&log, nil)))
 		return log.String()
 	}
 	free := fillDisk(t, mount)

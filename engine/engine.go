@@ -39,9 +39,9 @@ import (
 // ringEntries is the depth of each ring. A shard has a few operations in flight, a store up to a few hundred.
 const ringEntries = 256
 
-// maxFileRanges bounds the file descriptors that a shard shares with connections for sendfile. Further readers get
-// buffers.
-const maxFileRanges = 16
+// maxSendfileDescriptors bounds the file descriptors that a shard shares with connections for sendfile. Further readers
+// get buffers.
+const maxSendfileDescriptors = 16
 
 // Engine is a running broker. Create it with Open, end it with Close.
 type Engine struct {
@@ -49,7 +49,7 @@ type Engine struct {
 
 	opts            Options
 	log             *slog.Logger
-	started         time.Time
+	startedAt       time.Time
 	epoch           atomic.Uint32 // wal.Epoch; in a cluster the leader's
 	ioBackend       string
 	ioBackendReason string
@@ -60,13 +60,13 @@ type Engine struct {
 	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
 	clock      *wallclock.Clock
 	timekeeper *timekeeper
-	// budgets limit the background work of each shard.
-	budgets []*throttle.Device
+	// backgroundIOBudgets limit the background work of each shard.
+	backgroundIOBudgets []*throttle.Device
 	// backups serves BACKUP.
 	backups *backupServer
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
 	layout   layout
-	identity identity
+	identity brokerIdentity
 	// sleepers are the coordinator's and then each delivery loop's; nil with Options.Stepped.
 	sleepers []*ring.Sleeper
 
@@ -98,12 +98,12 @@ func Open(opts Options) (*Engine, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
-	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
+	e := &Engine{opts: opts, log: opts.Logger, startedAt: time.Now(), coordDone: make(chan struct{})}
 	e.backups = newBackupServer(e)
 	var journals int
 	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
-		journals, e.clock, reads = c.logCount, c.clock, c.reads // the cluster has agreed on the number
+		journals, e.clock, reads = c.logCount, c.clock, c.replicaReads // the cluster has agreed on the number
 	} else {
 		if err := e.openStandalone(); err != nil {
 			return nil, err
@@ -119,7 +119,7 @@ func Open(opts Options) (*Engine, error) {
 	e.shards = make(shard.Set, journals)
 	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raise)
 	e.coord = coord.New(coord.Options{
-		RaiseLevel:              e.raiseLevel,
+		RaiseLevel:              e.raiseFeatureLevel,
 		ClusterID:               func() [16]byte { return e.identity.connectResult().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
@@ -148,18 +148,18 @@ func Open(opts Options) (*Engine, error) {
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
 	}, log, store, e.shardIndex, journals)
-	e.budgets = opts.deviceBudgets(journals)
+	e.backgroundIOBudgets = opts.deviceBudgets(journals)
 	cfg := &shard.Config{
 		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
-		Pin: opts.PinShards, SpaceReserve: opts.spaceReserve(), MaxPending: opts.maxStorePending(), Epoch: &e.epoch,
+		Pin: opts.PinShards, SpaceReserve: opts.spaceReserveBytes(), MaxPending: opts.maxStorePendingBytes(), Epoch: &e.epoch,
 		Coordinator: e.coord, Failed: e.recordFailure, Quarantined: e.onDamageFound, Dropped: e.liftQuarantine,
-		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.budgets,
+		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.backgroundIOBudgets,
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))
 		e.shards[i] = shard.New(i, cfg)
 	}
-	if err := e.withVolumes(func(v volumes) error { return v.checkRecoverAndStamp(journals, e.recover) }); err != nil {
+	if err := e.withVolumes(func(v volumeChecker) error { return v.checkRecoverAndStamp(journals, e.recover) }); err != nil {
 		e.abortOpen()
 		return nil, err
 	}
@@ -276,7 +276,7 @@ func (e *Engine) now() time.Duration {
 	if c := e.opts.Clock; c != nil {
 		return c.Now()
 	}
-	return time.Since(e.started)
+	return time.Since(e.startedAt)
 }
 
 // wallMs returns the broker's time in Unix milliseconds.
@@ -284,10 +284,10 @@ func (e *Engine) wallMs() uint64 { return e.clock.Ms() }
 
 // shardIndex returns the shard that stores a partition. The result never changes for a data directory.
 func (e *Engine) shardIndex(topic, partition uint16) int {
-	return placement(topic, partition, len(e.shards))
+	return shardOfPartition(topic, partition, len(e.shards))
 }
 
-func placement(topic, partition uint16, journals int) int {
+func shardOfPartition(topic, partition uint16, journals int) int {
 	return (int(topic) + int(partition)) % journals
 }
 

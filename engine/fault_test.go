@@ -681,7 +681,7 @@ func TestEngine_SpaceReserveHoldsBetweenSpaceChecks(t *testing.T) {
 	var f faults
 	o.OpenDevice = f.open(t)
 	const room = 40 << 20
-	f.free.Store(spaceReserve + room)
+	f.free.Store(defaultSpaceReserveBytes + room)
 	var looked atomic.Bool
 	f.set(func(op *ring.Op) error {
 		if op.Kind == ring.StatFS && looked.Swap(true) {

@@ -15,33 +15,33 @@ import (
 // coordinator commits it to the metadata log. The metadata record alone would not do, because other journals can
 // overtake the one that holds the metadata.
 
-// maxLevel returns the highest feature level that the broker offers.
-func (o *Options) maxLevel() uint16 {
+// maxFeatureLevel returns the highest feature level that the broker offers.
+func (o *Options) maxFeatureLevel() uint16 {
 	return min(cmp.Or(o.MaxFeatureLevel, uint16(feature.Newest)), uint16(feature.Newest))
 }
 
-// checkLevel refuses a data directory whose level, found in the file at path, is too high for this binary.
-func (o *Options) checkLevel(path string, level uint16) error {
-	if level <= o.maxLevel() {
+// checkFeatureLevel refuses a data directory whose level, found in the file at path, is too high for this binary.
+func (o *Options) checkFeatureLevel(path string, level uint16) error {
+	if level <= o.maxFeatureLevel() {
 		return nil
 	}
-	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxLevel())
+	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxFeatureLevel())
 }
 
-// raiseLevel implements coord.Options.RaiseLevel.
-func (e *Engine) raiseLevel() (uint16, error) {
-	target := e.opts.maxLevel()
+// raiseFeatureLevel implements coord.Options.RaiseLevel.
+func (e *Engine) raiseFeatureLevel() (uint16, error) {
+	target := e.opts.maxFeatureLevel()
 	if c := e.opts.cluster; c != nil {
-		return target, c.raiseLevel()
+		return target, c.raiseFeatureLevel()
 	}
-	if err := e.persistLevel(target); err != nil {
+	if err := e.persistFeatureLevel(target); err != nil {
 		return target, fmt.Errorf("cannot finalize: %w: %w", err, protocol.CodeFeatureNotEnabled)
 	}
 	return target, nil
 }
 
-// persistLevel raises a standalone broker's layout to at least level and tells the coordinator.
-func (e *Engine) persistLevel(level uint16) error {
+// persistFeatureLevel raises a standalone broker's layout to at least level and tells the coordinator.
+func (e *Engine) persistFeatureLevel(level uint16) error {
 	if level > e.layout.level() {
 		raised := newLayout(e.layout.Journals, level)
 		copy(raised.ClusterID, e.layout.ClusterID)
@@ -55,16 +55,16 @@ func (e *Engine) persistLevel(level uint16) error {
 	return nil
 }
 
-// levelReports publishes the control loop's view of the nodes' feature levels to other goroutines.
-type levelReports struct {
+// featureLevelReports publishes the control loop's view of the nodes' feature levels to other goroutines.
+type featureLevelReports struct {
 	atomic.Pointer[[replica.MaxNodes]replica.LevelReport]
 }
 
-// publishLevels runs on the control loop in every turn.
-func (n *Node) publishLevels() {
-	if now, was := n.stateMachine.Levels(n.now()), n.levels.Load(); was == nil || now != *was {
+// publishFeatureLevels runs on the control loop in every turn.
+func (n *Node) publishFeatureLevels() {
+	if now, was := n.stateMachine.Levels(n.now()), n.featureLevels.Load(); was == nil || now != *was {
 		changed := now // copying keeps the variable now off the heap
-		n.levels.Store(&changed)
+		n.featureLevels.Store(&changed)
 	}
 	level, cluster := n.stateMachine.ClusterLevel(), n.stateMachine.State().Cluster
 	if e := n.engine.Load(); e != nil {
@@ -77,14 +77,14 @@ func (n *Node) publishLevels() {
 
 // FeatureLevels returns what each node last reported, this one first. Any goroutine may call it.
 func (n *Node) FeatureLevels() []replica.LevelReport {
-	reports := *n.levels.Load()
+	reports := *n.featureLevels.Load()
 	return reports[:len(n.cluster.Nodes)]
 }
 
-// raiseLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine may
-// call it.
-func (n *Node) raiseLevel() error {
-	target := n.opts.Engine.maxLevel()
+// raiseFeatureLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine
+// may call it.
+func (n *Node) raiseFeatureLevel() error {
+	target := n.opts.Engine.maxFeatureLevel()
 	reports := n.FeatureLevels()
 	for _, r := range reports {
 		switch {

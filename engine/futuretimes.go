@@ -28,16 +28,16 @@ type FutureTopic struct {
 	Newest time.Time
 }
 
-// futureTopics finds and logs those topics. Any goroutine may call its methods.
-type futureTopics struct {
+// futureTimestampScanner finds and logs those topics. Any goroutine may call its methods.
+type futureTimestampScanner struct {
 	log *slog.Logger
 
-	mu      sync.Mutex
-	byShard map[int]map[string]uint64 // the newest timestamp by topic name
+	mu              sync.Mutex
+	newestMsByShard map[int]map[string]uint64 // the newest timestamp by topic name
 }
 
 // scan asks every shard. The results arrive later.
-func (f *futureTopics) scan(e *Engine) {
+func (f *futureTimestampScanner) scan(e *Engine) {
 	limitMs := e.wallMs() + uint64(futureTimestampTolerance.Milliseconds())
 	for i, s := range e.shards {
 		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
@@ -47,18 +47,18 @@ func (f *futureTopics) scan(e *Engine) {
 					newest[t.Name] = max(newest[t.Name], p.NewestMs)
 				}
 			}
-			f.replace(i, newest)
+			f.replaceShardTimestamps(i, newest)
 		})
 	}
 }
 
-func (f *futureTopics) replace(shard int, newest map[string]uint64) {
+func (f *futureTimestampScanner) replaceShardTimestamps(shard int, newest map[string]uint64) {
 	f.mu.Lock()
-	known := f.merged()
-	if f.byShard == nil {
-		f.byShard = map[int]map[string]uint64{}
+	known := f.newestMsByTopic()
+	if f.newestMsByShard == nil {
+		f.newestMsByShard = map[int]map[string]uint64{}
 	}
-	f.byShard[shard] = newest
+	f.newestMsByShard[shard] = newest
 	f.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		if known[name] == 0 {
@@ -69,10 +69,10 @@ func (f *futureTopics) replace(shard int, newest map[string]uint64) {
 	}
 }
 
-// merged returns the newest timestamps over all shards. The caller holds mu.
-func (f *futureTopics) merged() map[string]uint64 {
+// newestMsByTopic returns the newest timestamps over all shards. The caller holds mu.
+func (f *futureTimestampScanner) newestMsByTopic() map[string]uint64 {
 	all := map[string]uint64{}
-	for _, topics := range f.byShard {
+	for _, topics := range f.newestMsByShard {
 		for name, ms := range topics {
 			all[name] = max(all[name], ms)
 		}
@@ -81,10 +81,10 @@ func (f *futureTopics) merged() map[string]uint64 {
 }
 
 // list returns the topics, sorted by name.
-func (f *futureTopics) list() (topics []FutureTopic) {
+func (f *futureTimestampScanner) list() (topics []FutureTopic) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := f.merged()
+	all := f.newestMsByTopic()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		topics = append(topics, FutureTopic{name, time.UnixMilli(int64(all[name])).UTC()})
 	}

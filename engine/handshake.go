@@ -13,23 +13,23 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume
 
-// identity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates it,
-// and any may read it.
+// brokerIdentity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates
+// it, and any may read it.
 //
 // The level is reported as soon as every node has persisted it, a moment before it is committed. Otherwise the first
 // clients of a new broker would negotiate the base level for the life of their connections.
-type identity struct {
+type brokerIdentity struct {
 	current atomic.Pointer[protocol.ConnectResult]
 }
 
 // update never lowers the level.
-func (i *identity) update(level uint16, cluster [16]byte) {
+func (i *brokerIdentity) update(level uint16, cluster [16]byte) {
 	if was := i.connectResult(); level > was.FeatureLevel || cluster != was.ClusterID {
 		i.current.Store(&protocol.ConnectResult{FeatureLevel: max(level, was.FeatureLevel), ClusterID: cluster})
 	}
 }
 
-func (i *identity) connectResult() protocol.ConnectResult {
+func (i *brokerIdentity) connectResult() protocol.ConnectResult {
 	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Base)}
 	if current := i.current.Load(); current != nil {
 		r = *current

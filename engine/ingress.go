@@ -24,9 +24,9 @@ type Ingress struct {
 	router  *port.Router
 	// nextPartition assigns messages that have neither key nor producer to the partitions, round-robin.
 	nextPartition uint32
-	// inlineShardWork and inlineControlWork are set when Flush has queued a batch for a shard, or for the coordinator,
-	// without waking it. Lend then runs that work.
-	inlineShardWork, inlineControlWork bool
+	// hasInlineShardWork and hasInlineCoordWork are set when Flush has queued a batch for a shard, or for the
+	// coordinator, without waking it. Lend then runs that work.
+	hasInlineShardWork, hasInlineCoordWork bool
 	// readAt is when the next publish was read from its connection, or 0 for now; see Backdate.
 	readAt time.Duration
 	// scratch holds an error response while it is passed to the client.
@@ -157,16 +157,16 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 // the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.Backups {
-		in.eng.backups.request(c, req, payload)
+		in.eng.backups.handleRequest(c, req, payload)
 		return
 	}
 	in.router.Add(c, req, op, payload)
-	in.flushControlIfFull()
+	in.flushCoordRequestsIfFull()
 }
 
 // Interrupt ends c's waiting PULLs, because another request arrived after them. It takes effect in order with Request.
 func (in *Ingress) Interrupt(c coord.Client) {
-	in.flushControl()
+	in.flushCoordRequests()
 	in.eng.coord.Interrupt(c)
 }
 
@@ -176,26 +176,28 @@ func (in *Ingress) Interrupt(c coord.Client) {
 func (in *Ingress) Flush() (lend bool) {
 	in.readAt = 0
 	for i, s := range in.eng.shards {
-		in.inlineShardWork = s.Flush(&in.batches[i]) || in.inlineShardWork
+		in.hasInlineShardWork = s.Flush(&in.batches[i]) || in.hasInlineShardWork
 	}
-	in.flushControl()
-	return in.inlineShardWork || in.inlineControlWork
+	in.flushCoordRequests()
+	return in.hasInlineShardWork || in.hasInlineCoordWork
 }
 
 // Lend runs the work that Flush has deferred, inline on the caller's thread. It may take as long as a disk write.
 func (in *Ingress) Lend() {
-	if !in.inlineShardWork && !in.inlineControlWork {
+	if !in.hasInlineShardWork && !in.hasInlineCoordWork {
 		return
 	}
-	control := in.inlineControlWork
-	in.inlineShardWork, in.inlineControlWork = false, false
+	control := in.hasInlineCoordWork
+	in.hasInlineShardWork, in.hasInlineCoordWork = false, false
 	in.eng.shards.RunInline(control, in.eng.opts.CommitInterval)
 }
 
-func (in *Ingress) flushControl() { in.inlineControlWork = in.router.Submit() || in.inlineControlWork }
+func (in *Ingress) flushCoordRequests() {
+	in.hasInlineCoordWork = in.router.Submit() || in.hasInlineCoordWork
+}
 
-func (in *Ingress) flushControlIfFull() {
+func (in *Ingress) flushCoordRequestsIfFull() {
 	if requests, bytes := in.router.Pending(); requests >= maxBatchRequests || bytes >= maxBatchBytes {
-		in.flushControl()
+		in.flushCoordRequests()
 	}
 }

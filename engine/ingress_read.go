@@ -51,11 +51,11 @@ type ReadSink interface{ ReadDone(*Read) }
 // Read queues r for the partition's delivery loop.
 func (in *Ingress) Read(r *Read) {
 	r.owner, r.File = nil, nil
-	in.router.AddRead(port.Read{Sink: (*readOutcome)(r), Fetch: protocol.Fetch{
+	in.router.AddRead(port.Read{Sink: (*readSinkAdapter)(r), Fetch: protocol.Fetch{
 		TopicID: uint32(r.Topic.ID), Incarnation: r.Topic.Incarnation, Partition: r.Partition, Position: r.From,
 		MaxBytes: uint32(r.MaxBytes), WaitMs: uint16(min(r.Wait.Milliseconds(), math.MaxUint16)), Gaps: true,
 	}})
-	in.flushControlIfFull()
+	in.flushCoordRequestsIfFull()
 }
 
 // Release gives back Records or File. It may be called more than once.
@@ -80,21 +80,21 @@ func (e *Engine) MaxKeptReads() int {
 	return int(e.opts.MemoryBytes / 4 / slabBytes)
 }
 
-// readOutcome implements logread.Sink without adding methods to Read.
-type readOutcome Read
+// readSinkAdapter implements logread.Sink without adding methods to Read.
+type readSinkAdapter Read
 
-func (r *readOutcome) Send(_ wal.StreamID, records []byte, owner interface{ Release() }) {
+func (r *readSinkAdapter) Send(_ wal.StreamID, records []byte, owner interface{ Release() }) {
 	r.Records, r.owner = records, owner
 }
 
-func (r *readOutcome) Finish(_ uint64, result logread.Result) {
+func (r *readSinkAdapter) Finish(_ uint64, result logread.Result) {
 	r.Result, r.Extent = result.FetchResult, result.Extent
 	r.done(0)
 }
 
-func (r *readOutcome) Fail(_ uint64, code protocol.ErrorCode, _ string) { r.done(code) }
+func (r *readSinkAdapter) Fail(_ uint64, code protocol.ErrorCode, _ string) { r.done(code) }
 
-func (r *readOutcome) done(code protocol.ErrorCode) {
+func (r *readSinkAdapter) done(code protocol.ErrorCode) {
 	r.Code = code
 	if r.owner == nil {
 		r.Records = nil
@@ -102,11 +102,11 @@ func (r *readOutcome) done(code protocol.ErrorCode) {
 	r.Sink.ReadDone((*Read)(r))
 }
 
-func (r *readOutcome) SendFile(_ wal.StreamID, f *wal.FileRange) {
+func (r *readSinkAdapter) SendFile(_ wal.StreamID, f *wal.FileRange) {
 	r.Records, r.File, r.owner = nil, f, f
 }
 
-func (r *readOutcome) SendsFiles() bool       { return r.AllowFile }
-func (r *readOutcome) ReadsUncommitted() bool { return r.Uncommitted }
-func (*readOutcome) NeedsHeads() bool         { return true }
-func (*readOutcome) Congested() bool          { return false }
+func (r *readSinkAdapter) SendsFiles() bool       { return r.AllowFile }
+func (r *readSinkAdapter) ReadsUncommitted() bool { return r.Uncommitted }
+func (*readSinkAdapter) NeedsHeads() bool         { return true }
+func (*readSinkAdapter) Congested() bool          { return false }

@@ -71,19 +71,19 @@ const diskStallTimeout = 2 * time.Second
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
 
-// After heartbeatsUntilSilence missed heartbeats, a follower treats the heartbeats of the next staleHeartbeats
+// After heartbeatsUntilSilence missed heartbeats, a follower treats the heartbeats of the next staleHeartbeatIntervals
 // intervals as possibly stale. If its process was not frozen, only the network can have delayed them, so the period is
 // limited to heartbeatBurstWindow.
 const (
-	heartbeatsUntilSilence = 5
-	staleHeartbeats        = 3
-	heartbeatBurstWindow   = 300 * time.Millisecond
+	heartbeatsUntilSilence  = 5
+	staleHeartbeatIntervals = 3
+	heartbeatBurstWindow    = 300 * time.Millisecond
 )
 
-// A follower becomes healthy only if its last heartbeat is at most recentHeartbeats intervals old. The difference from
+// A follower becomes healthy only if its last heartbeat is at most maxHeartbeatAgeIntervals old. The difference from
 // heartbeatsUntilSilence leaves time for the next heartbeat, because a new leader's first heartbeat has no commit
 // indexes.
-const recentHeartbeats = 2
+const maxHeartbeatAgeIntervals = 2
 
 // frozenLoopThreshold is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenLoopThreshold = time.Second
@@ -102,19 +102,19 @@ type Node struct {
 
 	// Read by other goroutines.
 	engine              atomic.Pointer[Engine]        // nil while none is open
-	serving             atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
+	servingEngine       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
 	leader              atomic.Pointer[leaderAddress] // nil if unknown
 	status              atomic.Pointer[NodeStatus]
 	device              runloop.DeviceRef
-	identity            identity
+	identity            brokerIdentity
 	lastTurnAt          atomic.Int64 // when the control loop last ran
 	leaseEnd            atomic.Int64 // until when the node may serve without another turn
 	time                *clusterTime
-	levels              levelReports
-	reads               nodeReads
+	featureLevels       featureLevelReports
+	readState           nodeReads
 	nomineeHeldRequests nomineeHeldRequests
 	transfer            leaderTransfer
-	refusalWatch        refusalWatch
+	refusalWatchdog     shardRefusalWatchdog
 	fitness             fitness
 	pulse               loopwatch.Pulse
 
@@ -125,22 +125,22 @@ type Node struct {
 	stateFile    *wal.ReplicaFile
 	stateMachine *replica.Node
 
-	reopener      reopener
+	reopener      engineReopener
 	disks         diskMonitor
 	catchupSource catchupSource
 	shutdown      shutdown
 
 	ledEpoch replica.Epoch // the epoch that the engine leads or led in
-	// deposed is set if the engine has led and will not be reopened before a restart. It still follows and acknowledges
-	// rounds, but its sequences include uncommitted messages, so it cannot request a catch-up.
-	deposed      bool
-	fenceReplies logReplies
-	leadReplies  logReplies
-	probeReplies logReplies
-	logs         logStates
+	// deposedUntilRestart is set if the engine has led and will not be reopened before a restart. It still follows and
+	// acknowledges rounds, but its sequences include uncommitted messages, so it cannot request a catch-up.
+	deposedUntilRestart bool
+	fenceReplies        logReplies
+	logOpenReplies      logReplies
+	probeReplies        logReplies
+	logs                logStates
 	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats before heartbeatsStaleUntil may be
-	// stale. resumedAt is when the control loop last resumed after being frozen.
-	lastHeartbeatAt, heartbeatsStaleUntil, resumedAt time.Duration
+	// stale. resumedFromFreezeAt is when the control loop last resumed after being frozen.
+	lastHeartbeatAt, heartbeatsStaleUntil, resumedFromFreezeAt time.Duration
 	// diverged is set if this node and the leader have committed different rounds.
 	diverged           bool
 	takeoverPossibleAt time.Duration // last sign that a peer could replace this damaged leader
@@ -192,11 +192,11 @@ const (
 	nodeMessage nodeEventKind = iota
 	nodeConnected
 	nodeDisconnected
-	nodeFenced
+	nodeLogFenced
 	nodeLogOpened
-	nodeProbed
+	nodeLogProbed
 	nodeLeadResult
-	nodeFetched
+	nodeFetchDone
 	nodeBulkFrame
 	nodeDiskFailed
 	nodeRunFunc
@@ -248,12 +248,12 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
 	}
 	slices.Sort(n.cluster.Nodes)
-	n.reads.init(&o, n.now())
+	n.readState.init(&o, n.now())
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.time = newClusterTime(&n.opts, &n.cluster, n.log)
 	n.inbox = mpsc.New[nodeEvent](n.device.Wake)
-	n.reopener = reopener{log: n.log, stepped: o.Engine.Stepped, deliver: n.deliverEngine}
+	n.reopener = engineReopener{log: n.log, stepped: o.Engine.Stepped, deliverResult: n.deliverEngine}
 	n.status.Store(&NodeStatus{Role: "starting"})
 	if o.Engine.Stepped {
 		return n, n.open()
@@ -321,7 +321,7 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	n.pollLogsAndDisks()
 	n.fitness.set(reasonWrongClock, n.time.latestStatus.Load().Wrong)
 	n.fitness.report(n.now(), n.stateMachine)
-	n.refusalWatch.check(n.now())
+	n.refusalWatchdog.check(n.now())
 	if now := n.now(); now >= n.stateMachine.Deadline() {
 		n.stateMachine.Tick(now)
 	}
@@ -343,7 +343,7 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 // recordResumeAfterFreeze notes the time if this is the first turn after the control loop was frozen.
 func (n *Node) recordResumeAfterFreeze() {
 	if n.isFrozen() {
-		n.resumedAt = n.now()
+		n.resumedFromFreezeAt = n.now()
 	}
 }
 
@@ -379,10 +379,10 @@ func (n *Node) pollLogsAndDisks() {
 		if changed {
 			n.stateMachine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
-			n.logs.at(i).incomplete = !n.progress.Complete
+			n.logs.at(i).mayLackCommittedRounds = !n.progress.Complete
 		}
 		// Right after a freeze, a flush may look slow only because the whole process was suspended.
-		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedAt > diskStallTimeout)
+		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout)
 	}
 	if n.logs.any((*logState).isDamaged) {
 		n.maybeBecomeSuspect()
@@ -390,7 +390,7 @@ func (n *Node) pollLogsAndDisks() {
 	if n.logs.any((*logState).isRepairing) {
 		n.startRepair(e)
 	}
-	n.disks.compareSpeeds(n.now(), e.shards, n.serving.Load() != nil)
+	n.disks.compareSpeeds(n.now(), e.shards, n.servingEngine.Load() != nil)
 	n.disks.updateSpace(n.now(), e.shards.Room())
 	n.disks.sendTrimsToFullPeers(n.now(), e.coord)
 	if stalled != n.diskStalled {
@@ -412,15 +412,15 @@ func (n *Node) handle(ev *nodeEvent) {
 		n.stateMachine.Connected(now, ev.from)
 	case nodeDisconnected:
 		n.stateMachine.Disconnected(now, ev.from)
-	case nodeFenced:
+	case nodeLogFenced:
 		if n.fenceReplies.record(ev.requestID, ev.log, ev.end) {
 			n.onAllLogsFenced()
 		}
 	case nodeLogOpened:
-		if n.leadReplies.record(ev.requestID, ev.log, ev.end) {
+		if n.logOpenReplies.record(ev.requestID, ev.log, ev.end) {
 			n.onAllLogsOpened()
 		}
-	case nodeProbed:
+	case nodeLogProbed:
 		if n.probeReplies.record(ev.requestID, ev.log, ev.end) {
 			lasts := make([]replica.Index, len(n.probeReplies.ends))
 			for i := range lasts {
@@ -439,7 +439,7 @@ func (n *Node) handle(ev *nodeEvent) {
 			return
 		}
 		n.stateMachine.Opened(now, ev.epoch)
-	case nodeFetched:
+	case nodeFetchDone:
 		n.onFetchDone(ev)
 	case nodeBulkFrame:
 		n.dispatchBulkFrame(ev)
@@ -506,7 +506,7 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.FormedCluster:
 		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
 			"logs", o.Logs)
-		n.checkShards(int(o.Logs))
+		n.checkShardCountSetting(int(o.Logs))
 		n.reopen(int(o.Logs))
 	case replica.FenceLogs:
 		n.fenceLogs(o.Epoch)
@@ -556,8 +556,8 @@ func (n *Node) executeOutput(o replica.Output) {
 func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	if now-n.lastHeartbeatAt > heartbeatsUntilSilence*beat {
-		staleFor := staleHeartbeats * beat
-		if n.resumedAt <= n.lastHeartbeatAt {
+		staleFor := staleHeartbeatIntervals * beat
+		if n.resumedFromFreezeAt <= n.lastHeartbeatAt {
 			staleFor = min(staleFor, heartbeatBurstWindow) // after an election, for example
 		}
 		n.heartbeatsStaleUntil = now + staleFor
@@ -570,16 +570,16 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	}
 }
 
-// mayBeFoundBehind reports whether a follower that is about to become healthy may yet be found behind by
+// followerMayStillLag reports whether a follower that is about to become healthy may yet be found behind by
 // onLeaderCommits. It then counts as behind already, so that its health does not flap.
-func (n *Node) mayBeFoundBehind(was *NodeStatus) bool {
+func (n *Node) followerMayStillLag(was *NodeStatus) bool {
 	leader, epoch := n.stateMachine.Leader()
 	if leader == 0 || leader == n.opts.Self {
 		return false
 	}
 	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled ||
 		n.isFrozen()
-	silent := n.now()-n.lastHeartbeatAt > recentHeartbeats*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	silent := n.now()-n.lastHeartbeatAt > maxHeartbeatAgeIntervals*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	return recovering && (silent || n.logs.any((*logState).hasStaleHeartbeat))
 }
 
@@ -601,25 +601,25 @@ func (n *Node) shard(log int) *shard.Shard {
 
 // publishStatus updates the status that other goroutines read.
 func (n *Node) publishStatus() {
-	n.publishLevels()
+	n.publishFeatureLevels()
 	leader, epoch := n.stateMachine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.stateMachine.Role(), Standing: n.stateMachine.Standing(), Cluster: n.stateMachine.State().Cluster,
 		Quorum: n.status.Load().Quorum, FullDisks: n.disks.fullDisks(),
-		Reopening: n.reopener.active, Stalled: n.diskStalled, Diverged: n.diverged,
-		Serving: n.serving.Load() != nil && n.stateMachine.Serving(n.now()),
-		Behind:  n.reopener.active || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
+		Reopening: n.reopener.inProgress, Stalled: n.diskStalled, Diverged: n.diverged,
+		Serving: n.servingEngine.Load() != nil && n.stateMachine.Serving(n.now()),
+		Behind:  n.reopener.inProgress || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
 		Failed:  n.diskFailed || n.err != nil || n.stateMachine.Failed(),
-		Unfit:   n.fitness.reported,
+		Unfit:   n.fitness.reportedUnfitness,
 	}
 	if h := n.nodeAddrs[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isRebuilding))
 	n.leaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
-	n.publishReads(&st)
+	n.publishReadRole(&st)
 	was := n.status.Load()
-	st.Behind = st.Behind || n.mayBeFoundBehind(was) // after publishReads: reads need not stop any sooner
+	st.Behind = st.Behind || n.followerMayStillLag(was) // after publishReadRole: reads need not stop any sooner
 	if st == *was {
 		return
 	}

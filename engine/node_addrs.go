@@ -31,7 +31,7 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 		}
 	}
 	n.nodeAddrs = hints
-	n.reads.shared.Addrs.Store(&addrs)
+	n.readState.replicaReads.Addrs.Store(&addrs)
 }
 
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }

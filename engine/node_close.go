@@ -61,7 +61,7 @@ func (n *Node) Close(ctx context.Context) error {
 
 // stepShutdown advances a hand-over or a close: once what is in flight has committed, the node resigns.
 func (n *Node) stepShutdown() {
-	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.serving.Load()) {
+	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.servingEngine.Load()) {
 		return
 	}
 	n.stateMachine.Resign(n.now())
@@ -75,7 +75,7 @@ func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeHandOver}) }
 
 // closeResources closes what the control loop owns.
 func (n *Node) closeResources() {
-	n.serving.Store(nil)
+	n.servingEngine.Store(nil)
 	e := n.engine.Swap(nil)
 	for _, l := range n.logs {
 		if l.catchup != nil {

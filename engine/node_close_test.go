@@ -91,7 +91,7 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	})
 	_, err := p.publish(numbered(topic, 2, large))
 	// On a busy machine the write may have taken so long by now that the node has stepped down.
-	steppedDown := func() bool { return err != nil || n.serving.Load() != e || e.shards[0].ReadOnly() != nil }
+	steppedDown := func() bool { return err != nil || n.servingEngine.Load() != e || e.shards[0].ReadOnly() != nil }
 	c.eventually("the followers have committed everything", func() bool {
 		return e.shards.Settled() || steppedDown()
 	})

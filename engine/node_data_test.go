@@ -334,7 +334,7 @@ func persistSuspectFlag(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = d.Close() }()
-	f, err := wal.OpenReplicaFile(deviceWaiter(d), ring.NewPool(statePoolBytes), dir, 3)
+	f, err := wal.OpenReplicaFile(deviceWaiter(d), ring.NewPool(stateFilePoolBytes), dir, 3)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,18 +36,18 @@ const (
 // diskMonitor tracks the speed and free space of the cluster's disks, and reports them to the state machine and to
 // operators. It belongs to the control loop.
 type diskMonitor struct {
-	log          *slog.Logger
-	machine      *replica.Node
-	cluster      *port.Cluster
-	spaceReserve int64 // Options.SpaceReserve
+	log               *slog.Logger
+	machine           *replica.Node
+	cluster           *port.Cluster
+	spaceReserveBytes int64 // Options.SpaceReserve
 
-	space       replica.Space    // of this node's disk, as last reported to the state machine
+	localSpace  replica.Space    // of this node's disk, as last reported to the state machine
 	fullPeers   []replica.NodeID // on a leader, the nodes whose disks are full
 	trimsSentAt time.Duration
 
-	slow       map[slowDisk]bool // reported as slow and not recovered
-	comparedAt time.Duration
-	slowSince  time.Duration // when this leader's own disk became slow, or 0
+	reportedSlowDisks  map[slowDisk]bool // reported as slow and not recovered
+	speedsComparedAt   time.Duration
+	localDiskSlowSince time.Duration // when this leader's own disk became slow, or 0
 }
 
 type slowDisk struct {
@@ -57,24 +57,24 @@ type slowDisk struct {
 
 // compareSpeeds logs disks that become slow or recover, and makes a leader with a slow disk hand over.
 func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving bool) {
-	if now-m.comparedAt < diskCompareInterval {
+	if now-m.speedsComparedAt < diskCompareInterval {
 		return
 	}
-	m.comparedAt = now
+	m.speedsComparedAt = now
 	if !serving {
-		clear(m.slow) // the next leader reports them
-		m.slowSince = 0
+		clear(m.reportedSlowDisks) // the next leader reports them
+		m.localDiskSlowSince = 0
 		return
 	}
 	selfSlow, fastest := false, m.cluster.Self
 	for log, s := range shards {
-		if !m.space.Full {
+		if !m.localSpace.Full {
 			s.Resample()
 		}
 		ids, latencies := s.Paces()
 		wasSlow := make([]bool, len(ids))
 		for i, id := range ids {
-			wasSlow[i] = m.slow[slowDisk{log, id}]
+			wasSlow[i] = m.reportedSlowDisks[slowDisk{log, id}]
 		}
 		for i, slow := range findSlowNodes(latencies, wasSlow) {
 			if slow == wasSlow[i] {
@@ -83,25 +83,25 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 			names := m.cluster.Names(ids)
 			attrs := []any{"slow_node", names[i], "log", log, "takes", latencies[i], "nodes", names, "take", latencies}
 			if slow {
-				m.slow[slowDisk{log, ids[i]}] = true
+				m.reportedSlowDisks[slowDisk{log, ids[i]}] = true
 				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network",
 					append(attrs, logevent.NodeSlow.Attr())...)
 			} else {
-				delete(m.slow, slowDisk{log, ids[i]})
+				delete(m.reportedSlowDisks, slowDisk{log, ids[i]})
 				m.log.Info("a slow node persists rounds as fast as its peers again",
 					append(attrs, logevent.NodeSpeedRecovered.Attr())...)
 			}
 		}
-		if m.slow[slowDisk{log, m.cluster.Self}] {
+		if m.reportedSlowDisks[slowDisk{log, m.cluster.Self}] {
 			selfSlow, fastest = true, ids[slices.Index(latencies, slices.Min(latencies))]
 		}
 	}
 	switch {
 	case !selfSlow:
-		m.slowSince = 0
-	case m.slowSince == 0:
-		m.slowSince = now
-	case now-m.slowSince >= slowLeaderTimeout:
+		m.localDiskSlowSince = 0
+	case m.localDiskSlowSince == 0:
+		m.localDiskSlowSince = now
+	case now-m.localDiskSlowSince >= slowLeaderTimeout:
 		m.machine.Outpaced(now, fastest)
 	}
 }
@@ -129,14 +129,14 @@ func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 // updateSpace reports this node's free space to the state machine. A full disk recovers only with some margin, so that
 // it does not flap.
 func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
-	space := replica.Space{Full: freeBytes < 0 || (m.space.Full && freeBytes < m.spaceReserve/2)}
+	space := replica.Space{Full: freeBytes < 0 || (m.localSpace.Full && freeBytes < m.spaceReserveBytes/2)}
 	if freeBytes > 0 && freeBytes < math.MaxInt64 {
 		space.Room = uint64(freeBytes)
 	}
-	if space == m.space {
+	if space == m.localSpace {
 		return
 	}
-	if space.Full != m.space.Full {
+	if space.Full != m.localSpace.Full {
 		if space.Full {
 			m.log.Warn("this node's disk is nearly full; free space in its data directory",
 				logevent.NodeDiskFull.Attr())
@@ -144,7 +144,7 @@ func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
 			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", freeBytes)
 		}
 	}
-	m.space = space
+	m.localSpace = space
 	m.machine.SetSpace(now, space)
 }
 
@@ -195,7 +195,7 @@ func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinat
 // applyLeaderTrims removes what the leader has trimmed, if this node's disk is full.
 func (m *diskMonitor) applyLeaderTrims(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
 	leader, epoch := m.machine.Leader()
-	if from != leader || f.Epoch != epoch || !m.space.Full {
+	if from != leader || f.Epoch != epoch || !m.localSpace.Full {
 		return
 	}
 	list := make([]coord.Beginning, len(f.Parts))
@@ -209,7 +209,7 @@ func (m *diskMonitor) fullDisks() (full FullDisks) {
 	leader, _ := m.machine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {
-		if (id == m.cluster.Self && m.space.Full) || (leader == m.cluster.Self && slices.Contains(m.fullPeers, id)) {
+		if (id == m.cluster.Self && m.localSpace.Full) || (leader == m.cluster.Self && slices.Contains(m.fullPeers, id)) {
 			full[i] = id
 			i++
 		}

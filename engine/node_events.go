@@ -43,7 +43,7 @@ var clusterEvents = map[replica.EventKind]struct {
 
 // logEvent logs an event of the replication state machine.
 func (n *Node) logEvent(o replica.Event) {
-	if n.reportRestored(o) {
+	if n.logElectionAfterRestore(o) {
 		return
 	}
 	event := clusterEvents[o.What]
@@ -58,7 +58,7 @@ func (n *Node) logEvent(o replica.Event) {
 		attrs = append(attrs, "nodes", n.cluster.Names(slices.DeleteFunc(slices.Clone(n.cluster.Nodes), func(id replica.NodeID) bool { return id == n.opts.Self })))
 	}
 	if o.What == replica.EventUnfit {
-		attrs = append(attrs, "reason", n.fitness.reported.String())
+		attrs = append(attrs, "reason", n.fitness.reportedUnfitness.String())
 	}
 	if o.Log >= 0 {
 		attrs = append(attrs, "log", o.Log)

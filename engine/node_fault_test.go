@@ -34,7 +34,7 @@ func newLowSpaceTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
 	t.Helper()
 	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
 	for id := range f {
-		f[id].normalFree = spaceReserve * 3 / 2
+		f[id].normalFree = defaultSpaceReserveBytes * 3 / 2
 		f[id].free.Store(f[id].normalFree)
 	}
 	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f

@@ -46,11 +46,11 @@ func (n *Node) startFetch(o replica.FetchLog) {
 	switch {
 	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
-	case n.disks.space.Full:
+	case n.disks.localSpace.Full:
 		n.failFetch(f, errDiskTooFull)
 	default:
 		// Rounds cannot complete a log whose catch-up is unfinished, wherever it ends.
-		n.fetchInBulk(f, n.logs.at(o.Log).floor)
+		n.fetchInBulk(f, n.logs.at(o.Log).catchupFloor)
 	}
 }
 
@@ -66,12 +66,14 @@ func (n *Node) requestRounds(f *roundFetch) {
 // fetchDoneCallback returns the callback with which a shard reports that everything fetched is on this node's disk.
 func (n *Node) fetchDoneCallback(f *roundFetch) func(replica.End) {
 	log, id := f.request.Log, f.transferID
-	return func(end replica.End) { n.inbox.Push(nodeEvent{kind: nodeFetched, log: log, transferID: id, end: end}) }
+	return func(end replica.End) {
+		n.inbox.Push(nodeEvent{kind: nodeFetchDone, log: log, transferID: id, end: end})
+	}
 }
 
 // findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
 func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *roundFetch {
-	f := n.logs.peek(t.Log).fetch
+	f := n.logs.copyOrZero(t.Log).fetch
 	if f == nil || f.transferID != t.ID || f.request.From != from || !n.stateMachine.Fetches(f.request.Epoch) {
 		return nil
 	}
@@ -84,7 +86,7 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
 		// A large round may arrive after the request was repeated. The log knows whether it still needs it.
-		if f := n.logs.peek(t.Log).fetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
+		if f := n.logs.copyOrZero(t.Log).fetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
 			t.ID = f.transferID
 		}
 	}
@@ -122,7 +124,7 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed repl
 			case n.logs.at(log).fetch != f || f.transferID != id || !n.stateMachine.Fetches(f.request.Epoch):
 			case has:
 				n.requestRounds(f)
-			case len(n.shards()) == 1, n.disks.space.Full:
+			case len(n.shards()) == 1, n.disks.localSpace.Full:
 				// With a single log the peer is ahead in everything and can lead. A full disk cannot take a catch-up.
 				n.failFetch(f, errTooFarBehind)
 			default:
@@ -208,9 +210,9 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 func (n *Node) resumeFetchesAndCatchups() {
 	now := n.now()
 	for log := range len(n.shards()) {
-		if c := n.logs.at(log).catchup; c != nil && c.retryAt != 0 {
-			c.retryAt = now
-			if c.stage != catchupPersisting {
+		if c := n.logs.at(log).catchup; c != nil && c.requestRetryAt != 0 {
+			c.requestRetryAt = now
+			if c.stage != catchupSavingProgress {
 				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the
 				// next request.
 				c.transfer = peerwire.Transfer{}

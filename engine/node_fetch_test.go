@@ -253,7 +253,7 @@ func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
 				c.start(id)
 				c.eventually("rounds are discarded", func() bool {
 					n, unfinished := c.nodes[id], make(chan bool)
-					n.runOnLoop(func() { unfinished <- n.logs.any((*logState).isUnfinished) })
+					n.runOnLoop(func() { unfinished <- n.logs.any((*logState).hasUnfinishedCatchup) })
 					return <-unfinished
 				})
 			}

@@ -17,9 +17,9 @@ func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 		want       time.Duration
 	}{
 		{"an election", time.Second, pollInterval, heartbeatBurstWindow},
-		{"an election, with the default", 0, pollInterval, staleHeartbeats * replica.DefaultHeartbeat},
-		{"frozen", time.Second, silence, staleHeartbeats * time.Second},
-		{"frozen, with the default", 0, silence, staleHeartbeats * replica.DefaultHeartbeat},
+		{"an election, with the default", 0, pollInterval, staleHeartbeatIntervals * replica.DefaultHeartbeat},
+		{"frozen", time.Second, silence, staleHeartbeatIntervals * time.Second},
+		{"frozen, with the default", 0, silence, staleHeartbeatIntervals * replica.DefaultHeartbeat},
 	} {
 		at := &simClock{now: time.Hour}
 		n := &Node{opts: NodeOptions{Heartbeat: c.beat, Engine: Options{Clock: at}}}

@@ -29,7 +29,7 @@ func (i *nodeIngress) servingIngress() *Ingress {
 	if i.n.Sidelined() {
 		return i.switchEngine(nil)
 	}
-	return i.switchEngine(i.n.serving.Load())
+	return i.switchEngine(i.n.servingEngine.Load())
 }
 
 // switchEngine returns the Ingress for e, or nil if e is nil. If the engine has changed, it first flushes the old
@@ -111,9 +111,9 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 		i.n.requestTransfer(c, req, payload)
 		return
 	}
-	e := i.n.serving.Load()
+	e := i.n.servingEngine.Load()
 	if e == nil && port.IsRead(op, payload) {
-		e = i.n.readEngine()
+		e = i.n.engineForReads()
 	}
 	if in := i.switchEngine(e); in != nil {
 		in.Request(c, req, op, payload)

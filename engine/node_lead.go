@@ -13,26 +13,26 @@ import (
 // logReplies collects one reply from every log. requestID numbers the requests: an epoch may have several, and a late
 // reply to an earlier one must not count.
 type logReplies struct {
-	requestID uint64
-	epoch     replica.Epoch
-	ends      []replica.End
-	remaining int
+	requestID      uint64
+	epoch          replica.Epoch
+	ends           []replica.End
+	pendingReplies int
 }
 
 // begin returns the number of the new request.
 func (g *logReplies) begin(epoch replica.Epoch, logs int) uint64 {
-	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, ends: make([]replica.End, logs), remaining: logs}
+	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, ends: make([]replica.End, logs), pendingReplies: logs}
 	return g.requestID
 }
 
 // record stores a log's reply and reports whether it was the last one.
 func (g *logReplies) record(requestID uint64, log int, end replica.End) bool {
-	if requestID != g.requestID || g.remaining == 0 {
+	if requestID != g.requestID || g.pendingReplies == 0 {
 		return false
 	}
 	g.ends[log] = end
-	g.remaining--
-	return g.remaining == 0
+	g.pendingReplies--
+	return g.pendingReplies == 0
 }
 
 // fenceLogs makes all logs refuse lower epochs and report their ends.
@@ -47,7 +47,7 @@ func (n *Node) fenceLogs(epoch replica.Epoch) {
 		// A log that is being rebuilt must not accept live rounds in the new epoch.
 		resume := l.catchup == nil && !l.catchupUnfinished && !l.repairing
 		s.Fence(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeFenced, requestID: requestID, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogFenced, requestID: requestID, log: i, end: end})
 		})
 	}
 }
@@ -72,11 +72,11 @@ func (n *Node) onAllLogsFenced() {
 	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
 		// The engine has led, so its state includes proposals that may never commit. The state machine's next outputs
 		// must go to the reopened engine, because this one would forget whom it follows.
-		n.serving.Store(nil)
+		n.servingEngine.Store(nil)
 		n.engine.Load().coord.Depose(notLeaderRefusal(n.knownLeader()).Text)
 		if n.diskFailed || n.shutdown.handingOver {
 			// A failed disk is not read again before a restart, and a node that is leaving needs no engine.
-			n.ledEpoch, n.deposed = 0, true
+			n.ledEpoch, n.deposedUntilRestart = 0, true
 			return
 		}
 		n.reopen(len(n.fenceReplies.ends))
@@ -87,7 +87,7 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
 	n.ledEpoch = epoch
 	n.leader.Store(n.nodeAddrs[n.opts.Self])
-	requestID := n.leadReplies.begin(epoch, len(e.shards))
+	requestID := n.logOpenReplies.begin(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeLogOpened, requestID: requestID, log: i, end: end})
@@ -99,7 +99,7 @@ func (n *Node) startLeading(epoch replica.Epoch) {
 
 // onAllLogsOpened makes the coordinator lead, once all rounds of earlier epochs are committed and have reached it.
 func (n *Node) onAllLogsOpened() {
-	e, epoch := n.engine.Load(), n.leadReplies.epoch
+	e, epoch := n.engine.Load(), n.logOpenReplies.epoch
 	if e == nil || epoch != n.ledEpoch {
 		return
 	}
@@ -134,7 +134,7 @@ func (n *Node) startServing() {
 	}
 	e.refuseWrites(nil)
 	e.coord.Freeze("")
-	n.serving.Store(e)
+	n.servingEngine.Store(e)
 }
 
 // Error texts for clients while nothing can be committed.
@@ -150,7 +150,7 @@ func (n *Node) stopServing(o replica.StopServing) {
 		// The node's clients will be disconnected, which must not count as a failed attempt for the messages in flight.
 		// This engine never serves again; its logs continue until the next epoch reopens it (onAllLogsFenced).
 		n.Stopping()
-		n.serving.Store(nil)
+		n.servingEngine.Store(nil)
 	}
 	if e == nil {
 		return
@@ -161,12 +161,12 @@ func (n *Node) stopServing(o replica.StopServing) {
 		other = "this node is no longer the leader: try again"
 	}
 	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
-	if h := n.transfer.redirect.Load(); h != nil && o.Why == replica.SteppedDown {
+	if h := n.transfer.redirectAddress.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeaderRefusal(h)
 	}
 	e.refuseWrites(f)
 	e.coord.Freeze(other)
-	n.refusalWatch.begin(n.now(), e.shards)
+	n.refusalWatchdog.begin(n.now(), e.shards)
 }
 
 func (e *Engine) refuseWrites(f *port.Refusal) {
@@ -179,7 +179,7 @@ func (n *Node) setQuorum(o replica.SetQuorum) {
 	st := *n.status.Load()
 	st.Quorum = o.State
 	n.status.Store(&st)
-	if e := n.serving.Load(); e != nil && o.State == replica.ReadOnly {
+	if e := n.servingEngine.Load(); e != nil && o.State == replica.ReadOnly {
 		e.refuseWrites(port.Refused(o.Code, noMajorityText+retryAdvice))
 	}
 }
@@ -189,7 +189,7 @@ func (n *Node) probeLogs(epoch replica.Epoch) {
 	requestID := n.probeReplies.begin(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Probe(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeProbed, requestID: requestID, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogProbed, requestID: requestID, log: i, end: end})
 		})
 	}
 }

@@ -10,8 +10,8 @@ import (
 type logState struct {
 	// fencedEnd is where the log ended when it was last fenced.
 	fencedEnd replica.Point
-	// incomplete is set if the log may lack committed rounds; see replica.Progress.Complete.
-	incomplete bool
+	// mayLackCommittedRounds is set if the log may lack committed rounds; see replica.Progress.Complete.
+	mayLackCommittedRounds bool
 	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
 	// shard.Shard.Doubting.
 	staleHeartbeatQueued bool
@@ -20,9 +20,9 @@ type logState struct {
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catchupReceiver
-	// floor is the point that the log must not end before. nextFloor becomes the floor once the next catch-up discards
-	// anything.
-	floor, nextFloor replica.Point
+	// catchupFloor is the point that the log must not end before. nextCatchupFloor becomes the floor once the next
+	// catch-up discards anything.
+	catchupFloor, nextCatchupFloor replica.Point
 	// catchupUnfinished is set if a catch-up was persisted and has not ended, so the log may lack anything.
 	catchupUnfinished bool
 
@@ -31,11 +31,11 @@ type logState struct {
 	damaged, repairing bool
 }
 
-func (l *logState) isIncomplete() bool      { return l.incomplete }
-func (l *logState) hasStaleHeartbeat() bool { return l.staleHeartbeatQueued }
-func (l *logState) isUnfinished() bool      { return l.catchupUnfinished }
-func (l *logState) isDamaged() bool         { return l.damaged }
-func (l *logState) isRepairing() bool       { return l.repairing }
+func (l *logState) isIncomplete() bool         { return l.mayLackCommittedRounds }
+func (l *logState) hasStaleHeartbeat() bool    { return l.staleHeartbeatQueued }
+func (l *logState) hasUnfinishedCatchup() bool { return l.catchupUnfinished }
+func (l *logState) isDamaged() bool            { return l.damaged }
+func (l *logState) isRepairing() bool          { return l.repairing }
 
 // logStates is indexed by log. It grows on demand, because a new node learns the number of logs from its cluster.
 type logStates []*logState
@@ -47,8 +47,8 @@ func (s *logStates) at(log int) *logState {
 	return (*s)[log]
 }
 
-// peek returns a copy of the state of a log that a peer has named, and that may not exist.
-func (s logStates) peek(log uint16) logState {
+// copyOrZero returns a copy of the state of a log that a peer has named, and that may not exist.
+func (s logStates) copyOrZero(log uint16) logState {
 	if int(log) >= len(s) {
 		return logState{}
 	}

@@ -27,14 +27,14 @@ func (n *Node) open() error {
 	}
 	n.disk = d
 	n.device.Set(d)
-	if err := n.volumes(d).check(0); err != nil {
+	if err := n.newVolumeChecker(d).check(0); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	if err := checkClusterDataDir(d, n.opts.Engine.DataDir); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
-	n.opts.Engine.removeCopyOnWrite(n.log)
-	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, statePoolBytes)
+	n.opts.Engine.disableCopyOnWrite(n.log)
+	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, stateFilePoolBytes)
 	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.pool, n.opts.Engine.DataDir,
 		uint16(n.opts.Self))
 	if err != nil {
@@ -42,7 +42,7 @@ func (n *Node) open() error {
 	}
 	state, err := n.checkLastSurvivor()
 	if err == nil {
-		err = n.opts.Engine.checkLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
+		err = n.opts.Engine.checkFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
 		err = n.start(toPersistent(state))
@@ -79,7 +79,7 @@ func (n *Node) checkLastSurvivor() (wal.ReplicaState, error) {
 		// A learner has not copied everything yet.
 		return s, errSurvivorIncomplete
 	}
-	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
+	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logs.any((*logState).hasUnfinishedCatchup) {
 		return s, errors.Join(err, errSurvivorIncomplete)
 	}
 	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
@@ -99,8 +99,8 @@ func (n *Node) checkLastSurvivor() (wal.ReplicaState, error) {
 	return s, nil
 }
 
-// statePoolBytes is the memory for the node's state file.
-const statePoolBytes = 1 << 20
+// stateFilePoolBytes is the memory for the node's state file.
+const stateFilePoolBytes = 1 << 20
 
 func (n *Node) closeDevice() error {
 	n.device.Clear()
@@ -110,7 +110,7 @@ func (n *Node) closeDevice() error {
 // start opens the engine, if the node belongs to a cluster, and creates the state machine.
 func (n *Node) start(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
-		n.checkShards(int(state.Logs))
+		n.checkShardCountSetting(int(state.Logs))
 		err := n.readCatchupFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
 			err = n.markSuspect(err) // it has discarded acknowledged rounds, and the floor is unknown
@@ -134,24 +134,24 @@ func (n *Node) start(state replica.Persistent) error {
 	m, err := replica.New(replica.Config{
 		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank,
 		Logs: cmp.Or(n.opts.Engine.Shards, n.opts.DefaultShards, 1), LogsRequired: n.opts.Engine.Shards != 0,
-		MaxLevel: n.opts.Engine.maxLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
+		MaxLevel: n.opts.Engine.maxFeatureLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
 		QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
-		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserve()), Rand: n.opts.Random,
+		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserveBytes()), Rand: n.opts.Random,
 	}, state, n.now())
 	if err != nil {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
 	}
 	n.stateMachine, n.diverged = m, state.Diverged
 	n.disks = diskMonitor{
-		log: n.log, machine: m, cluster: &n.cluster, spaceReserve: n.opts.Engine.spaceReserve(),
-		slow: map[slowDisk]bool{},
+		log: n.log, machine: m, cluster: &n.cluster, spaceReserveBytes: n.opts.Engine.spaceReserveBytes(),
+		reportedSlowDisks: map[slowDisk]bool{},
 	}
 	n.catchupSource = catchupSource{
 		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
 		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairTogether: m.Repairs,
-		levels:         m.Levels,
-		verifiedRanges: map[verifiedRangeKey]sequenceRange{}, corruptReadRetryAt: map[receiver]time.Duration{},
-		publishLimits: map[int]uint64{},
+		featureLevelReports: m.Levels,
+		verifiedRanges:      map[verifiedRangeKey]sequenceRange{}, corruptReadRetryAt: map[receiver]time.Duration{},
+		publishBytesPerSecByLog: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
 		n.disks.updateSpace(n.now(), e.shards.Room())
@@ -168,9 +168,9 @@ func (n *Node) start(state replica.Persistent) error {
 	return nil
 }
 
-// checkShards reports a shards setting that the cluster contradicts. The node runs anyway: the setting applies only to
-// a new cluster, and stopping would cost this one a replica.
-func (n *Node) checkShards(logs int) {
+// checkShardCountSetting reports a shards setting that the cluster contradicts. The node runs anyway: the setting
+// applies only to a new cluster, and stopping would cost this one a replica.
+func (n *Node) checkShardCountSetting(logs int) {
 	if want := n.opts.Engine.Shards; want != 0 && want != logs {
 		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change; "+
 			"remove the setting or set it to the cluster's count", logevent.ShardsDiffer.Attr(),
@@ -214,8 +214,8 @@ func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logCount: logs,
-		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random, raiseLevel: n.raiseLevel,
-		clock: n.time.clock, reads: &n.reads.shared,
+		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random, raiseFeatureLevel: n.raiseFeatureLevel,
+		clock: n.time.clock, replicaReads: &n.readState.replicaReads,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
 		historyBytes: n.opts.historyBytes(), logsKnown: known,
 	}
@@ -233,7 +233,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
 		// Keep the stamp files (see package volume), so that the shard directories still match if this is interrupted.
-		set, err := n.volumes(d).read(0)
+		set, err := n.newVolumeChecker(d).read(0)
 		if err != nil {
 			return err
 		}
@@ -242,8 +242,8 @@ func (n *Node) setDamagedDataAside(reason error) error {
 	})
 }
 
-func (n *Node) volumes(d Device) volumes {
-	return volumes{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
+func (n *Node) newVolumeChecker(d Device) volumeChecker {
+	return volumeChecker{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
 }
 
 // withDevice runs f with a disk of its own.
@@ -267,7 +267,7 @@ func (n *Node) readCatchupFloors(logs int) error {
 		damaged = errors.Join(damaged, err)
 		if found {
 			l := n.logs.at(log)
-			l.floor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
+			l.catchupFloor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
 			l.catchupUnfinished = true
 		}
 	}
@@ -279,7 +279,7 @@ func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
 	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
 		l := n.logs.at(log)
-		k.catchupFloors[log], k.catchupUnfinished[log] = l.floor, l.catchupUnfinished
+		k.catchupFloors[log], k.catchupUnfinished[log] = l.catchupFloor, l.catchupUnfinished
 	}
 	return k
 }
@@ -287,7 +287,7 @@ func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
 // markLogsIncomplete marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
 func (n *Node) markLogsIncomplete(logs int) {
 	for log := range logs {
-		n.logs.at(log).incomplete = true
+		n.logs.at(log).mayLackCommittedRounds = true
 	}
 }
 

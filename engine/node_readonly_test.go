@@ -196,7 +196,7 @@ func TestNode_SteppingDownUsesUpNoAttempt(t *testing.T) {
 	})
 	n := c.nodes[leader]
 	n.runOnLoop(func() { n.stopServing(replica.StopServing{Why: replica.SteppedDown}) })
-	c.eventually("clients are sent away", func() bool { return n.serving.Load() == nil })
+	c.eventually("clients are sent away", func() bool { return n.servingEngine.Load() == nil })
 	n.ClientClosed(p.c)
 	time.Sleep(100 * time.Millisecond) // what comes of it commits
 

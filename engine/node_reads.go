@@ -17,7 +17,7 @@ const leasesUntilIsolated = 3
 
 // nodeReads decides whether a node serves reads while it does not lead, and in which role.
 type nodeReads struct {
-	shared delivery.Replica
+	replicaReads delivery.Replica
 	// lastLedAt is when this node last led with a majority, or started. It belongs to the control loop.
 	lastLedAt time.Duration
 	// leadsWithDamagedFiles is set if the node leads with damaged files, because no other can take over. It belongs to
@@ -28,33 +28,33 @@ type nodeReads struct {
 func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
 	r.lastLedAt = now
 	if len(o.Nodes) > 1 {
-		r.shared.OffloadBytes = o.OffloadBytes
+		r.replicaReads.OffloadBytes = o.OffloadBytes
 	}
 }
 
-// publishReads derives the node's role for reads from its status.
-func (n *Node) publishReads(st *NodeStatus) {
+// publishReadRole derives the node's role for reads from its status.
+func (n *Node) publishReadRole(st *NodeStatus) {
 	role, now := protocol.NodeFollowing, n.now()
 	switch {
 	case st.Serving:
-		role, n.reads.lastLedAt = protocol.NodeLeading, now
-	case now-max(n.reads.lastLedAt, n.lastHeartbeatAt) > leasesUntilIsolated*cmp.Or(n.opts.Lease, replica.DefaultLease):
+		role, n.readState.lastLedAt = protocol.NodeLeading, now
+	case now-max(n.readState.lastLedAt, n.lastHeartbeatAt) > leasesUntilIsolated*cmp.Or(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
-	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed &&
+	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposedUntilRestart &&
 		!n.logs.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
-	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadsWithDamagedFiles)
-	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
+	n.readState.replicaReads.Replaceable.Store(!n.cluster.Alone() && !n.readState.leadsWithDamagedFiles)
+	n.readState.replicaReads.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
 }
 
 // isRebuilding reports whether the log's partitions may have holes or are about to be replaced.
 func (l *logState) isRebuilding() bool { return l.catchup != nil || l.catchupUnfinished || l.repairing }
 
-// readEngine returns the engine if reads may be passed to it, or nil. Any goroutine may call it.
-func (n *Node) readEngine() *Engine {
-	if _, readable := n.reads.shared.Role(); !readable || n.Sidelined() {
+// engineForReads returns the engine if reads may be passed to it, or nil. Any goroutine may call it.
+func (n *Node) engineForReads() *Engine {
+	if _, readable := n.readState.replicaReads.Role(); !readable || n.Sidelined() {
 		return nil
 	}
 	return n.engine.Load()
@@ -75,9 +75,9 @@ type ReadStats struct {
 
 // ReadStats returns the node's figures for follower reads. Any goroutine may call it.
 func (n *Node) ReadStats() ReadStats {
-	r := &n.reads.shared
+	r := &n.readState.replicaReads
 	return ReadStats{
-		Readable: n.readEngine() != nil, FollowerBytes: r.FetchedBytes.Load(), Detached: r.Detached.Load(),
+		Readable: n.engineForReads() != nil, FollowerBytes: r.FetchedBytes.Load(), Detached: r.Detached.Load(),
 		Offloaded: r.Referred.Load(), OffloadTimeouts: r.Timeouts.Load(),
 	}
 }

@@ -19,16 +19,16 @@ const (
 	maxOpenRetry = time.Minute
 )
 
-// reopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that needs
-// the engine meanwhile. It belongs to the control loop.
-type reopener struct {
+// engineReopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that
+// needs the engine meanwhile. It belongs to the control loop.
+type engineReopener struct {
 	log     *slog.Logger
 	stepped bool
-	// deliver passes the result of an attempt to the control loop, which calls finish.
-	deliver func(*Engine, error)
+	// deliverResult passes the result of an attempt to the control loop, which calls finish.
+	deliverResult func(*Engine, error)
 
 	everOpened bool // an engine has been opened, or is being opened
-	active     bool // the engine is being opened
+	inProgress bool // the engine is being opened
 	startedAt  time.Duration
 	open       func() (*Engine, error)
 	// waitingForSpace is set if the disk was full. The next attempt is due at retryAt, after a pause of backoff.
@@ -40,25 +40,25 @@ type reopener struct {
 }
 
 // begin makes the first attempt to open the engine with open.
-func (r *reopener) begin(now time.Duration, open func() (*Engine, error)) {
-	r.everOpened, r.active, r.startedAt, r.open = true, true, now, open
+func (r *engineReopener) begin(now time.Duration, open func() (*Engine, error)) {
+	r.everOpened, r.inProgress, r.startedAt, r.open = true, true, now, open
 	r.attempt()
 }
 
-func (r *reopener) attempt() {
+func (r *engineReopener) attempt() {
 	open := r.open
 	if r.stepped {
-		r.deliver(open())
+		r.deliverResult(open())
 		return
 	}
 	go func() {
 		runtime.LockOSThread() // open uses rings of its own
-		r.deliver(open())
+		r.deliverResult(open())
 	}()
 }
 
 // retry makes another attempt if one is due.
-func (r *reopener) retry(now time.Duration) {
+func (r *engineReopener) retry(now time.Duration) {
 	if r.waitingForSpace && now >= r.retryAt {
 		r.waitingForSpace = false
 		r.attempt()
@@ -66,7 +66,7 @@ func (r *reopener) retry(now time.Duration) {
 }
 
 // finish takes the result of an attempt and reports whether it is final.
-func (r *reopener) finish(now time.Duration, err error) bool {
+func (r *engineReopener) finish(now time.Duration, err error) bool {
 	if wal.NoSpace(err) {
 		r.log.Error("cannot open the engine on a full disk; "+
 			"this node is unavailable until its data directory has free space",
@@ -75,24 +75,26 @@ func (r *reopener) finish(now time.Duration, err error) bool {
 		r.waitingForSpace, r.retryAt = true, now+r.backoff
 		return false
 	}
-	r.active, r.backoff = false, 0
+	r.inProgress, r.backoff = false, 0
 	return true
 }
 
 // opening reports whether an attempt is running.
-func (r *reopener) opening() bool { return r.active && !r.waitingForSpace }
+func (r *engineReopener) opening() bool { return r.inProgress && !r.waitingForSpace }
 
 // isStalled reports whether opening has taken so long that the disk counts as stalled.
-func (r *reopener) isStalled(now time.Duration) bool {
-	return r.active && now-r.startedAt > diskStallTimeout
+func (r *engineReopener) isStalled(now time.Duration) bool {
+	return r.inProgress && now-r.startedAt > diskStallTimeout
 }
 
-func (r *reopener) postpone(o replica.Output) { r.postponedOutputs = append(r.postponedOutputs, o) }
+func (r *engineReopener) postpone(o replica.Output) {
+	r.postponedOutputs = append(r.postponedOutputs, o)
+}
 
-func (r *reopener) whenOpen(f func()) { r.afterOpen = append(r.afterOpen, f) }
+func (r *engineReopener) whenOpen(f func()) { r.afterOpen = append(r.afterOpen, f) }
 
 // takePostponed returns and forgets the work that has waited for the engine.
-func (r *reopener) takePostponed() (afterOpen []func(), outputs []replica.Output) {
+func (r *engineReopener) takePostponed() (afterOpen []func(), outputs []replica.Output) {
 	afterOpen, outputs = r.afterOpen, r.postponedOutputs
 	r.afterOpen, r.postponedOutputs = nil, nil
 	return afterOpen, outputs
@@ -101,11 +103,11 @@ func (r *reopener) takePostponed() (afterOpen []func(), outputs []replica.Output
 // reopen closes the engine and opens a new one.
 func (n *Node) reopen(logs int) {
 	known := n.logsKnown(logs, n.reopener.everOpened)
-	n.ledEpoch, n.reads.leadsWithDamagedFiles = 0, false
+	n.ledEpoch, n.readState.leadsWithDamagedFiles = 0, false
 	n.markLogsIncomplete(logs)
 	n.catchupSource.reset()
 	old := n.engine.Swap(nil)
-	n.serving.Store(nil)
+	n.servingEngine.Store(nil)
 	var scrubbed []wal.ScrubStats // carried over, because a scrub's finding often causes the reopening
 	n.reopener.begin(n.now(), func() (*Engine, error) {
 		if err := n.closeEngine(old); err != nil {

@@ -71,7 +71,7 @@ func (n *Node) maybeBecomeSuspect() {
 			n.takeoverPossibleAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > damagedLeaderTakeoverWait {
-			n.reads.leadsWithDamagedFiles = true
+			n.readState.leadsWithDamagedFiles = true
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
@@ -118,7 +118,7 @@ func (n *Node) startRepair(e *Engine) {
 	}
 	for log := range e.shards {
 		if l := n.logs.at(log); l.repairing && l.catchup == nil {
-			l.nextFloor = l.fencedEnd
+			l.nextCatchupFloor = l.fencedEnd
 			n.stateMachine.Behind(n.now(), log)
 		}
 	}

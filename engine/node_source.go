@@ -27,11 +27,11 @@ type catchupSource struct {
 	cluster      *port.Cluster
 	historyBytes int64 // NodeOptions.HistoryBytes
 	// engine is the node's current engine. All transfers end before it is replaced.
-	engine            *atomic.Pointer[Engine]
-	ledEpoch          *replica.Epoch            // the epoch that the engine leads or led in
-	otherPeerInSync   func(replica.NodeID) bool // replica.Node.Backed
-	canRepairTogether func(replica.NodeID) bool // replica.Node.Repairs
-	levels            func(now time.Duration) [replica.MaxNodes]replica.LevelReport
+	engine              *atomic.Pointer[Engine]
+	ledEpoch            *replica.Epoch            // the epoch that the engine leads or led in
+	otherPeerInSync     func(replica.NodeID) bool // replica.Node.Backed
+	canRepairTogether   func(replica.NodeID) bool // replica.Node.Repairs
+	featureLevelReports func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*sender
 	// peerSuspectKnownAt is when heartbeats will have shown that the last node to request a repair is not a voter.
@@ -41,8 +41,8 @@ type catchupSource struct {
 	// corruptReadRetryAt postpones, for each receiver that needs records which are corrupt here, the next attempt to
 	// read them.
 	corruptReadRetryAt map[receiver]time.Duration
-	// publishLimits throttle the publishers of each log, in bytes per second; 0 is unlimited.
-	publishLimits map[int]uint64
+	// publishBytesPerSecByLog throttles the publishers of each log, in bytes per second; 0 is unlimited.
+	publishBytesPerSecByLog map[int]uint64
 }
 
 // sender is one transfer of one log to one node.
@@ -59,21 +59,21 @@ type sender struct {
 	// takesFragments is Catchup.Repair. blockedByDamage is set if a corrupt record follows the frames in sendQueue.
 	takesFragments, blockedByDamage bool
 
-	// plan lists the sequence that each stream must reach in this pass. planIndex is the entry being sent.
-	plan      []peerwire.Position
-	planIndex int
-	cut       shard.Cut
-	// rangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to check
-	// them.
-	rangesVerified bool
+	// passTargets lists the sequence that each stream must reach in this pass. passTargetIndex is the entry being sent.
+	passTargets     []peerwire.Position
+	passTargetIndex int
+	cut             shard.Cut
+	// damagedRangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to
+	// check them.
+	damagedRangesVerified bool
 	// incarnations is the table that the transfer began with; nil before it is sent.
 	incarnations *incarnation.Table
-	flow         peerwire.Flow
-	// awaitingReply is set while a reply from a shard, a store or the coordinator is pending. chunk and sendQueue wait
-	// to be sent.
-	awaitingReply bool
-	chunk         *wal.Chunk
-	sendQueue     []queuedFrame
+	flowControl  peerwire.Flow
+	// awaitsEngineReply is set while a reply from a shard, a store or the coordinator is pending. chunk and sendQueue
+	// wait to be sent.
+	awaitsEngineReply bool
+	chunk             *wal.Chunk
+	sendQueue         []queuedFrame
 	// lastPartNumber is the number given to the newest frame, which is chunk if that is set.
 	lastPartNumber uint32
 	nextStepAt     time.Duration // when to step again
@@ -87,9 +87,9 @@ type sender struct {
 	// stream, or until joinDeadline.
 	awaitsLiveStreamJoin bool
 	joinDeadline         time.Duration
-	// baseLatency is the commit latency when the transfer began.
-	baseLatency, rateAdjustedAt time.Duration
-	sentMessages, sentBytes     uint64
+	// initialCommitLatency is the commit latency when the transfer began.
+	initialCommitLatency, rateAdjustedAt time.Duration
+	sentMessages, sentBytes              uint64
 }
 
 // queuedFrame is a frame that waits for space in the flow-control window or the bulk lane.
@@ -102,15 +102,15 @@ type queuedFrame struct {
 const (
 	segmentReadBytes   = 1 << 20
 	snapshotFrameBytes = 1 << 20
-	sendPause          = 100 * time.Millisecond
+	catchupSendPause   = 100 * time.Millisecond
 )
 
 // rateAdjustInterval is how often the rate is adjusted.
 const rateAdjustInterval = 100 * time.Millisecond
 
-// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep the
-// rounds that the follower needs for the same time.
-const joinTimeout = 10 * time.Second
+// liveStreamJoinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep
+// the rounds that the follower needs for the same time.
+const liveStreamJoinTimeout = 10 * time.Second
 
 // maxSenders bounds a node's transfers: one for each log of each follower.
 const maxSenders = 2 * maxShards
@@ -136,9 +136,9 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 			return
 		}
 		s.shards, s.coord, s.peerNextSequences = e.shards, e.coord, map[wal.StreamID]uint64{}
-		_, s.baseLatency = s.shards[s.log].Traffic()
+		_, s.initialCommitLatency = s.shards[s.log].Traffic()
 		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].awaitsLiveStreamJoin {
-			s.flow = src.senders[i].flow.Again()
+			s.flowControl = src.senders[i].flowControl.Again()
 		}
 		src.senders = append(src.senders, s)
 		src.endTransfers(earlier)
@@ -166,7 +166,7 @@ func (src *catchupSource) onAck(from replica.NodeID, f *peerwire.CatchupAck) {
 	if s == nil {
 		return
 	}
-	if err := s.flow.Acked(f.Bytes); err != nil {
+	if err := s.flowControl.Acked(f.Bytes); err != nil {
 		src.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(),
 			"peer", src.cluster.Name(from), "err", err)
 		s.cancel("invalid acknowledgements")
@@ -235,7 +235,7 @@ func (s *sender) end() { s.src.endTransfers(func(o *sender) bool { return o == s
 // continueOnLoop runs f on the control loop, unless the transfer has ended.
 func (s *sender) continueOnLoop(f func()) {
 	s.src.runOnLoop(func() {
-		s.awaitingReply = false
+		s.awaitsEngineReply = false
 		if !s.done {
 			f()
 		}
@@ -251,7 +251,7 @@ func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
 // begin starts the first pass, unless the coordinator cannot supply the snapshots that end a transfer. The first frame
 // would make the receiver discard rounds for nothing.
 func (s *sender) begin() {
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	s.coord.Snapshot(s.log, func(_ coord.Snapshots, err error) {
 		s.continueOnLoop(func() {
 			if err != nil {
@@ -265,18 +265,18 @@ func (s *sender) begin() {
 
 // takeCut begins a pass up to the newest point that is in segments.
 func (s *sender) takeCut() {
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	s.shards[s.log].Cut(0, func(c shard.Cut) {
 		s.continueOnLoop(func() {
 			if c.Point.Index == 0 {
-				s.nextStepAt = s.src.now() + sendPause // writeback follows soon
+				s.nextStepAt = s.src.now() + catchupSendPause // writeback follows soon
 				return
 			}
 			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
 				s.cancel("topic ids were reused during the transfer")
 				return
 			}
-			s.cut, s.plan, s.planIndex = c, c.Partitions, 0
+			s.cut, s.passTargets, s.passTargetIndex = c, c.Partitions, 0
 		})
 	})
 }
@@ -284,20 +284,20 @@ func (s *sender) takeCut() {
 // step advances the transfer and returns when to call it again.
 func (s *sender) step(now time.Duration) (next time.Duration) {
 	if s.awaitsLiveStreamJoin {
-		if now >= s.joinDeadline || s.joined() {
+		if now >= s.joinDeadline || s.hasJoinedLiveStream() {
 			s.end()
 			return wal.Never
 		}
 		return now + rateAdjustInterval
 	}
-	for !s.awaitingReply && !s.done {
+	for !s.awaitsEngineReply && !s.done {
 		if until := max(s.nextStepAt, s.damagePauseUntil); until > now {
 			return until
 		}
 		s.nextStepAt = 0
 		if now-s.rateAdjustedAt >= rateAdjustInterval {
 			s.rateAdjustedAt = now
-			s.adjustRate(now)
+			s.adjustPublishRate(now)
 		}
 		if !s.send(now) {
 			return s.nextStepAt
@@ -310,11 +310,11 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 			s.blockedByDamage, s.damagePauseUntil = false, now+corruptReadRetryInterval
 		case !s.hasCut():
 			s.takeCut()
-		case !s.rangesVerified:
+		case !s.damagedRangesVerified:
 			s.verifyDamagedRanges()
 		case s.incarnations == nil:
 			s.sendIncarnations()
-		case s.planIndex < len(s.plan):
+		case s.passTargetIndex < len(s.passTargets):
 			s.readNext()
 		default:
 			s.finish()
@@ -323,14 +323,14 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 	return wal.Never
 }
 
-// adjustRate adapts the transfer's rate, and throttles publishers if no rate is enough.
-func (s *sender) adjustRate(now time.Duration) {
+// adjustPublishRate adapts the transfer's rate, and throttles publishers if no rate is enough.
+func (s *sender) adjustPublishRate(now time.Duration) {
 	if s.sentMessages == 0 || !s.hasCut() {
 		return
 	}
 	published, latency := s.shards[s.log].Traffic()
-	slowsCommits := latency > s.baseLatency*3/2+time.Millisecond/2
-	s.flow.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.Bytes, 0)), uint64(published), slowsCommits)
+	slowsCommits := latency > s.initialCommitLatency*3/2+time.Millisecond/2
+	s.flowControl.Progress(now, s.remainingBytes()+uint64(max(published-s.cut.Bytes, 0)), uint64(published), slowsCommits)
 	s.src.updatePublishLimit(s.log)
 }
 
@@ -338,21 +338,21 @@ func (s *sender) adjustRate(now time.Duration) {
 func (src *catchupSource) updatePublishLimit(log int) {
 	limit := uint64(0)
 	for _, s := range src.senders {
-		if l := s.flow.Limit(); s.log == log && l > 0 && (limit == 0 || l < limit) {
+		if l := s.flowControl.Limit(); s.log == log && l > 0 && (limit == 0 || l < limit) {
 			limit = l
 		}
 	}
-	if limit == src.publishLimits[log] {
+	if limit == src.publishBytesPerSecByLog[log] {
 		return
 	}
-	if src.publishLimits[log] == 0 {
+	if src.publishBytesPerSecByLog[log] == 0 {
 		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers",
 			logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
 		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(),
 			"log", log)
 	}
-	src.publishLimits[log] = limit
+	src.publishBytesPerSecByLog[log] = limit
 	if e := src.engine.Load(); e != nil {
 		e.shards[log].Throttle(limit)
 	}
@@ -364,7 +364,7 @@ func (s *sender) remainingBytes() uint64 {
 		return 0
 	}
 	records := uint64(0)
-	for _, p := range s.plan[min(s.planIndex, len(s.plan)):] {
+	for _, p := range s.passTargets[min(s.passTargetIndex, len(s.passTargets)):] {
 		if have := max(s.peerNextSequences[streamID(p.Stream)], 1); have < p.Next {
 			records += p.Next - have
 		}
@@ -376,24 +376,24 @@ func (s *sender) remainingBytes() uint64 {
 // send sends the waiting frames. If it returns false, nextStepAt says when to continue.
 func (s *sender) send(now time.Duration) bool {
 	for s.chunk != nil || len(s.sendQueue) > 0 {
-		room, wait := s.flow.Room(now)
+		room, wait := s.flowControl.Room(now)
 		if room <= 0 {
 			s.nextStepAt = now + wait
 			if wait == 0 {
-				s.nextStepAt = now + sendPause // an acknowledgement ends the pause
+				s.nextStepAt = now + catchupSendPause // an acknowledgement ends the pause
 			}
 			return false
 		}
 		if c := s.chunk; c != nil {
 			f := &peerwire.Records{
 				Part:   peerwire.Part{Transfer: s.transfer, Number: s.lastPartNumber},
-				Stream: s.plan[s.planIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
+				Stream: s.passTargets[s.passTargetIndex].Stream, First: uint64(c.First), Count: uint32(c.Count),
 			}
 			if !s.src.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
-				s.nextStepAt = now + sendPause/10
+				s.nextStepAt = now + catchupSendPause/10
 				return false
 			}
-			s.flow.Sent(len(c.Bytes()))
+			s.flowControl.Sent(len(c.Bytes()))
 			s.sentMessages, s.sentBytes = s.sentMessages+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
 			s.peerNextSequences[c.Stream] = uint64(c.Last()) + 1
 			s.chunk = nil
@@ -401,16 +401,16 @@ func (s *sender) send(now time.Duration) bool {
 		}
 		p := s.sendQueue[0]
 		if !s.src.cluster.Peers.Bulk(s.peer, p.frame, p.payload, nil) {
-			s.nextStepAt = now + sendPause/10
+			s.nextStepAt = now + catchupSendPause/10
 			return false
 		}
-		s.flow.Sent(len(p.payload))
+		s.flowControl.Sent(len(p.payload))
 		s.sendQueue = s.sendQueue[1:]
 		if len(s.sendQueue) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
 				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
 					"peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
-				s.awaitJoin()
+				s.awaitLiveStreamJoin()
 				return false
 			}
 		}
@@ -418,9 +418,9 @@ func (s *sender) send(now time.Duration) bool {
 	return true
 }
 
-// awaitJoin waits while the follower reopens its engine, which keeps it from taking rounds of any log.
-func (s *sender) awaitJoin() {
-	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.src.now()+joinTimeout
+// awaitLiveStreamJoin waits while the follower reopens its engine, which keeps it from taking rounds of any log.
+func (s *sender) awaitLiveStreamJoin() {
+	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.src.now()+liveStreamJoinTimeout
 	s.nextStepAt = s.joinDeadline
 	for i, other := range s.shards {
 		if i != s.log {
@@ -429,14 +429,14 @@ func (s *sender) awaitJoin() {
 	}
 }
 
-// joined reports whether the follower has reached the live stream.
-func (s *sender) joined() bool {
+// hasJoinedLiveStream reports whether the follower has reached the live stream.
+func (s *sender) hasJoinedLiveStream() bool {
 	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
 }
 
 const (
-	// verifyPause follows each read of verifyDamagedRanges.
-	verifyPause = 5 * time.Millisecond
+	// damagedRangeReadPause follows each read of verifyDamagedRanges.
+	damagedRangeReadPause = 5 * time.Millisecond
 	// corruptReadRetryInterval is how long to wait before reading corrupt records again.
 	corruptReadRetryInterval = 30 * time.Second
 )
@@ -449,10 +449,10 @@ const (
 // present, because its own copy may have the rest.
 func (s *sender) verifyDamagedRanges() {
 	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
-	deletes := !s.src.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.plan, rebuilds) &&
+	deletes := !s.src.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.passTargets, rebuilds) &&
 		!mutant.Is("discard-before-repair")
 	if (s.src.otherPeerInSync(s.peer) && !deletes) || (s.src.canRepairTogether(s.peer) && s.src.keepsDamagedFiles(s.peer)) {
-		s.rangesVerified = true
+		s.damagedRangesVerified = true
 		return
 	}
 	to := s.receiver
@@ -460,7 +460,7 @@ func (s *sender) verifyDamagedRanges() {
 		s.nextStepAt = until
 		return
 	}
-	for _, p := range s.plan {
+	for _, p := range s.passTargets {
 		id := streamID(p.Stream)
 		if !slices.Contains(s.cut.Damaged, id) && !s.peerNeedsFullRebuild(id) {
 			continue
@@ -475,7 +475,7 @@ func (s *sender) verifyDamagedRanges() {
 		if from >= p.Next {
 			continue
 		}
-		s.awaitingReply = true
+		s.awaitsEngineReply = true
 		s.readPartition(id, from, func(chunk *wal.Chunk, _ uint64, err error) {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
@@ -488,12 +488,12 @@ func (s *sender) verifyDamagedRanges() {
 			default:
 				s.src.verifiedRanges[key] = sequenceRange{verified.from, uint64(chunk.Last()) + 1}
 				chunk.Release()
-				s.nextStepAt = s.src.now() + verifyPause
+				s.nextStepAt = s.src.now() + damagedRangeReadPause
 			}
 		})
 		return
 	}
-	s.rangesVerified = true
+	s.damagedRangesVerified = true
 }
 
 // peerNeedsFullRebuild reports whether the follower's partition is damaged, and nothing of it has been sent.
@@ -507,7 +507,7 @@ func (s *sender) peerNeedsFullRebuild(id wal.StreamID) bool {
 const levelKeepingDamagedFiles = 4
 
 func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
-	levels := src.levels(src.now())
+	levels := src.featureLevelReports(src.now())
 	return slices.ContainsFunc(levels[:], func(r replica.LevelReport) bool {
 		return r.Node == peer && r.Supported >= levelKeepingDamagedFiles
 	})
@@ -544,14 +544,14 @@ func (s *sender) sendIncarnations() {
 
 // readNext reads the next records of the plan.
 func (s *sender) readNext() {
-	p := s.plan[s.planIndex]
+	p := s.passTargets[s.passTargetIndex]
 	id := streamID(p.Stream)
 	from := max(s.peerNextSequences[id], 1)
 	if from >= p.Next {
-		s.planIndex++
+		s.passTargetIndex++
 		return
 	}
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	s.readPartition(id, from, func(chunk *wal.Chunk, oldest uint64, err error) {
 		s.readDone(id, from, oldest, chunk, err)
 	})
@@ -564,7 +564,7 @@ func (s *sender) readPartition(id wal.StreamID, from uint64, then func(chunk *wa
 	req.Done = func(req *wal.ReadRequest) {
 		chunk, oldest, err := req.Chunk, uint64(req.Oldest), req.Err
 		s.src.runOnLoop(func() {
-			s.awaitingReply = false
+			s.awaitsEngineReply = false
 			if s.done {
 				if chunk != nil {
 					chunk.Release()
@@ -591,7 +591,7 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 	case chunk == nil && oldest > from: // the earlier records are trimmed
 		s.queueSkip(id, oldest)
 	case chunk == nil:
-		s.planIndex++ // the rest is in memory, and comes with the live stream
+		s.passTargetIndex++ // the rest is in memory, and comes with the live stream
 	default:
 		if first := uint64(chunk.First); first > from {
 			s.queueSkip(id, first)
@@ -606,7 +606,7 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 // readFragment continues after a read has failed with damage. The record may be intact although its block is not.
 // Otherwise the follower gets the intact parts, to combine them with those of other copies.
 func (s *sender) readFragment(id wal.StreamID, from uint64, damage error) {
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	accepted := s.shards[s.log].ReadFragment(id, wal.Sequence(from), func(f *wal.Fragment) {
 		s.continueOnLoop(func() { s.sendFragment(id, from, f, damage) })
 	})
@@ -616,7 +616,7 @@ func (s *sender) readFragment(id wal.StreamID, from uint64, damage error) {
 }
 
 func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, damage error) {
-	stream := s.plan[s.planIndex].Stream
+	stream := s.passTargets[s.passTargetIndex].Stream
 	if record := f.Record(); record != nil {
 		var rec wal.Record
 		wal.PeekRecord(record, &rec)
@@ -629,7 +629,9 @@ func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, dam
 	switch {
 	case !s.takesFragments:
 	case f == nil:
-		s.queueSkip(id, from) // a follower that has restarted turns to its own copy only after a frame
+		// There is no fragment to send, so send a skip that skips nothing. A restarted follower needs one frame to
+		// enter catchupReceiving. Only then does it refill the partition from its own kept segments on a retry.
+		s.queueSkip(id, from)
 	default:
 		stream.Kind = peerwire.FragmentStream
 		s.queue(&peerwire.Records{Part: s.nextPart(), Stream: stream, First: from, Count: 1}, f.Encode())
@@ -638,7 +640,7 @@ func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, dam
 
 // queueSkip advances the follower's partition to a later record.
 func (s *sender) queueSkip(id wal.StreamID, next uint64) {
-	s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: s.plan[s.planIndex].Stream, Next: next}, nil)
+	s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: s.passTargets[s.passTargetIndex].Stream, Next: next}, nil)
 	s.peerNextSequences[id] = next
 }
 
@@ -648,7 +650,7 @@ func (s *sender) readFailed(id wal.StreamID, err error) {
 	}
 	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
 		"err", err)
-	s.nextStepAt = s.src.now() + sendPause
+	s.nextStepAt = s.src.now() + catchupSendPause
 }
 
 // nextPart numbers the next frame. Frames are sent in this order.
@@ -664,7 +666,7 @@ func (s *sender) cancel(reason string) {
 
 // finish sends the snapshots if the live stream can continue from the cut, and otherwise starts another pass.
 func (s *sender) finish() {
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	point := s.cut.Point
 	s.shards[s.log].Cut(point.Index, func(c shard.Cut) {
 		s.continueOnLoop(func() {
@@ -695,7 +697,7 @@ func (s *sender) needsAnotherPass() bool {
 
 // sendSnapshots queues the coordinator's state, which is not older than the cut, and the transfer's last frame.
 func (s *sender) sendSnapshots() {
-	s.awaitingReply = true
+	s.awaitsEngineReply = true
 	s.coord.Snapshot(s.log, func(sn coord.Snapshots, err error) {
 		s.continueOnLoop(func() {
 			if err != nil {

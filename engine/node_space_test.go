@@ -55,7 +55,7 @@ func (c *trio) storedRoundBytes(id replica.NodeID) uint64 {
 // space returns what a node has last found out about its disk.
 func (c *trio) space(id replica.NodeID) replica.Space {
 	found := make(chan replica.Space, 1)
-	c.nodes[id].runOnLoop(func() { found <- c.nodes[id].disks.space })
+	c.nodes[id].runOnLoop(func() { found <- c.nodes[id].disks.localSpace })
 	return <-found
 }
 
@@ -137,7 +137,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 		n := c.nodes[small] // the callback may run after the cleanup has emptied the map
 		n.runOnLoop(func() {
 			if catching := n.logs.at(0).catchup; catching != nil {
-				catching.nextTrialAt, catching.retryAt = 0, 1 // not only once a minute
+				catching.nextTrialAt, catching.requestRetryAt = 0, 1 // not only once a minute
 			}
 		})
 	}

@@ -19,36 +19,36 @@ const shardRefusalGracePeriod = 500 * time.Millisecond
 // f runs on the control loop, at most once each time that serving stops, and must not block. Any goroutine may call
 // OnRequestsStuck.
 func (n *Node) OnRequestsStuck(f func()) {
-	n.refusalWatch.mu.Lock()
-	defer n.refusalWatch.mu.Unlock()
-	n.refusalWatch.listeners = append(n.refusalWatch.listeners, f)
+	n.refusalWatchdog.mu.Lock()
+	defer n.refusalWatchdog.mu.Unlock()
+	n.refusalWatchdog.listeners = append(n.refusalWatchdog.listeners, f)
 }
 
-// refusalWatch notices shards that fail to refuse their waiting requests.
-type refusalWatch struct {
-	pending  atomic.Int32  // shards that have yet to refuse
-	deadline time.Duration // 0 if none is awaited; belongs to the control loop
+// shardRefusalWatchdog notices shards that fail to refuse their waiting requests.
+type shardRefusalWatchdog struct {
+	shardsYetToRefuse atomic.Int32  // shards that have yet to refuse
+	deadline          time.Duration // 0 if none is awaited; belongs to the control loop
 
 	mu        sync.Mutex
 	listeners []func()
 }
 
 // begin starts the grace period of shards that were just asked to refuse their waiting requests.
-func (w *refusalWatch) begin(now time.Duration, shards shard.Set) {
+func (w *shardRefusalWatchdog) begin(now time.Duration, shards shard.Set) {
 	w.deadline = now + shardRefusalGracePeriod
-	w.pending.Add(int32(len(shards)))
+	w.shardsYetToRefuse.Add(int32(len(shards)))
 	for _, s := range shards {
-		s.AfterResponses(func() { w.pending.Add(-1) })
+		s.AfterResponses(func() { w.shardsYetToRefuse.Add(-1) })
 	}
 }
 
 // check calls the listeners if the grace period has ended with a shard still pending.
-func (w *refusalWatch) check(now time.Duration) {
+func (w *shardRefusalWatchdog) check(now time.Duration) {
 	if w.deadline == 0 || now < w.deadline {
 		return
 	}
 	w.deadline = 0
-	if w.pending.Load() == 0 {
+	if w.shardsYetToRefuse.Load() == 0 {
 		return
 	}
 	w.mu.Lock()

@@ -36,17 +36,17 @@ type leaderTransfer struct {
 	deadline time.Duration
 	// While preparing is set, the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
 	preparing bool
-	// draining is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
-	draining *Engine
+	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
+	drainingEngine *Engine
 
-	// redirect is the target, from the start of draining until a leader is known or redirectUntil.
-	redirect      atomic.Pointer[leaderAddress]
-	redirectUntil time.Duration
+	// redirectAddress is the target, from the start of draining until a leader is known or redirectUntil.
+	redirectAddress atomic.Pointer[leaderAddress]
+	redirectUntil   time.Duration
 }
 
 // leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine may call it.
 func (n *Node) leaderHint() *leaderAddress {
-	if h := n.transfer.redirect.Load(); h != nil {
+	if h := n.transfer.redirectAddress.Load(); h != nil {
 		return h
 	}
 	return n.leader.Load()
@@ -54,8 +54,8 @@ func (n *Node) leaderHint() *leaderAddress {
 
 // redirectTo starts sending clients to the target of a transfer, or stops with nil.
 func (n *Node) redirectTo(target *leaderAddress) {
-	n.reads.shared.HandingOver.Store(target != nil)
-	n.transfer.redirect.Store(target)
+	n.readState.replicaReads.HandingOver.Store(target != nil)
+	n.transfer.redirectAddress.Store(target)
 }
 
 // requestTransfer takes a TRANSFER request. Any goroutine may call it.
@@ -77,7 +77,7 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
 		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
-	case n.serving.Load() == nil || n.shutdown.begun():
+	case n.servingEngine.Load() == nil || n.shutdown.begun():
 		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.stateMachine.Serving(n.now()):
 		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
@@ -96,11 +96,11 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
-	takingOver := n.stateMachine.Nominated(now) && n.serving.Load() == nil
-	n.reads.shared.TakingOver.Store(takingOver)
+	takingOver := n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil
+	n.readState.replicaReads.TakingOver.Store(takingOver)
 	n.nomineeHeldRequests.setHolding(n, takingOver)
 	if t.target == 0 {
-		if t.redirect.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
+		if t.redirectAddress.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)
 		}
 		return false
@@ -111,19 +111,19 @@ func (n *Node) stepTransfer() (urgent bool) {
 		n.abortTransfer(notLeaderRefusal(nil))
 	case t.preparing:
 		t.awaitPreparation(n, now)
-	case t.draining == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
+	case t.drainingEngine == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
 		t.preparing, t.deadline = true, now+prepareTransferTimeout
 		n.stateMachine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
-	case t.draining == nil && err == nil:
+	case t.drainingEngine == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
-		t.draining, t.deadline = n.serving.Swap(nil), now+resignTimeout
-	case t.draining != nil && (err != nil || now >= t.deadline || (flushed && t.draining.shards.Settled())):
+		t.drainingEngine, t.deadline = n.servingEngine.Swap(nil), now+resignTimeout
+	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.drainingEngine.shards.Settled())):
 		n.finishTransfer()
 	case now >= t.deadline:
 		n.abortTransfer(n.nomineeNotReady(err))
 	}
 	n.executeOutputs()
-	return t.draining != nil
+	return t.drainingEngine != nil
 }
 
 func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
@@ -144,19 +144,19 @@ func (n *Node) finishTransfer() {
 	}
 	// Respond before the state machine's outputs are executed, because the next epoch closes this node's sessions.
 	confirmTransfer(t.client, t.req, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
-	t.target, t.client, t.draining, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
+	t.target, t.client, t.drainingEngine, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
 
 // abortTransfer ends the transfer. A node that still leads takes requests again.
 func (n *Node) abortTransfer(why *port.Refusal) {
 	t := &n.transfer
-	if leader, epoch := n.stateMachine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
-		n.serving.Store(n.engine.Load())
+	if leader, epoch := n.stateMachine.Leader(); t.drainingEngine != nil && leader == n.opts.Self && epoch == t.epoch {
+		n.servingEngine.Store(n.engine.Load())
 	}
 	n.redirectTo(nil)
 	n.stateMachine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.req, why)
-	t.target, t.client, t.draining, t.preparing = 0, nil, nil, false
+	t.target, t.client, t.drainingEngine, t.preparing = 0, nil, nil, false
 }
 
 func (n *Node) nomineeNotReady(why error) *port.Refusal {

@@ -135,32 +135,33 @@ func DefaultOptions(dir string) Options {
 
 // Bounds of the options.
 const (
-	maxShards             = volume.MaxShards
-	maxCommitInterval     = time.Millisecond // the longest that an inline write may block an event loop
-	minJournalFileBytes   = 2 << 20          // a round of many messages, and the file's header
-	maxJournalFileBytes   = 1 << 30
-	minSimulatedFileBytes = 128 << 10
-	minMemoryBytes        = 96 << 20 // a gathering and a written round of 17 MiB each, slab rounding, a cold read
-	minTailBytes          = 1 << 20
-	minStorePending       = 64 << 20
-	minScrubBytes         = 64 << 10
-	maxScrubBytes         = 16 << 30
-	minOpenFiles          = 64 // per store; the number that it uses at once
-	minSegmentMaxBytes    = 64 << 10
-	maxSegmentMaxBytes    = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
-	maxPartitionsPerTopic = 65534          // 0xFFFF is protocol.AnyPartition
+	maxShards              = volume.MaxShards
+	maxCommitInterval      = time.Millisecond // the longest that an inline write may block an event loop
+	minJournalFileBytes    = 2 << 20          // a round of many messages, and the file's header
+	maxJournalFileBytes    = 1 << 30
+	minSimulatedFileBytes  = 128 << 10
+	minMemoryBytes         = 96 << 20 // a gathering and a written round of 17 MiB each, slab rounding, a cold read
+	minTailBytes           = 1 << 20
+	minStorePendingBytes   = 64 << 20
+	minScrubBytesPerSecond = 64 << 10
+	maxScrubBytesPerSecond = 16 << 30
+	minOpenFiles           = 64 // per store; the number that it uses at once
+	minSegmentMaxBytes     = 64 << 10
+	maxSegmentMaxBytes     = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
+	maxPartitionsPerTopic  = 65534          // 0xFFFF is protocol.AnyPartition
 )
 
 // journalBytes is how large a journal may become.
 func (o *Options) journalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
 
-// spaceReserve is the default of Options.SpaceReserve. It ensures that whatever is acknowledged fits its segment later.
-const spaceReserve = 64 << 20
+// defaultSpaceReserveBytes is the default of Options.SpaceReserve. It ensures that whatever is acknowledged fits its
+// segment later.
+const defaultSpaceReserveBytes = 64 << 20
 
-func (o *Options) spaceReserve() int64 { return cmp.Or(o.SpaceReserve, spaceReserve) }
+func (o *Options) spaceReserveBytes() int64 { return cmp.Or(o.SpaceReserve, defaultSpaceReserveBytes) }
 
-// maxStorePending is how much committed data may wait for its segments before the shard stops taking publishes.
-func (o *Options) maxStorePending() int64 { return max(minStorePending, o.MemoryBytes/2) }
+// maxStorePendingBytes is how much committed data may wait for its segments before the shard stops taking publishes.
+func (o *Options) maxStorePendingBytes() int64 { return max(minStorePendingBytes, o.MemoryBytes/2) }
 
 // Validate reports every option that is out of its bounds.
 func (o *Options) Validate() error {
@@ -189,8 +190,8 @@ func (o *Options) Validate() error {
 	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
 	check(o.MemoryBytes < minMemoryBytes || (o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2),
 		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)
-	check(o.ScrubBytes == 0 || (o.ScrubBytes >= minScrubBytes && o.ScrubBytes <= maxScrubBytes),
-		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytes, int64(maxScrubBytes))
+	check(o.ScrubBytes == 0 || (o.ScrubBytes >= minScrubBytesPerSecond && o.ScrubBytes <= maxScrubBytesPerSecond),
+		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytesPerSecond, int64(maxScrubBytesPerSecond))
 	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "the scrub delay is %v and the interval %v: neither may be negative", o.ScrubAfter, o.ScrubEvery)
 	check(o.MaxOpenFiles >= 0, "the open file limit is %d: allow at least %d", o.MaxOpenFiles, minOpenFiles)
 	check(o.PartitionDefaultCount >= 1 && o.PartitionDefaultCount <= maxPartitionsPerTopic,

@@ -54,7 +54,7 @@ func (e *Engine) recover() (err error) {
 	}()
 	var epoch wal.Epoch
 	for i, s := range e.shards {
-		r, err := s.Open(e.openOptions(i), versionGuard{recovery{e.coord, i}})
+		r, err := s.Open(e.openOptions(i), recordVersionGuard{recovery{e.coord, i}})
 		if err != nil {
 			return err
 		}
@@ -114,7 +114,7 @@ func (e *Engine) recover() (err error) {
 		e.restoreUnwrittenRounds(recoveries)
 		return nil // recovery continues until this node leads
 	}
-	if err := e.persistLevel(e.coord.FeatureLevel()); err != nil {
+	if err := e.persistFeatureLevel(e.coord.FeatureLevel()); err != nil {
 		return err
 	}
 	if err := e.coord.Recovered(); err != nil {
@@ -218,7 +218,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
 			MaxOpenFiles: e.openFilesPerStore(),
 			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
-			Budgets:  e.budgets[i],
+			Budgets:  e.backgroundIOBudgets[i],
 			FindGaps: true, ScrubJournal: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
 		},
 		Now: e.now,
@@ -228,7 +228,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	}
 	e.opts.configureWriteOnce(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
-		o.Store.MaxFileRanges, o.Store.Lender = maxFileRanges, e.opts.FileLender
+		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender
 	}
 	if o.Store.ScrubBytes == 0 {
 		o.Store.ScrubBytes = -1

@@ -90,17 +90,17 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	return dirsync.Sync(dir)
 }
 
-// checkRestore refuses a data directory whose restore has not finished.
-func (o *Options) checkRestore() error {
+// checkRestoreComplete refuses a data directory whose restore has not finished.
+func (o *Options) checkRestoreComplete() error {
 	if o.Stepped || !RestoreDir(o.DataDir).Incomplete() {
 		return nil
 	}
 	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
 }
 
-// reportRestored logs the first election of a restored cluster in place of logEvent, and reports whether it did. That
-// election is among suspects, but nothing is lost.
-func (n *Node) reportRestored(o replica.Event) bool {
+// logElectionAfterRestore logs the first election of a restored cluster in place of logEvent, and reports whether it
+// did. That election is among suspects, but nothing is lost.
+func (n *Node) logElectionAfterRestore(o replica.Event) bool {
 	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false
 	}
@@ -112,8 +112,8 @@ func (n *Node) reportRestored(o replica.Event) bool {
 	return true
 }
 
-// freshlyRestored reports whether the node has not voted in a cluster of three since its restore. It is a suspect then
-// without any damage.
+// freshlyRestored reports whether the node was restored from a backup and has not become a voter since, so that its
+// RestoreReceipt still exists. Such a node is marked suspect because of the restore, not because its data is damaged.
 func (n *Node) freshlyRestored() bool {
 	if n.opts.Engine.Stepped {
 		return false

@@ -11,9 +11,9 @@ const (
 	maxWriteOnceWindowBytes = 128 << 20
 	// busyPartitionBytes is the least that a partition must receive in one window to get a segment of its own.
 	busyPartitionBytes = 8 << 20
-	// largeRunBytes is the average size of a partition's records in a round above which an extra write per round costs
-	// less than writing the records twice.
-	largeRunBytes = 128 << 10
+	// writeOnceMinRunBytes is the average size of a partition's records in a round above which an extra write per round
+	// costs less than writing the records twice.
+	writeOnceMinRunBytes = 128 << 10
 	// minBusyPartitionPercent of a window must belong to busy partitions, because the rest is written back in one
 	// burst.
 	minBusyPartitionPercent = 75
@@ -26,7 +26,7 @@ const (
 func (o *Options) configureWriteOnce(open *wal.OpenOptions) {
 	r := wal.RunOptions{
 		WindowBytes: min(o.MemoryBytes/4, maxWriteOnceWindowBytes),
-		BusyBytes:   busyPartitionBytes, RunBytes: largeRunBytes, BusyPercent: minBusyPartitionPercent,
+		BusyBytes:   busyPartitionBytes, RunBytes: writeOnceMinRunBytes, BusyPercent: minBusyPartitionPercent,
 	}
 	if o.TinyRuns {
 		r = wal.RunOptions{WindowBytes: 256 << 10, BusyBytes: 256, RunBytes: 1}

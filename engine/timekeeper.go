@@ -43,7 +43,7 @@ type timekeeper struct {
 	clock        *wallclock.Clock
 	log          *slog.Logger
 	store        timeStore
-	futureTopics futureTopics
+	futureTopics futureTimestampScanner
 	latestStatus atomic.Pointer[wallclock.Status]
 	// clustered is set if the broker has peers.
 	clustered bool
@@ -54,16 +54,16 @@ type timekeeper struct {
 	wake chan struct{}
 
 	// Owned by the goroutine that ticks.
-	tickAt, scanAt, saveAt time.Duration
-	saved                  wallclock.Status // at the last save
-	loggedSteps            time.Duration    // the part of Status.Stepped that has been logged
+	nextTickAt, nextFutureTopicScanAt, nextSaveAt time.Duration
+	lastSavedStatus                               wallclock.Status // at the last save
+	loggedClockSteps                              time.Duration    // the part of Status.Stepped that has been logged
 
 	cancel context.CancelFunc // nil until start
 	done   chan struct{}
 }
 
 func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
-	k := &timekeeper{log: log, futureTopics: futureTopics{log: log}, stepped: o.Stepped, wake: make(chan struct{}, 1)}
+	k := &timekeeper{log: log, futureTopics: futureTimestampScanner{log: log}, stepped: o.Stepped, wake: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if c := o.Clock; c != nil {
 		bootID = ""
@@ -79,11 +79,11 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 	}
 	last := k.store.load()
 	if last == nil && o.Clock == nil { // the times of files say nothing about another clock
-		last = o.estimateLastTime()
+		last = o.estimateLastWriteTime()
 	}
 	if last != nil {
 		for _, s := range last.Steps {
-			k.loggedSteps += s.Size // an earlier process has logged these
+			k.loggedClockSteps += s.Size // an earlier process has logged these
 		}
 	}
 	k.clock = wallclock.New(source, bootID, last)
@@ -121,11 +121,11 @@ func (k *timekeeper) start(engine func() *Engine) {
 
 // saveIfDue stores the time regularly, and whenever its state has changed.
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
-	changed := st.Stepped != k.saved.Stepped || st.Confirmed != k.saved.Confirmed || st.InUse != k.saved.InUse ||
-		skewChanged(st, k.saved)
-	if (changed || now >= k.saveAt) && k.hasTimeWorthSaving(st) {
+	changed := st.Stepped != k.lastSavedStatus.Stepped || st.Confirmed != k.lastSavedStatus.Confirmed || st.InUse != k.lastSavedStatus.InUse ||
+		skewChanged(st, k.lastSavedStatus)
+	if (changed || now >= k.nextSaveAt) && k.hasTimeWorthSaving(st) {
 		k.store.save(k.clock.Record())
-		k.saved, k.saveAt = st, now+saveTimeEvery
+		k.lastSavedStatus, k.nextSaveAt = st, now+saveTimeEvery
 	}
 }
 
@@ -151,7 +151,7 @@ func (k *timekeeper) stop(ctx context.Context) {
 // tickSoon brings the next tick forward. Only a node's control loop calls it.
 func (k *timekeeper) tickSoon() {
 	if k.stepped {
-		k.tickAt = 0
+		k.nextTickAt = 0
 		return
 	}
 	select {
@@ -162,8 +162,8 @@ func (k *timekeeper) tickSoon() {
 
 // tickIfDue ticks a stepped engine's clock every wallclock.Interval.
 func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
-	if now >= k.tickAt {
-		k.tickAt = now + wallclock.Interval
+	if now >= k.nextTickAt {
+		k.nextTickAt = now + wallclock.Interval
 		k.saveIfDue(now, k.tick(now, e))
 	}
 }
@@ -175,14 +175,14 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
 		return st // the peers may yet correct the time, and confirm the length of the stop
 	}
-	if step := st.Stepped - k.loggedSteps; step > 0 {
+	if step := st.Stepped - k.loggedClockSteps; step > 0 {
 		k.log.Warn("the time has advanced by a long stop or a clock step; "+
 			"that does not count toward the age of data for one retention period",
 			logevent.ClockStepped.Attr(), "by", step.Round(time.Second))
 	}
-	k.loggedSteps = st.Stepped
-	if e != nil && now >= k.scanAt {
-		k.scanAt = now + futureTimestampScanInterval
+	k.loggedClockSteps = st.Stepped
+	if e != nil && now >= k.nextFutureTopicScanAt {
+		k.nextFutureTopicScanAt = now + futureTimestampScanInterval
 		k.futureTopics.scan(e)
 	}
 	return st

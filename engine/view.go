@@ -44,7 +44,7 @@ func (e *Engine) View() View {
 // View is Engine.View for a cluster node, whatever its role.
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
-	v := View{Engine: n.serving.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
+	v := View{Engine: n.servingEngine.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
 	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.time.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()

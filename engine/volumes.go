@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// volumes checks and stamps the shard directories of a broker that is opening; see package volume.
-type volumes struct {
+// volumeChecker checks and stamps the shard directories of a broker that is opening; see package volume.
+type volumeChecker struct {
 	opts *Options
 	log  *slog.Logger
 	disk Device
@@ -24,7 +24,7 @@ type volumes struct {
 }
 
 // withVolumes runs f with a disk of its own.
-func (e *Engine) withVolumes(f func(volumes) error) error {
+func (e *Engine) withVolumes(f func(volumeChecker) error) error {
 	runtime.LockOSThread() // a ring belongs to one thread
 	defer runtime.UnlockOSThread()
 	d, err := e.openDevice()
@@ -32,14 +32,14 @@ func (e *Engine) withVolumes(f func(volumes) error) error {
 		return err
 	}
 	c := e.opts.cluster
-	return errors.Join(f(volumes{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
+	return errors.Join(f(volumeChecker{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
 }
 
-func (v volumes) read(shards int) (*volume.Set, error) {
+func (v volumeChecker) read(shards int) (*volume.Set, error) {
 	return volume.Read(deviceFS{v.disk, v.opts.Heap, v.opts.Stepped}, v.opts.DataDir, shards)
 }
 
-func (v volumes) readChecked(shards int) (*volume.Set, error) {
+func (v volumeChecker) readChecked(shards int) (*volume.Set, error) {
 	set, err := v.read(shards)
 	if err != nil {
 		return nil, err
@@ -48,13 +48,13 @@ func (v volumes) readChecked(shards int) (*volume.Set, error) {
 }
 
 // check refuses directories that do not belong together, and writes nothing. shards is 0 if it is not known yet.
-func (v volumes) check(shards int) error {
+func (v volumeChecker) check(shards int) error {
 	_, err := v.readChecked(shards)
 	return err
 }
 
 // checkRecoverAndStamp checks the directories, runs recovery, and then renews their stamps.
-func (v volumes) checkRecoverAndStamp(shards int, recovery func() error) error {
+func (v volumeChecker) checkRecoverAndStamp(shards int, recovery func() error) error {
 	set, err := v.readChecked(shards)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (v volumes) checkRecoverAndStamp(shards int, recovery func() error) error {
 	return nil
 }
 
-func (v volumes) random() func() uint64 {
+func (v volumeChecker) random() func() uint64 {
 	if v.opts.Stepped {
 		return rand.New(rand.NewPCG(v.opts.Seed, 0)).Uint64
 	}
@@ -91,7 +91,7 @@ func (v volumes) random() func() uint64 {
 }
 
 // hasRecords reports whether the first shard has stored anything, which it does only once all shards have been opened.
-func (v volumes) hasRecords() bool {
+func (v volumeChecker) hasRecords() bool {
 	errFound := errors.New("found")
 	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
 		err := wal.Inspect(path, func(f wal.Finding) error {
@@ -129,14 +129,14 @@ func (f deviceFS) Create(path string) error {
 	if err != nil {
 		return err
 	}
-	if err = f.writeNote(op.FD); wal.NoSpace(err) {
+	if err = f.writeVolumeNote(op.FD); wal.NoSpace(err) {
 		err = nil // only the name counts
 	}
 	return errors.Join(err, f.runDiskOp(ring.Op{Kind: ring.Close, FD: op.FD}))
 }
 
-func (f deviceFS) writeNote(fd int) error {
-	pool := ring.NewPoolFrom(f.heap, statePoolBytes)
+func (f deviceFS) writeVolumeNote(fd int) error {
+	pool := ring.NewPoolFrom(f.heap, stateFilePoolBytes)
 	defer pool.Retire()
 	slab := pool.Get(ring.BlockSize)
 	if slab == nil {

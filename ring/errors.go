@@ -34,7 +34,7 @@ func (e *OpError) Error() string {
 	if e.Path2 != "" && e.Kind != Mkdir {
 		subject += " to " + e.Path2
 	}
-	if e.Kind.hasRange() {
+	if e.Kind.hasByteRange() {
 		return fmt.Sprintf("%v %s, %d bytes at offset %d: %v", e.Kind, subject, e.Len, e.Off, e.Err)
 	}
 	return fmt.Sprintf("%v %s: %v", e.Kind, subject, e.Err)
@@ -69,11 +69,11 @@ func (k Kind) String() string {
 
 func (k Kind) valid() bool { return k >= Read && k <= Link }
 
-// isData reports whether k is a data operation, which goes through io_uring if that is in use.
-func (k Kind) isData() bool { return k >= Read && k <= Sync }
+// isDataOp reports whether k is a data operation, which goes through io_uring if that is in use.
+func (k Kind) isDataOp() bool { return k >= Read && k <= Sync }
 
-// runsOnOwner reports whether k is so quick that it runs on the owner's thread instead of a worker.
-func (k Kind) runsOnOwner() bool { return k == Cached || k == Uncache }
+// runsOnOwnerThread reports whether k is so quick that it runs on the owner's thread instead of a worker.
+func (k Kind) runsOnOwnerThread() bool { return k == Cached || k == Uncache }
 
-// hasRange reports whether operations of kind k have an offset and a length.
-func (k Kind) hasRange() bool { return k == Read || k == Write || k == WriteSync || k == Allocate }
+// hasByteRange reports whether operations of kind k have an offset and a length.
+func (k Kind) hasByteRange() bool { return k == Read || k == Write || k == WriteSync || k == Allocate }

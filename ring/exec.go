@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxTransfer is the most bytes one system call is asked to move. The kernel stops at 2 GiB less a page.
-	maxTransfer = 1 << 30
+	// maxTransferBytes is the most bytes one system call is asked to move. The kernel stops at 2 GiB less a page.
+	maxTransferBytes = 1 << 30
 	// maxRetries is how often an operation is retried after EINTR or EAGAIN before it fails with that error.
 	maxRetries = 128
 
@@ -22,24 +22,25 @@ const (
 	dirMode  = 0o750
 )
 
-// nextPart returns where the next transfer of a data operation starts, relative to Off and Buf, and its length.
+// nextTransferRange returns where the next transfer of a data operation starts, relative to Off and Buf, and its
+// length.
 //
 // A short read resumes at a block boundary, even if that repeats some bytes. A direct read at an unaligned end of file
 // would fail instead of reporting that the file ends.
-func (op *Op) nextPart() (start, length int) {
-	start = op.transferred
+func (op *Op) nextTransferRange() (start, length int) {
+	start = op.transferredBytes
 	if op.Kind == Read {
 		start &^= BlockSize - 1
 	}
 	if op.Inline && op.Kind == Write {
-		return start, min(len(op.Buf)-start, yieldBytes)
+		return start, min(len(op.Buf)-start, bytesBetweenYields)
 	}
-	return start, min(len(op.Buf)-start, maxTransfer)
+	return start, min(len(op.Buf)-start, maxTransferBytes)
 }
 
-// advance records the result of a transfer that began at start: n bytes moved, or err. It reports whether the operation
-// has ended. If not, the caller transfers the next part.
-func (op *Op) advance(start, n int, err error) (ended bool) {
+// recordTransfer records the result of a transfer that began at start: n bytes moved, or err. It reports whether the
+// operation has ended. If not, the caller transfers the next part.
+func (op *Op) recordTransfer(start, n int, err error) (ended bool) {
 	switch {
 	case err == nil:
 	case op.Kind != Sync && (errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN)) && op.retries < maxRetries:
@@ -48,18 +49,18 @@ func (op *Op) advance(start, n int, err error) (ended bool) {
 		op.retries++
 		return false
 	default:
-		op.N = op.transferred
+		op.N = op.transferredBytes
 		op.Err = opError(op, err)
 		return true
 	}
 	if op.Kind == Sync {
 		return true
 	}
-	moved := start+n > op.transferred
-	op.transferred = max(op.transferred, start+n)
-	op.N = op.transferred
+	moved := start+n > op.transferredBytes
+	op.transferredBytes = max(op.transferredBytes, start+n)
+	op.N = op.transferredBytes
 	switch {
-	case op.transferred == len(op.Buf):
+	case op.transferredBytes == len(op.Buf):
 		return true
 	case moved:
 		return false
@@ -69,14 +70,14 @@ func (op *Op) advance(start, n int, err error) (ended bool) {
 	return true // a read that got nothing new is at the end of the file
 }
 
-// transfer runs a data operation with ordinary system calls and fills in its result.
-func transfer(op *Op, c *counters) {
+// runDataOp runs a data operation with ordinary system calls and fills in its result.
+func runDataOp(op *Op, c *counters) {
 	if modelBuild && op.Kind.flushes() {
-		modelTransfer(op, c, modelFlush)
+		modelTransfer(op, c, modelFlushTime)
 		return
 	}
 	for {
-		start, length := op.nextPart()
+		start, length := op.nextTransferRange()
 		buf := op.Buf[start : start+length]
 		off := op.Off + int64(start)
 		var n int
@@ -92,7 +93,7 @@ func transfer(op *Op, c *counters) {
 		default:
 			err = unix.Fdatasync(op.FD)
 		}
-		if op.advance(start, n, err) {
+		if op.recordTransfer(start, n, err) {
 			return
 		}
 		if op.Inline && op.Kind == Write {
@@ -115,9 +116,9 @@ func pwriteSync(fd int, buf []byte, off int64) (int, error) {
 	return n, unix.Fdatasync(fd)
 }
 
-// fileOp runs a file-system operation and fills in its result. It calls refused if the file system does not support
-// O_DIRECT.
-func fileOp(op *Op, refused func(path string)) {
+// runFileSystemOp runs a file-system operation and fills in its result. It calls refused if the file system does not
+// support O_DIRECT.
+func runFileSystemOp(op *Op, refused func(path string)) {
 	var err error
 	switch op.Kind {
 	case Open:
@@ -182,7 +183,7 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 	if modelBuild {
 		return fd, true, nil // direct I/O would add the real device's latency
 	}
-	if !directAligned(fd) {
+	if !blockSizeSuitsDirectIO(fd) {
 		refused(path)
 		return fd, false, nil
 	}
@@ -205,9 +206,9 @@ func openWithRetry(path string, mode int) (fd int, err error) {
 	return fd, err
 }
 
-// directAligned reports whether BlockSize is enough alignment for direct I/O on fd. It assumes so if the kernel (before
-// Linux 6.1) or the file system does not report its requirements.
-func directAligned(fd int) bool {
+// blockSizeSuitsDirectIO reports whether BlockSize is enough alignment for direct I/O on fd. It assumes so if the
+// kernel (before Linux 6.1) or the file system does not report its requirements.
+func blockSizeSuitsDirectIO(fd int) bool {
 	var st unix.Statx_t
 	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &st)
 	if err != nil || st.Mask&unix.STATX_DIOALIGN == 0 {

@@ -12,7 +12,7 @@ import (
 type Heap struct {
 	mu sync.Mutex
 	// free holds the unused buffers and inUse those that pools have, by size class.
-	free, inUse [slabClasses][][]byte
+	free, inUse [numSlabClasses][][]byte
 }
 
 // Reclaim takes back all memory given to pools. Those pools and their slabs must not be used afterwards.

@@ -19,7 +19,7 @@ func init() {
 		fmt.Fprintf(os.Stderr, "MORTARMQ_MODEL_FLUSH is %q: use a duration from 0 to 1m, such as 500us\n", text)
 		os.Exit(2)
 	}
-	modelFlush = d
+	modelFlushTime = d
 	fmt.Fprintf(os.Stderr, "WARNING: MODELLED DISK, NOTHING IS DURABLE. This binary was built with the tag modeldisk, "+
 		"which replaces every flush with a delay of %v. Use it only for benchmarks.\n", d)
 }

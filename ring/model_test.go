@@ -32,7 +32,7 @@ func TestModel_FlushesTakeTheirTimeInParallel(t *testing.T) {
 	for i := range 3 {
 		r.Submit(write(i))
 	}
-	if left := time.Until(model.due[2]); left > takes {
+	if left := time.Until(model.completionTimes[2]); left > takes {
 		t.Errorf("the last write waits for the others: %v", left)
 	}
 	for r.InFlight() > 0 {

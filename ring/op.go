@@ -105,10 +105,10 @@ type Op struct {
 	// Names is the result of ReadDir.
 	Names []string
 
-	// Only the ring uses the remaining fields. transferred counts the bytes moved so far, and retries the interrupted
-	// attempts. next links the list that the operation is in. inFlight is set from Submit until Done.
-	transferred int
-	retries     int
-	next        *Op
-	inFlight    bool
+	// Only the ring uses the remaining fields. transferredBytes counts the bytes moved so far, and retries the
+	// interrupted attempts. next links the list that the operation is in. inFlight is set from Submit until Done.
+	transferredBytes int
+	retries          int
+	next             *Op
+	inFlight         bool
 }

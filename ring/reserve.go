@@ -35,29 +35,31 @@ func (p *Pool) Reserve(initialBytes, spareBytes int64) {
 	p.mu.Lock()
 	p.reserve = r
 	p.mu.Unlock()
-	p.refill()
+	p.refillReserve()
 	p.mu.Lock()
-	r.minPoolBytes = min(initialBytes, p.maxCached)
+	r.minPoolBytes = min(initialBytes, p.maxCachedBytes)
 	p.mu.Unlock()
 	go func() {
 		defer close(r.done)
-		runInBackground()
-		p.refill()
+		useBackgroundScheduling()
+		p.refillReserve()
 		for range r.refillWanted {
-			p.refill()
+			p.refillReserve()
 		}
 	}()
 }
 
-// reserveLow reports whether the reserve lacks a page that the limit allows. The caller holds mu.
-func (p *Pool) reserveLow() bool {
-	r, grown := p.reserve, p.mapped+hugePageSize
-	return r != nil && grown <= p.limit && (len(p.free[hugeClass]) < r.targetPages || grown <= r.minPoolBytes)
+// reserveNeedsPage reports whether to map another huge page: the pool has fewer than targetPages unused ones, or is a
+// page or more below minPoolBytes. It is false without a reserve, or if the page would exceed the pool's limit. The
+// caller holds mu.
+func (p *Pool) reserveNeedsPage() bool {
+	r, grown := p.reserve, p.mappedBytes+hugePageSize
+	return r != nil && grown <= p.limitBytes && (len(p.free[hugePageClass]) < r.targetPages || grown <= r.minPoolBytes)
 }
 
 // wakeReserve starts a refill if one is needed. The caller holds mu.
 func (p *Pool) wakeReserve() {
-	if p.reserveLow() {
+	if p.reserveNeedsPage() {
 		select {
 		case p.reserve.refillWanted <- struct{}{}:
 		default:
@@ -65,12 +67,12 @@ func (p *Pool) wakeReserve() {
 	}
 }
 
-// refill adds pages until the reserve is full, the limit is reached or the kernel refuses.
-func (p *Pool) refill() {
+// refillReserve adds pages until the reserve is full, the limit is reached or the kernel refuses.
+func (p *Pool) refillReserve() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.reserveLow() {
-		p.mapped += hugePageSize
+	for p.reserveNeedsPage() {
+		p.mappedBytes += hugePageSize
 		p.mu.Unlock()
 		mem, err := mapMemory(hugePageSize)
 		if err == nil {
@@ -78,11 +80,11 @@ func (p *Pool) refill() {
 		}
 		p.mu.Lock()
 		if err != nil {
-			p.mapped -= hugePageSize
+			p.mappedBytes -= hugePageSize
 			return
 		}
-		p.cached += hugePageSize
-		p.free[hugeClass] = append(p.free[hugeClass], &Slab{pool: p, mem: mem, class: hugeClass})
+		p.cachedBytes += hugePageSize
+		p.free[hugePageClass] = append(p.free[hugePageClass], &Slab{pool: p, mem: mem, class: hugePageClass})
 	}
 }
 
@@ -102,10 +104,10 @@ func (p *Pool) stopReserve() {
 // longer slice.
 const backgroundTimeSlice = 100 * time.Millisecond
 
-// runInBackground gives the calling goroutine a thread that lets waking threads go first but keeps its fair share of
-// the CPU. The thread ends with the goroutine. SCHED_IDLE would be unsafe: a busy machine could starve the thread while
-// it holds the pool's mutex or the kernel's mmap lock, or while the garbage collector waits for it.
-func runInBackground() {
+// useBackgroundScheduling gives the calling goroutine a thread that lets waking threads go first but keeps its fair
+// share of the CPU. The thread ends with the goroutine. SCHED_IDLE would be unsafe: a busy machine could starve the
+// thread while it holds the pool's mutex or the kernel's mmap lock, or while the garbage collector waits for it.
+func useBackgroundScheduling() {
 	runtime.LockOSThread()
 	if attr, err := unix.SchedGetAttr(0, 0); err == nil && attr.Policy == unix.SCHED_NORMAL {
 		attr.Policy, attr.Runtime = unix.SCHED_BATCH, uint64(backgroundTimeSlice)

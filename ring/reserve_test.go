@@ -33,8 +33,8 @@ func awaitCached(t *testing.T, p *Pool, n int64) {
 	await.Until(t, "the pool has its reserve", func() error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.cached < n {
-			return fmt.Errorf("%d of %d bytes", p.cached, n)
+		if p.cachedBytes < n {
+			return fmt.Errorf("%d of %d bytes", p.cachedBytes, n)
 		}
 		return nil
 	})
@@ -53,7 +53,7 @@ func TestReserve_SlabsOfAGrowingPoolAreResident(t *testing.T) {
 	defer p.Retire()
 	p.Reserve(0, hugePageSize)
 	for range 4 {
-		for size := minPiece; size <= hugePageSize; size *= 2 {
+		for size := minPieceBytes; size <= hugePageSize; size *= 2 {
 			s := slab(t, p, size)
 			defer s.Release()
 			if n := absentPages(t, s.Bytes()); n != 0 {
@@ -94,7 +94,7 @@ func TestReserve_RetireUnderLoadReturnsAllMemory(t *testing.T) {
 	p := NewPool(16 << 20)
 	p.Reserve(4<<20, 4<<20)
 	var wg sync.WaitGroup
-	for _, size := range []int{MinSlab, minPiece, hugePageSize, 8 << 20} {
+	for _, size := range []int{MinSlab, minPieceBytes, hugePageSize, 8 << 20} {
 		wg.Go(func() {
 			for i := range 20 {
 				if s := p.Get(size); s != nil {

@@ -48,15 +48,15 @@ const (
 )
 
 const (
-	defaultEntries = 256
-	minEntries     = 8
-	maxEntries     = 4096
+	defaultRingEntries = 256
+	minRingEntries     = 8
+	maxRingEntries     = 4096
 
 	defaultWorkers = 8
 	maxWorkers     = 256
-	// fileWorkers bounds the goroutines for file-system operations. They are separate from the data workers so that a
-	// slow directory never delays a write.
-	fileWorkers = 8
+	// maxFileWorkers bounds the goroutines for file-system operations. They are separate from the data workers so that
+	// a slow directory never delays a write.
+	maxFileWorkers = 8
 )
 
 // Options configures New. The zero value is usable.
@@ -74,9 +74,9 @@ type Options struct {
 
 func (o *Options) normalize() {
 	if o.Entries <= 0 {
-		o.Entries = defaultEntries
+		o.Entries = defaultRingEntries
 	}
-	o.Entries = ceilPow2(min(max(o.Entries, minEntries), maxEntries))
+	o.Entries = ceilPow2(min(max(o.Entries, minRingEntries), maxRingEntries))
 	if o.Workers <= 0 {
 		o.Workers = defaultWorkers
 	}
@@ -106,29 +106,29 @@ type backend interface {
 
 // Ring runs operations for its owner. See the package comment for which goroutine may call what.
 type Ring struct {
-	backend       backend
-	backendReason string
-	log           *slog.Logger
-	fileWorkers   *workers
-	workerDone    completionQueue
-	stats         counters
+	backend           backend
+	backendReason     string
+	log               *slog.Logger
+	fileWorkers       *workers
+	workerCompletions completionQueue
+	stats             counters
 
 	// Only the owner's goroutine uses these fields.
-	localDone opList // finished outside the backend; Done has yet to run
-	inlineOps opList // operations to run inside the next Poll or Wait
-	inflight  int
-	err       error
-	reaping   bool
-	closing   bool
-	closed    bool
+	localCompletions opList // finished outside the backend; Done has yet to run
+	inlineOps        opList // operations to run inside the next Poll or Wait
+	opsInFlight      int
+	err              error
+	reaping          bool
+	closing          bool
+	closed           bool
 
 	// wakeRequested is set by Wake and cleared when Wait returns. The owner sets sleeping before its last check for
 	// work; other goroutines add work first and then check sleeping. One side therefore always sees the other, so no
-	// wake-up is lost, and Wake costs no system call while the owner is awake. signallers counts the goroutines that
-	// are signalling the backend, whose descriptors Close must keep open until they are done.
-	wakeRequested atomic.Bool
-	sleeping      atomic.Bool
-	signallers    atomic.Int32
+	// wake-up is lost, and Wake costs no system call while the owner is awake. signalsInProgress counts the goroutines
+	// that are signalling the backend, whose descriptors Close must keep open until they are done.
+	wakeRequested     atomic.Bool
+	sleeping          atomic.Bool
+	signalsInProgress atomic.Int32
 
 	logDirectRefusedOnce sync.Once
 }
@@ -141,14 +141,14 @@ func New(opts Options) (*Ring, error) { return newRing(opts, newUring) }
 func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)) (*Ring, error) {
 	opts.normalize()
 	r := &Ring{log: opts.Logger}
-	r.fileWorkers = newWorkers(fileWorkers, r.runFile)
+	r.fileWorkers = newWorkers(maxFileWorkers, r.runOnFileWorker)
 	switch opts.Backend {
 	case Auto, Uring:
 		b, err := makeUring(opts.Entries, r)
 		if err == nil {
 			r.backend = b
 			if modelBuild { // the pread backend gets the model from transfer
-				r.backend = &modelBackend{backend: b, r: r, flushTime: modelFlush}
+				r.backend = &modelBackend{backend: b, r: r, flushTime: modelFlushTime}
 			}
 			return r, nil
 		}
@@ -162,7 +162,7 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 	default:
 		return nil, fmt.Errorf("ring: unknown backend %d", opts.Backend)
 	}
-	r.backend = newPread(opts.Workers, r.runData)
+	r.backend = newPread(opts.Workers, r.runOnDataWorker)
 	return r, nil
 }
 
@@ -176,7 +176,7 @@ func (r *Ring) Reason() string { return r.backendReason }
 func (r *Ring) Stats() Stats { return r.stats.snapshot() }
 
 // InFlight returns the number of operations submitted whose Done hasn't run yet.
-func (r *Ring) InFlight() int { return r.inflight }
+func (r *Ring) InFlight() int { return r.opsInFlight }
 
 // Submit takes ownership of op until its Done runs. It never blocks, and does not limit the number of operations. The
 // kernel may not see op until the next Poll, Wait or Flush, so that several operations share a system call. Every
@@ -190,17 +190,17 @@ func (r *Ring) Submit(op *Op) {
 	}
 	op.inFlight = true
 	op.N, op.Err, op.Direct, op.Names = 0, nil, false, nil
-	op.transferred, op.retries = 0, 0
-	r.inflight++
+	op.transferredBytes, op.retries = 0, 0
+	r.opsInFlight++
 	switch {
 	case r.closing:
 		r.fail(op, ErrClosed)
 	case !op.Kind.valid() || op.Off < 0:
 		// A negative offset must not reach io_uring, which takes -1 to mean the file's current position.
 		r.fail(op, unix.EINVAL)
-	case op.Kind.isData() && op.Inline, op.Kind.runsOnOwner():
+	case op.Kind.isDataOp() && op.Inline, op.Kind.runsOnOwnerThread():
 		r.inlineOps.push(op)
-	case op.Kind.isData():
+	case op.Kind.isDataOp():
 		r.backend.submit(op)
 	default:
 		r.fileWorkers.submit(op)
@@ -210,15 +210,15 @@ func (r *Ring) Submit(op *Op) {
 // fail makes op complete with an error at the next Poll or Wait.
 func (r *Ring) fail(op *Op, cause error) {
 	op.Err = opError(op, cause)
-	r.localDone.push(op)
+	r.localCompletions.push(op)
 }
 
 // complete records a finished operation and runs its Done.
 func (r *Ring) complete(op *Op) {
-	r.inflight--
+	r.opsInFlight--
 	op.inFlight = false
-	if op.Kind.isData() {
-		r.stats.count(op)
+	if op.Kind.isDataOp() {
+		r.stats.countCompletedOp(op)
 	}
 	op.Done(op)
 }
@@ -226,12 +226,12 @@ func (r *Ring) complete(op *Op) {
 // Execute runs a data operation and its Done synchronously, with ordinary system calls. Any goroutine may call it,
 // because it does not touch the ring's queues. The ring must not be closed meanwhile.
 func (r *Ring) Execute(op *Op) {
-	if op.Done == nil || op.inFlight || !op.Kind.isData() {
+	if op.Done == nil || op.inFlight || !op.Kind.isDataOp() {
 		panic("ring: Execute of an Op that is in flight, has no Done or moves no data")
 	}
-	op.N, op.Err, op.transferred, op.retries = 0, nil, 0, 0
-	transfer(op, &r.stats)
-	r.stats.count(op)
+	op.N, op.Err, op.transferredBytes, op.retries = 0, nil, 0, 0
+	runDataOp(op, &r.stats)
+	r.stats.countCompletedOp(op)
 	op.Done(op)
 }
 
@@ -281,7 +281,7 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 			return 0, r.err
 		}
 		r.sleeping.Store(true)
-		if !r.wakeRequested.Load() && !r.workerDone.nonEmpty.Load() {
+		if !r.wakeRequested.Load() && !r.workerCompletions.nonEmpty.Load() {
 			r.err = r.backend.sleep(left)
 			slept = true
 		}
@@ -301,11 +301,11 @@ func (r *Ring) signal() {
 	if !r.sleeping.Load() {
 		return
 	}
-	r.signallers.Add(1)
+	r.signalsInProgress.Add(1)
 	if r.sleeping.CompareAndSwap(true, false) {
 		r.backend.signal()
 	}
-	r.signallers.Add(-1)
+	r.signalsInProgress.Add(-1)
 }
 
 // Close waits for the operations in flight, runs their Done, and frees the ring. Operations submitted after the call
@@ -316,15 +316,15 @@ func (r *Ring) Close() error {
 		return nil
 	}
 	r.closing = true
-	for r.inflight > 0 {
+	for r.opsInFlight > 0 {
 		if _, err := r.Wait(-1); err != nil {
-			return fmt.Errorf("ring: close with %d operations in flight: %w", r.inflight, err)
+			return fmt.Errorf("ring: close with %d operations in flight: %w", r.opsInFlight, err)
 		}
 	}
 	r.closed = true
 	r.fileWorkers.close()
 	// sleeping stays false from now on, so no new signal can reach the backend.
-	for r.signallers.Load() != 0 {
+	for r.signalsInProgress.Load() != 0 {
 		runtime.Gosched()
 	}
 	return r.backend.close()
@@ -336,9 +336,9 @@ func (r *Ring) reap() int {
 		panic("ring: Poll, Wait or Close called from Done")
 	}
 	r.reaping = true
-	ended := r.localDone
-	r.localDone = opList{}
-	n := r.completeAll(ended) + r.completeAll(r.workerDone.take())
+	ended := r.localCompletions
+	r.localCompletions = opList{}
+	n := r.completeAll(ended) + r.completeAll(r.workerCompletions.take())
 	if !r.closed { // Close has freed the backend
 		n += r.backend.reap()
 	}
@@ -368,26 +368,26 @@ func (r *Ring) flush() {
 // runInline runs the queued operations that execute on the owner's thread. The next reap runs their Done.
 func (r *Ring) runInline() {
 	for op := r.inlineOps.pop(); op != nil; op = r.inlineOps.pop() {
-		if op.Kind.runsOnOwner() {
-			fileOp(op, r.logDirectRefused)
+		if op.Kind.runsOnOwnerThread() {
+			runFileSystemOp(op, r.logDirectRefused)
 		} else {
-			transfer(op, &r.stats)
+			runDataOp(op, &r.stats)
 		}
-		r.localDone.push(op)
+		r.localCompletions.push(op)
 	}
 }
 
-// runData runs on a data worker.
-func (r *Ring) runData(op *Op) {
-	transfer(op, &r.stats)
-	r.workerDone.add(op)
+// runOnDataWorker runs on a data worker.
+func (r *Ring) runOnDataWorker(op *Op) {
+	runDataOp(op, &r.stats)
+	r.workerCompletions.add(op)
 	r.signal()
 }
 
-// runFile runs on a file worker.
-func (r *Ring) runFile(op *Op) {
-	fileOp(op, r.logDirectRefused)
-	r.workerDone.add(op)
+// runOnFileWorker runs on a file worker.
+func (r *Ring) runOnFileWorker(op *Op) {
+	runFileSystemOp(op, r.logDirectRefused)
+	r.workerCompletions.add(op)
 	r.signal()
 }
 

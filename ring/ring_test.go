@@ -49,10 +49,10 @@ func TestRing_RefusedDirectIsLoggedOnce(t *testing.T) {
 
 func TestOptions_AreBroughtIntoRange(t *testing.T) {
 	for _, c := range []struct{ entries, workers, wantEntries, wantWorkers int }{
-		{0, 0, defaultEntries, defaultWorkers},
-		{1, 1, minEntries, 1},
+		{0, 0, defaultRingEntries, defaultWorkers},
+		{1, 1, minRingEntries, 1},
 		{100, 12, 128, 12},
-		{1 << 20, 1 << 20, maxEntries, maxWorkers},
+		{1 << 20, 1 << 20, maxRingEntries, maxWorkers},
 	} {
 		o := Options{Entries: c.entries, Workers: c.workers}
 		if o.normalize(); o.Entries != c.wantEntries || o.Workers != c.wantWorkers || o.Logger == nil {

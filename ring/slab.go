@@ -13,9 +13,9 @@ const (
 	// MaxSlab is the capacity in bytes of the largest slab. It holds a round with the largest record.
 	MaxSlab = 32 << 20
 
-	minSlabShift = 12
-	maxSlabShift = 25
-	slabClasses  = maxSlabShift - minSlabShift + 1
+	minSlabShift   = 12
+	maxSlabShift   = 25
+	numSlabClasses = maxSlabShift - minSlabShift + 1
 
 	// A pool keeps at most 1/slabCacheDivisor of its limit in released slabs for reuse.
 	slabCacheDivisor = 4
@@ -28,26 +28,26 @@ const (
 // A slab is anonymous memory outside Go's heap, aligned for O_DIRECT, so the kernel may write to it at any time. The
 // garbage collector does not keep it alive: a slice of a slab must not be used after its reference has been released.
 //
-// Capacities are powers of two from MinSlab to MaxSlab. Slabs of at least minPiece use huge pages if the kernel
+// Capacities are powers of two from MinSlab to MaxSlab. Slabs of at least minPieceBytes use huge pages if the kernel
 // provides them, so that a write reaches the disk as one contiguous range. Each smaller slab is its own mapping, so
 // small values should share a slab.
 type Pool struct {
-	limit     int64
-	maxCached int64
+	limitBytes     int64
+	maxCachedBytes int64
 	// heap supplies the memory of slabs. If it is nil, the memory is mapped from the kernel.
 	heap *Heap
 
-	inUse  atomic.Int64
-	misses atomic.Uint64
-	poison atomic.Bool
+	inUseBytes      atomic.Int64
+	misses          atomic.Uint64
+	poisonOnRelease atomic.Bool
 
 	mu sync.Mutex
-	// mapped counts the bytes of all slabs, in use or free. A huge page counts in full if any piece of it is in use.
-	// mapped never exceeds limit.
-	mapped int64
-	// cached counts the bytes of slabs in free.
-	cached int64
-	free   [slabClasses][]*Slab
+	// mappedBytes counts the bytes of all slabs, in use or free. A huge page counts in full if any piece of it is in
+	// use. mappedBytes never exceeds limitBytes.
+	mappedBytes int64
+	// cachedBytes counts the bytes of slabs in free.
+	cachedBytes int64
+	free        [numSlabClasses][]*Slab
 	// splitPages holds the huge pages of which at least one piece is in use.
 	splitPages []*hugePage
 	// reserve is set between Reserve and Retire. Its pages are in free.
@@ -68,8 +68,8 @@ type Slab struct {
 // NewPool returns a pool that never takes more than limitBytes of memory, counting both the slabs in use and those kept
 // for reuse.
 func NewPool(limitBytes int64) *Pool {
-	p := &Pool{limit: limitBytes, maxCached: limitBytes / slabCacheDivisor}
-	p.poison.Store(poisonBuild)
+	p := &Pool{limitBytes: limitBytes, maxCachedBytes: limitBytes / slabCacheDivisor}
+	p.poisonOnRelease.Store(poisonBuild)
 	return p
 }
 
@@ -82,13 +82,13 @@ func NewPoolFrom(heap *Heap, limitBytes int64) *Pool {
 
 // SetPoison makes the pool overwrite a slab with 0xDB when its last reference is released, which exposes any later use.
 // It is on by default in builds with the tag poison.
-func (p *Pool) SetPoison(on bool) { p.poison.Store(on) }
+func (p *Pool) SetPoison(on bool) { p.poisonOnRelease.Store(on) }
 
 // Limit returns the bound in bytes given to NewPool.
-func (p *Pool) Limit() int64 { return p.limit }
+func (p *Pool) Limit() int64 { return p.limitBytes }
 
 // InUse returns the capacity in bytes of all slabs that are handed out.
-func (p *Pool) InUse() int64 { return p.inUse.Load() }
+func (p *Pool) InUse() int64 { return p.inUseBytes.Load() }
 
 // Misses returns how many times Get had to map 2 MiB or more of new memory, which its caller then faulted in. See
 // Reserve.
@@ -98,7 +98,7 @@ func (p *Pool) Misses() uint64 { return p.misses.Load() }
 func (p *Pool) Mapped() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mapped
+	return p.mappedBytes
 }
 
 // Get returns a slab with a capacity of at least n bytes and one reference, which the caller owns. The contents are
@@ -110,14 +110,14 @@ func (p *Pool) Get(n int) *Slab {
 	}
 	class := slabClass(n)
 	var s *Slab
-	if size := classSize(class); size >= minPiece && size < hugePageSize && p.heap == nil {
+	if size := classSize(class); size >= minPieceBytes && size < hugePageSize && p.heap == nil {
 		s = p.getPiece(class)
 	}
 	if s == nil {
 		s = p.getWholeSlab(class)
 	}
 	if s != nil {
-		p.inUse.Add(classSize(class))
+		p.inUseBytes.Add(classSize(class))
 		s.refs.Store(1)
 	}
 	return s
@@ -131,18 +131,18 @@ func (p *Pool) getWholeSlab(class int) *Slab {
 		s := list[len(list)-1]
 		list[len(list)-1] = nil
 		p.free[class] = list[:len(list)-1]
-		p.cached -= size
+		p.cachedBytes -= size
 		p.wakeReserve()
 		p.mu.Unlock()
 		return s
 	}
-	victims := p.evict(p.mapped + size - p.limit)
-	if p.mapped+size > p.limit {
+	victims := p.evict(p.mappedBytes + size - p.limitBytes)
+	if p.mappedBytes+size > p.limitBytes {
 		p.mu.Unlock()
 		unmapAll(victims)
 		return nil
 	}
-	p.mapped += size
+	p.mappedBytes += size
 	p.wakeReserve()
 	p.mu.Unlock()
 
@@ -150,11 +150,11 @@ func (p *Pool) getWholeSlab(class int) *Slab {
 	mem, err := p.allocate(int(size))
 	if err != nil {
 		p.mu.Lock()
-		p.mapped -= size
+		p.mappedBytes -= size
 		p.mu.Unlock()
 		return nil
 	}
-	if class >= hugeClass {
+	if class >= hugePageClass {
 		p.misses.Add(1)
 	}
 	return &Slab{pool: p, mem: mem, class: class}
@@ -173,7 +173,7 @@ func (p *Pool) allocate(size int) ([]byte, error) {
 func (p *Pool) Retire() {
 	p.stopReserve()
 	p.mu.Lock()
-	p.maxCached = 0
+	p.maxCachedBytes = 0
 	p.mu.Unlock()
 	p.Trim()
 }
@@ -181,7 +181,7 @@ func (p *Pool) Retire() {
 // Trim gives the memory that is kept for reuse back to the operating system.
 func (p *Pool) Trim() {
 	p.mu.Lock()
-	victims := p.evict(p.cached)
+	victims := p.evict(p.cachedBytes)
 	p.mu.Unlock()
 	unmapAll(victims)
 }
@@ -190,15 +190,15 @@ func (p *Pool) Trim() {
 // caller holds mu, and unmaps the result after releasing it.
 func (p *Pool) evict(need int64) []*Slab {
 	var victims []*Slab
-	for class := slabClasses - 1; class >= 0 && need > 0; class-- {
+	for class := numSlabClasses - 1; class >= 0 && need > 0; class-- {
 		size := classSize(class)
 		for need > 0 && len(p.free[class]) > 0 {
 			last := len(p.free[class]) - 1
 			victims = append(victims, p.free[class][last])
 			p.free[class][last] = nil
 			p.free[class] = p.free[class][:last]
-			p.cached -= size
-			p.mapped -= size
+			p.cachedBytes -= size
+			p.mappedBytes -= size
 			need -= size
 		}
 	}
@@ -207,12 +207,12 @@ func (p *Pool) evict(need int64) []*Slab {
 
 // put takes back a slab whose reference count is 0.
 func (p *Pool) put(s *Slab) {
-	if p.poison.Load() {
+	if p.poisonOnRelease.Load() {
 		for i := range s.mem {
 			s.mem[i] = poisonByte
 		}
 	}
-	p.inUse.Add(-classSize(s.class))
+	p.inUseBytes.Add(-classSize(s.class))
 	if s.isPiece() {
 		if s = p.returnPiece(s); s == nil {
 			return
@@ -220,8 +220,8 @@ func (p *Pool) put(s *Slab) {
 	}
 	size := classSize(s.class)
 	p.mu.Lock()
-	if p.cached+size <= p.maxCached {
-		p.cached += size
+	if p.cachedBytes+size <= p.maxCachedBytes {
+		p.cachedBytes += size
 		p.free[s.class] = append(p.free[s.class], s)
 		p.mu.Unlock()
 		return
@@ -230,7 +230,7 @@ func (p *Pool) put(s *Slab) {
 	p.mu.Unlock()
 	s.unmap()
 	p.mu.Lock()
-	p.mapped -= size
+	p.mappedBytes -= size
 	p.mu.Unlock()
 }
 

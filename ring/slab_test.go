@@ -15,8 +15,8 @@ func TestHeap_SlabsAreAlignedPowersOfTwo(t *testing.T) {
 	p := NewPoolFrom(&Heap{}, 2*MaxSlab)
 	slabsAreAlignedPowersOfTwo(t, p)
 	p.Trim()
-	if p.mapped != 0 {
-		t.Errorf("%d bytes are counted after all was given back", p.mapped)
+	if p.mappedBytes != 0 {
+		t.Errorf("%d bytes are counted after all was given back", p.mappedBytes)
 	}
 }
 
@@ -74,8 +74,8 @@ func TestPool_RefusesBeyondItsLimit(t *testing.T) {
 	// Cached slabs are evicted to make space for another size.
 	d := slab(t, p, 64<<10)
 	d.Release()
-	if p.mapped != 0 {
-		t.Errorf("%d bytes kept, more than a quarter of the limit", p.mapped)
+	if p.mappedBytes != 0 {
+		t.Errorf("%d bytes kept, more than a quarter of the limit", p.mappedBytes)
 	}
 }
 
@@ -98,8 +98,8 @@ func TestPool_ReusesReleasedSlabs(t *testing.T) {
 		t.Errorf("%v allocations for Get and Release", n)
 	}
 	p.Trim()
-	if p.mapped != 0 || p.cached != 0 {
-		t.Errorf("%d bytes mapped, %d cached after Trim", p.mapped, p.cached)
+	if p.mappedBytes != 0 || p.cachedBytes != 0 {
+		t.Errorf("%d bytes mapped, %d cached after Trim", p.mappedBytes, p.cachedBytes)
 	}
 }
 
@@ -162,8 +162,8 @@ func TestPool_ConcurrentUse(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if p.InUse() != 0 || p.mapped != p.cached || p.cached > limit/slabCacheDivisor {
-		t.Errorf("in use %d, mapped %d, cached %d", p.InUse(), p.mapped, p.cached)
+	if p.InUse() != 0 || p.mappedBytes != p.cachedBytes || p.cachedBytes > limit/slabCacheDivisor {
+		t.Errorf("in use %d, mapped %d, cached %d", p.InUse(), p.mappedBytes, p.cachedBytes)
 	}
 	p.Trim()
 }

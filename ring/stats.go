@@ -34,8 +34,8 @@ func (c *counters) snapshot() Stats {
 	}
 }
 
-// count adds a data operation that has ended.
-func (c *counters) count(op *Op) {
+// countCompletedOp adds a data operation that has ended.
+func (c *counters) countCompletedOp(op *Op) {
 	switch op.Kind {
 	case Read:
 		c.bytesRead.Add(uint64(op.N))

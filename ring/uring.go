@@ -25,17 +25,17 @@ const (
 	// wakeSlot is the slot number in completions of the eventfd poll.
 	wakeSlot = 1<<32 - 1
 
-	// busyPause is how long the owner waits if the kernel has no memory for a submission (EAGAIN) and there is no
+	// kernelBusyPause is how long the owner waits if the kernel has no memory for a submission (EAGAIN) and there is no
 	// completion to reap.
-	busyPause = 100 * time.Microsecond
+	kernelBusyPause = 100 * time.Microsecond
 )
 
 // slot holds one operation while it is in the kernel. gen counts the slot's uses, so a completion with another
-// generation is stale. start is the offset in Op.Buf of the part being transferred.
+// generation is stale. transferStart is the offset in Op.Buf of the part being transferred.
 type slot struct {
-	op    *Op
-	gen   uint32
-	start int
+	op            *Op
+	gen           uint32
+	transferStart int
 }
 
 // uringBackend runs data operations through io_uring.
@@ -54,10 +54,10 @@ type uringBackend struct {
 
 	slots     []slot
 	freeSlots []uint32
-	// overflow holds operations that wait for a slot, in order.
-	overflow opList
-	// inKernel counts slots in use.
-	inKernel int
+	// opsAwaitingSlot holds operations that wait for a slot, in order.
+	opsAwaitingSlot opList
+	// opsInKernel counts slots in use.
+	opsInKernel int
 
 	// wakeFD is the non-blocking eventfd that ends a sleep. wakeGen is the generation of the poll on it.
 	wakeFD         int
@@ -68,7 +68,7 @@ type uringBackend struct {
 }
 
 func newUring(entries int, r *Ring) (backend, error) {
-	return newUringWith(entries, r, setupChoices[:])
+	return newUringWith(entries, r, setupFlagChoices[:])
 }
 
 // newUringWith is newUring with the set-up flags to try.
@@ -107,8 +107,8 @@ func (b *uringBackend) enable() error {
 
 func (b *uringBackend) submit(op *Op) {
 	// Operations that are already waiting for a slot go first.
-	if !b.overflow.empty() || len(b.freeSlots) == 0 {
-		b.overflow.push(op)
+	if !b.opsAwaitingSlot.empty() || len(b.freeSlots) == 0 {
+		b.opsAwaitingSlot.push(op)
 		return
 	}
 	b.start(op)
@@ -119,7 +119,7 @@ func (b *uringBackend) start(op *Op) {
 	last := len(b.freeSlots) - 1
 	index := b.freeSlots[last]
 	b.freeSlots = b.freeSlots[:last]
-	b.inKernel++
+	b.opsInKernel++
 	b.slots[index].op = op
 	b.queueNextPart(index)
 }
@@ -137,8 +137,8 @@ func (b *uringBackend) queueNextPart(index uint32) {
 		sqe.OpcodeFlags = giouring.FsyncDatasync
 		return
 	}
-	start, length := op.nextPart()
-	s.start = start
+	start, length := op.nextTransferRange()
+	s.transferStart = start
 	part := op.Buf[start : start+length]
 	sqe.Addr = uint64(uintptr(unsafe.Pointer(unsafe.SliceData(part))))
 	sqe.Len = uint32(len(part))
@@ -225,15 +225,15 @@ func (b *uringBackend) handleCompletion(data uint64, res int32, flags uint32) in
 		b.queueNextPart(index)
 		return 0
 	}
-	if !op.advance(s.start, int(res), err) {
+	if !op.recordTransfer(s.transferStart, int(res), err) {
 		b.queueNextPart(index)
 		return 0
 	}
 	s.op = nil
 	s.gen++ // a second completion of this use would be stale
 	b.freeSlots = append(b.freeSlots, index)
-	b.inKernel--
-	if next := b.overflow.pop(); next != nil {
+	b.opsInKernel--
+	if next := b.opsAwaitingSlot.pop(); next != nil {
 		b.start(next)
 	}
 	b.r.complete(op)
@@ -242,7 +242,7 @@ func (b *uringBackend) handleCompletion(data uint64, res int32, flags uint32) in
 
 // handleWakePoll handles a completion of the poll on the eventfd.
 func (b *uringBackend) handleWakePoll(res int32, flags uint32) {
-	b.drainWake()
+	b.drainWakeFD()
 	if flags&giouring.CQEFMore != 0 {
 		return
 	}
@@ -253,8 +253,8 @@ func (b *uringBackend) handleWakePoll(res int32, flags uint32) {
 	}
 }
 
-// drainWake resets the eventfd. EAGAIN only means that it was already reset.
-func (b *uringBackend) drainWake() {
+// drainWakeFD resets the eventfd. EAGAIN only means that it was already reset.
+func (b *uringBackend) drainWakeFD() {
 	var buf [8]byte
 	b.r.stats.syscalls.Add(1)
 	_, _ = unix.Read(b.wakeFD, buf[:])
@@ -274,7 +274,7 @@ func (b *uringBackend) signal() {
 }
 
 func (b *uringBackend) flush() error {
-	if b.inKernel == 0 && b.ring.SQReady() == 0 {
+	if b.opsInKernel == 0 && b.ring.SQReady() == 0 {
 		return nil
 	}
 	if err := b.enable(); err != nil {
@@ -309,7 +309,7 @@ func (b *uringBackend) sleep(d time.Duration) error {
 		_, err = b.ring.SubmitAndWaitTimeout(1, &b.timeout, nil)
 	}
 	if kernelBusy(err) && b.ring.CQReady() == 0 {
-		time.Sleep(busyPause)
+		time.Sleep(kernelBusyPause)
 	}
 	return enterError(err)
 }

@@ -35,9 +35,9 @@ type setupParams struct {
 
 var _ [unsafe.Sizeof(setupParams{})]byte = [unsafe.Sizeof(giouring.Params{})]byte{}
 
-// setupChoices lists the setup flags to try, best first, with the Linux release that each needs. With the first, the
-// kernel processes completions when the owner's thread next calls io_uring_enter, instead of interrupting it.
-var setupChoices = [...]uint32{
+// setupFlagChoices lists the setup flags to try, best first, with the Linux release that each needs. With the first,
+// the kernel processes completions when the owner's thread next calls io_uring_enter, instead of interrupting it.
+var setupFlagChoices = [...]uint32{
 	giouring.SetupSingleIssuer | giouring.SetupDeferTaskrun, // 6.1
 	giouring.SetupSingleIssuer | giouring.SetupCoopTaskrun,  // 6.0
 	giouring.SetupCoopTaskrun,                               // 5.19
@@ -93,30 +93,30 @@ func checkKernelSupport(ring *giouring.Ring, params *setupParams) error {
 
 // environment holds the system settings that decide whether a process may use io_uring.
 type environment struct {
-	kernel string
+	kernelRelease string
 	// uringDisabledSysctl is /proc/sys/kernel/io_uring_disabled, empty where there is none (before 6.6).
 	uringDisabledSysctl string
-	// seccomp reports whether a filter is installed.
-	seccomp bool
-	// memlock is RLIMIT_MEMLOCK in bytes.
-	memlock uint64
+	// hasSeccompFilter reports whether a filter is installed.
+	hasSeccompFilter bool
+	// memlockLimitBytes is RLIMIT_MEMLOCK in bytes.
+	memlockLimitBytes uint64
 }
 
 func readEnvironment() environment {
-	env := environment{kernel: kernelRelease()}
+	env := environment{kernelRelease: kernelRelease()}
 	if b, err := os.ReadFile("/proc/sys/kernel/io_uring_disabled"); err == nil {
 		env.uringDisabledSysctl = strings.TrimSpace(string(b))
 	}
 	if b, err := os.ReadFile("/proc/self/status"); err == nil {
 		for line := range strings.Lines(string(b)) {
 			if value, ok := strings.CutPrefix(line, "Seccomp:"); ok {
-				env.seccomp = strings.TrimSpace(value) != "0"
+				env.hasSeccompFilter = strings.TrimSpace(value) != "0"
 			}
 		}
 	}
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit); err == nil {
-		env.memlock = limit.Cur
+		env.memlockLimitBytes = limit.Cur
 	}
 	return env
 }
@@ -126,28 +126,28 @@ func explainSetupError(err error, env environment) error {
 	const call = "io_uring_setup"
 	var what string
 	switch {
-	case errors.Is(err, unix.ENOSYS) && env.seccomp:
-		what = "a seccomp filter hides io_uring from this process, or kernel " + env.kernel +
+	case errors.Is(err, unix.ENOSYS) && env.hasSeccompFilter:
+		what = "a seccomp filter hides io_uring from this process, or kernel " + env.kernelRelease +
 			" was built without it: run with a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register"
 	case errors.Is(err, unix.ENOSYS):
-		what = "kernel " + env.kernel + " has no io_uring (it needs " + requiredKernel + " or newer, built with CONFIG_IO_URING)"
+		what = "kernel " + env.kernelRelease + " has no io_uring (it needs " + requiredKernel + " or newer, built with CONFIG_IO_URING)"
 	case errors.Is(err, unix.EPERM) && env.uringDisabledSysctl == "2":
 		what = "io_uring is disabled on this machine: sysctl kernel.io_uring_disabled is 2, set it to 0"
 	case errors.Is(err, unix.EPERM) && env.uringDisabledSysctl == "1":
 		what = "io_uring is restricted to privileged processes: sysctl kernel.io_uring_disabled is 1, set it to 0 or add this " +
 			"user's group to kernel.io_uring_group"
-	case (errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)) && env.seccomp:
+	case (errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)) && env.hasSeccompFilter:
 		what = "a seccomp filter blocks io_uring for this process (container runtimes install one): run with a profile that " +
 			"allows io_uring_setup, io_uring_enter and io_uring_register"
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
 		what = "a security policy blocks io_uring for this process (SELinux, AppArmor or the like)"
 	case errors.Is(err, unix.ENOMEM):
-		what = "no memory for the rings: RLIMIT_MEMLOCK is " + memlockText(env.memlock) +
+		what = "no memory for the rings: RLIMIT_MEMLOCK is " + memlockText(env.memlockLimitBytes) +
 			" (ulimit -l); raise it, lower the number of rings or their entries, or add memory"
 	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE):
 		what = "too many open files: raise RLIMIT_NOFILE (ulimit -n)"
 	case errors.Is(err, unix.EINVAL):
-		what = "kernel " + env.kernel + " rejects the basic io_uring setup flags: Linux " + requiredKernel + " or newer is needed"
+		what = "kernel " + env.kernelRelease + " rejects the basic io_uring setup flags: Linux " + requiredKernel + " or newer is needed"
 	default:
 		return fmt.Errorf("%s: %w", call, err)
 	}

@@ -21,10 +21,10 @@ import (
 // testBackends has an io_uring backend for every set of flags that some kernel would get.
 var testBackends = map[string]func(Options) (*Ring, error){
 	"pread":        newTestPread,
-	"io_uring":     newTestUring(setupChoices[:]),
-	"single, coop": newTestUring(setupChoices[1:2]),
-	"coop":         newTestUring(setupChoices[2:3]),
-	"plain":        newTestUring(setupChoices[3:]),
+	"io_uring":     newTestUring(setupFlagChoices[:]),
+	"single, coop": newTestUring(setupFlagChoices[1:2]),
+	"coop":         newTestUring(setupFlagChoices[2:3]),
+	"plain":        newTestUring(setupFlagChoices[3:]),
 }
 
 func newTestUring(choices []uint32) func(Options) (*Ring, error) {
@@ -165,7 +165,7 @@ func TestUring_PartialTransfersContinue(t *testing.T) {
 				t.Fatalf("result %d ended the operation: %v", res, op.Err)
 			}
 		}
-		if start, length := op.nextPart(); start != BlockSize+100 || start+length != len(op.Buf) {
+		if start, length := op.nextTransferRange(); start != BlockSize+100 || start+length != len(op.Buf) {
 			t.Errorf("continues at %d with %d bytes", start, length)
 		}
 		// The entries queued meanwhile have stale generations now. Let their completions arrive and be discarded.
@@ -258,16 +258,16 @@ func TestExplain_NamesWhatToChange(t *testing.T) {
 		env  environment
 		want string
 	}{
-		{unix.ENOSYS, environment{kernel: "4.19"}, "kernel 4.19 has no io_uring"},
-		{unix.ENOSYS, environment{seccomp: true}, "seccomp"},
+		{unix.ENOSYS, environment{kernelRelease: "4.19"}, "kernel 4.19 has no io_uring"},
+		{unix.ENOSYS, environment{hasSeccompFilter: true}, "seccomp"},
 		{unix.EPERM, environment{uringDisabledSysctl: "2"}, "kernel.io_uring_disabled is 2"},
-		{unix.EPERM, environment{uringDisabledSysctl: "1", seccomp: true}, "kernel.io_uring_group"},
-		{unix.EPERM, environment{uringDisabledSysctl: "0", seccomp: true}, "seccomp"},
+		{unix.EPERM, environment{uringDisabledSysctl: "1", hasSeccompFilter: true}, "kernel.io_uring_group"},
+		{unix.EPERM, environment{uringDisabledSysctl: "0", hasSeccompFilter: true}, "seccomp"},
 		{unix.EACCES, environment{}, "SELinux"},
-		{unix.ENOMEM, environment{memlock: 8 << 20}, "RLIMIT_MEMLOCK is 8192 KiB"},
-		{unix.ENOMEM, environment{memlock: unix.RLIM_INFINITY}, "unlimited"},
+		{unix.ENOMEM, environment{memlockLimitBytes: 8 << 20}, "RLIMIT_MEMLOCK is 8192 KiB"},
+		{unix.ENOMEM, environment{memlockLimitBytes: unix.RLIM_INFINITY}, "unlimited"},
 		{unix.EMFILE, environment{}, "RLIMIT_NOFILE"},
-		{unix.EINVAL, environment{kernel: "5.4"}, "5.13 or newer"},
+		{unix.EINVAL, environment{kernelRelease: "5.4"}, "5.13 or newer"},
 		{unix.EFAULT, environment{}, "io_uring_setup"},
 	} {
 		if err := explainSetupError(c.err, c.env); !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.want) {
@@ -278,7 +278,7 @@ func TestExplain_NamesWhatToChange(t *testing.T) {
 
 func TestReadEnvironment_KnowsThisProcess(t *testing.T) {
 	env := readEnvironment()
-	if env.kernel == "" || env.kernel == "unknown" || env.memlock == 0 {
+	if env.kernelRelease == "" || env.kernelRelease == "unknown" || env.memlockLimitBytes == 0 {
 		t.Errorf("%+v", env)
 	}
 }

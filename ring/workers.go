@@ -4,21 +4,21 @@ import "sync"
 
 // workers runs operations on a bounded number of goroutines, which it starts on demand.
 type workers struct {
-	run func(*Op)
-	max int
+	run           func(*Op)
+	maxGoroutines int
 
-	mu            sync.Mutex
-	workAvailable sync.Cond
-	queue         opList
-	queued        int
-	idle          int
-	running       int
-	closing       bool
-	wg            sync.WaitGroup
+	mu             sync.Mutex
+	workAvailable  sync.Cond
+	queue          opList
+	queuedOps      int
+	idleGoroutines int
+	liveGoroutines int
+	closing        bool
+	wg             sync.WaitGroup
 }
 
 func newWorkers(limit int, run func(*Op)) *workers {
-	w := &workers{run: run, max: limit}
+	w := &workers{run: run, maxGoroutines: limit}
 	w.workAvailable.L = &w.mu
 	return w
 }
@@ -27,9 +27,9 @@ func newWorkers(limit int, run func(*Op)) *workers {
 func (w *workers) submit(op *Op) {
 	w.mu.Lock()
 	w.queue.push(op)
-	w.queued++
-	if w.queued > w.idle && w.running < w.max {
-		w.running++
+	w.queuedOps++
+	if w.queuedOps > w.idleGoroutines && w.liveGoroutines < w.maxGoroutines {
+		w.liveGoroutines++
 		w.wg.Go(w.work)
 	} else {
 		w.workAvailable.Signal()
@@ -42,15 +42,15 @@ func (w *workers) work() {
 	defer w.mu.Unlock()
 	for {
 		for w.queue.empty() && !w.closing {
-			w.idle++
+			w.idleGoroutines++
 			w.workAvailable.Wait()
-			w.idle--
+			w.idleGoroutines--
 		}
 		op := w.queue.pop()
 		if op == nil {
 			return
 		}
-		w.queued--
+		w.queuedOps--
 		w.mu.Unlock()
 		w.run(op)
 		w.mu.Lock()

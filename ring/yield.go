@@ -2,9 +2,9 @@ package ring
 
 import "golang.org/x/sys/unix"
 
-// yieldBytes is how much a thread writes to the page cache before it yields. That is about 20 us of work, or ten times
-// as much if the kernel must find memory first.
-const yieldBytes = 128 << 10
+// bytesBetweenYields is how much a thread writes to the page cache before it yields. That is about 20 us of work, or
+// ten times as much if the kernel must find memory first.
+const bytesBetweenYields = 128 << 10
 
 // Yield calls sched_yield(2), so that threads waiting for this CPU run first. Background work that takes more than a
 // fraction of a millisecond should call it regularly. Otherwise a waiting thread may be delayed for 4 ms, until the

@@ -22,8 +22,8 @@ type commitFilter struct {
 	apply func(*Round) error
 	// last is the end of the log. applied is the last round that was applied or that the checkpoint covers.
 	last, applied LogPoint
-	// commit is the highest commit index seen in any round.
-	commit LogIndex
+	// highestCommitIndex is the highest commit index seen in any round.
+	highestCommitIndex LogIndex
 	// startUnknown lets the first round have any index, because no checkpoint says where the log continues.
 	startUnknown bool
 	// pending holds a reference to each round after applied, in order and without gaps.
@@ -37,7 +37,9 @@ var (
 )
 
 // resumeAt starts the filter after a committed point, such as the checkpoint.
-func (g *commitFilter) resumeAt(at LogPoint) { g.last, g.applied, g.commit = at, at, at.Index }
+func (g *commitFilter) resumeAt(at LogPoint) {
+	g.last, g.applied, g.highestCommitIndex = at, at, at.Index
+}
 
 // addRound processes the journal's next round, which it borrows. A round with index i replaces the pending rounds from
 // i on, which its leader did not have. Rounds up to the highest commit index seen are then applied: they are the same
@@ -63,7 +65,7 @@ func (g *commitFilter) addRound(r *Round) error {
 	}
 	if err := g.checkPosition(&p); err != nil {
 		return &CorruptionError{Round: r.Number, Cause: fmt.Errorf("%v of the log: %w; commit index %d, last index %d",
-			p.Point, err, g.commit, g.last.Index)}
+			p.Point, err, g.highestCommitIndex, g.last.Index)}
 	}
 	g.dropPendingFrom(p.Point.Index)
 	r.Retain()
@@ -76,7 +78,7 @@ func (g *commitFilter) addRound(r *Round) error {
 func (g *commitFilter) checkPosition(p *LogPosition) error {
 	before := g.applied
 	switch i := p.Point.Index; {
-	case i <= g.applied.Index, i <= g.commit:
+	case i <= g.applied.Index, i <= g.highestCommitIndex:
 		return errOverwritesCommitted
 	case i > g.last.Index+1:
 		return errLogGap
@@ -91,10 +93,10 @@ func (g *commitFilter) checkPosition(p *LogPosition) error {
 
 // applyCommitted raises the commit index and applies the pending rounds up to it.
 func (g *commitFilter) applyCommitted(commit LogIndex) error {
-	g.commit = max(g.commit, commit)
+	g.highestCommitIndex = max(g.highestCommitIndex, commit)
 	n := 0
 	var err error
-	for err == nil && n < len(g.pending) && logPointOf(g.pending[n]).Index <= g.commit {
+	for err == nil && n < len(g.pending) && logPointOf(g.pending[n]).Index <= g.highestCommitIndex {
 		r := g.pending[n]
 		n++
 		g.applied = logPointOf(r)
@@ -121,7 +123,7 @@ func (g *commitFilter) addCatchupRound(r *Round, p *LogPosition) error {
 	}
 	g.dropPendingFrom(0)
 	if p.Point.Index > 0 {
-		g.applied, g.commit = p.Point, p.Point.Index
+		g.applied, g.highestCommitIndex = p.Point, p.Point.Index
 	}
 	g.last = g.applied
 	return g.apply(r)

@@ -118,8 +118,8 @@ func TestGate_Rules(t *testing.T) {
 				last = c.pending[n-1]
 			}
 			if !slices.Equal(g.given, c.given) || !slices.Equal(g.points(), c.pending) || g.applied != c.committed || g.last != last ||
-				g.commit != c.committed.Index {
-				t.Errorf("given %v, pending %v, committed %v (%d), last %v; want %v, %v, %v", g.given, g.points(), g.applied, g.commit,
+				g.highestCommitIndex != c.committed.Index {
+				t.Errorf("given %v, pending %v, committed %v (%d), last %v; want %v, %v, %v", g.given, g.points(), g.applied, g.highestCommitIndex,
 					g.last, c.given, c.pending, c.committed)
 			}
 		})

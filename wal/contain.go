@@ -11,21 +11,23 @@ import (
 
 // quarantineRepair is the state of the local repair of a quarantined partition; see Store.Contain.
 type quarantineRepair struct {
-	// suspectBefore, unless 0, is the first record of the files that were begun after Store.Contain.
-	suspectBefore Sequence
-	lifting       bool
+	// firstTrustedSequence, unless 0, is the first record of the files that were begun after Store.Contain.
+	firstTrustedSequence Sequence
+	lifting              bool
 	// sweepsRequested counts the sweeps that were requested for the trim that ends the quarantine.
 	sweepsRequested int
-	// foundBases has the segments that recovery saw before it quarantined the partition.
-	foundBases []Sequence
-	scans      map[*segment]*recordScan
+	// foundSegmentBases has the segments that recovery saw before it quarantined the partition.
+	foundSegmentBases []Sequence
+	scans             map[*segment]*recordScan
 }
 
-// maxContainSweeps keeps a trim that is blocked for another reason from causing one sweep after another.
-const maxContainSweeps = 4
+// maxQuarantineLiftSweeps keeps a trim that is blocked for another reason from causing one sweep after another.
+const maxQuarantineLiftSweeps = 4
 
 // trimBlocked reports whether a quarantine keeps the partition from being trimmed.
-func (st *stream) trimBlocked() bool { return st.quarantineErr != nil && st.repair.suspectBefore == 0 }
+func (st *stream) trimBlocked() bool {
+	return st.quarantineErr != nil && st.repair.firstTrustedSequence == 0
+}
 
 // Contain lets a quarantined partition recover without another node. New records go to new files, and Trim works again.
 // The owner appends what it still needs of the records before suspectBefore, which it reads with ReadRequest.Nested,
@@ -40,30 +42,31 @@ func (s *Store) Contain(id StreamID) (suspectBefore Sequence, quarantined bool) 
 	}
 	switch c := &st.repair; {
 	case s.err != nil || s.closing.started || st.resetting || c.lifting:
-	case c.suspectBefore == 0 && st.endCertain():
-		c.suspectBefore, st.rollPending, s.trims.hasBlockedTrims = st.next, true, true
+	case c.firstTrustedSequence == 0 && st.endSequenceIsCertain():
+		c.firstTrustedSequence, st.rollPending, s.trims.hasBlockedTrims = st.nextAddedSequence, true, true
 		st.adoptFoundSegments()
-	case c.suspectBefore != 0 && st.first >= c.suspectBefore && st.sideFileJobs == 0:
+	case c.firstTrustedSequence != 0 && st.first >= c.firstTrustedSequence && st.sideFileJobs == 0:
 		s.liftQuarantine(st)
-	case c.suspectBefore != 0 && s.trims.trimPoints[id] >= c.suspectBefore && c.sweepsRequested < maxContainSweeps &&
+	case c.firstTrustedSequence != 0 && s.trims.trimPoints[id] >= c.firstTrustedSequence && c.sweepsRequested < maxQuarantineLiftSweeps &&
 		s.sweep.phase == sweepIdle && !s.sweep.wanted:
 		// The trim waits for a checkpoint of the new files.
 		c.sweepsRequested++
 		s.sweep.wanted = true
 	}
-	return st.repair.suspectBefore, true
+	return st.repair.firstTrustedSequence, true
 }
 
-// endCertain reports whether no file can hold records at or after st.next, so that appending cannot reuse a sequence.
-func (st *stream) endCertain() bool {
-	found := st.repair.foundBases
-	return !st.endLost && !errors.Is(st.quarantineErr, errUnaccountedFile) && (len(found) == 0 || found[len(found)-1] < st.next)
+// endSequenceIsCertain reports whether no file can hold records at or after st.nextAddedSequence, so that appending
+// cannot reuse a sequence.
+func (st *stream) endSequenceIsCertain() bool {
+	found := st.repair.foundSegmentBases
+	return !st.endLost && !errors.Is(st.quarantineErr, errUnaccountedFile) && (len(found) == 0 || found[len(found)-1] < st.nextAddedSequence)
 }
 
 // adoptFoundSegments adds the segments that recovery left out to st.segs, so that they can be read and trimmed. It adds
 // the checkpoint's segment even if its file is missing.
 func (st *stream) adoptFoundSegments() {
-	for _, base := range append(st.repair.foundBases, st.durableCheckpoint.Base) {
+	for _, base := range append(st.repair.foundSegmentBases, st.durableCheckpoint.Base) {
 		if i := st.segmentOf(base); st.first <= base && base <= st.durableCheckpoint.Base && (i < 0 || st.segs[i].base != base) &&
 			!slices.Contains(st.staleBases, base) {
 			st.segs = slices.Insert(st.segs, i+1, newSegment(st, base))
@@ -81,6 +84,6 @@ func (s *Store) liftQuarantine(st *stream) {
 				logevent.FileRemoveFailed.Attr(), "path", st.reportPath, "err", op.Err)
 		}
 		st.quarantineErr, st.reportPath, st.quarantinedEarlier, st.repair = nil, "", false, quarantineRepair{}
-		s.trims.hasLeftovers, s.sweep.wanted = true, true
+		s.trims.hasUnremovedSegments, s.sweep.wanted = true, true
 	})
 }

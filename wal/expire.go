@@ -76,8 +76,8 @@ type expiryTask struct {
 	partitions []*stream
 	// deadline ends the reading of records; it is 0 until the first read completes.
 	deadline time.Duration
-	// unreadable is the partition whose last read failed. The next Expiry tries it again.
-	unreadable *stream
+	// unreadablePartition is the partition whose last read failed. The next Expiry tries it again.
+	unreadablePartition *stream
 }
 
 // Expire finds the records that exceed the limits in req, and then calls req.Done. It removes nothing.
@@ -102,7 +102,7 @@ func (e *expiryTask) step() {
 			e.readSizeAndAge(seg)
 			return
 		}
-		if !e.evaluate(st) {
+		if !e.tryFindFirstKept(st) {
 			return
 		}
 	}
@@ -112,10 +112,10 @@ func (e *expiryTask) step() {
 // segmentToInspect returns a segment whose size or age matters and isn't known yet, nil if there is none.
 func (e *expiryTask) segmentToInspect(st *stream) *segment {
 	for i, seg := range st.segs {
-		if e.req.Bytes > 0 && seg != st.active && seg.end == 0 {
+		if e.req.Bytes > 0 && seg != st.active && seg.endOffset == 0 {
 			return seg
 		}
-		if e.req.BeforeMs == 0 || i == 0 || (seg == st.active && st.off == 0) {
+		if e.req.BeforeMs == 0 || i == 0 || (seg == st.active && st.writeOffset == 0) {
 			continue
 		}
 		if seg.createdMs == 0 {
@@ -125,7 +125,7 @@ func (e *expiryTask) segmentToInspect(st *stream) *segment {
 			break
 		}
 	}
-	if a := st.active; a != nil && e.req.RollMs > 0 && st.off > 0 && a.createdMs == 0 {
+	if a := st.active; a != nil && e.req.RollMs > 0 && st.writeOffset > 0 && a.createdMs == 0 {
 		return a
 	}
 	return nil
@@ -164,8 +164,8 @@ func (e *expiryTask) readSizeAndAge(seg *segment) {
 					failed()
 					return
 				}
-				if seg != seg.st.active && seg.end == 0 {
-					seg.end = size
+				if seg != seg.st.active && seg.endOffset == 0 {
+					seg.endOffset = size
 				}
 				e.step()
 			})
@@ -173,9 +173,9 @@ func (e *expiryTask) readSizeAndAge(seg *segment) {
 	})
 }
 
-// evaluate adds a partition's new beginning to the result. It returns false if it has started a read, after which it is
-// called again.
-func (e *expiryTask) evaluate(st *stream) bool {
+// tryFindFirstKept adds a partition's new beginning to the result. It returns false if it has started a read, after
+// which it is called again.
+func (e *expiryTask) tryFindFirstKept(st *stream) bool {
 	if e.boundaryStale(st) && e.mayRead(st) {
 		e.findBoundary(st)
 		return false
@@ -208,7 +208,7 @@ func (e *expiryTask) evaluate(st *stream) bool {
 		e.req.Found = append(e.req.Found, Beginning{Partition: st.id.Partition, First: first})
 		e.listDelayed(st, first, bySize)
 	}
-	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.writeNext > a.base {
+	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.nextSequenceToWrite > a.base {
 		st.rollPending = true
 	}
 	return true
@@ -222,8 +222,8 @@ func (e *expiryTask) firstKeptByAge(st *stream) Sequence {
 	for old < last && expired(st.segs[old+1].createdMs) {
 		old++
 	}
-	if old == last && st.writeNext == st.next && expired(st.lastMs) {
-		return st.next
+	if old == last && st.nextSequenceToWrite == st.nextAddedSequence && expired(st.lastTimestampMs) {
+		return st.nextAddedSequence
 	}
 	if b := st.ages.boundary; b.cutoffMs <= e.req.BeforeMs {
 		return max(st.segs[old].base, b.first)
@@ -236,10 +236,10 @@ func (e *expiryTask) firstKeptBySize(st *stream) Sequence {
 	if e.req.Bytes <= 0 {
 		return st.segs[0].base
 	}
-	total, n := st.off, len(st.segs)-1
+	total, n := st.writeOffset, len(st.segs)-1
 	for n > 0 && total < e.req.Bytes {
 		n--
-		total += st.segs[n].end
+		total += st.segs[n].endOffset
 	}
 	return st.segs[n].base
 }
@@ -296,7 +296,7 @@ func (e *expiryTask) listDelayed(st *stream, first, bySize Sequence) {
 // read.
 func (st *stream) segmentsBetween(from, to Sequence) (list []HeldSegment, unsized *segment) {
 	for i, seg := range st.segs {
-		h := HeldSegment{Partition: st.id.Partition, Next: st.next, Bytes: seg.end}
+		h := HeldSegment{Partition: st.id.Partition, Next: st.nextAddedSequence, Bytes: seg.endOffset}
 		if i+1 < len(st.segs) {
 			h.Next = st.segs[i+1].base
 		}
@@ -304,8 +304,8 @@ func (st *stream) segmentsBetween(from, to Sequence) (list []HeldSegment, unsize
 		case seg.base < from || h.Next > to:
 			continue
 		case seg == st.active:
-			h.Bytes = st.off
-		case seg.end == 0:
+			h.Bytes = st.writeOffset
+		case seg.endOffset == 0:
 			return nil, seg
 		}
 		list = append(list, h)

@@ -21,17 +21,17 @@ const (
 	// maxBoundaryRefreshMs if that is sooner.
 	boundaryRefreshDivisor = 8
 	maxBoundaryRefreshMs   = 5 * 60 * 1000
-	// expiryReadTime limits how long one Expiry reads. It then reports what it has checked, so that a large backlog
-	// frees space in steps.
-	expiryReadTime = 20 * time.Second
+	// maxExpiryReadDuration limits how long one Expiry reads. It then reports what it has checked, so that a large
+	// backlog frees space in steps.
+	maxExpiryReadDuration = 20 * time.Second
 )
 
 // recordAges is what retention has learned about a partition's records. It is never stored.
 type recordAges struct {
 	boundary ageBoundary
-	// segment.latestDueMs covers the records before delaysScannedTo and those from writtenFrom on. writtenFrom is 0
-	// until this process writes one.
-	delaysScannedTo, writtenFrom Sequence
+	// segment.latestDueMs covers the records before delaysScannedTo and those from firstWrittenSinceOpen on.
+	// firstWrittenSinceOpen is 0 until this process writes one.
+	delaysScannedTo, firstWrittenSinceOpen Sequence
 	// lastLoggedHeldBase is the base of the last segment that was logged as held back by a delay.
 	lastLoggedHeldBase Sequence
 }
@@ -47,7 +47,7 @@ type ageBoundary struct {
 // firstUnscanned returns the first record in [from, to) whose delay is unknown.
 func (a *recordAges) firstUnscanned(from, to Sequence) (Sequence, bool) {
 	from = max(from, a.delaysScannedTo)
-	return from, from < to && (a.writtenFrom == 0 || from < a.writtenFrom)
+	return from, from < to && (a.firstWrittenSinceOpen == 0 || from < a.firstWrittenSinceOpen)
 }
 
 // boundaryStale reports whether the partition's age boundary should be looked up.
@@ -79,7 +79,7 @@ func (e *expiryTask) findBoundary(st *stream) {
 func (e *expiryTask) scanDelays(st *stream, from Sequence) {
 	e.read(st, &ReadRequest{From: from, MaxBytes: MaxReadBytes}, func(c *Chunk) {
 		if c == nil {
-			e.unreadable = st
+			e.unreadablePartition = st
 			return
 		}
 		var r Record
@@ -93,7 +93,7 @@ func (e *expiryTask) scanDelays(st *stream, from Sequence) {
 // mayRead reports whether the Expiry may start another read. After the loss of the checkpoint table a trimmed partition
 // lacks its first segments until Trim is called again, and a read would take that for corruption.
 func (e *expiryTask) mayRead(st *stream) bool {
-	return e.unreadable != st && st.segs[0].base <= st.first && !e.s.closing.started && (e.deadline == 0 || e.s.now < e.deadline)
+	return e.unreadablePartition != st && st.segs[0].base <= st.first && !e.s.closing.started && (e.deadline == 0 || e.s.now < e.deadline)
 }
 
 // read runs req and resumes the Expiry. Unless the read fails, use borrows the chunk, which is nil if there is no such
@@ -103,12 +103,12 @@ func (e *expiryTask) read(st *stream, req *ReadRequest, use func(*Chunk)) {
 	req.Stream = st.id
 	req.Done = func(*ReadRequest) {
 		if e.deadline == 0 {
-			e.deadline = s.now + expiryReadTime
+			e.deadline = s.now + maxExpiryReadDuration
 		}
 		if req.Err == nil {
 			use(req.Chunk)
 		} else {
-			e.unreadable = st
+			e.unreadablePartition = st
 			if !st.dropped && !errors.Is(req.Err, ErrNoMemory) {
 				s.log.Warn("retention cannot read a segment; keeping it", logevent.RetentionReadFailed.Attr(), "stream", st.id, "err", req.Err)
 			}
@@ -116,7 +116,7 @@ func (e *expiryTask) read(st *stream, req *ReadRequest, use func(*Chunk)) {
 		if req.Chunk != nil {
 			req.Chunk.Release()
 		}
-		s.retentionReads.next(s)
+		s.retentionReads.startNextRead(s)
 		e.step()
 	}
 	s.retentionReads.add(s, req)
@@ -133,8 +133,8 @@ func (q *expiryReads) add(s *Store, req *ReadRequest) {
 	}
 }
 
-// next is called when the running read has completed.
-func (q *expiryReads) next(s *Store) {
+// startNextRead is called when the running read has completed.
+func (q *expiryReads) startNextRead(s *Store) {
 	q.queue[0] = nil
 	q.queue = q.queue[1:]
 	if len(q.queue) > 0 {

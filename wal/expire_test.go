@@ -121,7 +121,7 @@ func TestExpire_ReportsProgressOnASlowDisk(t *testing.T) {
 	s.o.Store.ScrubBytes = -1
 	s.fillHourly(0)
 	s.again(true)
-	s.d.OnStep(func(*ring.Op) { s.now += expiryReadTime })
+	s.d.OnStep(func(*ring.Op) { s.now += maxExpiryReadDuration })
 	steps := 0
 	for first := Sequence(1); first < 41; steps++ {
 		next := s.expire(tenHours(60))[0]

@@ -159,10 +159,10 @@ func (fc *fileCache) closeExcessFiles() {
 // closeFile closes the file of a segment that nobody uses and that isn't in the idle list.
 func (fc *fileCache) closeFile(seg *segment) {
 	fd := seg.fd
-	seg.fd, seg.directReadBits, seg.verified = -1, nil, nil
+	seg.fd, seg.directReadBits, seg.verifiedSpans = -1, nil, nil
 	fc.openCount--
 	fc.dirtyBytes -= seg.dirtyBytes() // nonzero only if the stream was dropped
-	seg.writtenBytes, seg.flushedBytes, seg.writtenAtSweep = 0, 0, 0
+	seg.writtenBytes, seg.flushedBytes, seg.writtenBytesAtSweep = 0, 0, 0
 	fc.closeFD(seg, fd)
 	if seg.directFD >= 0 {
 		fc.closeFD(seg, seg.directFD)
@@ -186,7 +186,7 @@ func (fc *fileCache) closeFD(seg *segment, fd int) {
 func (fc *fileCache) adoptDirectFD(seg *segment, op *ring.Op) {
 	switch {
 	case !op.Direct:
-		seg.noDirect = true
+		seg.directUnsupported = true
 		fc.closeFD(seg, op.FD)
 	case seg.directFD >= 0: // a read and a writeback pass opened it at the same time
 		fc.closeFD(seg, op.FD)
@@ -238,7 +238,7 @@ func (fc *fileCache) reclaimDescriptors() bool {
 		if fc.closesInFlight+fc.flushesInFlight >= maxEarlyFlushes || fc.s.err != nil {
 			break
 		}
-		if seg.fd >= 0 && seg.users == 0 && !seg.opening && seg.dirtyBytes() > 0 && seg.writtenAtSweep == 0 {
+		if seg.fd >= 0 && seg.users == 0 && !seg.opening && seg.dirtyBytes() > 0 && seg.writtenBytesAtSweep == 0 {
 			fc.flushEarly(seg)
 		}
 	}

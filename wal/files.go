@@ -15,10 +15,10 @@ import (
 type segment struct {
 	st   *stream
 	base Sequence
-	// end is the length of a full segment in bytes, where known; 0 otherwise.
-	end int64
-	// measured stands in for an unknown end in statistics; see Unmeasured.
-	measured measuredSize
+	// endOffset is the length of a full segment in bytes, where known; 0 otherwise.
+	endOffset int64
+	// measuredSize stands in for an unknown endOffset in statistics; see Unmeasured.
+	measuredSize measuredSize
 	// createdMs is the file's creation time in Unix milliseconds, or 0 if unknown. No record in an earlier file is
 	// newer.
 	createdMs uint64
@@ -27,15 +27,16 @@ type segment struct {
 
 	fd      int // -1 while closed
 	opening bool
-	// directFD is a second descriptor for direct I/O, or -1. noDirect is set if the file system does not support it.
-	directFD      int
-	noDirect      bool
-	openingDirect bool // for a read
-	// directReadBits has a bit for each directReadUnit read with direct I/O since the file was opened.
+	// directFD is a second descriptor for direct I/O, or -1. directUnsupported is set if the file system does not
+	// support it.
+	directFD          int
+	directUnsupported bool
+	openingDirect     bool // for a read
+	// directReadBits has a bit for each directReadBytesPerBit read with direct I/O since the file was opened.
 	directReadBits []uint64
-	// verified holds the spans of records that were written or checked since the file was opened; see FileRange.
+	// verifiedSpans holds the spans of records that were written or checked since the file was opened; see FileRange.
 	// writingSpan is the span that is still being written, which it does not include yet.
-	verified      verifiedSpans
+	verifiedSpans verifiedSpans
 	writingSpan   recordSpan
 	users         int
 	pendingWrites int // in flight, or waiting for space
@@ -45,10 +46,10 @@ type segment struct {
 	idle       bool
 
 	// writtenBytes counts the bytes written since the file was opened, and flushedBytes those known to be durable.
-	// writtenAtSweep is the value of writtenBytes when the current sweep began flushing, or 0. inDirtyList is set while
-	// the segment is in fileCache.dirtySegs.
-	writtenBytes, flushedBytes, writtenAtSweep int64
-	inDirtyList                                bool
+	// writtenBytesAtSweep is the value of writtenBytes when the current sweep began flushing, or 0. inDirtyList is set
+	// while the segment is in fileCache.dirtySegs.
+	writtenBytes, flushedBytes, writtenBytesAtSweep int64
+	inDirtyList                                     bool
 	// inPageCache is set if buffered writes have yet to be evicted. The bytes before evictedUpTo have been.
 	inPageCache bool
 	evictedUpTo int64
@@ -127,7 +128,7 @@ func (wb *writeback) openActive(st *stream) {
 			wb.openFailed(st, err)
 			return
 		}
-		st.pinned = seg
+		st.pinnedSegment = seg
 		if !st.needsTruncate {
 			wb.endFileOps(st)
 			return
@@ -138,8 +139,8 @@ func (wb *writeback) openActive(st *stream) {
 
 // unpinActive releases the stream's use of its active file.
 func (wb *writeback) unpinActive(st *stream) {
-	if seg := st.pinned; seg != nil {
-		st.pinned = nil
+	if seg := st.pinnedSegment; seg != nil {
+		st.pinnedSegment = nil
 		wb.s.files.release(seg)
 	}
 }
@@ -153,7 +154,7 @@ func (wb *writeback) truncateActive(st *stream, then func()) {
 	s.files.markDirty(seg, 1)
 	resize := func() {
 		wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.truncateAt}, func(*ring.Op) {
-			wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.off}, func(*ring.Op) {
+			wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.writeOffset}, func(*ring.Op) {
 				st.needsTruncate = false
 				then()
 			})
@@ -184,8 +185,9 @@ func (wb *writeback) openFailed(st *stream, err error) {
 	wb.endFileOps(st)
 }
 
-// startFile rolls the stream to a new file that begins at base. All writes to the previous file have been submitted.
-func (wb *writeback) startFile(st *stream, base Sequence) {
+// rollToNewFile rolls the stream to a new file that begins at base. All writes to the previous file have been
+// submitted.
+func (wb *writeback) rollToNewFile(st *stream, base Sequence) {
 	st.busy = true
 	if old := st.active; st.id.Kind == Ledger && old != nil {
 		// The old file is open and stays so across the renaming. Its new name must be durable before the next file
@@ -213,7 +215,7 @@ func (wb *writeback) endFile(st *stream) {
 	st.active = nil
 	old.keepVerified(old.writingSpan)
 	wb.unpinActive(st)
-	old.end = st.off
+	old.endOffset = st.writeOffset
 	if st.id.Kind == Messages {
 		wb.s.sideFiles.onSealed(old)
 	}
@@ -243,26 +245,26 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 func (wb *writeback) createFile(st *stream, base Sequence) {
 	seg := newSegment(st, base)
 	path := filepath.Join(st.dir, format.LogName(st.id.Kind, base, true))
-	if st.passRuns > 0 && st.runs[st.head].linkRuns > 0 {
+	if st.runsLeftInPass > 0 && st.runs[st.firstUnwrittenRun].runsInLinkableFile > 0 {
 		wb.s.links.link(st, seg, path, func() { wb.createFile(st, base) })
 		return
 	}
 	flags := ring.Create | ring.Exclusive
-	if (st.id.Kind != Ledger && st.removeFromStale(base)) || st.staleActive { // the newest ledger file has no base in its name
-		st.staleActive = false
+	if (st.id.Kind != Ledger && st.removeFromStale(base)) || st.activeLedgerIsStale { // the newest ledger file has no base in its name
+		st.activeLedgerIsStale = false
 		flags = ring.Create
 	}
 	if flags&ring.Exclusive == 0 && st.id.Kind == Messages {
 		// Any index file describes the stale segment.
-		wb.s.sideFiles.removeIndex(st, base, func() { wb.replaceStale(st, seg, path) })
+		wb.s.sideFiles.removeIndex(st, base, func() { wb.replaceStaleSegment(st, seg, path) })
 		return
 	}
 	wb.openNew(st, seg, path, flags)
 }
 
-// replaceStale creates a segment in place of a stale one. The stale file is unlinked and not truncated, because it may
-// also be a run file that the journal still needs.
-func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
+// replaceStaleSegment creates a segment in place of a stale one. The stale file is unlinked and not truncated, because
+// it may also be a run file that the journal still needs.
+func (wb *writeback) replaceStaleSegment(st *stream, seg *segment, path string) {
 	if mutant.Is("stale-segment-truncated") {
 		wb.openNew(st, seg, path, ring.Create)
 		return
@@ -271,7 +273,7 @@ func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
 		switch {
 		case op.Err == nil || diskio.NotExist(op.Err):
 			wb.openNew(st, seg, path, ring.Create|ring.Exclusive)
-		case !wb.s.retryOnShortage("remove stale segment", op.Err, func() { wb.replaceStale(st, seg, path) }):
+		case !wb.s.retryOnShortage("remove stale segment", op.Err, func() { wb.replaceStaleSegment(st, seg, path) }):
 			wb.s.fail("remove stale segment", path, op.Err)
 			wb.endFileOps(st)
 		}
@@ -281,8 +283,8 @@ func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
 func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.OpenFlags) {
 	wb.runFileOp(st, "create segment", ring.Op{Kind: ring.Open, Path: path, Flags: flags}, func(op *ring.Op) {
 		wb.s.files.adoptFD(seg, op.FD)
-		st.pinned = seg
-		begin := func(*ring.Op) { wb.beginFile(st, seg) }
+		st.pinnedSegment = seg
+		begin := func(*ring.Op) { wb.activateSegment(st, seg) }
 		if flags&ring.Exclusive != 0 {
 			begin(op)
 			return
@@ -291,13 +293,13 @@ func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.O
 	})
 }
 
-// beginFile makes seg, whose file is open and held, the stream's active file.
-func (wb *writeback) beginFile(st *stream, seg *segment) {
-	if st.linkedRuns == 0 || !mutant.Is("linked-name-not-flushed") {
+// activateSegment makes seg, whose file is open and held, the stream's active file.
+func (wb *writeback) activateSegment(st *stream, seg *segment) {
+	if st.linkedRunsLeft == 0 || !mutant.Is("linked-name-not-flushed") {
 		wb.s.sweep.syncDirLater(st.dir)
 	}
 	st.segs = append(st.segs, seg)
-	st.active, st.off = seg, 0
+	st.active, st.writeOffset = seg, 0
 	st.index.Start(st.id, seg.base, 0)
 	wb.endFileOps(st)
 }

@@ -21,13 +21,13 @@ type Fragment struct {
 
 type byteRange struct{ from, to int }
 
-// checksumEnd is where a record's length and checksum end.
-const checksumEnd = 8
+// recordChecksumEndOffset is where a record's length and checksum end.
+const recordChecksumEndOffset = 8
 
 // checksumVerified reports whether the record's length and checksum are known to be the ones that were written at its
 // place. A checksum alone would also pass for a record that the disk has misplaced.
 func (f *Fragment) checksumVerified() bool {
-	return len(f.intact) > 0 && f.intact[0].from == 0 && f.intact[0].to >= checksumEnd
+	return len(f.intact) > 0 && f.intact[0].from == 0 && f.intact[0].to >= recordChecksumEndOffset
 }
 
 // Record returns the encoded record, or nil unless its checksum lies in an intact block and matches. f may be nil.
@@ -85,23 +85,23 @@ func (f *Fragment) Encode() []byte {
 	return append(b, f.data...)
 }
 
-var errFragment = errors.New("malformed fragment of a record")
+var errMalformedFragment = errors.New("malformed fragment of a record")
 
 // DecodeFragment reverses Fragment.Encode. b is borrowed.
 func DecodeFragment(seq Sequence, b []byte) (*Fragment, error) {
 	if len(b) < 4 {
-		return nil, errFragment
+		return nil, errMalformedFragment
 	}
 	start := 4 + 8*int64(binary.BigEndian.Uint32(b))
 	size := int64(len(b)) - start
 	if size < format.RecordHeaderLen || size > MaxRecordLen {
-		return nil, errFragment
+		return nil, errMalformedFragment
 	}
 	f, end := &Fragment{Sequence: seq, data: slices.Clone(b[start:])}, int64(-1)
 	for pair := range slices.Chunk(b[4:start], 8) {
 		from, to := int64(binary.BigEndian.Uint32(pair)), int64(binary.BigEndian.Uint32(pair[4:]))
 		if from <= end || to <= from || to > size {
-			return nil, errFragment
+			return nil, errMalformedFragment
 		}
 		f.intact, end = append(f.intact, byteRange{int(from), int(to)}), to
 	}

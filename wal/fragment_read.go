@@ -51,12 +51,12 @@ type fragmentRead struct {
 	done func(*Fragment)
 
 	entry format.IndexEntry
-	// buf has the segment from the offset from on. sums and intact have an element for each of its blocks.
-	from   int64
-	buf    []byte
-	sums   []uint64
-	intact []bool
-	slab   *ring.Slab
+	// buf has the segment from bufOffset on. blockChecksums and blockIntact have an element for each of its blocks.
+	bufOffset      int64
+	buf            []byte
+	blockChecksums []uint64
+	blockIntact    []bool
+	slab           *ring.Slab
 }
 
 func (r *fragmentRead) start() {
@@ -65,9 +65,9 @@ func (r *fragmentRead) start() {
 		r.done(nil)
 		return
 	}
-	s.reads.active++
+	s.reads.activeCount++
 	s.sideFiles.loadIndex(r.seg, func(x *format.SegIndex, err error) {
-		if err != nil || !r.plan(x) {
+		if err != nil || !r.planBlockReads(x) {
 			r.finish(nil)
 			return
 		}
@@ -81,8 +81,8 @@ func (r *fragmentRead) start() {
 	})
 }
 
-// plan chooses the blocks and gets memory. It reports whether the read can go on.
-func (r *fragmentRead) plan(x *format.SegIndex) bool {
+// planBlockReads chooses the blocks and gets memory. It reports whether the read can go on.
+func (r *fragmentRead) planBlockReads(x *format.SegIndex) bool {
 	entry, ok := x.Find(r.seq)
 	if !ok {
 		return false
@@ -91,44 +91,44 @@ func (r *fragmentRead) plan(x *format.SegIndex) bool {
 	if next := slices.Index(x.Entries, entry) + 1; next < len(x.Entries) {
 		end = min(end, floorIndexBlock(int64(x.Entries[next].Offset)-1)+format.IndexBlock)
 	}
-	r.entry, r.from = entry, floorIndexBlock(int64(entry.Offset))
-	end = min(end, r.from+floorIndexBlock(MaxRecordLen)+3*format.IndexBlock) // padding may follow the record
+	r.entry, r.bufOffset = entry, floorIndexBlock(int64(entry.Offset))
+	end = min(end, r.bufOffset+floorIndexBlock(MaxRecordLen)+3*format.IndexBlock) // padding may follow the record
 	if end <= int64(entry.Offset) {
 		return false
 	}
-	for off := r.from; off < end; off += format.IndexBlock {
-		r.sums = append(r.sums, x.Sum(off, min(off+format.IndexBlock, end)))
+	for off := r.bufOffset; off < end; off += format.IndexBlock {
+		r.blockChecksums = append(r.blockChecksums, x.Sum(off, min(off+format.IndexBlock, end)))
 	}
-	r.buf, r.slab = make([]byte, end-r.from), r.s.allocReadBuffer(format.IndexBlock)
+	r.buf, r.slab = make([]byte, end-r.bufOffset), r.s.allocReadBuffer(format.IndexBlock)
 	return r.slab != nil
 }
 
 func (r *fragmentRead) readBlock() {
-	s, i := r.s, len(r.intact)
-	if i == len(r.sums) {
+	s, i := r.s, len(r.blockIntact)
+	if i == len(r.blockChecksums) {
 		s.files.release(r.seg)
 		r.finish(r.fragment())
 		return
 	}
 	block := r.buf[i*format.IndexBlock : min((i+1)*format.IndexBlock, len(r.buf))]
-	off := r.from + int64(i)*format.IndexBlock
+	off := r.bufOffset + int64(i)*format.IndexBlock
 	s.submit(ring.Op{Kind: ring.Read, FD: r.seg.fd, Off: off, Buf: r.slab.Bytes()[:len(block)]}, func(op *ring.Op) {
 		if op.Err == nil {
 			copy(block, op.Buf[:op.N])
 		}
-		r.intact = append(r.intact, format.BlockSum(&s.reads.digest, r.seg.st.id, r.seg.base, off, block) == r.sums[i])
+		r.blockIntact = append(r.blockIntact, format.BlockSum(&s.reads.digest, r.seg.st.id, r.seg.base, off, block) == r.blockChecksums[i])
 		r.readBlock()
 	})
 }
 
 // fragment cuts the record out of the blocks.
 func (r *fragmentRead) fragment() *Fragment {
-	start, size := r.locate()
+	start, size := r.locateRecord()
 	if size < format.RecordHeaderLen || size > MaxRecordLen || start+size > len(r.buf) {
 		return nil
 	}
 	f := &Fragment{Sequence: r.seq, data: r.buf[start : start+size]}
-	for i, intact := range r.intact {
+	for i, intact := range r.blockIntact {
 		if intact {
 			f.markIntact(byteRange{max(i*format.IndexBlock-start, 0), min((i+1)*format.IndexBlock-start, size)})
 		}
@@ -139,20 +139,20 @@ func (r *fragmentRead) fragment() *Fragment {
 	return f
 }
 
-// locate returns the record's offset in buf and its size, which is 0 if it is not found. The record begins in the first
-// block, as its index entry does.
-func (r *fragmentRead) locate() (start, size int) {
-	start = int(int64(r.entry.Offset) - r.from)
+// locateRecord returns the record's offset in buf and its size, which is 0 if it is not found. The record begins in the
+// first block, as its index entry does.
+func (r *fragmentRead) locateRecord() (start, size int) {
+	start = int(int64(r.entry.Offset) - r.bufOffset)
 	if r.entry.Sequence == r.seq {
 		return start, int(r.entry.RecordLen) + format.RecordLenBias
 	}
 	limit := min(format.IndexBlock, len(r.buf)-format.RecordHeaderLen+1)
-	if !r.intact[0] {
+	if !r.blockIntact[0] {
 		// A search may find something else, such as a record within a value. The result's checksum is not in an intact
 		// block, so it is used only if it matches the checksum from another copy.
 		for ; start < limit; start++ {
 			if beginsRecord(r.buf[start:], r.seq) {
-				return start, claimedSize(r.buf[start:])
+				return start, claimedRecordBytes(r.buf[start:])
 			}
 		}
 		return 0, 0
@@ -180,7 +180,7 @@ func (r *fragmentRead) finish(f *Fragment) {
 	if r.slab != nil {
 		r.slab.Release()
 	}
-	r.s.reads.active--
+	r.s.reads.activeCount--
 	r.done(f)
 	r.s.stepReads()
 }

@@ -17,13 +17,14 @@ import (
 type keptFile struct {
 	id       StreamID
 	pathStem string // the path without its suffix
-	// first and last bound its sequences. last is 0 while it is unknown; scanned is set once a scan for last has begun.
-	first, last Sequence
-	scanned     bool
+	// first and last bound its sequences. last is 0 while it is unknown; lastSequenceScanBegun is set once a scan for
+	// last has begun.
+	first, last           Sequence
+	lastSequenceScanBegun bool
 	// setAside is set if the file was moved by SetAside, and may belong to an earlier topic with the same id.
 	setAside bool
-	// pending is set if the file was written by KeepPending, so its records may never have been committed.
-	pending bool
+	// maybeUncommitted is set if the file was written by KeepPending, so its records may never have been committed.
+	maybeUncommitted bool
 }
 
 const (
@@ -32,14 +33,14 @@ const (
 )
 
 func (f *keptFile) prefix() string {
-	if f.pending {
+	if f.maybeUncommitted {
 		return pendingPrefix
 	}
 	return keptPrefix
 }
 
 // holdsCommittedRecords reports whether the file is known to hold committed records of the current partition.
-func (f *keptFile) holdsCommittedRecords() bool { return !f.setAside && !f.pending }
+func (f *keptFile) holdsCommittedRecords() bool { return !f.setAside && !f.maybeUncommitted }
 
 // name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
 // remove them with the topic.
@@ -73,8 +74,8 @@ type keptSegments struct {
 	// mayHaveRemovable is set if a checkpoint or a trim may have made kept files removable. busy is set while a file is
 	// being scanned, linked or removed.
 	mayHaveRemovable, busy bool
-	// reclaiming is set once ReclaimSetAside has been called.
-	reclaiming bool
+	// setAsideReclaimStarted is set once ReclaimSetAside has been called.
+	setAsideReclaimStarted bool
 	// pendingLinks are the remaining operations that give the segments of RaiseKeeping their kept names. No table is
 	// written until they are done.
 	pendingLinks []ring.Op
@@ -94,7 +95,7 @@ func (k *keptSegments) addIfKept(topic uint16, name string) {
 	name = strings.TrimSuffix(name, filepath.Ext(name))
 	f := &keptFile{
 		id: StreamID{Kind: Messages, Topic: topic}, pathStem: filepath.Join(format.TopicDir(k.s.o.Dir, topic), name),
-		pending: pending,
+		maybeUncommitted: pending,
 	}
 	var serial uint64
 	_, err := fmt.Sscanf(name, f.prefix()+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
@@ -125,8 +126,8 @@ func (k *keptSegments) runNextLinkOp(ops []ring.Op, next func([]ring.Op)) {
 	})
 }
 
-// knownLast returns the highest last sequence of the kept segments that begin at first, or 0.
-func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
+// highestKnownLastSequence returns the highest last sequence of the kept segments that begin at first, or 0.
+func (k *keptSegments) highestKnownLastSequence(id StreamID, first Sequence) (last Sequence) {
 	for _, f := range k.files {
 		if f.id == id && f.first == first && f.holdsCommittedRecords() {
 			last = max(last, f.last)
@@ -135,8 +136,8 @@ func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
 	return last
 }
 
-// trimmed reports whether all of a file's records precede its partition's trim point.
-func (k *keptSegments) trimmed(f *keptFile) bool {
+// isBeforeTrimPoint reports whether all of a file's records precede its partition's trim point.
+func (k *keptSegments) isBeforeTrimPoint(f *keptFile) bool {
 	return f.last != 0 && f.last < k.s.trims.trimPoints[f.id]
 }
 
@@ -170,7 +171,7 @@ func (k *keptSegments) step() {
 			k.files = slices.Delete(k.files, i, i+1)
 			k.remove(f)
 			return
-		case !f.scanned:
+		case !f.lastSequenceScanBegun:
 			k.findLastSequence(f)
 			return
 		}
@@ -198,7 +199,7 @@ func (k *keptSegments) remove(f *keptFile) {
 // findLastSequence finds a file's last sequence. If damage stops the scan, the file is not removed.
 func (k *keptSegments) findLastSequence(f *keptFile) {
 	s, seg := k.s, f.segment()
-	f.scanned, k.busy = true, true
+	f.lastSequenceScanBegun, k.busy = true, true
 	end := func(err error) {
 		k.busy = false
 		if err != nil {
@@ -212,7 +213,7 @@ func (k *keptSegments) findLastSequence(f *keptFile) {
 			return
 		}
 		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
-			c := &segmentScanner{s: s, seg: seg, end: op.Size}
+			c := &segmentScanner{s: s, seg: seg, endOffset: op.Size}
 			scanned := func(err error) {
 				if s.files.release(seg); err == nil {
 					f.last = max(f.first+1, c.next) - 1

@@ -53,7 +53,7 @@ func (s *Store) KeepPending(p *PendingRecords, done func()) {
 func (k *keptSegments) keepPending(id StreamID, run *pendingRun, done func()) {
 	s, dir := k.s, format.TopicDir(k.s.o.Dir, id.Topic)
 	k.highestSerial++
-	f := &keptFile{id: id, first: run.first, last: run.last, pending: true}
+	f := &keptFile{id: id, first: run.first, last: run.last, maybeUncommitted: true}
 	f.pathStem = filepath.Join(dir, f.name(k.highestSerial))
 	header := make([]byte, format.SegmentHeaderLen)
 	format.PutSegmentHeader(header, &format.SegmentHeader{

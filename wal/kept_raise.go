@@ -16,7 +16,7 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 	for _, seg := range st.segs {
 		names = append(names, filepath.Base(st.path(seg)))
 	}
-	r := &replacement{s: s, st: st}
+	r := &partitionReplacement{s: s, st: st}
 	links := r.planLinkOps(names)
 	if raised, err = s.Raise(id, first); raised {
 		k := s.kept

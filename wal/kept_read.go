@@ -62,6 +62,6 @@ func (k *keptSegments) read(files []*keptFile, from Sequence, done func([]byte))
 		req.Chunk.Release()
 		done(records)
 	}}
-	s.reads.active++
-	(&readTask{s: s, req: req, st: seg.st, from: from, maxBytes: DefaultReadBytes}).locate(seg)
+	s.reads.activeCount++
+	(&readTask{s: s, req: req, st: seg.st, from: from, maxBytes: DefaultReadBytes}).locateStartOffset(seg)
 }

@@ -292,7 +292,7 @@ func TestRaiseKeeping_ContinuesWhenLinksFail(t *testing.T) {
 			t.Fatalf("raised: %v, error: %v", raised, err)
 		}
 		for range 4 {
-			p.f.now += retryEvery
+			p.f.now += shortageRetryInterval
 			p.refill(0)
 		}
 		if left := segmentsNamed(p.d, ""); len(left) != 1 || !strings.Contains(left[0], keptPrefix) {

@@ -34,8 +34,8 @@ const (
 	backfillInflateBytes = 2 << 20
 	// These are the rates, in bytes per second, that the backfills on a device share while the store is busy and while
 	// it is idle.
-	busyBackfillRate = 64 << 20
-	idleBackfillRate = 512 << 20
+	busyBackfillBytesPerSec = 64 << 20
+	idleBackfillBytesPerSec = 512 << 20
 	// keyIndexRetryDelay is the least time between two calls of reviewTopics, and the delay before postponed work is
 	// retried. keyIndexFaultDelay is the delay after an I/O error.
 	keyIndexRetryDelay = 200 * time.Millisecond
@@ -72,15 +72,15 @@ type keyIndex struct {
 	// loaded is set once the index file has been read or is known to be unusable. Until then the index covers nothing.
 	loaded bool
 	runs   []format.KeyRun
-	// tables follow the runs. The first closedTables of them take no more records and wait to be written.
-	tables       []*format.KeyTable
-	closedTables int
-	// next is the first sequence that is not covered.
-	next Sequence
-	// nextUndecodable is set if the record at next cannot be decoded.
+	// tables follow the runs. The first closedTableCount of them take no more records and wait to be written.
+	tables           []*format.KeyTable
+	closedTableCount int
+	// firstUnindexed is the first sequence that is not covered.
+	firstUnindexed Sequence
+	// nextUndecodable is set if the record at firstUnindexed cannot be decoded.
 	nextUndecodable bool
-	// These are set while the index is in keyIndexer.backfillQueue, resident and writeQueue, respectively.
-	needsBackfill, resident, writing bool
+	// These are set while the index is in keyIndexer.backfillQueue, residentIndexes and writeQueue, respectively.
+	needsBackfill, inResidentList, inWriteQueue bool
 }
 
 // keyIndexer maintains a store's key indexes. It has at most one task in progress.
@@ -88,32 +88,32 @@ type keyIndexer struct {
 	s    *Store
 	busy bool
 
-	lookups       []*ReadRequest
-	backfillQueue []*keyIndex // to be loaded or backfilled; the last goes first
-	resident      []*keyIndex // have tables
-	writeQueue    []*keyIndex // have closed tables
-	removals      []*segment
+	lookups         []*ReadRequest
+	backfillQueue   []*keyIndex // to be loaded or backfilled; the last goes first
+	residentIndexes []*keyIndex // have tables
+	writeQueue      []*keyIndex // have closed tables
+	removalQueue    []*segment
 	// lookupsFirst alternates, so that lookups and writes cannot starve each other.
 	lookupsFirst bool
 
-	reviewWanted                  bool
-	reviewAt, backfillAt, writeAt time.Duration
-	writeFailed                   bool
-	scratch                       []byte
+	topicReviewWanted                      bool
+	nextTopicReviewAt, backfillAt, writeAt time.Duration
+	writeFailed                            bool
+	scratch                                []byte
 
-	entries, written, rebuilds atomic.Uint64
-	pending, memory            atomic.Int64
+	entryCount, writtenBytes, rebuilds atomic.Uint64
+	pendingSegments, memoryBytes       atomic.Int64
 }
 
 // ReviewKeys makes the store ask KeyOptions.Indexed about all topics again.
-func (s *Store) ReviewKeys() { s.sideFiles.keys.reviewWanted = s.o.Keys.Indexed != nil }
+func (s *Store) ReviewKeys() { s.sideFiles.keys.topicReviewWanted = s.o.Keys.Indexed != nil }
 
 // KeyStats returns statistics of the key indexes. Any goroutine may call it.
 func (s *Store) KeyStats() KeyStats {
 	x := &s.sideFiles.keys
 	return KeyStats{
-		Entries: x.entries.Load(), WrittenBytes: x.written.Load(), Rebuilds: x.rebuilds.Load(),
-		PendingSegments: int(x.pending.Load()), MemoryBytes: int(x.memory.Load()),
+		Entries: x.entryCount.Load(), WrittenBytes: x.writtenBytes.Load(), Rebuilds: x.rebuilds.Load(),
+		PendingSegments: int(x.pendingSegments.Load()), MemoryBytes: int(x.memoryBytes.Load()),
 	}
 }
 
@@ -138,7 +138,7 @@ func (k *keyIndex) nextSegmentBase() Sequence {
 
 // complete reports whether k covers every record that was written to its segment.
 func (k *keyIndex) complete() bool {
-	return k.loaded && k.next >= min(k.nextSegmentBase(), k.seg.st.writeNext)
+	return k.loaded && k.firstUnindexed >= min(k.nextSegmentBase(), k.seg.st.nextSequenceToWrite)
 }
 
 // lastRun returns the last run in the index file, or the empty run that precedes the first.
@@ -160,7 +160,7 @@ func (x *keyIndexer) isIndexed(st *stream) bool {
 // indexOf returns the index of a segment of an indexed topic.
 func (x *keyIndexer) indexOf(seg *segment) *keyIndex {
 	if seg.keys == nil {
-		seg.keys, seg.st.hasKeyFiles = &keyIndex{seg: seg, next: seg.base}, true
+		seg.keys, seg.st.hasKeyFiles = &keyIndex{seg: seg, firstUnindexed: seg.base}, true
 	}
 	return seg.keys
 }
@@ -179,32 +179,33 @@ func (x *keyIndexer) indexWrittenRun(st *stream, r *recordRun) (inflated int) {
 	if r.first == st.active.base {
 		k.loaded = true // the segment is new, so any index file of that name is stale
 	}
-	if mutant.Is("key-index-gap") && k.loaded && k.next < r.first {
-		k.next = r.first
+	if mutant.Is("key-index-gap") && k.loaded && k.firstUnindexed < r.first {
+		k.firstUnindexed = r.first
 	}
-	if k.loaded && k.next == r.first {
+	if k.loaded && k.firstUnindexed == r.first {
 		allowance := inlineInflateBytes
 		if x.s.writer.isUrgent() {
 			allowance = 0
 		}
-		_, inflated = x.add(k, r.data, allowance)
+		_, inflated = x.indexRecords(k, r.data, allowance)
 	}
-	if k.next <= r.last {
+	if k.firstUnindexed <= r.last {
 		x.queueBackfill(k)
 	}
 	return inflated
 }
 
-// add indexes records that begin at k.next. It stops at a compressed batch once it has decompressed allowance bytes,
-// and when memory is exhausted. It returns the bytes that it took from data and those that it decompressed.
-func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflated int) {
-	if k.nextUndecodable || x.memory.Load() >= 2*x.memoryBudget() {
+// indexRecords indexes records that begin at k.firstUnindexed. It stops at a compressed batch once it has decompressed
+// allowance bytes, and when memory is exhausted. It returns the bytes that it took from data and those that it
+// decompressed.
+func (x *keyIndexer) indexRecords(k *keyIndex, data []byte, allowance int) (taken, inflated int) {
+	if k.nextUndecodable || x.memoryBytes.Load() >= 2*x.memoryBudget() {
 		return 0, 0
 	}
 	for stopped := false; !stopped && taken < len(data); {
 		t := &format.KeyTable{}
-		if k.closedTables < len(k.tables) {
-			t = k.tables[k.closedTables]
+		if k.closedTableCount < len(k.tables) {
+			t = k.tables[k.closedTableCount]
 		}
 		fresh, entries, memory := t.First == t.Next, t.Len(), t.Memory()
 		n, raw, err := x.fillTable(t, data[taken:], allowance-inflated)
@@ -212,7 +213,7 @@ func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflat
 		if err != nil {
 			k.nextUndecodable = true
 			x.s.log.Warn("cannot index a record; the rest of its segment is scanned instead", logevent.KeyIndexStopped.Attr(),
-				"path", k.seg.st.path(k.seg), "sequence", max(k.next, t.Next), "err", err)
+				"path", k.seg.st.path(k.seg), "sequence", max(k.firstUnindexed, t.Next), "err", err)
 		}
 		if fresh && n == 0 {
 			break
@@ -220,15 +221,15 @@ func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflat
 		if fresh {
 			k.tables = append(k.tables, t)
 		}
-		k.next = t.Next
-		x.entries.Add(uint64(t.Len() - entries))
-		x.memory.Add(int64(t.Memory() - memory))
+		k.firstUnindexed = t.Next
+		x.entryCount.Add(uint64(t.Len() - entries))
+		x.memoryBytes.Add(int64(t.Memory() - memory))
 		if t.Full() {
 			x.closeTable(k)
 		}
 	}
-	if len(k.tables) > 0 && !k.resident {
-		k.resident, x.resident = true, append(x.resident, k)
+	if len(k.tables) > 0 && !k.inResidentList {
+		k.inResidentList, x.residentIndexes = true, append(x.residentIndexes, k)
 	}
 	return taken, inflated
 }
@@ -257,9 +258,9 @@ func (x *keyIndexer) closeTable(k *keyIndex) {
 	if k == nil || len(k.tables) == 0 {
 		return
 	}
-	k.closedTables = len(k.tables)
-	if !k.writing {
-		k.writing, x.writeQueue = true, append(x.writeQueue, k)
+	k.closedTableCount = len(k.tables)
+	if !k.inWriteQueue {
+		k.inWriteQueue, x.writeQueue = true, append(x.writeQueue, k)
 	}
 }
 
@@ -273,9 +274,9 @@ func (x *keyIndexer) queueBackfill(k *keyIndex) {
 // reset makes k cover nothing.
 func (x *keyIndexer) reset(k *keyIndex) {
 	for _, t := range k.tables {
-		x.memory.Add(-int64(t.Memory()))
+		x.memoryBytes.Add(-int64(t.Memory()))
 	}
-	k.runs, k.tables, k.closedTables, k.next, k.nextUndecodable = nil, nil, 0, k.seg.base, false
+	k.runs, k.tables, k.closedTableCount, k.firstUnindexed, k.nextUndecodable = nil, nil, 0, k.seg.base, false
 }
 
 // forget frees the index of a segment. Tasks that still refer to the index notice this through keyIndex.isCurrent.
@@ -290,20 +291,20 @@ func (x *keyIndexer) forget(seg *segment) {
 func (x *keyIndexer) step() {
 	for !x.busy && x.startTask() {
 	}
-	x.pending.Store(int64(len(x.backfillQueue)))
+	x.pendingSegments.Store(int64(len(x.backfillQueue)))
 }
 
 // startTask starts the next task and reports whether there was one. A task clears busy when it ends, possibly at once.
 func (x *keyIndexer) startTask() bool {
 	s := x.s
-	if x.reviewWanted && s.now >= x.reviewAt && x.mayMaintain() {
+	if x.topicReviewWanted && s.now >= x.nextTopicReviewAt && x.mayMaintain() {
 		x.reviewTopics()
 	}
-	if len(x.writeQueue) == 0 && x.memory.Load() > x.memoryBudget() {
-		x.evict()
+	if len(x.writeQueue) == 0 && x.memoryBytes.Load() > x.memoryBudget() {
+		x.queueLargestTables()
 	}
-	write := len(x.writeQueue) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.gaveUp && !s.closing.closed &&
-		(!s.closing.started || s.now < s.closing.since+closeSideFilesTimeout)
+	write := len(x.writeQueue) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.gaveUpOnFullDisk && !s.closing.closed &&
+		(!s.closing.started || s.now < s.closing.startedAt+closeSideFilesTimeout)
 	switch {
 	case len(x.lookups) > 0 && (x.lookupsFirst || !write):
 		req := x.lookups[0]
@@ -311,9 +312,9 @@ func (x *keyIndexer) startTask() bool {
 		x.lookUp(req)
 	case write:
 		x.lookupsFirst = true
-		x.write()
-	case len(x.removals) > 0 && x.mayMaintain():
-		x.remove()
+		x.writeNextClosedTable()
+	case len(x.removalQueue) > 0 && x.mayMaintain():
+		x.removeNextIndexFile()
 	case len(x.backfillQueue) > 0 && s.now >= x.backfillAt && x.mayMaintain():
 		x.backfill()
 	default:
@@ -333,8 +334,8 @@ func (x *keyIndexer) nextStepAt() time.Duration {
 	if x.busy || !x.mayMaintain() {
 		return next
 	}
-	if x.reviewWanted {
-		next = x.reviewAt
+	if x.topicReviewWanted {
+		next = x.nextTopicReviewAt
 	}
 	if len(x.writeQueue) > 0 {
 		next = min(next, x.writeAt)
@@ -347,7 +348,7 @@ func (x *keyIndexer) nextStepAt() time.Duration {
 
 // reviewTopics queues the segments of indexed topics that are not complete, and the removal of other topics' files.
 func (x *keyIndexer) reviewTopics() {
-	x.reviewWanted, x.reviewAt = false, x.s.now+keyIndexRetryDelay
+	x.topicReviewWanted, x.nextTopicReviewAt = false, x.s.now+keyIndexRetryDelay
 	x.freeUnservedTables()
 	for _, st := range x.s.streamList {
 		if st.id.Kind != Messages || !st.isServed() {
@@ -364,31 +365,31 @@ func (x *keyIndexer) reviewTopics() {
 			for _, seg := range st.segs {
 				x.forget(seg)
 			}
-			st.hasKeyFiles, x.removals = false, append(x.removals, st.segs...)
+			st.hasKeyFiles, x.removalQueue = false, append(x.removalQueue, st.segs...)
 		}
 	}
 }
 
 // freeUnservedTables frees the tables of segments that are no longer served, and removes the indexes without tables
-// from x.resident.
+// from x.residentIndexes.
 func (x *keyIndexer) freeUnservedTables() {
-	x.resident = slices.DeleteFunc(x.resident, func(k *keyIndex) bool {
+	x.residentIndexes = slices.DeleteFunc(x.residentIndexes, func(k *keyIndex) bool {
 		if !k.isCurrent() {
 			x.reset(k)
 		}
-		k.resident = len(k.tables) > 0
-		return !k.resident
+		k.inResidentList = len(k.tables) > 0
+		return !k.inResidentList
 	})
 }
 
-// evict queues the largest tables for writing, until half of the budget will be free.
-func (x *keyIndexer) evict() {
+// queueLargestTables queues the largest tables for writing, until half of the budget will be free.
+func (x *keyIndexer) queueLargestTables() {
 	x.freeUnservedTables()
-	slices.SortStableFunc(x.resident, func(a, b *keyIndex) int { return cmp.Compare(b.tables[0].Memory(), a.tables[0].Memory()) })
-	excess := x.memory.Load() - x.memoryBudget()/2
-	for i := 0; excess > 0 && i < len(x.resident); i++ {
-		excess -= int64(x.resident[i].tables[0].Memory())
-		x.closeTable(x.resident[i])
+	slices.SortStableFunc(x.residentIndexes, func(a, b *keyIndex) int { return cmp.Compare(b.tables[0].Memory(), a.tables[0].Memory()) })
+	excess := x.memoryBytes.Load() - x.memoryBudget()/2
+	for i := 0; excess > 0 && i < len(x.residentIndexes); i++ {
+		excess -= int64(x.residentIndexes[i].tables[0].Memory())
+		x.closeTable(x.residentIndexes[i])
 	}
 }
 
@@ -405,16 +406,16 @@ func (x *keyIndexer) backfill() {
 	case !k.loaded:
 		x.busy = true
 		x.load(k, func(err error) { x.endBackfillStep(k, minReadWindowBytes, err) })
-	case x.memory.Load() >= 2*x.memoryBudget():
+	case x.memoryBytes.Load() >= 2*x.memoryBudget():
 		x.backfillAt = s.now + keyIndexRetryDelay
-	case k.next >= k.seg.st.readableNext: // its writes are in flight
+	case k.firstUnindexed >= k.seg.st.readableNext: // its writes are in flight
 		x.postponeBackfill(k, keyIndexRetryDelay)
 	default:
 		x.busy = true
-		x.readRecords(k.seg.st, k.next, MaxReadBytes, func(c *Chunk, err error) {
+		x.readRecords(k.seg.st, k.firstUnindexed, MaxReadBytes, func(c *Chunk, err error) {
 			taken, inflated := 0, 0
-			if c != nil && k.isCurrent() && c.First == k.next {
-				taken, inflated = x.add(k, c.Bytes(), backfillInflateBytes)
+			if c != nil && k.isCurrent() && c.First == k.firstUnindexed {
+				taken, inflated = x.indexRecords(k, c.Bytes(), backfillInflateBytes)
 			}
 			x.endBackfillStep(k, taken+inflated, err)
 		})
@@ -423,7 +424,7 @@ func (x *keyIndexer) backfill() {
 
 // endBackfillStep ends a step that has processed the given number of bytes, and schedules the next one.
 func (x *keyIndexer) endBackfillStep(k *keyIndex, bytes int, err error) {
-	s, rate := x.s, int64(idleBackfillRate)
+	s, rate := x.s, int64(idleBackfillBytesPerSec)
 	switch x.busy = false; {
 	case err != nil && !isResourceShortage(err) && k.isCurrent():
 		s.log.Warn("cannot read a segment to index its keys; retrying", logevent.KeyIndexReadFailed.Attr(), "path", k.seg.st.path(k.seg), "err", err)
@@ -432,7 +433,7 @@ func (x *keyIndexer) endBackfillStep(k *keyIndex, bytes int, err error) {
 		x.postponeBackfill(k, keyIndexRetryDelay)
 	default:
 		if s.writer.pendingBytes > 0 || s.hasForegroundWork() {
-			rate = busyBackfillRate
+			rate = busyBackfillBytesPerSec
 		}
 		x.backfillAt = s.o.Budgets.KeyIndex.Spend(s.now, int64(bytes), rate)
 	}

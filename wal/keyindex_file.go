@@ -14,7 +14,7 @@ import (
 // Each run also has an anchor, a fingerprint of its last record, which detects an index that was written for other
 // records.
 
-var errKeyAnchor = errors.New("the key index was written for other records")
+var errKeyIndexMismatch = errors.New("the key index was written for other records")
 
 // isResourceShortage reports whether an error is a shortage of memory or descriptors, which says nothing about a file.
 func isResourceShortage(err error) bool { return errors.Is(err, ErrNoMemory) || diskio.NoFiles(err) }
@@ -44,12 +44,12 @@ func (x *keyIndexer) closeFile(fd int) {
 	x.s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 }
 
-// scheduleRebuild logs that k's file is unusable from k.next on, and queues k for backfill. The next write replaces
-// that part of the file.
+// scheduleRebuild logs that k's file is unusable from k.firstUnindexed on, and queues k for backfill. The next write
+// replaces that part of the file.
 func (x *keyIndexer) scheduleRebuild(k *keyIndex, cause error) {
 	x.rebuilds.Add(1)
 	x.s.log.Warn("key index is unusable; rebuilding it", logevent.KeyIndexUnusable.Attr(),
-		"path", k.seg.st.keyPath(k.seg.base), "from_sequence", k.next, "err", cause)
+		"path", k.seg.st.keyPath(k.seg.base), "from_sequence", k.firstUnindexed, "err", cause)
 	x.queueBackfill(k)
 }
 
@@ -106,7 +106,7 @@ func (x *keyIndexer) adoptRuns(k *keyIndex, runs []format.KeyRun, fault error, t
 	finish := func(runs []format.KeyRun, fault error) {
 		if k.isCurrent() && !k.loaded {
 			k.loaded, k.runs = true, runs
-			k.next = k.lastRun().Next
+			k.firstUnindexed = k.lastRun().Next
 			if fault != nil {
 				x.scheduleRebuild(k, fault)
 			}
@@ -128,21 +128,21 @@ func (x *keyIndexer) adoptRuns(k *keyIndex, runs []format.KeyRun, fault error, t
 		case err != nil:
 			then(err)
 		case c == nil || c.Last()+1 != last.Next || last.Next > k.nextSegmentBase() || format.KeyAnchor(c.Bytes()) != last.Anchor:
-			finish(nil, errKeyAnchor)
+			finish(nil, errKeyIndexMismatch)
 		default:
 			finish(runs, fault)
 		}
 	})
 }
 
-// write appends a closed table of the first index in writeQueue to its file.
-func (x *keyIndexer) write() {
+// writeNextClosedTable appends a closed table of the first index in writeQueue to its file.
+func (x *keyIndexer) writeNextClosedTable() {
 	s, k := x.s, x.writeQueue[0]
 	if !k.isCurrent() {
 		x.reset(k)
 	}
-	if k.closedTables == 0 {
-		k.writing, x.writeQueue[0] = false, nil
+	if k.closedTableCount == 0 {
+		k.inWriteQueue, x.writeQueue[0] = false, nil
 		x.writeQueue = x.writeQueue[1:]
 		if len(x.writeQueue) == 0 {
 			x.freeUnservedTables()
@@ -173,10 +173,10 @@ func (x *keyIndexer) write() {
 			return
 		}
 		x.writeFailed = false
-		x.written.Add(uint64(size))
+		x.writtenBytes.Add(uint64(size))
 		if k.isCurrent() {
-			k.runs, k.tables, k.closedTables = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closedTables-1
-			x.memory.Add(-int64(t.Memory()))
+			k.runs, k.tables, k.closedTableCount = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closedTableCount-1
+			x.memoryBytes.Add(-int64(t.Memory()))
 		}
 	})
 }
@@ -215,10 +215,10 @@ func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error
 	})
 }
 
-// remove deletes one file of a topic that is no longer indexed.
-func (x *keyIndexer) remove() {
-	seg := x.removals[0]
-	x.removals[0], x.removals = nil, x.removals[1:]
+// removeNextIndexFile deletes one file of a topic that is no longer indexed.
+func (x *keyIndexer) removeNextIndexFile() {
+	seg := x.removalQueue[0]
+	x.removalQueue[0], x.removalQueue = nil, x.removalQueue[1:]
 	if seg.keys != nil || !seg.st.isServed() {
 		return // the topic is indexed again, or the partition is deleted, being reset or quarantined
 	}

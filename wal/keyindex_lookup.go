@@ -80,7 +80,7 @@ func (t *lookupTask) advance() {
 			x.load(k, func(err error) { t.resume(k, err) })
 			return
 		}
-		if t.Next >= k.next {
+		if t.Next >= k.firstUnindexed {
 			if !k.complete() {
 				x.queueBackfill(k)
 			}

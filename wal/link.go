@@ -31,14 +31,14 @@ const runWindowPollInterval = journal.WindowAge / 8
 // copied; see docs/internals/write-once.md. All other records are written back as usual.
 type runFileLinker struct {
 	s *Store
-	// window is the newest round's window of run files, or nil. beforeWindow is the last round before it, and
+	// window is the newest round's window of run files, or nil. lastPointBeforeWindow is the last round before it, and
 	// windowSince is when the window began.
-	window       *journal.Window
-	beforeWindow format.JournalPoint
-	windowSince  time.Duration
+	window                *journal.Window
+	lastPointBeforeWindow format.JournalPoint
+	windowSince           time.Duration
 	// lastWindowRound is an upper bound on the last round of the windows seen so far.
-	lastWindowRound RoundNumber
-	onReleased      func(RoundNumber)
+	lastWindowRound    RoundNumber
+	onRunFilesReleased func(RoundNumber)
 	// linkedBytes counts the records that were linked.
 	linkedBytes uint64
 }
@@ -48,10 +48,10 @@ func (s *Store) LinkedBytes() uint64 { return s.links.linkedBytes }
 
 // OnRunsReleased sets the callback that receives the round up to which both slots of the checkpoint table cover the
 // journal; see Journal.ReleaseRunFiles.
-func (s *Store) OnRunsReleased(f func(RoundNumber)) { s.links.onReleased = f }
+func (s *Store) OnRunsReleased(f func(RoundNumber)) { s.links.onRunFilesReleased = f }
 
-// onTableDurable is called after a checkpoint, with the rounds that the two slots of the table cover.
-func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
+// onCheckpointDurable is called after a checkpoint, with the rounds that the two slots of the table cover.
+func (l *runFileLinker) onCheckpointDurable(older, newer RoundNumber) {
 	if mutant.Is("run-file-removed-after-one-slot") {
 		older = newer
 	}
@@ -61,8 +61,8 @@ func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
 	if older < l.lastWindowRound && l.lastWindowRound <= newer && !l.s.closing.started {
 		l.s.sweep.wanted = true // a second checkpoint makes the other slot cover the run files too
 	}
-	if l.onReleased != nil {
-		l.onReleased(older)
+	if l.onRunFilesReleased != nil {
+		l.onRunFilesReleased(older)
 	}
 }
 
@@ -78,17 +78,17 @@ func (l *runFileLinker) observeRound(r *Round) {
 	if l.window != nil {
 		l.s.sweep.wanted = true // the journal removes its run files after two checkpoints
 	}
-	l.window, l.beforeWindow, l.windowSince = w, l.s.lastAdded, l.s.now
+	l.window, l.lastPointBeforeWindow, l.windowSince = w, l.s.lastAdded, l.s.now
 }
 
-// waitsForWindow reports whether writeback must stop at beforeWindow, because later records are in incomplete run
-// files.
+// waitsForWindow reports whether writeback must stop at lastPointBeforeWindow, because later records are in incomplete
+// run files.
 func (l *runFileLinker) waitsForWindow() bool {
 	s, w := l.s, l.window
 	switch {
-	case w == nil, w.Last() != 0 && s.lastAdded.Round >= w.Last(), s.writer.pass.upTo.Round > l.beforeWindow.Round:
+	case w == nil, w.Last() != 0 && s.lastAdded.Round >= w.Last(), s.writer.pass.upTo.Round > l.lastPointBeforeWindow.Round:
 		return false
-	case s.now >= l.windowSince+maxRunWindowWait, s.unpaced, s.writer.journalFull, s.writer.memoryWanted, s.spaceWaiters.diskFull:
+	case s.now >= l.windowSince+maxRunWindowWait, s.pausesDisabled, s.writer.journalFull, s.writer.publishersAwaitMemory, s.spaceWaiters.diskFull:
 		return false
 	}
 	// Resets, purges and topic deletions rely on a sweep that covers every added round, so they end the wait.
@@ -96,18 +96,18 @@ func (l *runFileLinker) waitsForWindow() bool {
 		!slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase <= dropSweeping }))
 }
 
-// markLinkable finds the run files that consist exactly of runs in this pass, and sets linkRuns in the first run of
-// each.
+// markLinkable finds the run files that consist exactly of runs in this pass, and sets runsInLinkableFile in the first
+// run of each.
 func (l *runFileLinker) markLinkable(st *stream) {
-	due := st.runs[st.head : st.head+st.passRuns]
+	due := st.runs[st.firstUnwrittenRun : st.firstUnwrittenRun+st.runsLeftInPass]
 	for len(due) > 0 {
-		f, n, bytes := due[0].place.File, 1, int64(len(due[0].data))
-		for n < len(due) && f != nil && due[n].place.File == f && due[n].first == due[n-1].last+1 {
+		f, n, bytes := due[0].runFilePlace.File, 1, int64(len(due[0].data))
+		for n < len(due) && f != nil && due[n].runFilePlace.File == f && due[n].first == due[n-1].last+1 {
 			bytes += int64(len(due[n].data))
 			n++
 		}
 		if f != nil && f.Linkable() && (bytes == f.Bytes || mutant.Is("uncommitted-runs-linked")) {
-			due[0].linkRuns = n
+			due[0].runsInLinkableFile = n
 			l.s.sweep.wanted = true // as in observeRound, for a window that no round follows
 		}
 		due = due[n:]
@@ -118,8 +118,8 @@ func (l *runFileLinker) markLinkable(st *stream) {
 // calls otherwise.
 func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise func()) {
 	s, wb := l.s, &l.s.writer
-	f, runs := st.runs[st.head].place.File, st.runs[st.head].linkRuns
-	st.runs[st.head].linkRuns = 0
+	f, runs := st.runs[st.firstUnwrittenRun].runFilePlace.File, st.runs[st.firstUnwrittenRun].runsInLinkableFile
+	st.runs[st.firstUnwrittenRun].runsInLinkableFile = 0
 	s.submit(ring.Op{Kind: ring.Link, Path: f.Path, Path2: path}, func(op *ring.Op) {
 		if op.Err != nil {
 			if !errors.Is(op.Err, fs.ErrExist) && !diskio.NotExist(op.Err) && !NoSpace(op.Err) {
@@ -132,14 +132,14 @@ func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise fu
 		}
 		wb.runFileOp(st, "open segment", ring.Op{Kind: ring.Open, Path: path}, func(op *ring.Op) {
 			s.files.adoptFD(seg, op.FD)
-			st.pinned = seg
+			st.pinnedSegment = seg
 			cut := ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}
 			wb.runFileOp(st, "cut segment", cut, func(*ring.Op) {
 				s.files.markDirty(seg, 1) // the new length must be flushed
 				s.freeSpace.spend(int(f.End))
 				wb.markUnsealed(st)
-				st.linkedRuns, st.linkedFile = runs, f
-				wb.beginFile(st, seg)
+				st.linkedRunsLeft, st.linkedFile = runs, f
+				wb.activateSegment(st, seg)
 			})
 		})
 	})
@@ -151,28 +151,28 @@ var zeroPad [2 * ring.BlockSize]byte
 // returns false if the stream has to wait for the next step.
 func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	wb, f := &l.s.writer, st.linkedFile
-	if wb.copiedThisStep >= maxCopyBytesPerStep {
+	if wb.bytesCopiedThisStep >= maxCopyBytesPerStep {
 		return false
 	}
-	if st.off == 0 {
+	if st.writeOffset == 0 {
 		header := make([]byte, format.SegmentHeaderLen)
 		format.PutSegmentHeader(header, &f.Header)
 		st.index.Write(header)
-		st.off, st.active.createdMs = format.SegmentHeaderLen, f.Header.CreatedMs
+		st.writeOffset, st.active.createdMs = format.SegmentHeaderLen, f.Header.CreatedMs
 	}
 	skipTo := func(off int64) {
-		st.index.Write(zeroPad[:off-st.off])
-		st.off = off
+		st.index.Write(zeroPad[:off-st.writeOffset])
+		st.writeOffset = off
 	}
-	r := &st.runs[st.head]
-	skipTo(r.place.Off)
+	r := &st.runs[st.firstUnwrittenRun]
+	skipTo(r.runFilePlace.Off)
 	n := len(r.data)
 	wb.beginRun(st, r)
 	wb.consumeRun(st, r, n)
-	wb.copiedThisStep += n
+	wb.bytesCopiedThisStep += n
 	l.linkedBytes += uint64(n)
-	st.linkedRuns--
-	if st.linkedRuns == 0 {
+	st.linkedRunsLeft--
+	if st.linkedRunsLeft == 0 {
 		skipTo(f.End)
 		st.linkedFile = nil
 		l.s.log.Debug("a run file became a segment", logevent.RunFileLinked.Attr())

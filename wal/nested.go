@@ -31,7 +31,7 @@ type recordPlace struct {
 func (sv *recordScan) search(b []byte, base Sequence, last bool) {
 	var r Record
 	for sv.neededBytes = 0; len(b) >= format.RecordHeaderLen; {
-		n := claimedSize(b)
+		n := claimedRecordBytes(b)
 		if n > len(b) && !last {
 			sv.neededBytes = int64(n)
 			return
@@ -54,8 +54,8 @@ func (sv *recordScan) add(seq Sequence, place recordPlace) {
 	sv.places[seq] = place
 }
 
-// claimedSize returns the size of the record whose header begins b, or 0 if the header's three lengths disagree.
-func claimedSize(b []byte) int {
+// claimedRecordBytes returns the size of the record whose header begins b, or 0 if the header's three lengths disagree.
+func claimedRecordBytes(b []byte) int {
 	be := binary.BigEndian
 	n := int64(be.Uint32(b)) + format.RecordLenBias
 	if n > MaxRecordLen || n != format.RecordHeaderLen+int64(be.Uint16(b[10:]))+int64(be.Uint32(b[12:])) {
@@ -80,7 +80,7 @@ func (t *readTask) retryAsNested(err error) bool {
 	if !t.req.Nested || t.nested || !errors.Is(err, ErrCorrupt) || t.st.quarantineErr == nil {
 		return false
 	}
-	t.nested, t.count, t.verified, t.rest = true, 0, recordSpan{}, nil
+	t.nested, t.sequenceCount, t.verified, t.rest = true, 0, recordSpan{}, nil
 	nestedRead{t, err}.step()
 	return true
 }
@@ -93,7 +93,7 @@ func (t nestedRead) step() {
 		return
 	}
 	i := st.segmentOf(seq)
-	if i < 0 || seq >= st.next {
+	if i < 0 || seq >= st.nextAddedSequence {
 		t.finish(t.quarantine)
 		return
 	}
@@ -142,7 +142,7 @@ func (t nestedRead) deliver(place recordPlace) {
 			t.deliver(recordPlace{})
 			return
 		}
-		t.buf, t.first, t.count, t.start, t.end, t.off = b, seq, r.Count(), 0, n, place.off+int64(n)
+		t.buf, t.first, t.sequenceCount, t.start, t.end, t.off = b, seq, r.Count(), 0, n, place.off+int64(n)
 		t.finish(nil)
 	})
 }

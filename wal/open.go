@@ -74,27 +74,27 @@ type recoverer struct {
 	handler Handler
 	result  *Recovery
 
-	table format.Table
+	checkpointTable format.Table
 	// hasTable is set if a checkpoint table was read. Any file that the table omits is then newer than it, and the
 	// journal has its records. Without a table, that holds only if the journal still has its first round.
-	hasTable  bool
-	mustScan  bool
-	filesRead bool // readFiles has run
+	hasTable             bool
+	mustScanFiles        bool
+	streamEndSearchBegun bool // findStreamEnds has run
 	// journalLost says that the scanned files were written from an earlier journal than the present one.
 	journalLost bool
-	// runsRemovedUpTo is the last round whose run files may have been removed, so that the journal lacks records.
-	runsRemovedUpTo RoundNumber
+	// runFilesRemovedUpTo is the last round whose run files may have been removed, so that the journal lacks records.
+	runFilesRemovedUpTo RoundNumber
 	// highestEpoch is the highest leader epoch in the records and snapshots read so far.
 	highestEpoch Epoch
 	// tableSlotDamaged is set if one slot of the table is unreadable: torn by a power cut, or corrupted later.
 	tableSlotDamaged bool
-	rows             map[StreamID]format.Checkpoint
+	checkpointRows   map[StreamID]format.Checkpoint
 	// lowerBounds holds checkpoints that a stream must reach but may exceed: the rows of the older slot if the newer
-	// one is lost, and the rows marked unknownEnd.
+	// one is lost, and the rows marked unknownEndOffset.
 	lowerBounds    map[StreamID]format.Checkpoint
 	firstSequences map[StreamID]Sequence // of the partitions that were trimmed or reset
-	deleted        map[uint16]struct{}
-	scanned        []scannedStream
+	deletedTopics  map[uint16]struct{}
+	scannedStreams []scannedStream
 	logs           [Metadata + 1]*logRecovery
 	// unwrittenRounds are the rounds whose messages may not be in files yet, each with a reference.
 	unwrittenRounds []*Round
@@ -106,28 +106,28 @@ type recoverer struct {
 
 // scannedStream records where and why the scan of a stream without a checkpoint ended.
 type scannedStream struct {
-	st   *stream
-	next Sequence
-	err  error
-	torn bool // err says only that the newest file ends in an incomplete write
+	st          *stream
+	next        Sequence
+	err         error
+	hasTornTail bool // err says only that the newest file ends in an incomplete write
 }
 
 func (o *recoverer) open() (*Journal, error) {
 	s := o.s
-	s.recovering, s.unpaced = true, true
+	s.recovering, s.pausesDisabled = true, true
 	for _, step := range []func() error{o.makeLayout, o.readTable, o.readDedup, o.readTopics} {
 		if err := step(); err != nil {
 			return nil, err
 		}
 	}
 	if o.hasTable {
-		if err := o.readFiles(); err != nil {
+		if err := o.findStreamEnds(); err != nil {
 			return nil, err
 		}
 	}
 	// Files that an operator restored may have a higher epoch than the journal, so the new epoch must exceed both.
 	r := journal.Replay{
-		From: o.table.Point.Round, Round: o.replayStandalone, InitialRound: o.initialRound,
+		From: o.checkpointTable.Point.Round, Round: o.replayStandalone, InitialRound: o.initialRound,
 		Above: func() Epoch { return o.highestEpoch },
 	}
 	r.Removed = o.checkRemovedRuns
@@ -137,9 +137,9 @@ func (o *recoverer) open() (*Journal, error) {
 	if o.o.Replicated {
 		r.Above = nil // the cluster assigns the leader epochs
 		o.filter.apply = o.replayCommitted
-		o.filter.resumeAt(o.table.Point.Log)
+		o.filter.resumeAt(o.checkpointTable.Point.Log)
 		o.filter.startUnknown = o.o.Alone && !o.hasTable
-		o.lastApplied = o.table.Point.Round
+		o.lastApplied = o.checkpointTable.Point.Round
 		r.Round, r.Committed, r.Suspect, r.Made = o.filter.addRound, func() RoundNumber { return o.lastApplied }, o.suspectHook(), o.o.Made
 	}
 	// Recover replays the chain of rounds and classifies its end. A torn tail is cut and returned in found.Torn.
@@ -148,10 +148,10 @@ func (o *recoverer) open() (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !o.filesRead {
+	if !o.streamEndSearchBegun {
 		// There is neither a table nor a committed round, so the files must be empty.
-		o.mustScan = true
-		if err = o.readFiles(); err == nil {
+		o.mustScanFiles = true
+		if err = o.findStreamEnds(); err == nil {
 			err = o.requireNoRecords()
 		}
 	}
@@ -178,11 +178,11 @@ func (o *recoverer) open() (*Journal, error) {
 
 // checkRemovedRuns fails if run files were removed that the table does not cover: their records cannot be replayed.
 func (o *recoverer) checkRemovedRuns(upTo RoundNumber) error {
-	o.runsRemovedUpTo = upTo
-	if o.hasTable && o.table.Point.Round < upTo {
-		return &CorruptionError{Path: o.s.journalDir, Round: o.table.Point.Round + 1, Cause: fmt.Errorf(
+	o.runFilesRemovedUpTo = upTo
+	if o.hasTable && o.checkpointTable.Point.Round < upTo {
+		return &CorruptionError{Path: o.s.journalDir, Round: o.checkpointTable.Point.Round + 1, Cause: fmt.Errorf(
 			"rounds up to %d are in the segments, but the journal is complete only from round %d",
-			o.table.Point.Round, upTo+1)}
+			o.checkpointTable.Point.Round, upTo+1)}
 	}
 	return nil
 }
@@ -199,8 +199,8 @@ var errNoTable = errors.New("there is no readable checkpoint table, and the jour
 // committed round that could account for them.
 func (o *recoverer) requireNoRecords() error {
 	for _, st := range o.s.streamList {
-		if st.next > format.FirstSequence || st.quarantineErr != nil {
-			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Cause: journal.ErrNoRounds}
+		if st.nextAddedSequence > format.FirstSequence || st.quarantineErr != nil {
+			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.nextAddedSequence, Cause: journal.ErrNoRounds}
 		}
 	}
 	return nil
@@ -210,8 +210,8 @@ func (o *recoverer) requireNoRecords() error {
 // files, which may have outlived an earlier journal. If they have, the new journal omits round 1: otherwise a crash
 // before the first checkpoint would make the next start treat the journal as complete and discard the files.
 func (o *recoverer) initialRound() (RoundNumber, error) {
-	o.mustScan = true
-	if err := o.readFiles(); err != nil {
+	o.mustScanFiles = true
+	if err := o.findStreamEnds(); err != nil {
 		return 0, err
 	}
 	if o.highestEpoch == 0 && !slices.ContainsFunc(o.s.streamList, (*stream).hasFiles) {
@@ -227,8 +227,8 @@ func (o *recoverer) initialRound() (RoundNumber, error) {
 // initialRoundWithPeers is initialRound for a node with peers: it refuses files without a journal. The check must come
 // before round 1 is written, after which a start would treat the journal as complete and discard the files.
 func (o *recoverer) initialRoundWithPeers() (RoundNumber, error) {
-	o.mustScan = true
-	if err := o.readFiles(); err != nil {
+	o.mustScanFiles = true
+	if err := o.findStreamEnds(); err != nil {
 		return 0, err
 	}
 	return 0, o.requireNoRecords()
@@ -236,19 +236,19 @@ func (o *recoverer) initialRoundWithPeers() (RoundNumber, error) {
 
 // hasFiles reports whether recovery found any trace of the stream.
 func (st *stream) hasFiles() bool {
-	return st.next > format.FirstSequence || st.quarantineErr != nil || st.staleActive || len(st.staleBases) > 0
+	return st.nextAddedSequence > format.FirstSequence || st.quarantineErr != nil || st.activeLedgerIsStale || len(st.staleBases) > 0
 }
 
-// readFiles determines where each stream's files end.
-func (o *recoverer) readFiles() error {
-	o.filesRead = true
+// findStreamEnds determines where each stream's files end.
+func (o *recoverer) findStreamEnds() error {
+	o.streamEndSearchBegun = true
 	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata, o.reapplySnapshotSkips} {
 		if err := step(); err != nil {
 			return err
 		}
 	}
-	o.s.durable = o.table.Point.Round
-	o.s.lastAdded, o.s.lastWritten = o.table.Point, o.table.Point
+	o.s.checkpointedRound = o.checkpointTable.Point.Round
+	o.s.lastAdded, o.s.lastWritten = o.checkpointTable.Point, o.checkpointTable.Point
 	return nil
 }
 
@@ -309,14 +309,14 @@ func (o *recoverer) exists(path string) bool {
 	return err == nil
 }
 
-// maxStableReads limits the reads of readUntilTwoAgree.
-const maxStableReads = 6
+// maxReadsUntilTwoAgree limits the reads of readUntilTwoAgree.
+const maxReadsUntilTwoAgree = 6
 
-// readUntilTwoAgree reads a whole file with direct I/O until two reads agree, or maxStableReads times. A faulty disk
-// may return an earlier version of the file, whose checksums are valid too. Empty reads are ignored as misdirected,
-// because files are renamed into place only once they have content.
+// readUntilTwoAgree reads a whole file with direct I/O until two reads agree, or maxReadsUntilTwoAgree times. A faulty
+// disk may return an earlier version of the file, whose checksums are valid too. Empty reads are ignored as
+// misdirected, because files are renamed into place only once they have content.
 func (o *recoverer) readUntilTwoAgree(path string, limit int64) (b []byte, err error) {
-	for range maxStableReads {
+	for range maxReadsUntilTwoAgree {
 		again, err := o.readFile(path, limit, ring.Direct)
 		if err != nil {
 			return again, err
@@ -353,14 +353,14 @@ func (o *recoverer) readFD(path string, fd int, limit int64) ([]byte, error) {
 	if err := checkSizeLimit(size, limit); err != nil {
 		return nil, &CorruptionError{Path: path, Cause: err}
 	}
-	slab := o.s.o.Pool.Get(roundUpToBlock(min(size, scanBytes)))
+	slab := o.s.o.Pool.Get(roundUpToBlock(min(size, scanWindowBytes)))
 	if slab == nil {
 		return nil, ErrNoMemory
 	}
 	defer slab.Release()
 	b := make([]byte, 0, size)
 	for int64(len(b)) < size {
-		part := slab.Bytes()[:roundUpToBlock(min(size-int64(len(b)), scanBytes))]
+		part := slab.Bytes()[:roundUpToBlock(min(size-int64(len(b)), scanWindowBytes))]
 		op, err := o.io.Run(ring.Op{Kind: ring.Read, FD: fd, Off: int64(len(b)), Buf: part})
 		if err != nil {
 			return nil, err
@@ -379,7 +379,7 @@ func (o *recoverer) readFD(path string, fd int, limit int64) ([]byte, error) {
 // readTable loads the valid slot of the checkpoint table with the higher generation. If there is none, the table counts
 // as missing, and recovery relies on the journal and on scanning the files.
 func (o *recoverer) readTable() error {
-	o.rows, o.firstSequences = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
+	o.checkpointRows, o.firstSequences = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
 	o.lowerBounds = map[StreamID]format.Checkpoint{}
 	path := filepath.Join(o.s.journalDir, format.TableFile)
 	b, err := o.readUntilTwoAgree(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
@@ -400,22 +400,22 @@ func (o *recoverer) readTable() error {
 			o.tableSlotDamaged = true
 			o.s.log.Warn("checkpoint table slot is torn or corrupt; using the other slot", logevent.CheckpointSlotDamaged.Attr(),
 				"slot", i, "err", format.WithPath(path, err))
-		case ok && t.SlotBytes == slot && (!o.hasTable || t.Generation > o.table.Generation):
-			o.table, o.hasTable = t, true
+		case ok && t.SlotBytes == slot && (!o.hasTable || t.Generation > o.checkpointTable.Generation):
+			o.checkpointTable, o.hasTable = t, true
 		}
 	}
 	if !o.hasTable {
 		o.s.log.Error("checkpoint table is unreadable; scanning segments instead", logevent.CheckpointTableLost.Attr(), "path", path)
 		return nil
 	}
-	for _, r := range o.table.Rows {
-		if r.Offset == unknownEnd {
+	for _, r := range o.checkpointTable.Rows {
+		if r.Offset == unknownEndOffset {
 			o.lowerBounds[r.Stream] = r.Checkpoint
 		} else {
-			o.rows[r.Stream] = r.Checkpoint
+			o.checkpointRows[r.Stream] = r.Checkpoint
 		}
 	}
-	for _, b := range o.table.Begins {
+	for _, b := range o.checkpointTable.Begins {
 		o.firstSequences[b.Stream] = b.First
 	}
 	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path})
@@ -428,9 +428,9 @@ func (o *recoverer) readTable() error {
 		_, _ = o.io.Run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
 		return fmt.Errorf("flush checkpoint table %s: %w", path, err)
 	}
-	w.fd, w.slotBytes, w.generation, w.point, w.listsAllFiles = op.FD, slot, o.table.Generation, o.table.Point, true
+	w.fd, w.slotBytes, w.generation, w.point, w.listsAllFiles = op.FD, slot, o.checkpointTable.Generation, o.checkpointTable.Point, true
 	if o.tableSlotDamaged {
-		return o.checkOlderSlot(path)
+		return o.checkJournalReachesSlot(path)
 	}
 	return nil
 }
@@ -446,20 +446,20 @@ func (o *recoverer) replayStandalone(r *Round) error {
 // replayCommitted passes a committed round to the handler and to the store, whose files may lack its records.
 func (o *recoverer) replayCommitted(r *Round) error {
 	o.lastApplied = r.Number
-	if !o.filesRead {
+	if !o.streamEndSearchBegun {
 		// There is no table. If the journal is complete from round 1, it can rebuild every file. Otherwise the files
 		// hold records that it lacks, and must be scanned.
-		o.mustScan = r.Number > 1 || o.purgedRound() > 0 || o.runsRemovedUpTo > 0
+		o.mustScanFiles = r.Number > 1 || o.purgedRound() > 0 || o.runFilesRemovedUpTo > 0
 		o.journalLost = r.Number == 2 // see initialRound: a new journal that had no checkpoint yet
-		if o.mustScan && o.hasPeers() {
+		if o.mustScanFiles && o.hasPeers() {
 			return &CorruptionError{Path: filepath.Join(o.s.journalDir, format.TableFile), Round: r.Number, Cause: errNoTable}
 		}
-		if err := o.readFiles(); err != nil {
+		if err := o.findStreamEnds(); err != nil {
 			return err
 		}
-		o.reportDedupGap(max(r.Number-1, o.runsRemovedUpTo))
+		o.reportDedupGap(max(r.Number-1, o.runFilesRemovedUpTo))
 	}
-	if r.Number <= o.runsRemovedUpTo { // only without a table; a checkpoint has covered these records
+	if r.Number <= o.runFilesRemovedUpTo { // only without a table; a checkpoint has covered these records
 		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages })
 	}
 	o.skipPurged(r)
@@ -493,7 +493,7 @@ func (o *recoverer) replayToHandler(r *Round) error {
 			continue
 		}
 		if e.Stream.Kind == Messages {
-			if _, gone := o.deleted[e.Stream.Topic]; gone || uint64(r.Number) <= o.s.snaps.dedupPosition {
+			if _, gone := o.deletedTopics[e.Stream.Topic]; gone || uint64(r.Number) <= o.s.snaps.dedupPosition {
 				continue
 			}
 		}
@@ -521,7 +521,7 @@ func (o *recoverer) releaseAfterFailure() {
 		s.err = ErrFailed // keeps new operations from starting
 	}
 	wait := func() bool {
-		for s.inflight > 0 {
+		for s.opsInFlight > 0 {
 			if o.disk.WaitOne() != nil {
 				return false
 			}

@@ -17,14 +17,14 @@ import (
 // corrupted since. The records of those rounds are in flushed files, but where the files end is unknown. They are then
 // scanned as if there were no table, with the older slot as a lower bound.
 
-// checkOlderSlot checks that the journal continues from the readable slot. If not, a standalone broker switches to
-// scanning, and a node with peers fails.
-func (o *recoverer) checkOlderSlot(path string) error {
+// checkJournalReachesSlot checks that the journal continues from the readable slot. If not, a standalone broker
+// switches to scanning, and a node with peers fails.
+func (o *recoverer) checkJournalReachesSlot(path string) error {
 	begins, err := journal.OldestRound(o.disk, o.o.Journal)
 	if err != nil {
 		return err
 	}
-	known := o.table.Point.Round
+	known := o.checkpointTable.Point.Round
 	if begins <= known+1 {
 		return nil
 	}
@@ -35,9 +35,9 @@ func (o *recoverer) checkOlderSlot(path string) error {
 	}
 	o.s.log.Error("latest checkpoint is corrupt; scanning segments instead", logevent.CheckpointTableLost.Attr(),
 		"path", path, "known_round", known, "journal_begins", begins)
-	maps.Copy(o.lowerBounds, o.rows)
-	clear(o.rows)
-	o.hasTable, o.table = false, format.Table{}
+	maps.Copy(o.lowerBounds, o.checkpointRows)
+	clear(o.checkpointRows)
+	o.hasTable, o.checkpointTable = false, format.Table{}
 	o.s.table.listsAllFiles = false
 	return nil
 }
@@ -45,9 +45,9 @@ func (o *recoverer) checkOlderSlot(path string) error {
 // checkLowerBound fails if a scanned log ends before the position in the table's older slot.
 func (o *recoverer) checkLowerBound(st *stream) error {
 	floor, ok := o.lowerBounds[st.id]
-	if !ok || st.next >= floor.Next {
+	if !ok || st.nextAddedSequence >= floor.Next {
 		return nil
 	}
-	return &CorruptionError{Path: filepath.Join(st.dir, format.LogName(st.id.Kind, floor.Base, true)), Stream: st.id, Sequence: st.next,
+	return &CorruptionError{Path: filepath.Join(st.dir, format.LogName(st.id.Kind, floor.Base, true)), Stream: st.id, Sequence: st.nextAddedSequence,
 		Cause: fmt.Errorf("the file ends here, the checkpoint table names sequence %d", floor.Next)}
 }

@@ -24,10 +24,10 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	}
 	o.resumeDeletions()
 	readToEnd := map[*stream]bool{} // streams scanned without error; their stale files have no records
-	for i := range o.scanned {
-		c := &o.scanned[i]
+	for i := range o.scannedStreams {
+		c := &o.scannedStreams[i]
 		readToEnd[c.st] = c.err == nil
-		if c.err != nil && c.st.next == c.next && !c.st.dropped {
+		if c.err != nil && c.st.nextAddedSequence == c.next && !c.st.dropped {
 			// The scan stopped at damage, and the journal did not supply the records from there on.
 			c.st.abandonActive()
 			c.st.endLost = true
@@ -47,26 +47,26 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	if err := o.truncateScanned(); err != nil {
 		return err
 	}
-	if err := o.removeStale(); err != nil {
+	if err := o.removeStaleFiles(); err != nil {
 		return err
 	}
-	for topic := range o.deleted {
+	for topic := range o.deletedTopics {
 		o.result.LastTopic = max(o.result.LastTopic, topic)
 	}
 	for _, st := range s.streamList {
-		if st.id.Kind == Messages && (st.next > 1 || st.quarantineErr != nil) {
+		if st.id.Kind == Messages && (st.nextAddedSequence > 1 || st.quarantineErr != nil) {
 			o.result.LastTopic = max(o.result.LastTopic, st.id.Topic)
 		}
-		if st.next <= 1 {
+		if st.nextAddedSequence <= 1 {
 			continue
 		}
-		o.result.FirstSequences[st.id] = st.oldest()
-		o.result.LastSequences[st.id] = st.next - 1
+		o.result.FirstSequences[st.id] = st.oldestSequence()
+		o.result.LastSequences[st.id] = st.nextAddedSequence - 1
 		if st.id.Kind == Messages {
-			o.result.LastTimes[st.id] = max(o.result.LastTimes[st.id], st.lastMs)
+			o.result.LastTimes[st.id] = max(o.result.LastTimes[st.id], st.lastTimestampMs)
 		}
 	}
-	if err := o.lookUpSpace(); err != nil {
+	if err := o.measureFreeSpace(); err != nil {
 		return err
 	}
 	o.result.Dropped = slices.Sorted(maps.Keys(s.droppedTopics))
@@ -82,11 +82,11 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 		s.links.lastWindowRound = found.Last
 	}
 	if s.o.FindGaps {
-		s.scrub.todo = gapJobs(s, !o.mustScan)
+		s.scrub.todo = gapJobs(s, !o.mustScanFiles)
 	}
-	s.recovering, s.unpaced = false, false
+	s.recovering, s.pausesDisabled = false, false
 	// Checkpoint scanned files at once, or another start might assume that the journal has their records.
-	s.sweep.wanted = o.result.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || (o.mustScan && s.files.dirtyBytes > 0) ||
+	s.sweep.wanted = o.result.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || (o.mustScanFiles && s.files.dirtyBytes > 0) ||
 		found.Suspect != nil // the deduplication snapshot may be ahead of the shortened journal
 	return nil
 }
@@ -110,7 +110,7 @@ func (o *recoverer) truncateScanned() error {
 				done = true
 			})
 		})
-		if err := o.io.WaitFor(func() bool { return done || s.inflight == 0 }); err != nil {
+		if err := o.io.WaitFor(func() bool { return done || s.opsInFlight == 0 }); err != nil {
 			return err
 		}
 		if !done {
@@ -121,27 +121,27 @@ func (o *recoverer) truncateScanned() error {
 	return s.err
 }
 
-// removeStale removes the files that no checkpoint lists, whose records have been replayed from the journal. A
+// removeStaleFiles removes the files that no checkpoint lists, whose records have been replayed from the journal. A
 // quarantined partition keeps those that the replay did not cover, until a new segment needs the same name. The
 // removals are flushed before the next checkpoint, which would make the files look valid.
-func (o *recoverer) removeStale() error {
+func (o *recoverer) removeStaleFiles() error {
 	for _, st := range o.s.streamList {
 		var paths []string
 		if st.staleCheckpointFile {
 			paths = append(paths, filepath.Join(st.dir, format.CheckpointFile))
 		}
-		if st.staleActive {
+		if st.activeLedgerIsStale {
 			paths = append(paths, filepath.Join(st.dir, format.LedgerActive))
 		}
 		var kept []Sequence
 		for _, base := range st.staleBases {
-			if st.quarantineErr != nil && (base < st.resumedAt || base >= st.next) {
+			if st.quarantineErr != nil && (base < st.sequenceAfterGap || base >= st.nextAddedSequence) {
 				kept = append(kept, base)
 				continue
 			}
 			if st.quarantineErr == nil && base < st.first { // the older slot may still list it; see trimmedSegment
 				kept = append(kept, base)
-				o.s.trims.hasLeftovers = true
+				o.s.trims.hasUnremovedSegments = true
 				continue
 			}
 			paths = append(paths, filepath.Join(st.dir, format.LogName(st.id.Kind, base, false)))
@@ -157,7 +157,7 @@ func (o *recoverer) removeStale() error {
 				return err
 			}
 		}
-		st.staleBases, st.staleActive, st.staleCheckpointFile = kept, false, false
+		st.staleBases, st.activeLedgerIsStale, st.staleCheckpointFile = kept, false, false
 		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: st.dir}); err != nil {
 			return err
 		}

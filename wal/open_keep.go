@@ -42,7 +42,7 @@ func (k tailKeeper) keepPartition(st *stream) error {
 		return nil
 	}
 	if st.needsTruncate && st.active != nil {
-		if err := k.keep(st, st.path(st.active), st.truncateAt, st.writeNext); err != nil {
+		if err := k.keep(st, st.path(st.active), st.truncateAt, st.nextSequenceToWrite); err != nil {
 			return err
 		}
 	}
@@ -99,12 +99,12 @@ func (k tailKeeper) withFile(path string, flags ring.OpenFlags, use func(fd int)
 
 // copy writes a header for f and the bytes of src from off on, durably.
 func (k tailKeeper) copy(f *keptFile, dst, src int, off int64) error {
-	slab := k.s.o.Pool.Get(scanBytes)
+	slab := k.s.o.Pool.Get(scanWindowBytes)
 	if slab == nil {
 		return ErrNoMemory
 	}
 	defer slab.Release()
-	b := slab.Bytes()[:scanBytes]
+	b := slab.Bytes()[:scanWindowBytes]
 	format.PutSegmentHeader(b, &format.SegmentHeader{
 		Stream: f.id, Journal: k.s.o.Journal, Base: f.first, CreatedMs: k.s.o.Wall(),
 	})

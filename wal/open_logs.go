@@ -22,9 +22,9 @@ type logRecovery struct {
 	// snapshotPosition is the last sequence that the loaded snapshot covers.
 	snapshotPosition uint64
 	// snapshotErr is why the newest snapshot is unreadable, if it is. The log must then reach that snapshot's position,
-	// mustReach.
-	snapshotErr error
-	mustReach   Sequence
+	// minRequiredSequence.
+	snapshotErr         error
+	minRequiredSequence Sequence
 	// lastHandled is the last sequence passed to the handler, initially snapshotPosition.
 	lastHandled Sequence
 	// scanErr is why the scan of a log without a checkpoint stopped at scanEnd. torn is set if the cause is an
@@ -60,7 +60,7 @@ func (o *recoverer) handleRecord(id StreamID, r *Record, fromJournal bool) error
 	var err error
 	if r.Sequence != l.lastHandled+1 {
 		err = &CorruptionError{Path: l.st.dir, Stream: id, Sequence: l.lastHandled + 1,
-			Cause: fmt.Errorf("%w: the log continues at sequence %d", errGap, r.Sequence)}
+			Cause: fmt.Errorf("%w: the log continues at sequence %d", errSequenceGap, r.Sequence)}
 	} else {
 		err = o.handler.Record(id, r, fromJournal)
 	}
@@ -101,15 +101,15 @@ func (o *recoverer) readDedup() error {
 	case errors.As(err, &version):
 		return err
 	case diskio.NotExist(err) || errors.Is(err, ErrCorrupt):
-		if o.table.Point.Round > 0 || !diskio.NotExist(err) {
+		if o.checkpointTable.Point.Round > 0 || !diskio.NotExist(err) {
 			o.result.DedupLost = err
 			o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", err)
 		}
 		return nil
 	case err != nil:
 		return err
-	case RoundNumber(h.Position) < o.table.Point.Round:
-		o.result.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal begins after round %d", path, h.Position, o.table.Point.Round)
+	case RoundNumber(h.Position) < o.checkpointTable.Point.Round:
+		o.result.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal begins after round %d", path, h.Position, o.checkpointTable.Point.Round)
 		o.s.log.Error("producer deduplication state is incomplete; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(),
 			"err", o.result.DedupLost)
 	}
@@ -150,7 +150,9 @@ func (o *recoverer) readLedger() error {
 	h, data, err := o.readSnapshot(path, SnapshotCursors)
 	switch {
 	case errors.Is(err, ErrCorrupt) && o.hasPeers():
-		return err // if a catch-up installed it, the ledger cannot replace it and may not show a gap
+		// A catch-up may have installed this snapshot in place of ledger records that this node never had. Replaying
+		// the ledger would then restore outdated cursors, possibly without any gap to reveal the loss.
+		return err
 	case errors.Is(err, ErrCorrupt):
 		o.s.log.Warn("cursor checkpoint is corrupt; replaying the ledger from its start", logevent.CursorSnapshotDamaged.Attr(), "err", err)
 	case err != nil && !diskio.NotExist(err):
@@ -200,7 +202,7 @@ func (o *recoverer) readMetadata() error {
 
 // loadMetadataSnapshot passes the newest valid snapshot to the handler. Skipping a corrupt one is safe: either the
 // previous snapshot and the log yield the same state, or recovery detects a gap or a log that ends too early
-// (logRecovery.mustReach).
+// (logRecovery.minRequiredSequence).
 func (o *recoverer) loadMetadataSnapshot(l *logRecovery, names []string) error {
 	var ids []format.SnapshotID
 	for _, name := range names {
@@ -222,7 +224,7 @@ func (o *recoverer) loadMetadataSnapshot(l *logRecovery, names []string) error {
 		if errors.Is(err, ErrCorrupt) {
 			o.s.log.Error("metadata snapshot is corrupt; trying the previous one", logevent.MetadataSnapshotDamaged.Attr(), "err", err)
 			if l.snapshotErr == nil {
-				l.snapshotErr, l.mustReach = err, Sequence(id.Position)
+				l.snapshotErr, l.minRequiredSequence = err, Sequence(id.Position)
 			}
 			continue
 		}
@@ -244,14 +246,14 @@ func (o *recoverer) loadMetadataSnapshot(l *logRecovery, names []string) error {
 func (o *recoverer) readLog(l *logRecovery) error {
 	st := l.st
 	err := o.readLogFiles(l)
-	cp, listed := o.rows[st.id]
+	cp, listed := o.checkpointRows[st.id]
 	if !o.o.Replicated || !listed || !errors.Is(err, ErrCorrupt) || Sequence(l.snapshotPosition)+1 < cp.Next {
 		return err
 	}
 	o.s.log.Warn("log files are corrupt; using the snapshot that covers them", logevent.LogCoveredBySnapshot.Attr(), "stream", st.id, "err", err)
 	o.s.files.closeStream(st)
 	st.markFilesStale()
-	st.off, st.needsTruncate, st.next, st.writeNext, l.scanErr = 0, false, format.FirstSequence, format.FirstSequence, nil
+	st.writeOffset, st.needsTruncate, st.nextAddedSequence, st.nextSequenceToWrite, l.scanErr = 0, false, format.FirstSequence, format.FirstSequence, nil
 	st.sealedCheckpoint, st.durableCheckpoint = format.Checkpoint{}, format.Checkpoint{}
 	return nil
 }
@@ -259,17 +261,17 @@ func (o *recoverer) readLog(l *logRecovery) error {
 func (o *recoverer) readLogFiles(l *logRecovery) error {
 	st := l.st
 	l.lastHandled = Sequence(l.snapshotPosition)
-	cp, listed := o.rows[st.id]
+	cp, listed := o.checkpointRows[st.id]
 	if err := o.listLog(st, cp, listed); err != nil {
 		return err
 	}
-	if !listed && !o.mustScan {
+	if !listed && !o.mustScanFiles {
 		// The log began after the last checkpoint, so the journal has all its records.
 		st.markFilesStale()
 		return nil
 	}
 	if listed {
-		st.next, st.writeNext = cp.Next, cp.Next
+		st.nextAddedSequence, st.nextSequenceToWrite = cp.Next, cp.Next
 		st.sealedCheckpoint, st.durableCheckpoint = cp, cp
 	}
 	for i, seg := range st.segs {
@@ -343,7 +345,7 @@ func (o *recoverer) reactivateLedger(st *stream, base Sequence) error {
 func (st *stream) markFilesStale() {
 	for _, seg := range st.segs {
 		if st.id.Kind == Ledger && seg == st.active {
-			st.staleActive = true
+			st.activeLedgerIsStale = true
 		} else {
 			st.staleBases = append(st.staleBases, seg.base)
 		}
@@ -359,18 +361,18 @@ func (o *recoverer) resumeLog(l *logRecovery, seg *segment, c *segmentScanner, e
 	if c.next == seg.base {
 		// A file without a complete record is discarded, and created again for the next record.
 		if st.id.Kind == Ledger {
-			st.staleActive = true
+			st.activeLedgerIsStale = true
 		} else {
 			st.staleBases = append(st.staleBases, seg.base)
 		}
 		st.segs, st.active = st.segs[:len(st.segs)-1], nil
-		st.next, st.writeNext = seg.base, seg.base
+		st.nextAddedSequence, st.nextSequenceToWrite = seg.base, seg.base
 		return
 	}
-	st.active, st.next, st.writeNext = seg, c.next, c.next
-	st.off = c.off + int64(format.PadLen(c.off))
+	st.active, st.nextAddedSequence, st.nextSequenceToWrite = seg, c.next, c.next
+	st.writeOffset = c.off + int64(format.PadLen(c.off))
 	st.needsTruncate, st.truncateAt = true, c.off
-	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
+	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.writeOffset)}
 }
 
 // flushAtNextSweep marks the files and directories of a scanned stream as dirty. Being readable does not prove that
@@ -392,7 +394,7 @@ func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 	s := o.s
 	var result error
 	done := false
-	c := &segmentScanner{s: s, seg: seg, end: end}
+	c := &segmentScanner{s: s, seg: seg, endOffset: end}
 	c.onRecord = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
@@ -419,7 +421,7 @@ func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 				result, done = fmt.Errorf("%s: %w", seg.st.path(seg), op.Err), true
 				return
 			}
-			c.end = op.Size
+			c.endOffset = op.Size
 			run()
 		})
 	})
@@ -447,7 +449,7 @@ func (o *recoverer) listLog(st *stream, cp format.Checkpoint, listed bool) error
 	if st.id.Kind == Ledger {
 		older := bases
 		if bases, err = o.findActiveLedger(st, older, active, cp, listed); err != nil {
-			st.staleBases, st.staleActive = older, active // in case readLog continues without them
+			st.staleBases, st.activeLedgerIsStale = older, active // in case readLog continues without them
 			return err
 		}
 	}
@@ -488,7 +490,7 @@ func (o *recoverer) findActiveLedger(st *stream, bases []Sequence, active bool, 
 	if errors.Is(err, ErrCorrupt) && !listed {
 		// No checkpoint covers the file. Either it was never durable, or the replay will detect a gap.
 		if len(bases) == 0 {
-			st.staleActive = true
+			st.activeLedgerIsStale = true
 			return bases, nil
 		}
 		// Continue in the previous file.
@@ -550,26 +552,26 @@ var errUnaccountedFile = errors.New("neither the checkpoint table nor the journa
 func (o *recoverer) checkUnaccountedFiles(st *stream, position uint64) error {
 	path := ""
 	switch {
-	case uint64(st.next) <= position && st.id.Kind == Ledger:
+	case uint64(st.nextAddedSequence) <= position && st.id.Kind == Ledger:
 		path = o.s.snapshotPath(SnapshotCursors, format.SnapshotID{})
-	case uint64(st.next) <= position:
+	case uint64(st.nextAddedSequence) <= position:
 		path = o.s.snapshotPath(SnapshotMetadata, o.s.snaps.metadata[len(o.s.snaps.metadata)-1])
-	case o.mustScan:
+	case o.mustScanFiles:
 		return nil
 	case o.o.Replicated:
 		// In a cluster, files may be ahead of the commit index that the journal records, or left from before a reset.
 		// The positions in the replicated log already prove that nothing is missing.
 		return nil
-	case st.staleActive && st.next == format.FirstSequence:
+	case st.activeLedgerIsStale && st.nextAddedSequence == format.FirstSequence:
 		path = filepath.Join(st.dir, format.LedgerActive)
 	default:
-		i := slices.IndexFunc(st.staleBases, func(base Sequence) bool { return base >= st.next })
+		i := slices.IndexFunc(st.staleBases, func(base Sequence) bool { return base >= st.nextAddedSequence })
 		if i < 0 {
 			return nil
 		}
 		path = filepath.Join(st.dir, format.LogName(st.id.Kind, st.staleBases[i], false))
 	}
-	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.next, Cause: errUnaccountedFile}
+	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.nextAddedSequence, Cause: errUnaccountedFile}
 }
 
 // checkLogs verifies the ledger and the metadata log after the replay. The journal must have supplied whatever a scan
@@ -589,13 +591,13 @@ func (o *recoverer) checkLogs() error {
 			return err
 		}
 		err := l.scanErr
-		if err != nil && l.st.next > l.scanEnd {
+		if err != nil && l.st.nextAddedSequence > l.scanEnd {
 			err = nil // the journal supplied the unreadable records
 		}
 		if err == nil && l.st.quarantineErr != nil {
 			err = l.st.quarantineErr
 		}
-		if err == nil && l.st.next <= l.mustReach {
+		if err == nil && l.st.nextAddedSequence <= l.minRequiredSequence {
 			err = l.snapshotErr
 		}
 		if err == nil {
@@ -618,7 +620,7 @@ func (o *recoverer) quarantineMetadata(cause error) error {
 	dir := filepath.Join(s.o.Dir, format.MetadataDir)
 	r := newReport(st.id, cause, s.o.Wall())
 	place := filepath.Join(dir, quarantineDir, time.UnixMilli(int64(r.TimeMs)).UTC().Format("20060102T150405.000Z"))
-	r.Report = filepath.Join(place, metadataReport)
+	r.Report = filepath.Join(place, metadataReportName)
 	s.log.Error("metadata is corrupt; moving it to quarantine", logevent.MetadataQuarantined.Attr(), "to", place, "err", cause)
 	if err := diskio.MakeDir(o.io, place); err != nil {
 		return err
@@ -655,9 +657,9 @@ func (o *recoverer) quarantineMetadata(cause error) error {
 func (o *recoverer) continueWithoutMetadata() {
 	s, st := o.s, o.logs[Metadata].st
 	o.logs[Metadata] = nil
-	s.noMetadata, s.checkpointsHeld = true, true
+	s.metadataQuarantined, s.checkpointsHeld = true, true
 	s.snaps.metadata = nil // they were moved away too
-	s.writer.discard(st)
+	s.writer.discardPendingRuns(st)
 	st.dropped = true // its files are closed with their last user
 	s.files.closeStream(st)
 	s.streams.remove(st.id)
@@ -685,7 +687,7 @@ func (o *recoverer) loadMetadataQuarantine(names []string) error {
 		return err
 	}
 	for _, name := range slices.Backward(slices.Clone(op.Names)) {
-		path := filepath.Join(dir, name, metadataReport)
+		path := filepath.Join(dir, name, metadataReportName)
 		b, err := o.readFile(path, maxReportBytes, 0)
 		if diskio.NotExist(err) || errors.Is(err, unix.ENOTDIR) { // not a directory that a quarantine created
 			continue

@@ -15,10 +15,10 @@ import (
 // there. While the journal exists such a record means that a durable file was truncated. It is then cut only after the
 // operator has deleted the quarantine report.
 func (o *recoverer) cutTornEnds() {
-	for i := range o.scanned {
-		c := &o.scanned[i]
-		reportDeleted := o.lowerBounds[c.st.id].Offset == unknownEnd
-		if c.torn && c.st.next == c.next && c.st.quarantineErr == nil && (o.journalLost || reportDeleted) {
+	for i := range o.scannedStreams {
+		c := &o.scannedStreams[i]
+		reportDeleted := o.lowerBounds[c.st.id].Offset == unknownEndOffset
+		if c.hasTornTail && c.st.nextAddedSequence == c.next && c.st.quarantineErr == nil && (o.journalLost || reportDeleted) {
 			o.logTornEnd(c.st, c.err)
 			c.err = nil
 		}
@@ -40,7 +40,7 @@ func (o *recoverer) logTornEnd(st *stream, err error) {
 // marker file before the new journal gets a round, because later starts would take the gap for missing files.
 func (o *recoverer) skipToSnapshots() error {
 	for _, l := range o.logs {
-		if l == nil || uint64(l.st.next) > l.snapshotPosition || (l.scanErr != nil && !l.torn) { // damage may hide later records
+		if l == nil || uint64(l.st.nextAddedSequence) > l.snapshotPosition || (l.scanErr != nil && !l.torn) { // damage may hide later records
 			continue
 		}
 		path := filepath.Join(o.s.journalDir, format.SkippedName(l.st.id.Kind, l.snapshotPosition))

@@ -143,7 +143,7 @@ func TestOpen_AKillAndALostJournalCostOnlyTheNewestRecords(t *testing.T) {
 func killedInWriteback(t *testing.T) (n *node, o OpenOptions, path string, checkpoint int64) {
 	o = smallStore(waltest.Pool(t))
 	n = lived(t, o)
-	for n.s.streams.get(p0).off > 16<<10 {
+	for n.s.streams.get(p0).writeOffset > 16<<10 {
 		n.publish(3000, p0)
 		n.sweep()
 	}

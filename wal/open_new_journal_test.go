@@ -129,7 +129,7 @@ func TestOpen_ScansLargeRecordsAnywhere(t *testing.T) {
 	o.Store.SegmentMaxBytes = 64 << 20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for i := range 16 {
-		n.publish(scanBytes+i*513, p0)
+		n.publish(scanWindowBytes+i*513, p0)
 		if i%2 == 1 {
 			n.sweep()
 		}

@@ -19,23 +19,23 @@ type partitionRecovery struct {
 	st       *stream
 	then     func(error)
 
-	bases             []Sequence
-	indexedBases      map[Sequence]struct{}
-	hasCheckpointFile bool
-	hasCheckpoint     bool // the checkpoint table has a row
-	hasFirstRow       bool // the table records the partition's first sequence
-	checkpoint        format.Checkpoint
+	bases               []Sequence
+	indexedBases        map[Sequence]struct{}
+	hasCheckpointFile   bool
+	hasCheckpoint       bool // the checkpoint table has a row
+	hasFirstSequenceRow bool // the table records the partition's first sequence
+	checkpoint          format.Checkpoint
 	// lowerBound is where a scan may begin, because everything before it was durable. It comes from the partition's
 	// checkpoint file or from recoverer.lowerBounds.
 	lowerBound format.Checkpoint
 }
 
 func (o *recoverer) newPartition(id StreamID) *partitionRecovery {
-	cp, listed := o.rows[id]
+	cp, listed := o.checkpointRows[id]
 	p := &partitionRecovery{recovery: o, st: newStream(o.s, id), checkpoint: cp, hasCheckpoint: listed, lowerBound: o.lowerBounds[id], indexedBases: map[Sequence]struct{}{}}
 	if first, ok := o.firstSequences[id]; ok {
-		p.hasFirstRow, p.st.needsFirstRow = true, first > format.FirstSequence
-		p.st.first, p.st.next, p.st.writeNext = first, first, first
+		p.hasFirstSequenceRow, p.st.needsFirstSequenceRow = true, first > format.FirstSequence
+		p.st.first, p.st.nextAddedSequence, p.st.nextSequenceToWrite = first, first, first
 	}
 	return p
 }
@@ -88,7 +88,7 @@ func (p *partitionRecovery) syncEmptyDir() {
 // readReport quarantines a partition that recovered without error but still has a quarantine report.
 func (p *partitionRecovery) readReport(then func(error)) {
 	path := p.st.reportPath
-	p.st.repair.foundBases = p.bases
+	p.st.repair.foundSegmentBases = p.bases
 	p.recovery.s.readSmallFile(path, maxReportBytes, func(b []byte, err error) {
 		r := decodeReport(path, p.st.id, b)
 		if err != nil {
@@ -163,7 +163,7 @@ func (p *partitionRecovery) useCheckpointFile(c format.Checkpoint) {
 		c.Base = p.bases[i-1]
 	}
 	switch {
-	case c.Next <= p.st.first, p.hasFirstRow && !p.hasCheckpoint && p.st.first == format.FirstSequence, p.needsScan() && len(p.bases) > 0 && c.Next <= p.bases[0]:
+	case c.Next <= p.st.first, p.hasFirstSequenceRow && !p.hasCheckpoint && p.st.first == format.FirstSequence, p.needsScan() && len(p.bases) > 0 && c.Next <= p.bases[0]:
 		p.st.staleCheckpointFile = true // it predates a reset or trim
 	case p.needsScan() && c.Next > p.lowerBound.Next:
 		p.lowerBound = c
@@ -212,7 +212,7 @@ func (p *partitionRecovery) findEnd() {
 			p.failOrQuarantine(err)
 			return
 		}
-		p.resume(seg, size)
+		p.resumeAtCheckpoint(seg, size)
 	})
 }
 
@@ -261,17 +261,17 @@ func checkHeader(seg *segment, b []byte) error {
 	return nil
 }
 
-// resume positions the partition at its checkpoint. Any bytes after it are truncated before the next write.
-func (p *partitionRecovery) resume(seg *segment, size int64) {
+// resumeAtCheckpoint positions the partition at its checkpoint. Any bytes after it are truncated before the next write.
+func (p *partitionRecovery) resumeAtCheckpoint(seg *segment, size int64) {
 	st := p.st
 	off := int64(p.checkpoint.Offset)
-	st.active, st.off, st.writeNext, st.next, st.lastMs = seg, off, p.checkpoint.Next, p.checkpoint.Next, p.checkpoint.LastMs
+	st.active, st.writeOffset, st.nextSequenceToWrite, st.nextAddedSequence, st.lastTimestampMs = seg, off, p.checkpoint.Next, p.checkpoint.Next, p.checkpoint.LastMs
 	st.needsTruncate, st.truncateAt = size != off, off
 	_, st.hasIndexFile = p.indexedBases[seg.base]
 	st.needsTruncate = st.needsTruncate || st.hasIndexFile
 	st.index.Start(st.id, seg.base, off)
 	st.sealedCheckpoint, st.durableCheckpoint = p.checkpoint, p.checkpoint
-	st.readableSeg, st.readableOff, st.readableNext, st.startupOff = seg, off, p.checkpoint.Next, off
+	st.readableSeg, st.readableOff, st.readableNext, st.appendStartOffset = seg, off, p.checkpoint.Next, off
 	p.then(nil)
 }
 
@@ -297,16 +297,16 @@ func (p *partitionRecovery) quarantine(err error) {
 		err = &d
 	}
 	st := p.st
-	st.endLost, st.repair.foundBases = !p.hasCheckpoint, p.bases
-	st.active, st.off, st.needsTruncate = nil, 0, false
-	st.next, st.lastMs = max(p.checkpoint.Next, st.first), p.checkpoint.LastMs
-	st.writeNext = st.next
+	st.endLost, st.repair.foundSegmentBases = !p.hasCheckpoint, p.bases
+	st.active, st.writeOffset, st.needsTruncate = nil, 0, false
+	st.nextAddedSequence, st.lastTimestampMs = max(p.checkpoint.Next, st.first), p.checkpoint.LastMs
+	st.nextSequenceToWrite = st.nextAddedSequence
 	for _, base := range p.bases {
-		if base >= st.next && !slices.Contains(st.staleBases, base) {
+		if base >= st.nextAddedSequence && !slices.Contains(st.staleBases, base) {
 			st.staleBases = append(st.staleBases, base)
 		}
 	}
-	st.segs = slices.DeleteFunc(st.segs, func(seg *segment) bool { return seg.base >= st.next })
+	st.segs = slices.DeleteFunc(st.segs, func(seg *segment) bool { return seg.base >= st.nextAddedSequence })
 	if p.checkpoint.Base > 0 {
 		st.sealedCheckpoint, st.durableCheckpoint = p.checkpoint, p.checkpoint
 	}
@@ -348,7 +348,7 @@ func (p *partitionRecovery) scan(i int, previous *segmentScanner) {
 				p.then(err)
 				return
 			}
-			c := &segmentScanner{s: s, seg: seg, end: size}
+			c := &segmentScanner{s: s, seg: seg, endOffset: size}
 			c.run(func(err error) {
 				s.files.release(seg)
 				p.recovery.highestEpoch = max(p.recovery.highestEpoch, c.epoch)
@@ -356,7 +356,7 @@ func (p *partitionRecovery) scan(i int, previous *segmentScanner) {
 				case err != nil && !errors.Is(err, ErrCorrupt):
 					p.then(err)
 				case err == nil && i+1 < len(p.st.segs) && p.st.segs[i+1].base == c.next:
-					seg.end = size
+					seg.endOffset = size
 					p.scan(i+1, c)
 				default:
 					p.finishScan(i, c, previous, err)
@@ -395,24 +395,24 @@ func (p *partitionRecovery) finishScan(i int, c, previous *segmentScanner, err e
 		i, c = i-1, previous
 	}
 	st.segs = st.segs[:i+1]
-	st.next, st.writeNext = st.first, st.first
+	st.nextAddedSequence, st.nextSequenceToWrite = st.first, st.first
 	if c != nil {
 		p.resumeAfter(c)
 	}
 	p.recovery.s.flushAtNextSweep(st)
-	p.recovery.scanned = append(p.recovery.scanned, scannedStream{st: st, next: st.next, err: err, torn: torn})
+	p.recovery.scannedStreams = append(p.recovery.scannedStreams, scannedStream{st: st, next: st.nextAddedSequence, err: err, hasTornTail: torn})
 	p.then(nil)
 }
 
 // resumeAfter lets the partition continue after the last record that c has read.
 func (p *partitionRecovery) resumeAfter(c *segmentScanner) {
 	st, seg := p.st, c.seg
-	seg.end = 0
-	st.active, st.writeNext, st.next, st.lastMs = seg, c.next, c.next, c.lastMs
-	st.off = c.off + int64(format.PadLen(c.off))
+	seg.endOffset = 0
+	st.active, st.nextSequenceToWrite, st.nextAddedSequence, st.lastTimestampMs = seg, c.next, c.next, c.lastTimestampMs
+	st.writeOffset = c.off + int64(format.PadLen(c.off))
 	st.needsTruncate, st.truncateAt = true, c.off
 	_, st.hasIndexFile = p.indexedBases[seg.base]
-	st.index.Start(st.id, seg.base, st.off)
-	st.readableSeg, st.readableOff, st.readableNext, st.startupOff = seg, c.off, c.next, st.off
-	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
+	st.index.Start(st.id, seg.base, st.writeOffset)
+	st.readableSeg, st.readableOff, st.readableNext, st.appendStartOffset = seg, c.off, c.next, st.writeOffset
+	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.writeOffset), LastMs: c.lastTimestampMs}
 }

@@ -22,8 +22,8 @@ func (o *recoverer) retainUnwritten(r *Round) {
 	}
 }
 
-// releaseWritten releases the retained rounds that have been written back.
-func (o *recoverer) releaseWritten() {
+// releaseWrittenRounds releases the retained rounds that have been written back.
+func (o *recoverer) releaseWrittenRounds() {
 	n := 0
 	for n < len(o.unwrittenRounds) && o.unwrittenRounds[n].Number <= o.s.lastWritten.Round {
 		o.unwrittenRounds[n].Release()
@@ -42,7 +42,7 @@ func (o *recoverer) writeBackReplayed() error {
 		switch {
 		case s.err != nil:
 			return s.err
-		case s.inflight > 0 || !s.spaceWaiters.diskFull:
+		case s.opsInFlight > 0 || !s.spaceWaiters.diskFull:
 			if err := o.disk.WaitOne(); err != nil {
 				return err
 			}
@@ -51,11 +51,11 @@ func (o *recoverer) writeBackReplayed() error {
 			retried = true
 			s.spaceWaiters.retryAll()
 		default:
-			o.releaseWritten()
+			o.releaseWrittenRounds()
 			return o.checkBacklogMemory()
 		}
 	}
-	o.releaseWritten()
+	o.releaseWrittenRounds()
 	return s.err
 }
 
@@ -69,8 +69,8 @@ func (o *recoverer) checkBacklogMemory() error {
 	return nil
 }
 
-// lookUpSpace measures the free space, so that it is known before the first publish.
-func (o *recoverer) lookUpSpace() error {
+// measureFreeSpace measures the free space, so that it is known before the first publish.
+func (o *recoverer) measureFreeSpace() error {
 	s := o.s
 	s.freeSpace.busy = true
 	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.freeSpace.onStatFS)

@@ -66,7 +66,7 @@ func TestOpen_NeedsNoSpace(t *testing.T) {
 	n.release()
 
 	d.SetCapacity(0)
-	n.now += retryEvery
+	n.now += shortageRetryInterval
 	n.settle()
 	n.now += diskFullOverAfter
 	n.settle()
@@ -138,7 +138,7 @@ func TestOpen_SpaceRunsOutAtAnyMoment(t *testing.T) {
 			m.checkWithUnwritten()
 			m.release()
 			remove()
-			m.now += retryEvery
+			m.now += shortageRetryInterval
 			m.settle()
 			m.check()
 			m.sweep()
@@ -210,7 +210,7 @@ func TestStore_DeletingATopicMakesSpace(t *testing.T) {
 	n.drop(2)
 	n.settle()
 	n.d.OnStep(nil)
-	n.now += retryEvery
+	n.now += shortageRetryInterval
 	n.settle()
 	if n.s.Written() != n.j.Flushed() {
 		t.Fatalf("round %d of %d is written", n.s.Written(), n.j.Flushed())
@@ -252,7 +252,7 @@ func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
 	n.drop(2)
 	n.settle()
 	n.d.SetCapacity(0)
-	n.now += retryEvery
+	n.now += shortageRetryInterval
 	n.settle()
 	n.sweep()
 	n.d.OnStep(nil)
@@ -278,13 +278,13 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 		fault   simdisk.Fault
 	}{
 		{"its turn", func(n *node) {
-			for range writeBuffers + 1 {
+			for range writeBufferCount + 1 {
 				n.publish(large, p0)
 			}
 			n.publish(100, p2)
 		}, simdisk.Fault{}},
 		{"a write buffer", func(n *node) {
-			for range writeBuffers + 1 {
+			for range writeBufferCount + 1 {
 				n.publish(large, p2)
 			}
 		}, simdisk.Fault{}},
@@ -312,7 +312,7 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 			c.publish(n)
 			n.s.RequestSweep()
 			for range 3 {
-				n.now += retryEvery
+				n.now += shortageRetryInterval
 				n.settle()
 			}
 			if !n.s.spaceWaiters.diskFull && c.fault.Kind != ring.Rename {
@@ -321,7 +321,7 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 			n.drop(2)
 			for range 5 {
 				n.settle()
-				n.now += retryEvery
+				n.now += shortageRetryInterval
 			}
 			if freed := before - n.d.Used(); freed < large || n.s.Err() != nil {
 				t.Errorf("%d bytes are free, %d deletions are under way, %v", freed, len(n.s.drops.list), n.s.Err())

@@ -13,7 +13,7 @@ import (
 
 // readTopics lists the topic directories and resumes the deletions that a crash interrupted.
 func (o *recoverer) readTopics() error {
-	o.deleted = map[uint16]struct{}{}
+	o.deletedTopics = map[uint16]struct{}{}
 	dir := filepath.Join(o.s.o.Dir, format.TopicsDir)
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {
@@ -28,11 +28,11 @@ func (o *recoverer) readTopics() error {
 		if !ok {
 			continue
 		}
-		o.deleted[topic] = struct{}{}
+		o.deletedTopics[topic] = struct{}{}
 		o.s.droppedTopics[topic] = struct{}{}
 		if journal == o.s.o.Journal {
 			o.s.drops.lastSerial = max(o.s.drops.lastSerial, n)
-			o.s.drops.list = append(o.s.drops.list, &topicDeletion{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
+			o.s.drops.list = append(o.s.drops.list, &topicDeletion{topic: topic, phase: dropSweeping, renamedDirPath: filepath.Join(dir, name)})
 		}
 	}
 	if len(o.s.drops.list) > 0 {
@@ -42,7 +42,7 @@ func (o *recoverer) readTopics() error {
 		}
 	}
 	for _, topic := range slices.Sorted(maps.Keys(o.s.topicsWithDir)) {
-		if _, renamed := o.deleted[topic]; renamed || o.isDeleted(topic) {
+		if _, renamed := o.deletedTopics[topic]; renamed || o.isDeleted(topic) {
 			o.resumeDeletion(topic)
 		}
 	}
@@ -69,7 +69,7 @@ func (o *recoverer) skipDeletedTopics(r *Round) {
 // has finished.
 func (o *recoverer) resumeDeletion(topic uint16) {
 	o.s.log.Info("resuming topic deletion", logevent.TopicDeletionResumed.Attr(), "topic", topic)
-	o.deleted[topic] = struct{}{}
+	o.deletedTopics[topic] = struct{}{}
 	delete(o.s.droppedTopics, topic) // set if a renamed directory was found; DropTopic would then do nothing
 	o.s.DropTopic(topic)
 }
@@ -83,7 +83,7 @@ func (o *recoverer) resumeDeletions() {
 		}
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		if _, known := o.deleted[topic]; !known && o.isDeleted(topic) {
+		if _, known := o.deletedTopics[topic]; !known && o.isDeleted(topic) {
 			o.resumeDeletion(topic)
 		}
 	}
@@ -105,7 +105,7 @@ func (o *recoverer) announceQuarantines() {
 func (o *recoverer) readPartitions() error {
 	var ids []StreamID
 	for _, topic := range slices.Sorted(maps.Keys(o.s.topicsWithDir)) {
-		if _, gone := o.deleted[topic]; gone {
+		if _, gone := o.deletedTopics[topic]; gone {
 			continue
 		}
 		op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: format.TopicDir(o.s.o.Dir, topic)})
@@ -119,22 +119,22 @@ func (o *recoverer) readPartitions() error {
 			o.s.kept.addIfKept(topic, name)
 		}
 	}
-	for _, rows := range []map[StreamID]format.Checkpoint{o.rows, o.lowerBounds} {
+	for _, rows := range []map[StreamID]format.Checkpoint{o.checkpointRows, o.lowerBounds} {
 		for id := range rows {
-			if _, gone := o.deleted[id.Topic]; id.Kind == Messages && !gone {
+			if _, gone := o.deletedTopics[id.Topic]; id.Kind == Messages && !gone {
 				ids = append(ids, id)
 			}
 		}
 	}
 	for id := range o.firstSequences {
-		if _, gone := o.deleted[id.Topic]; !gone {
+		if _, gone := o.deletedTopics[id.Topic]; !gone {
 			ids = append(ids, id)
 		}
 	}
 	slices.SortFunc(ids, compareStreams)
 	ids = slices.Compact(ids)
 	ids = slices.DeleteFunc(ids, func(id StreamID) bool {
-		_, listed := o.rows[id]
+		_, listed := o.checkpointRows[id]
 		_, begun := o.firstSequences[id]
 		_, known := o.lowerBounds[id]
 		return !listed && !begun && !known && !o.s.o.Owns(id.Topic, id.Partition)

@@ -36,11 +36,11 @@ type atomicWrite struct {
 // atomicWriter runs atomic writes in order, a few at a time. Writes to the same path never overlap, because they share
 // the temporary name.
 type atomicWriter struct {
-	s         *Store
-	queue     []*atomicWrite
-	active    []string // paths that are being published
-	freeSlabs []*ring.Slab
-	allSlabs  []*ring.Slab
+	s           *Store
+	queue       []*atomicWrite
+	activePaths []string // paths that are being published
+	freeSlabs   []*ring.Slab
+	allSlabs    []*ring.Slab
 }
 
 func (p *atomicWriter) init(s *Store) error {
@@ -94,7 +94,7 @@ func (p *atomicWriter) busy() bool { return len(p.queue) > 0 || len(p.freeSlabs)
 
 // has reports whether a write of path is in progress or queued.
 func (p *atomicWriter) has(path string) bool {
-	return slices.Contains(p.active, path) ||
+	return slices.Contains(p.activePaths, path) ||
 		slices.ContainsFunc(p.queue, func(pub *atomicWrite) bool { return pub.path == path })
 }
 
@@ -119,7 +119,7 @@ func (p *atomicWriter) add(pub *atomicWrite) {
 
 func (p *atomicWriter) step() {
 	for len(p.freeSlabs) > 0 && p.s.err == nil {
-		i := slices.IndexFunc(p.queue, func(pub *atomicWrite) bool { return !slices.Contains(p.active, pub.path) })
+		i := slices.IndexFunc(p.queue, func(pub *atomicWrite) bool { return !slices.Contains(p.activePaths, pub.path) })
 		if i < 0 {
 			return
 		}
@@ -129,7 +129,7 @@ func (p *atomicWriter) step() {
 		} else {
 			p.queue = slices.Delete(p.queue, i, i+1)
 		}
-		p.active = append(p.active, pub.path)
+		p.activePaths = append(p.activePaths, pub.path)
 		slab := p.freeSlabs[len(p.freeSlabs)-1]
 		p.freeSlabs = p.freeSlabs[:len(p.freeSlabs)-1]
 		p.start(pub, slab)
@@ -139,7 +139,7 @@ func (p *atomicWriter) step() {
 // end frees a write's buffer, calls its done if it succeeded, and starts the next write.
 func (p *atomicWriter) end(pub *atomicWrite, slab *ring.Slab, ok bool) {
 	p.freeSlabs = append(p.freeSlabs, slab)
-	p.active = slices.DeleteFunc(p.active, func(path string) bool { return path == pub.path })
+	p.activePaths = slices.DeleteFunc(p.activePaths, func(path string) bool { return path == pub.path })
 	if pub.st != nil {
 		pub.st.sideFileJobs--
 	}

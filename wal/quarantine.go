@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	quarantineDir  = "quarantine"
-	reportPrefix   = "quarantine-"
-	reportSuffix   = ".json"
-	metadataReport = "report.json"
-	maxReportBytes = 1 << 20
+	quarantineDir      = "quarantine"
+	reportPrefix       = "quarantine-"
+	reportSuffix       = ".json"
+	metadataReportName = "report.json"
+	maxReportBytes     = 1 << 20
 )
 
 // QuarantineReport describes a quarantine. It is stored as JSON beside the partition's files, or with the metadata that

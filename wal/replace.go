@@ -19,14 +19,14 @@ func (s *Store) Replace(id StreamID, first Sequence, done func()) {
 		s.Reset(id, first, done)
 		return
 	}
-	r := &replacement{s: s, st: st, first: first, round: s.lastAdded.Round, done: done}
+	r := &partitionReplacement{s: s, st: st, first: first, round: s.lastAdded.Round, done: done}
 	s.resets.replacements = append(s.resets.replacements, r)
 	s.resets.step()
 }
 
-// replacement gives a partition's segments a second name and then resets it. Hard links take no space, and leave the
-// partition whole if a crash comes before the reset.
-type replacement struct {
+// partitionReplacement gives a partition's segments a second name and then resets it. Hard links take no space, and
+// leave the partition whole if a crash comes before the reset.
+type partitionReplacement struct {
 	s     *Store
 	st    *stream
 	first Sequence
@@ -38,11 +38,11 @@ type replacement struct {
 }
 
 // start begins linking once the files hold all of the partition's records, and reports whether it did.
-func (r *replacement) start() bool {
+func (r *partitionReplacement) start() bool {
 	s, st := r.s, r.st
-	needed := !st.dropped && s.trims.trimPoints[st.id] < st.next
+	needed := !st.dropped && s.trims.trimPoints[st.id] < st.nextAddedSequence
 	// Wait for a checkpoint, so that the kept files also hold the records that are only in the journal so far.
-	if needed && st.durableCheckpoint.Next < st.next && st.first < st.next && s.durable < r.round {
+	if needed && st.durableCheckpoint.Next < st.nextAddedSequence && st.first < st.nextAddedSequence && s.checkpointedRound < r.round {
 		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle
 		return false
 	}
@@ -64,18 +64,18 @@ func (r *replacement) start() bool {
 }
 
 // planLinkOps chooses the segments to keep and returns the operations that link them.
-func (r *replacement) planLinkOps(names []string) (links []ring.Op) {
+func (r *partitionReplacement) planLinkOps(names []string) (links []ring.Op) {
 	st, k := r.st, r.s.kept
 	k.highestSerial++
 	for _, f := range segmentFiles(st.id, st.dir, names) {
 		switch {
 		case f.last != 0:
-		case f.first < st.next && !st.endLost:
-			f.last = st.next - 1
+		case f.first < st.nextAddedSequence && !st.endLost:
+			f.last = st.nextAddedSequence - 1
 		default:
-			f.last = k.knownLast(st.id, f.first) // from a replacement that a crash interrupted
+			f.last = k.highestKnownLastSequence(st.id, f.first) // from a replacement that a crash interrupted
 		}
-		if k.trimmed(f) {
+		if k.isBeforeTrimPoint(f) {
 			continue
 		}
 		from := f.paths()
@@ -89,7 +89,7 @@ func (r *replacement) planLinkOps(names []string) (links []ring.Op) {
 }
 
 // runLinkOps runs the operations in order.
-func (r *replacement) runLinkOps(ops []ring.Op) {
+func (r *partitionReplacement) runLinkOps(ops []ring.Op) {
 	s := r.s
 	switch {
 	case s.err != nil || s.closing.started:
@@ -105,7 +105,7 @@ func (r *replacement) runLinkOps(ops []ring.Op) {
 }
 
 // onLinksDurable resets the partition once the new names are durable.
-func (r *replacement) onLinksDurable(flush *ring.Op) {
+func (r *partitionReplacement) onLinksDurable(flush *ring.Op) {
 	s := r.s
 	if flush.Err != nil && !r.st.dropped {
 		s.fail("flush directory", flush.Path, flush.Err)

@@ -33,8 +33,8 @@ func (s *Store) Install(kind SnapshotKind, position uint64, epoch Epoch, data []
 	if done == nil {
 		done = func() {}
 	}
-	id, isLog := logOf(kind)
-	if newest := s.snaps.newest(id.Kind); isLog && newest > 0 && newest >= position {
+	id, isLog := logStreamForSnapshot(kind)
+	if newest := s.snaps.newestPosition(id.Kind); isLog && newest > 0 && newest >= position {
 		done()
 		return
 	}
@@ -55,7 +55,7 @@ func (s *Store) GiveUpMetadata() { s.sweep.resumeCheckpoints() }
 // resumeAfterSnapshot lets a log continue after an installed snapshot.
 func (s *Store) resumeAfterSnapshot(id StreamID, position uint64) {
 	if id.Kind == Metadata {
-		s.noMetadata = false
+		s.metadataQuarantined = false
 		s.sweep.resumeCheckpoints()
 	}
 	st := s.streams.get(id)
@@ -68,13 +68,13 @@ func (s *Store) resumeAfterSnapshot(id StreamID, position uint64) {
 
 // skipPastSnapshot makes a log that ends before position continue at position+1, in a new file.
 func (st *stream) skipPastSnapshot(position uint64) {
-	if next := Sequence(position) + 1; st.next < next {
-		st.next, st.rollPending = next, true
+	if next := Sequence(position) + 1; st.nextAddedSequence < next {
+		st.nextAddedSequence, st.rollPending = next, true
 	}
 }
 
-// logOf returns the log that a snapshot of this kind replaces.
-func logOf(k SnapshotKind) (id StreamID, ok bool) {
+// logStreamForSnapshot returns the log that a snapshot of this kind replaces.
+func logStreamForSnapshot(k SnapshotKind) (id StreamID, ok bool) {
 	switch k {
 	case SnapshotMetadata:
 		return StreamID{Kind: Metadata}, true
@@ -85,8 +85,8 @@ func logOf(k SnapshotKind) (id StreamID, ok bool) {
 	}
 }
 
-// newest returns the position of the newest snapshot of a log; 0 where there is none.
-func (n *snapshots) newest(kind StreamKind) uint64 {
+// newestPosition returns the position of the newest snapshot of a log; 0 where there is none.
+func (n *snapshots) newestPosition(kind StreamKind) uint64 {
 	switch {
 	case kind == Ledger:
 		return n.cursorsPosition
@@ -102,7 +102,7 @@ type partitionResetter struct {
 	s    *Store
 	list []*partitionReset
 	// replacements wait to link their files, which then go to Store.kept.
-	replacements []*replacement
+	replacements []*partitionReplacement
 }
 
 // resetPhase is the progress of a partitionReset.
@@ -137,7 +137,7 @@ type partitionReset struct {
 // failure or StartClose. After a crash the partition is either unchanged or begins at next.
 func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 	st := s.streams.get(id)
-	if (st != nil && st.quarantineErr == nil && st.next >= next) || (st == nil && next <= format.FirstSequence) {
+	if (st != nil && st.quarantineErr == nil && st.nextAddedSequence >= next) || (st == nil && next <= format.FirstSequence) {
 		if done != nil {
 			done()
 		}
@@ -171,7 +171,7 @@ func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 func (rs *partitionResetter) step() {
 	s := rs.s
 	if s.err == nil && !s.closing.started {
-		rs.replacements = slices.DeleteFunc(rs.replacements, (*replacement).start)
+		rs.replacements = slices.DeleteFunc(rs.replacements, (*partitionReplacement).start)
 		s.kept.step()
 	}
 	// Also during a shutdown, whose sweep waits for them.
@@ -181,7 +181,7 @@ func (rs *partitionResetter) step() {
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// Wait for any table in progress: it may not cover all rounds with records of the old files.
 		if r := rs.list[i]; r.phase == resetWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.writingInterim {
-			rs.detach(r)
+			rs.detachOldStream(r)
 		}
 	}
 	kept := rs.list[:0]
@@ -197,11 +197,11 @@ func (rs *partitionResetter) step() {
 // idle reports whether the old files have no operation in progress other than reads, which need not be waited for.
 func (r *partitionReset) idle() bool {
 	old := r.old
-	return old == nil || old.dropped || (!old.inPass && !old.busy && old.sideFileJobs == 0 && old.inflight == 0)
+	return old == nil || old.dropped || (!old.inPass && !old.busy && old.sideFileJobs == 0 && old.writesInFlight == 0)
 }
 
-// detach takes the old files out of the store and asks for a table without them.
-func (rs *partitionResetter) detach(r *partitionReset) {
+// detachOldStream takes the old files out of the store and asks for a table without them.
+func (rs *partitionResetter) detachOldStream(r *partitionReset) {
 	s := rs.s
 	if r.old != nil && r.old.dropped {
 		// The topic was deleted meanwhile, or another reset replaced the stream.
@@ -220,13 +220,13 @@ func (rs *partitionResetter) detach(r *partitionReset) {
 	if old := r.old; old != nil {
 		dirMade = old.dirMade
 		old.dropped = true
-		s.writer.discard(old)
+		s.writer.discardPendingRuns(old)
 		s.removeStream(old)
 		s.files.closeStream(old)
 	}
 	st := newStream(s, r.id)
-	st.first, st.next, st.writeNext, st.dirMade = r.first, r.first, r.first, dirMade
-	st.needsFirstRow, st.resetting = true, true
+	st.first, st.nextAddedSequence, st.nextSequenceToWrite, st.dirMade = r.first, r.first, r.first, dirMade
+	st.needsFirstSequenceRow, st.resetting = true, true
 	r.st, r.phase = st, resetSweeping
 	s.sweep.wanted = true
 }
@@ -242,14 +242,14 @@ func (s *Store) removeStream(st *stream) {
 	}
 }
 
-// onTableDurable removes the old files of the resets that a sweep's table completes. A sweep that began after the
-// detach covers every round with old records, except rounds added since.
-func (rs *partitionResetter) onTableDurable() {
+// onCheckpointDurable removes the old files of the resets that a sweep's table completes. A sweep that began after the
+// detachOldStream covers every round with old records, except rounds added since.
+func (rs *partitionResetter) onCheckpointDurable() {
 	rs.s.kept.mayHaveRemovable = true
 	for _, r := range rs.list {
 		switch {
 		case r.phase != resetSweeping:
-		case r.st.lastSkippedRound > rs.s.durable:
+		case r.st.lastSkippedRound > rs.s.checkpointedRound:
 			rs.s.sweep.wanted = true // recovery would replay the discarded records
 		default:
 			r.phase = resetRemoving
@@ -259,8 +259,8 @@ func (rs *partitionResetter) onTableDurable() {
 	rs.step()
 }
 
-// awaitsTable reports whether a reset waits for a sweep's table. No interim table may be written then.
-func (rs *partitionResetter) awaitsTable() bool {
+// awaitsCheckpoint reports whether a reset waits for a sweep's table. No interim table may be written then.
+func (rs *partitionResetter) awaitsCheckpoint() bool {
 	return slices.ContainsFunc(rs.list, func(r *partitionReset) bool { return r.phase == resetSweeping })
 }
 
@@ -317,7 +317,7 @@ func (rs *partitionResetter) removeOld(r *partitionReset) {
 func (rs *partitionResetter) finish(r *partitionReset) {
 	r.phase = resetDone
 	if r.st != nil {
-		r.st.resetting, r.st.needsFirstRow = false, r.first > format.FirstSequence
+		r.st.resetting, r.st.needsFirstSequenceRow = false, r.first > format.FirstSequence
 	}
 	if r.done != nil {
 		r.done()

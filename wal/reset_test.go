@@ -447,8 +447,8 @@ func TestStore_ResetWaitsForASweepOfItsOwn(t *testing.T) {
 	done := false
 	late := RoundNumber(0)
 	s.Reset(p0, 1, func() {
-		if done = true; late == 0 || s.durable < late {
-			t.Errorf("it is done with a table that speaks for rounds up to %d", s.durable)
+		if done = true; late == 0 || s.checkpointedRound < late {
+			t.Errorf("it is done with a table that speaks for rounds up to %d", s.checkpointedRound)
 		}
 	})
 	p.d.Hold(nil)
@@ -570,17 +570,17 @@ func TestStore_InstallIsSatisfiedWithWhatIsThere(t *testing.T) {
 	p.f.s.Install(SnapshotCursors, 4, 1, []byte("other"), done)
 	p.f.s.Install(SnapshotCursors, 3, 1, []byte("other"), done)
 	p.f.s.Skip(p0, 1, done)
-	p.f.s.Skip(p0, p.f.s.streams.get(p0).next, done)
+	p.f.s.Skip(p0, p.f.s.streams.get(p0).nextAddedSequence, done)
 	p.f.s.Skip(StreamID{Kind: Messages, Topic: 9}, 1, done)
 	if count != 5 {
 		t.Errorf("%d of 5 were done at once", count)
 	}
 	// Within the log: it is published, and the log goes on as it was.
-	next := p.f.s.streams.get(le).next
+	next := p.f.s.streams.get(le).nextAddedSequence
 	p.f.s.Install(SnapshotCursors, 5, 1, []byte("other"), done)
 	p.f.settle()
-	if count != 6 || p.f.s.streams.get(le).next != next {
-		t.Errorf("%d done, the ledger goes on with %d, not %d", count, p.f.s.streams.get(le).next, next)
+	if count != 6 || p.f.s.streams.get(le).nextAddedSequence != next {
+		t.Errorf("%d done, the ledger goes on with %d, not %d", count, p.f.s.streams.get(le).nextAddedSequence, next)
 	}
 	// A snapshot that is queued after another completes when it, or a later one, is durable.
 	p.f.s.Install(SnapshotCursors, 100, 1, []byte("a"), done)
@@ -588,8 +588,8 @@ func TestStore_InstallIsSatisfiedWithWhatIsThere(t *testing.T) {
 	p.f.s.Install(SnapshotCursors, 300, 1, []byte("c"), done)
 	p.f.s.Install(SnapshotDedup, uint64(p.f.s.lastAdded.Round), 1, []byte("{}"), done)
 	p.f.settle()
-	if count != 10 || p.f.s.streams.get(le).next != 301 {
-		t.Errorf("%d done, the ledger goes on with %d", count, p.f.s.streams.get(le).next)
+	if count != 10 || p.f.s.streams.get(le).nextAddedSequence != 301 {
+		t.Errorf("%d done, the ledger goes on with %d", count, p.f.s.streams.get(le).nextAddedSequence)
 	}
 	p.f.s.DropTopic(2)
 	p.f.s.Reset(p2, 1, done)
@@ -605,7 +605,7 @@ func TestStore_DamagedLedgerContinuesAfterItsSnapshot(t *testing.T) {
 	p := newRestartPower(t)
 	p.prepare()
 	p.f.sweep()
-	last := uint64(p.f.s.streams.get(le).next - 1)
+	last := uint64(p.f.s.streams.get(le).nextAddedSequence - 1)
 	p.f.s.SaveSnapshot(SnapshotCursors, last, 1, []byte("all"))
 	p.f.sweep()
 	p.f.kill()
@@ -637,10 +637,10 @@ func TestStore_GapsAreRefused(t *testing.T) {
 	for _, id := range []StreamID{p0, p2, le, md} {
 		next := format.FirstSequence
 		if st := s.streams.get(id); st != nil {
-			next = st.next
+			next = st.nextAddedSequence
 		}
 		r := NewStampedTestRound(p.pool, 1, before.Round+1, position(1, 1, 0, 0), TestRun{Stream: id, Records: []Record{testRecord(id, next+1, 10)}})
-		if err := s.Add(r); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), errGap.Error()) {
+		if err := s.Add(r); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), errSequenceGap.Error()) {
 			t.Errorf("%v: %v", id, err)
 		}
 	}

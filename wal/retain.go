@@ -22,22 +22,22 @@ type trimmer struct {
 	// and must be retried.
 	trimPoints      map[StreamID]Sequence
 	hasBlockedTrims bool
-	// awaitingTables holds trimmed segments until both table slots omit them. Their files then move to pendingRemoval,
-	// and are removed one at a time.
-	awaitingTables []*trimmedSegment
-	pendingRemoval []string
-	removing       bool
-	// hasLeftovers says that recovery found trimmed segments that were not removed.
-	hasLeftovers bool
+	// awaitingCheckpoints holds trimmed segments until both table slots omit them. Their files then move to
+	// pendingRemoval, and are removed one at a time.
+	awaitingCheckpoints []*trimmedSegment
+	pendingRemoval      []string
+	removing            bool
+	// hasUnremovedSegments says that recovery found trimmed segments that were not removed.
+	hasUnremovedSegments bool
 }
 
 // trimmedSegment is a segment that was detached from its partition. Its files are removed only when both slots of the
 // checkpoint table omit it, because recovery uses the older slot if the newer one is corrupt.
 type trimmedSegment struct {
-	paths                  []string
-	tablesWrittenSinceTrim int
-	// inCurrentTable is set if the table being written reflects the trim.
-	inCurrentTable bool
+	paths                []string
+	checkpointsSinceTrim int
+	// trimInCurrentCheckpoint is set if the table being written reflects the trim.
+	trimInCurrentCheckpoint bool
 }
 
 // Trim removes, in the background, a partition's segments whose records all precede first. Earlier records stay
@@ -52,8 +52,8 @@ func (s *Store) Trim(id StreamID, first Sequence) {
 	s.trims.trimPoints[id] = first
 	s.kept.mayHaveRemovable = true
 	if st := s.streams.get(id); st != nil && s.err == nil {
-		if a := st.active; a != nil && first > a.base && st.writeNext > a.base {
-			st.rollPending = true // as in expiryTask.evaluate, which may have run on another node
+		if a := st.active; a != nil && first > a.base && st.nextSequenceToWrite > a.base {
+			st.rollPending = true // as in expiryTask.tryFindFirstKept, which may have run on another node
 		}
 		s.trims.trim(st, first)
 	}
@@ -67,14 +67,14 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 	if st == nil {
 		st = newStream(s, id)
 	}
-	if st.next >= first || st.quarantineErr != nil {
+	if st.nextAddedSequence >= first || st.quarantineErr != nil {
 		return false, nil
 	}
-	if st.head != len(st.runs) || st.inflight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.pendingWrites > 0 }) {
+	if st.firstUnwrittenRun != len(st.runs) || st.writesInFlight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.pendingWrites > 0 }) {
 		return false, fmt.Errorf("%v cannot advance to record %d because the disk is too full to write earlier records: free some space and restart", id, first)
 	}
 	s.files.dirtySegs = slices.DeleteFunc(s.files.dirtySegs, func(seg *segment) bool { return seg.st == st })
-	st.next = first
+	st.nextAddedSequence = first
 	s.trims.detachAll(st)
 	s.table.rowEstimate = 0 // forces a recount
 	s.sweep.wanted = true   // without a table, recovery would see a gap before first
@@ -85,18 +85,18 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 func (tr *trimmer) detachAll(st *stream) {
 	if len(st.segs) > 0 {
 		// Remove the partition's checkpoint file too, or recovery would look for a segment that is gone.
-		tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}})
+		tr.awaitingCheckpoints = append(tr.awaitingCheckpoints, &trimmedSegment{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}})
 	}
 	for len(st.segs) > 0 {
 		tr.detachOldest(st)
 	}
 	st.checkpointFileNext = 0
-	st.active, st.off, st.needsTruncate, st.hasIndexFile, st.rollPending = nil, 0, false, false, false
+	st.active, st.writeOffset, st.needsTruncate, st.hasIndexFile, st.rollPending = nil, 0, false, false, false
 	st.index = format.IndexBuilder{}
 	st.sealedCheckpoint, st.durableCheckpoint = format.Checkpoint{}, format.Checkpoint{}
-	st.writeNext = st.next
-	st.readableSeg, st.readableOff, st.readableNext = nil, 0, st.next
-	tr.setFirst(st, st.next)
+	st.nextSequenceToWrite = st.nextAddedSequence
+	st.readableSeg, st.readableOff, st.readableNext = nil, 0, st.nextAddedSequence
+	tr.setFirst(st, st.nextAddedSequence)
 }
 
 // step retries the outstanding trims. It runs after each sweep, and while the disk is full.
@@ -117,7 +117,7 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	if st.dropped || st.resetting || st.trimBlocked() || s.recovering || s.closing.started || len(st.segs) == 0 {
 		return
 	}
-	if !st.needsFirstRow && !tr.firstRowFits() {
+	if !st.needsFirstSequenceRow && !tr.firstSequenceRowFits() {
 		return
 	}
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
@@ -131,7 +131,7 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 		tr.detachOldest(st)
 		tr.setFirst(st, st.segs[0].base)
 	}
-	if first < st.next || len(st.segs) != 1 {
+	if first < st.nextAddedSequence || len(st.segs) != 1 {
 		return
 	}
 	// A table in progress may still have a row for the last segment.
@@ -144,14 +144,15 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 
 // setFirst sets the partition's first sequence, which checkpoint tables record from now on.
 func (tr *trimmer) setFirst(st *stream, first Sequence) {
-	if !st.needsFirstRow && tr.s.table.rowEstimate > 0 {
+	if !st.needsFirstSequenceRow && tr.s.table.rowEstimate > 0 {
 		tr.s.table.rowEstimate++
 	}
-	st.first, st.needsFirstRow = first, true
+	st.first, st.needsFirstSequenceRow = first, true
 }
 
-// firstRowFits reports whether the table can take another row for a first sequence. It cannot grow on a full disk.
-func (tr *trimmer) firstRowFits() bool {
+// firstSequenceRowFits reports whether the table can take another row for a first sequence. It cannot grow on a full
+// disk.
+func (tr *trimmer) firstSequenceRowFits() bool {
 	s := tr.s
 	t := &s.table
 	switch {
@@ -168,12 +169,12 @@ func (tr *trimmer) firstRowFits() bool {
 	if t.rowsCountedAt != s.now || t.rowEstimate == 0 {
 		t.rowsCountedAt, t.rowEstimate = s.now, len(s.streamList)
 		for _, st := range s.streamList {
-			if st.needsFirstRow {
+			if st.needsFirstSequenceRow {
 				t.rowEstimate++
 			}
 		}
 	}
-	return t.fits(t.rowEstimate + 1)
+	return t.rowsFitSlot(t.rowEstimate + 1)
 }
 
 // isQuiescent reports whether the segment is flushed, unused, and has no operation in progress.
@@ -184,14 +185,14 @@ func (seg *segment) isQuiescent() bool {
 
 // fullyCheckpointed reports whether all the partition's records are in its files and covered by the table.
 func (st *stream) fullyCheckpointed() bool {
-	return st.head == len(st.runs) && !st.inPass && !st.busy && st.inflight == 0 && st.pinned == nil && !st.unsealed &&
-		st.durableCheckpoint.Next == st.next && st.sealedCheckpoint == st.durableCheckpoint && st.segs[0].isQuiescent()
+	return st.firstUnwrittenRun == len(st.runs) && !st.inPass && !st.busy && st.writesInFlight == 0 && st.pinnedSegment == nil && !st.writtenSinceSweep &&
+		st.durableCheckpoint.Next == st.nextAddedSequence && st.sealedCheckpoint == st.durableCheckpoint && st.segs[0].isQuiescent()
 }
 
 // detachOldest takes the oldest segment out of a partition and queues its files for removal.
 func (tr *trimmer) detachOldest(st *stream) {
 	seg := st.segs[0]
-	tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: append(st.sidePaths(seg.base), st.path(seg))})
+	tr.awaitingCheckpoints = append(tr.awaitingCheckpoints, &trimmedSegment{paths: append(st.sidePaths(seg.base), st.path(seg))})
 	if seg.fd >= 0 {
 		if seg.idle {
 			tr.s.files.idle.remove(seg)
@@ -202,45 +203,45 @@ func (tr *trimmer) detachOldest(st *stream) {
 	st.segs = slices.Delete(st.segs, 0, 1)
 }
 
-// onTableStarted notes which trims the checkpoint table being built reflects.
-func (tr *trimmer) onTableStarted() {
-	for _, c := range tr.awaitingTables {
-		c.inCurrentTable = true
+// onCheckpointStarted notes which trims the checkpoint table being built reflects.
+func (tr *trimmer) onCheckpointStarted() {
+	for _, c := range tr.awaitingCheckpoints {
+		c.trimInCurrentCheckpoint = true
 	}
 }
 
-// onTableDurable queues the files for removal that two durable tables have now omitted.
-func (tr *trimmer) onTableDurable() {
-	kept := tr.awaitingTables[:0]
-	for _, c := range tr.awaitingTables {
-		if c.inCurrentTable {
-			c.inCurrentTable = false
-			c.tablesWrittenSinceTrim++
+// onCheckpointDurable queues the files for removal that two durable tables have now omitted.
+func (tr *trimmer) onCheckpointDurable() {
+	kept := tr.awaitingCheckpoints[:0]
+	for _, c := range tr.awaitingCheckpoints {
+		if c.trimInCurrentCheckpoint {
+			c.trimInCurrentCheckpoint = false
+			c.checkpointsSinceTrim++
 		}
-		if c.tablesWrittenSinceTrim < 2 {
+		if c.checkpointsSinceTrim < 2 {
 			kept = append(kept, c)
 			continue
 		}
 		tr.pendingRemoval = append(tr.pendingRemoval, c.paths...)
 	}
-	clear(tr.awaitingTables[len(kept):])
-	tr.awaitingTables = kept
+	clear(tr.awaitingCheckpoints[len(kept):])
+	tr.awaitingCheckpoints = kept
 }
 
 // cancelRemovals forgets the queued removals in a directory that a reset will empty. New files may reuse the names.
 func (tr *trimmer) cancelRemovals(dir string) {
 	in := func(path string) bool { return filepath.Dir(path) == dir }
-	tr.awaitingTables = slices.DeleteFunc(tr.awaitingTables, func(c *trimmedSegment) bool { return in(c.paths[0]) })
+	tr.awaitingCheckpoints = slices.DeleteFunc(tr.awaitingCheckpoints, func(c *trimmedSegment) bool { return in(c.paths[0]) })
 	tr.pendingRemoval = slices.DeleteFunc(tr.pendingRemoval, in)
 }
 
 // removeLeftovers queues the removal of trimmed segments that an earlier process left. It runs after this process's
 // first table, when both slots have the partitions' first sequences.
 func (tr *trimmer) removeLeftovers() {
-	if !tr.hasLeftovers || tr.s.recovering {
+	if !tr.hasUnremovedSegments || tr.s.recovering {
 		return
 	}
-	tr.hasLeftovers = false
+	tr.hasUnremovedSegments = false
 	for _, st := range tr.s.streamList {
 		if st.id.Kind != Messages || st.quarantineErr != nil || st.resetting || len(st.staleBases) == 0 {
 			continue
@@ -258,7 +259,7 @@ func (tr *trimmer) removeLeftovers() {
 // removeNext removes the queued files one at a time. The next start finds any that a shutdown leaves.
 func (tr *trimmer) removeNext() {
 	s := tr.s
-	if len(tr.pendingRemoval) == 0 || tr.removing || s.closing.started || s.checkPause() {
+	if len(tr.pendingRemoval) == 0 || tr.removing || s.closing.started || s.pauseIfDue() {
 		return
 	}
 	path := tr.pendingRemoval[0]

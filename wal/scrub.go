@@ -22,9 +22,9 @@ const (
 	// scrubMinChargeBytes against the rate.
 	scrubReadBytes      = 1 << 20
 	scrubMinChargeBytes = 64 << 10
-	// The scrubber yields to the store's other work for scrubPause at a time, and for scrubMaxYield at most.
-	scrubPause    = 100 * time.Millisecond
-	scrubMaxYield = 5 * time.Second
+	// The scrubber yields to the store's other work for scrubPause at a time, and for maxScrubPostponement at most.
+	scrubPause           = 100 * time.Millisecond
+	maxScrubPostponement = 5 * time.Second
 	// gapCheckAfter is how long after the start the search for missing segments begins.
 	gapCheckAfter = time.Second
 )
@@ -46,8 +46,8 @@ type scrubJob interface {
 	nextRange(size int64) (from, to int64)
 	// verify checks that range, and returns how many of its bytes were not verified before.
 	verify(b []byte, from int64) (int64, error)
-	// onReadError classifies a failed read, which began when Store.probeCount was probes. It calls then with retry set
-	// if the read should be repeated.
+	// onReadError classifies a failed read, which began when Store.readProbeCount was probes. It calls then with retry
+	// set if the read should be repeated.
 	onReadError(from, to int64, probes uint64, err error, then func(retry bool, err error))
 	// onFailure acts on the error that ended the job, and returns what to report, or nil.
 	onFailure(err error) error
@@ -132,14 +132,14 @@ func (c *scrubber) schedule() {
 	}
 }
 
-// maybeYield postpones the scrubber while the store has other work, for up to scrubMaxYield, and reports whether it
-// did.
+// maybeYield postpones the scrubber while the store has other work, for up to maxScrubPostponement, and reports whether
+// it did.
 func (c *scrubber) maybeYield() bool {
 	if s := c.s; s.hasForegroundWork() {
 		if c.yieldingSince == 0 {
 			c.yieldingSince = s.now
 		}
-		if s.now-c.yieldingSince < scrubMaxYield {
+		if s.now-c.yieldingSince < maxScrubPostponement {
 			c.continueAt = s.now + scrubPause
 			return true
 		}
@@ -150,15 +150,16 @@ func (c *scrubber) maybeYield() bool {
 
 // hasForegroundWork reports whether the store has work that clients or the journal wait for.
 func (s *Store) hasForegroundWork() bool {
-	return s.reads.active > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle ||
-		s.deleting() || len(s.resets.list) > 0 || s.spaceWaiters.diskFull || s.files.fdWaiters.diskFull
+	return s.reads.activeCount > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle ||
+		s.isDeletingFiles() || len(s.resets.list) > 0 || s.spaceWaiters.diskFull || s.files.fdWaiters.diskFull
 }
 
 // beginPass lists the jobs of a pass. The state files come first, also in a resumed pass: they are small, and the next
 // start depends on them.
 func (c *scrubber) beginPass() {
 	s := c.s
-	c.endJob() // a pass finds missing segments too
+	// Abandon the search for missing segments if it is still running, because the pass makes the same checks.
+	c.endJob()
 	c.busy = true
 	c.progress.load(func(from scrubPosition) {
 		c.busy, c.inPass, c.passStartedAt, c.passBytes, c.todo = false, true, s.now, 0, stateJobs(s)
@@ -233,11 +234,11 @@ func (c *scrubber) readPiece() {
 	}
 	c.slab = s.allocReadBuffer(roundUpToBlock(to - from))
 	if c.slab == nil {
-		c.continueAt = s.now + scrubMaxYield
+		c.continueAt = s.now + maxScrubPostponement
 		return
 	}
 	c.busy = true
-	probes := s.probeCount
+	probes := s.readProbeCount
 	s.submit(ring.Op{Kind: ring.Read, FD: c.fd, Off: from, Buf: c.slab.Bytes()[:roundUpToBlock(to-from)]}, func(op *ring.Op) {
 		defer c.free()
 		c.pace(to - from)
@@ -245,7 +246,7 @@ func (c *scrubber) readPiece() {
 		case op.Err != nil:
 			c.job.onReadError(from, to, probes, op.Err, func(retry bool, err error) {
 				if retry {
-					c.busy, c.continueAt = false, s.now+scrubMaxYield
+					c.busy, c.continueAt = false, s.now+maxScrubPostponement
 					return
 				}
 				c.endJobOnError(err)

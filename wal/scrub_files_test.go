@@ -40,7 +40,7 @@ func withSegments(t *testing.T, o OpenOptions) (n *node, bases []Sequence) {
 
 // saveState saves the snapshot that replaces a log, and returns the log.
 func (n *node) saveState(kind SnapshotKind) StreamID {
-	id, _ := logOf(kind)
+	id, _ := logStreamForSnapshot(kind)
 	n.s.SaveSnapshot(kind, uint64(len(n.acked[id])), n.j.Epoch(), bytes.Repeat([]byte("state"), 20))
 	return id
 }
@@ -204,7 +204,7 @@ func TestScrub_RaisesNoAlarmWhileFilesChange(t *testing.T) {
 					n.publish(100, p2)
 				}
 				for range rng.IntN(20) {
-					n.now += scrubMaxYield // so that it does not yield
+					n.now += maxScrubPostponement // so that it does not yield
 					n.step()
 				}
 			}
@@ -231,7 +231,7 @@ func TestScrub_WaitingForADescriptorSurvivesTheCloseOfAFailedStore(t *testing.T)
 	n.s.fail("write", "a file", syscall.EIO)
 	n.s.StartClose()
 	n.s.Step(n.now)
-	n.now += retryEvery
+	n.now += shortageRetryInterval
 	if n.settle(); !n.s.Closed() {
 		t.Error("the store does not close")
 	}

@@ -34,7 +34,7 @@ func (j *gapScrub) prepare(then func(string, error)) {
 		then(j.path, err)
 		return
 	}
-	j.s.readSmallFile(st.indexPath(seg.base), maxIndexFile, func(b []byte, _ error) {
+	j.s.readSmallFile(st.indexPath(seg.base), maxIndexFileBytes, func(b []byte, _ error) {
 		if x, err := format.DecodeIndex(b, st.id, seg.base); err == nil { // otherwise the whole segment is read
 			j.index = &format.SegIndex{Entries: x.Entries, Covered: x.Covered}
 		}

@@ -23,7 +23,7 @@ func journalJobs(s *Store, j *Journal) (jobs []scrubJob) {
 	for _, file := range journal.Scrubs(j) {
 		// After damage, the job asks for a cursor snapshot. The owner then appends a ledger record, so even an idle
 		// journal writes a round and moves on to another file.
-		jobs = append(jobs, &journalScrub{stateScrub{s: s, kind: SnapshotCursors}, file, s.durable})
+		jobs = append(jobs, &journalScrub{stateScrub{s: s, kind: SnapshotCursors}, file, s.checkpointedRound})
 	}
 	return jobs
 }

@@ -65,7 +65,7 @@ func TestScrub_RaisesNoAlarmWhileTheJournalIsRecycled(t *testing.T) {
 			}
 			n.s.Trim(p0, Sequence(len(n.acked[p0]))) // keeps the passes short
 			for range rng.IntN(100) {
-				n.now += scrubMaxYield
+				n.now += maxScrubPostponement
 				n.step()
 			}
 		}

@@ -205,7 +205,7 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 		}
 	}
 	// After a catch-up, the ledger and the metadata log continue at the snapshot that was installed.
-	skipped := j.seg.base < j.seg.st.durableCheckpoint.Base && Sequence(j.s.snaps.newest(j.seg.st.id.Kind))+1 >= j.endSequence
+	skipped := j.seg.base < j.seg.st.durableCheckpoint.Base && Sequence(j.s.snaps.newestPosition(j.seg.st.id.Kind))+1 >= j.endSequence
 	if to == j.end && j.next < j.endSequence && !skipped {
 		return &missingRecordsError{j.next, j.endSequence - 1}
 	}

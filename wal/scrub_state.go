@@ -90,7 +90,7 @@ type tableScrub struct {
 func (j *tableScrub) current() bool {
 	s := j.s
 	// Until the first checkpoint, a slot may still be torn from a power cut.
-	return s.purger.checkpoints > 0 && s.sweep.phase != sweepTable && !s.table.writingInterim &&
+	return s.purger.fullCheckpointCount > 0 && s.sweep.phase != sweepTable && !s.table.writingInterim &&
 		(j.generation == 0 || j.generation == s.table.generation)
 }
 

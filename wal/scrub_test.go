@@ -47,7 +47,7 @@ func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64
 		bytes += uint64(st.durableCheckpoint.Offset)
 		for _, seg := range st.segs {
 			if seg != st.active {
-				bytes += uint64(seg.end)
+				bytes += uint64(seg.endOffset)
 				full++
 			}
 		}
@@ -131,7 +131,7 @@ func TestScrub_FindsDamageBeforeAReader(t *testing.T) {
 		}, ScrubStats{Damaged: 1}, true},
 		{"another node's disk that is away for a while", func(n *node) {
 			n.s.hasPeers = true
-			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: first, Err: syscall.EIO, Count: probeBlocks + 1})
+			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: first, Err: syscall.EIO, Count: maxProbedBlocks + 1})
 		}, ScrubStats{Failed: 1}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestScrub_YieldsToReadersForAWhile(t *testing.T) {
 	if got := n.s.Scrubbed(); got.Bytes > 0 || n.s.scrub.slab != nil {
 		t.Errorf("it reads beside a reader: %+v", got)
 	}
-	for until := n.now + 3*scrubMaxYield; n.now < until && n.s.Scrubbed().Bytes == 0; n.now += scrubPause {
+	for until := n.now + 3*maxScrubPostponement; n.now < until && n.s.Scrubbed().Bytes == 0; n.now += scrubPause {
 		n.s.Step(n.now)
 		for n.d.Poll() > 0 {
 		}

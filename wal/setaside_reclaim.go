@@ -15,10 +15,10 @@ const SetAsidePrefix = "quarantine-"
 // within dataDir as soon as it is replaced, by the rules of Replace.
 func (s *Store) ReclaimSetAside(dataDir string) {
 	k := s.kept
-	if k.reclaiming {
+	if k.setAsideReclaimStarted {
 		return
 	}
-	k.reclaiming = true
+	k.setAsideReclaimStarted = true
 	w := &setAsideWalk{s: s}
 	// SetAside leaves a directory in each mount point.
 	for dir, rest := filepath.Join(s.o.Dir, format.TopicsDir), ""; ; {
@@ -33,14 +33,14 @@ func (s *Store) ReclaimSetAside(dataDir string) {
 
 // setAsideWalk finds a store's segments among the data that was set aside, one directory at a time.
 type setAsideWalk struct {
-	s       *Store
-	pending []func()
-	found   int
+	s             *Store
+	pendingSteps  []func()
+	segmentsFound int
 }
 
 // list queues a visit to a directory. A directory that cannot be listed is treated as empty.
 func (w *setAsideWalk) list(dir string, visit func(names []string)) {
-	w.pending = append(w.pending, func() {
+	w.pendingSteps = append(w.pendingSteps, func() {
 		w.s.listDir(dir, func(names []string, _ error) {
 			visit(names)
 			w.next()
@@ -49,15 +49,15 @@ func (w *setAsideWalk) list(dir string, visit func(names []string)) {
 }
 
 func (w *setAsideWalk) next() {
-	switch n := len(w.pending); {
+	switch n := len(w.pendingSteps); {
 	case w.s.closing.started:
 	case n > 0:
-		list := w.pending[n-1]
-		w.pending = w.pending[:n-1]
+		list := w.pendingSteps[n-1]
+		w.pendingSteps = w.pendingSteps[:n-1]
 		list()
-	case w.found > 0:
+	case w.segmentsFound > 0:
 		w.s.log.Warn("the resync is short of disk space; removing segments that were set aside as they are replaced",
-			logevent.SetAsideReclaimed.Attr(), "segments", w.found)
+			logevent.SetAsideReclaimed.Attr(), "segments", w.segmentsFound)
 	}
 }
 
@@ -89,7 +89,7 @@ func (w *setAsideWalk) visitTopic(dir string, topic uint16) {
 			for _, f := range segmentFiles(StreamID{Kind: Messages, Topic: topic, Partition: partition}, dir, names) {
 				f.setAside = true
 				w.s.kept.add(f)
-				w.found++
+				w.segmentsFound++
 			}
 		})
 	})

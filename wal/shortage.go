@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// retryEvery is the delay before retrying an operation that lacked space, memory or descriptors.
-	retryEvery = time.Second
-	// A shortage is logged when it begins, after warnAfter, and whenever its duration has doubled. It is logged as over
-	// after shortageOverAfter without a failure.
-	warnAfter         = time.Minute
+	// shortageRetryInterval is the delay before retrying an operation that lacked space, memory or descriptors.
+	shortageRetryInterval = time.Second
+	// A shortage is logged when it begins, after shortageWarnAfter, and whenever its duration has doubled. It is logged
+	// as over after shortageOverAfter without a failure.
+	shortageWarnAfter = time.Minute
 	shortageOverAfter = 5 * time.Second
 	// diskFullOverAfter is how long after the last failure the disk stops counting as full. Every waiting operation is
 	// retried within that time.
-	diskFullOverAfter = 2 * retryEvery
+	diskFullOverAfter = 2 * shortageRetryInterval
 	// maxEarlyFlushes bounds the files that are flushed at once to get their descriptors back.
 	maxEarlyFlushes = 64
 )
@@ -39,7 +39,7 @@ type retryQueue struct {
 // wait queues retry for an operation that failed with err, and logs the shortage.
 func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
 	if !w.inShortage {
-		w.inShortage, w.firstFailureAt, w.warnAt = true, s.now, s.now+warnAfter
+		w.inShortage, w.firstFailureAt, w.warnAt = true, s.now, s.now+shortageWarnAfter
 		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err)
 	} else if s.now >= w.warnAt {
 		w.warnAt = s.now + (s.now - w.firstFailureAt)
@@ -53,7 +53,7 @@ func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
 // enqueue queues retry without logging a shortage.
 func (w *retryQueue) enqueue(s *Store, retry func()) {
 	if len(w.retries) == 0 {
-		w.retryAt = s.now + retryEvery
+		w.retryAt = s.now + shortageRetryInterval
 	}
 	w.retries = append(w.retries, retry)
 }
@@ -61,7 +61,7 @@ func (w *retryQueue) enqueue(s *Store, retry func()) {
 // step runs the retries when they are due, and ends a shortage that is over.
 func (w *retryQueue) step(s *Store) {
 	if len(w.retries) > 0 && s.now >= w.retryAt {
-		w.lastFailureAt = max(w.lastFailureAt, s.now-retryEvery) // a late retry needs time to fail before the shortage can end
+		w.lastFailureAt = max(w.lastFailureAt, s.now-shortageRetryInterval) // a late retry needs time to fail before the shortage can end
 		w.retryAll()
 	}
 	if w.diskFull && len(w.retries) == 0 && s.now >= w.lastFailureAt+diskFullOverAfter {
@@ -125,16 +125,16 @@ func (s *Store) syncDir(dir string, then func(*ring.Op)) {
 
 // freeSpace tracks the space left on the file system.
 type freeSpace struct {
-	s                  *Store
-	bytes              int64         // -1 until it is known
-	writtenSinceLookup int64         // written since the last lookup, and already subtracted
-	nextLookupAt       time.Duration // of the next lookup
-	busy               bool
+	s                       *Store
+	bytes                   int64         // -1 until it is known
+	bytesWrittenSinceLookup int64         // written since the last lookup, and already subtracted
+	nextLookupAt            time.Duration // of the next lookup
+	busy                    bool
 }
 
 // spend counts bytes that are about to be written to files.
 func (f *freeSpace) spend(n int) {
-	f.writtenSinceLookup += int64(n)
+	f.bytesWrittenSinceLookup += int64(n)
 	if f.bytes > 0 {
 		f.bytes = max(f.bytes-int64(n), 0)
 	}
@@ -143,7 +143,7 @@ func (f *freeSpace) spend(n int) {
 // step refreshes the free space when due, except during a shutdown, which it would only delay.
 func (f *freeSpace) step() {
 	s := f.s
-	if s.closing.started || f.busy || (s.now < f.nextLookupAt && f.writtenSinceLookup < freeSpaceCheckBytes) {
+	if s.closing.started || f.busy || (s.now < f.nextLookupAt && f.bytesWrittenSinceLookup < freeSpaceCheckBytes) {
 		return
 	}
 	f.busy = true
@@ -152,7 +152,7 @@ func (f *freeSpace) step() {
 
 func (f *freeSpace) onStatFS(op *ring.Op) {
 	f.busy = false
-	f.nextLookupAt, f.writtenSinceLookup = f.s.now+freeSpaceCheckInterval, 0
+	f.nextLookupAt, f.bytesWrittenSinceLookup = f.s.now+freeSpaceCheckInterval, 0
 	if op.Err == nil {
 		f.bytes = op.Size
 	}

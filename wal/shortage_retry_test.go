@@ -44,7 +44,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			n.s.Read(&req)
 			for range 30 {
 				n.s.RequestSweep()
-				n.now += retryEvery
+				n.now += shortageRetryInterval
 				n.settle()
 			}
 			if n.s.Err() != nil || done {
@@ -58,7 +58,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			}
 
 			remove()
-			n.now += retryEvery
+			n.now += shortageRetryInterval
 			n.settle()
 			if !done || req.Err != nil || req.Chunk == nil {
 				t.Fatalf("the read that waited: %v, %v", req.Chunk, req.Err)
@@ -97,10 +97,10 @@ func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
 	n.settle()
 	n.s.fail("test", "file", errors.New("broken"))
 	remove()
-	if next := n.s.Step(n.now); next > n.now+retryEvery {
+	if next := n.s.Step(n.now); next > n.now+shortageRetryInterval {
 		t.Fatalf("wants to be called in %v", next-n.now)
 	}
-	n.now += retryEvery
+	n.now += shortageRetryInterval
 	n.settle()
 	if !done || req.Err != nil || req.Chunk == nil {
 		t.Fatalf("the read that waited: %v, %v", req.Chunk, req.Err)
@@ -140,7 +140,7 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 		}
 	}
 	try()
-	for ; s.now < time.Hour; s.now += retryEvery {
+	for ; s.now < time.Hour; s.now += shortageRetryInterval {
 		w.step(s)
 	}
 	if got := strings.Count(logged.String(), "nothing left"); got != 7 { // at 0, 1, 2, 4, 8, 16 and 32 minutes
@@ -151,7 +151,7 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 	}
 	fail = false
 	for range 60 {
-		s.now += retryEvery
+		s.now += shortageRetryInterval
 		w.step(s)
 	}
 	if got := strings.Count(logged.String(), w.endMessage); got != 1 || w.nextStepAt() != Never {
@@ -227,7 +227,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 					n.s.RequestSweep()
 					for range 3 {
 						n.settle()
-						n.now += retryEvery
+						n.now += shortageRetryInterval
 					}
 					remove()
 				}

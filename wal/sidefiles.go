@@ -28,7 +28,7 @@ type sideFiles struct {
 func (sf *sideFiles) onSealed(seg *segment) {
 	sf.keys.closeTable(seg.keys)
 	b := &seg.st.index
-	if b.Finish(); b.Complete() && b.Covered == seg.end {
+	if b.Finish(); b.Complete() && b.Covered == seg.endOffset {
 		x := b.SegIndex
 		b.SegIndex = format.SegIndex{}
 		sf.keepIndex(seg, &x)
@@ -172,11 +172,11 @@ func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error))
 	if len(seg.indexWaiters) > 1 {
 		return
 	}
-	l := &indexLoad{s: sf.s, seg: seg, active: seg == st.active}
+	l := &indexLoad{s: sf.s, seg: seg, segmentWasActive: seg == st.active}
 	if seg.pendingWrites > 0 && seg != st.active {
 		// The segment was just closed and has writes in flight. Wait for them, unless a full disk may delay them.
-		l.partial = sf.s.spaceWaiters.diskFull
-		if !l.partial {
+		l.readablePartOnly = sf.s.spaceWaiters.diskFull
+		if !l.readablePartOnly {
 			st.waitingLoads = append(st.waitingLoads, l)
 			return
 		}

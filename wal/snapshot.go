@@ -42,8 +42,9 @@ type snapshotWaiter struct {
 	done     func()
 }
 
-// covers reports whether a snapshot replaces the first record of a log file, so that the file can go once it is full.
-func (n *snapshots) covers(kind StreamKind, base Sequence) bool {
+// coversLogFile reports whether a snapshot replaces the first record of a log file, so that the file can go once it is
+// full.
+func (n *snapshots) coversLogFile(kind StreamKind, base Sequence) bool {
 	switch kind {
 	case Ledger:
 		return n.cursorsPosition >= uint64(base)
@@ -66,8 +67,8 @@ func (n *snapshots) obsoleteUpTo(kind StreamKind) uint64 {
 	}
 }
 
-// dedupReady reports whether the checkpoint of a sweep up to round may be written.
-func (n *snapshots) dedupReady(s *Store, round RoundNumber) bool {
+// dedupAllowsCheckpoint reports whether the checkpoint of a sweep up to round may be written.
+func (n *snapshots) dedupAllowsCheckpoint(s *Store, round RoundNumber) bool {
 	return s.onSweepStart == nil || n.dedupPosition >= uint64(round) ||
 		(s.closing.started && !n.busy[SnapshotDedup])
 }

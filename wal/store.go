@@ -44,30 +44,30 @@ const (
 	// maxShutdownFlushes replaces maxSweepFlushes during a shutdown, when there are no commits to slow down. File
 	// systems batch concurrent flushes, so many partitions close much faster.
 	maxShutdownFlushes = 16
-	// maxWriters bounds the streams whose writeback is under way at once.
-	maxWriters = 32
-	// maxReads bounds the cold reads under way at once; others wait in order.
-	maxReads = 16
+	// maxWritebackStreams bounds the streams whose writeback is under way at once.
+	maxWritebackStreams = 32
+	// maxConcurrentReads bounds the cold reads under way at once; others wait in order.
+	maxConcurrentReads = 16
 
-	// The store owns writeBuffers buffers of writeBufferBytes for its whole life, so that an exhausted pool cannot
+	// The store owns writeBufferCount buffers of writeBufferBytes for its whole life, so that an exhausted pool cannot
 	// block the writeback that frees memory.
-	writeBuffers     = 4
+	writeBufferCount = 4
 	writeBufferBytes = 1 << 20
 	// maxCopyBytesPerStep is roughly the most that one Step copies to write buffers before the owner can yield the CPU.
 	// Copying a MiB takes about as long as a commit.
 	maxCopyBytesPerStep = 1 << 20
-	// Unless writeback is urgent, it writes pieces of about what is published in pieceTime, and at least
+	// Unless writeback is urgent, it writes pieces of about what is published in publishTimePerPiece, and at least
 	// minWritePieceBytes: each write costs CPU time, but a large one delays commits on a slow disk. A pass aims to
-	// finish by the time paceShare of its size has been published again, so that it slowly gains on the publishers.
-	// paceStep is the shortest estimated wait between two pieces.
-	minWritePieceBytes = 256 << 10
-	pieceTime          = 10 * time.Millisecond
-	paceShare          = 0.9
-	paceStep           = 200 * time.Microsecond
-	// With many partitions, a pass aims for targetPassBytesPerStream for each stream, and a sweep for sweepFileBytes
-	// for each file, because a small write or flush costs about as much as a larger one.
+	// finish by the time passCatchUpFraction of its size has been published again, so that it slowly gains on the
+	// publishers. minWaitBetweenPieces is the shortest estimated wait between two pieces.
+	minWritePieceBytes   = 256 << 10
+	publishTimePerPiece  = 10 * time.Millisecond
+	passCatchUpFraction  = 0.9
+	minWaitBetweenPieces = 200 * time.Microsecond
+	// With many partitions, a pass aims for targetPassBytesPerStream for each stream, and a sweep for
+	// targetSweepBytesPerFile for each file, because a small write or flush costs about as much as a larger one.
 	targetPassBytesPerStream = 96 << 10
-	sweepFileBytes           = 512 << 10
+	targetSweepBytesPerFile  = 512 << 10
 
 	// keepCachedAfterRead is how long after a read of a partition's files what is written to them stays in the page
 	// cache.
@@ -186,8 +186,8 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	if o.SegmentMaxBytes < 2*format.SegmentHeaderLen || o.SegmentMaxBytes > MaxSegmentBytes {
 		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*format.SegmentHeaderLen, int64(MaxSegmentBytes))
 	}
-	if o.MaxOpenFiles < maxWriters+maxReads+maxSweepFlushes {
-		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWriters+maxReads+maxSweepFlushes)
+	if o.MaxOpenFiles < maxWritebackStreams+maxConcurrentReads+maxSweepFlushes {
+		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWritebackStreams+maxConcurrentReads+maxSweepFlushes)
 	}
 	if o.SliceFiles < 1 || o.SlicePause < 0 || o.WriteOutEvery < 0 || o.SweepEvery < 0 || o.WriteOutBytes < 0 ||
 		o.FileLimit < 0 || o.MaxDirtyBytes < 0 || o.LogRollBytes < 0 || o.ScrubAfter < 0 || o.ScrubEvery < 0 {
@@ -219,34 +219,36 @@ type Store struct {
 
 	journalDir string
 
-	// inflight counts operations at the disk.
-	inflight   int
-	spareTasks []*diskTask
+	// opsInFlight counts operations at the disk.
+	opsInFlight int
+	spareTasks  []*diskTask
 
 	streams       streamTable
 	streamList    []*stream
 	droppedTopics map[uint16]struct{}
 	topicsWithDir map[uint16]struct{} // topics whose directory is known to exist
 
-	// lastAdded is the last round passed to Add, and lastWritten the last whose records are all in files. durable is
-	// the last that a checkpoint covers, up to which the journal may be trimmed.
+	// lastAdded is the last round passed to Add, and lastWritten the last whose records are all in files.
+	// checkpointedRound is the last that a checkpoint covers, up to which the journal may be trimmed.
 	lastAdded, lastWritten format.JournalPoint
-	durable                RoundNumber
+	checkpointedRound      RoundNumber
 
 	// filesSincePause counts the files written, flushed or removed since the last pause, which ends at pauseUntil.
 	filesSincePause int
 	pauseUntil      time.Duration
-	unpaced         bool // recovery and shutdown don't pause
+	pausesDisabled  bool // recovery and shutdown don't pause
 	recovering      bool // no sweep runs until the whole journal has been verified
-	// noMetadata is set while the metadata is quarantined; its records are then ignored. checkpointsHeld freezes the
-	// checkpoint table meanwhile, so that it keeps its metadata row and the journal keeps the later records. A start
-	// with restored files then loses nothing. A node that copies a peer's metadata ends the hold; see GiveUpMetadata.
-	noMetadata, checkpointsHeld bool
+	// metadataQuarantined is set while the metadata is quarantined; its records are then ignored. checkpointsHeld
+	// freezes the checkpoint table meanwhile, so that it keeps its metadata row and the journal keeps the later
+	// records. A start with restored files then loses nothing. A node that copies a peer's metadata ends the hold; see
+	// GiveUpMetadata.
+	metadataQuarantined, checkpointsHeld bool
 	// replicated is set on a cluster node.
 	replicated bool
-	// hasPeers is set if other nodes have copies of the data. probeCount orders failed reads; see classifyReadError.
-	hasPeers   bool
-	probeCount uint64
+	// hasPeers is set if other nodes have copies of the data. readProbeCount orders failed reads; see
+	// classifyReadError.
+	hasPeers       bool
+	readProbeCount uint64
 
 	// Resources that the tasks share. spaceWaiters holds the operations that wait for disk space.
 	files        fileCache
@@ -295,18 +297,18 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
 	s.freeSpace = freeSpace{s: s, bytes: -1}
 	s.links.s = s
-	s.writer = writeback{s: s, threshold: o.WriteOutBytes}
+	s.writer = writeback{s: s, passThresholdBytes: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
 	s.trims = trimmer{s: s, trimPoints: make(map[StreamID]Sequence)}
 	s.sideFiles.s, s.sideFiles.keys.s, s.drops.s, s.purger.s, s.resets.s = s, s, s, s, s
 	s.scrub, s.kept = newScrubber(s), &keptSegments{s: s}
-	for range writeBuffers {
+	for range writeBufferCount {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
 			s.freeBuffers()
 			return nil, fmt.Errorf("store: the buffer pool is too small for %d write buffers of %d bytes: %w",
-				writeBuffers, writeBufferBytes, ErrNoMemory)
+				writeBufferCount, writeBufferBytes, ErrNoMemory)
 		}
 		s.writer.allBuffers = append(s.writer.allBuffers, &writeBuffer{slab: slab})
 	}
@@ -347,7 +349,7 @@ func (s *Store) OnQuarantine(f func(QuarantineReport)) { s.onQuarantine = f }
 func (s *Store) Written() RoundNumber { return s.lastWritten.Round }
 
 // Durable returns the round up to which the journal may be trimmed.
-func (s *Store) Durable() RoundNumber { return s.durable }
+func (s *Store) Durable() RoundNumber { return s.checkpointedRound }
 
 // PendingBytes returns the bytes of committed records that wait in memory to be written to files. The engine slows its
 // producers down when there are too many.
@@ -376,7 +378,7 @@ func (s *Store) Hurries() bool { return s.writer.journalFull }
 
 // FreeMemory starts a writeback pass, or finishes the current one, at full speed. Call it when publishers wait for the
 // memory of pending rounds.
-func (s *Store) FreeMemory() { s.writer.memoryWanted = s.writer.pendingBytes > 0 }
+func (s *Store) FreeMemory() { s.writer.publishersAwaitMemory = s.writer.pendingBytes > 0 }
 
 // Err returns the error that stopped the store, a *FailedError, or nil. Reads go on after it.
 func (s *Store) Err() error { return s.err }
@@ -385,10 +387,10 @@ func (s *Store) Err() error { return s.err }
 // partition that a trim or reset has emptied, last is first-1.
 func (s *Store) Bounds(id StreamID) (first, last Sequence, ok bool) {
 	st := s.streams.get(id)
-	if st == nil || st.next <= format.FirstSequence {
+	if st == nil || st.nextAddedSequence <= format.FirstSequence {
 		return 0, 0, false
 	}
-	return st.oldest(), st.next - 1, true
+	return st.oldestSequence(), st.nextAddedSequence - 1, true
 }
 
 // fail stops the store at its first error. No later checkpoint is written, so the journal keeps whatever the files may
@@ -406,15 +408,15 @@ func (s *Store) fail(op, path string, err error) {
 // which it must be called again, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
-	s.writer.copiedThisStep = 0
+	s.writer.bytesCopiedThisStep = 0
 	s.files.fdWaiters.step(s)
-	if s.err == nil && !s.closing.gaveUp {
+	if s.err == nil && !s.closing.gaveUpOnFullDisk {
 		s.spaceWaiters.step(s)
 		if s.trims.hasBlockedTrims && s.spaceWaiters.diskFull {
 			s.trims.step() // a sweep may be unable to finish until files are removed
 		}
 		s.freeSpace.step()
-		s.sweep.stepClock()
+		s.sweep.requestIfDue()
 		s.writer.resumeWaiting()
 		s.writer.step()
 		s.sweep.step()
@@ -435,36 +437,36 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.scrub.step()
 	}
 	s.stepClose()
-	return s.nextStep()
+	return s.nextStepAt()
 }
 
-func (s *Store) nextStep() time.Duration {
+func (s *Store) nextStepAt() time.Duration {
 	next := s.files.fdWaiters.nextStepAt()
 	if s.err != nil {
 		return max(next, s.now)
 	}
 	at := func(t time.Duration) { next = min(next, t) }
-	if s.sweep.due() && !s.writer.pass.active && !s.closing.gaveUp {
+	if s.sweep.due() && !s.writer.pass.active && !s.closing.gaveUpOnFullDisk {
 		return s.now // requested after writeback ran in this step
 	}
-	if len(s.writer.waiting) > 0 && s.writer.hasBuffer() {
-		if s.writer.copiedThisStep >= maxCopyBytesPerStep || s.writer.isUrgent() {
+	if len(s.writer.waitingStreams) > 0 && s.writer.hasBuffer() {
+		if s.writer.bytesCopiedThisStep >= maxCopyBytesPerStep || s.writer.isUrgent() {
 			return s.now
 		}
-		at(s.writer.pass.pace.nextWriteAt(s.now, s.writer.totalAdded))
+		at(s.writer.pass.pace.nextWriteAt(s.now, s.writer.totalAddedBytes))
 	}
-	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
+	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.isDeletingFiles()) {
 		at(s.pauseUntil)
 	}
 	// Set no timer for work that waits for I/O: a pass for its writes, or a sweep for the previous pass.
 	waits := s.links.waitsForWindow()
 	if waits {
 		at(min(s.links.windowSince+maxRunWindowWait, s.now+runWindowPollInterval))
-	} else if s.writer.pendingBytes > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirty() {
+	} else if s.writer.pendingBytes > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirtyBytes() {
 		at(s.writer.pendingSince + s.o.WriteOutEvery)
 	}
 	if !waits && s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
-		at(s.sweep.began + s.o.SweepEvery)
+		at(s.sweep.lastStartedAt + s.o.SweepEvery)
 	}
 	at(s.spaceWaiters.nextStepAt())
 	at(s.sideFiles.keys.nextStepAt())
@@ -473,14 +475,14 @@ func (s *Store) nextStep() time.Duration {
 		at(s.freeSpace.nextLookupAt)
 	}
 	if s.closing.recordsDurable && len(s.atomicWrites.queue) > 0 {
-		at(s.closing.since + closeSideFilesTimeout)
+		at(s.closing.startedAt + closeSideFilesTimeout)
 	}
 	return max(next, s.now)
 }
 
-// checkPause starts a pause after every SliceFiles files, and reports whether one is in progress.
-func (s *Store) checkPause() bool {
-	if s.unpaced {
+// pauseIfDue starts a pause after every SliceFiles files, and reports whether one is in progress.
+func (s *Store) pauseIfDue() bool {
+	if s.pausesDisabled {
 		return false
 	}
 	if s.filesSincePause >= s.o.SliceFiles {
@@ -512,14 +514,14 @@ func (s *Store) submit(op ring.Op, then func(*ring.Op)) {
 		t.op.Done = t.done
 	}
 	t.then = then
-	s.inflight++
+	s.opsInFlight++
 	s.disk.Submit(&t.op)
 }
 
 func (t *diskTask) done(op *ring.Op) {
 	s, then := t.s, t.then
 	t.then = nil
-	s.inflight--
+	s.opsInFlight--
 	then(op)
 	op.Buf, op.Names = nil, nil
 	s.spareTasks = append(s.spareTasks, t)

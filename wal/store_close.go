@@ -16,11 +16,11 @@ type closeState struct {
 	// recordsDurable is set once all records are durable in their files and only side files remain to be written.
 	recordsDurable bool
 	closed         bool
-	// since is when the shutdown began.
-	since time.Duration
-	// retriedSpaceWaiters is set once the operations that wait for space were retried during the shutdown. gaveUp is
-	// set if they failed again; the next start then replays their records from the journal.
-	retriedSpaceWaiters, gaveUp bool
+	// startedAt is when the shutdown began.
+	startedAt time.Duration
+	// retriedSpaceWaiters is set once the operations that wait for space were retried during the shutdown.
+	// gaveUpOnFullDisk is set if they failed again; the next start then replays their records from the journal.
+	retriedSpaceWaiters, gaveUpOnFullDisk bool
 }
 
 // StartClose begins a clean shutdown. Committed records are written back, flushed and checkpointed, so that the next
@@ -31,8 +31,8 @@ func (s *Store) StartClose() {
 	if c.started {
 		return
 	}
-	c.started, c.since = true, s.now
-	s.unpaced = true
+	c.started, c.startedAt = true, s.now
+	s.pausesDisabled = true
 	s.atomicWrites.growBuffers(maxShutdownFlushes)
 	s.sweep.wanted = s.sweep.hasUnsweptData() || s.files.dirtyBytes > 0
 }
@@ -43,13 +43,13 @@ func (s *Store) Closed() bool { return s.closing.closed }
 
 func (s *Store) stepClose() {
 	c := &s.closing
-	if c.recordsDurable && s.now >= c.since+closeSideFilesTimeout {
+	if c.recordsDurable && s.now >= c.startedAt+closeSideFilesTimeout {
 		s.atomicWrites.cancel(func(*atomicWrite) bool { return true })
 	}
-	if !c.started || c.closed || s.inflight > 0 || s.reads.active > 0 || s.reads.head != nil {
+	if !c.started || c.closed || s.opsInFlight > 0 || s.reads.activeCount > 0 || s.reads.head != nil {
 		return
 	}
-	if s.err == nil && !s.endWithoutSpace() {
+	if s.err == nil && !s.giveUpIfDiskStaysFull() {
 		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.atomicWrites.busy() || len(s.spaceWaiters.retries) > 0 || len(s.files.fdWaiters.retries) > 0 {
 			return
 		}
@@ -60,16 +60,16 @@ func (s *Store) stepClose() {
 		}
 		if !c.recordsDurable {
 			c.recordsDurable = true
-			if s.publishAllSideFiles(); s.atomicWrites.busy() || s.inflight > 0 {
+			if s.publishAllSideFiles(); s.atomicWrites.busy() || s.opsInFlight > 0 {
 				return
 			}
 		}
 	}
-	if s.scrub.closeFile(); s.inflight > 0 {
+	if s.scrub.closeFile(); s.opsInFlight > 0 {
 		return
 	}
 	if s.files.openCount > 0 || s.table.fd >= 0 {
-		if s.closeAll(); s.inflight > 0 {
+		if s.closeAll(); s.opsInFlight > 0 {
 			return
 		}
 	}
@@ -81,30 +81,30 @@ func (s *Store) stepClose() {
 // discardAll drops the records that await writeback. The journal still has them.
 func (s *Store) discardAll() {
 	for _, st := range s.streamList {
-		s.writer.discard(st)
+		s.writer.discardPendingRuns(st)
 	}
 	for _, d := range s.drops.list {
 		for _, st := range d.streams {
-			s.writer.discard(st) // an unfinished pass may have left it with records
+			s.writer.discardPendingRuns(st) // an unfinished pass may have left it with records
 		}
 	}
 }
 
-// endWithoutSpace retries the operations that wait for disk space once and then abandons them, so that a full disk
-// cannot block the shutdown. It reports whether it has given up. No I/O is in flight.
-func (s *Store) endWithoutSpace() bool {
+// giveUpIfDiskStaysFull retries the operations that wait for disk space once and then abandons them, so that a full
+// disk cannot block the shutdown. It reports whether it has given up. No I/O is in flight.
+func (s *Store) giveUpIfDiskStaysFull() bool {
 	c := &s.closing
 	switch {
-	case c.gaveUp || !s.spaceWaiters.diskFull || len(s.spaceWaiters.retries) == 0:
+	case c.gaveUpOnFullDisk || !s.spaceWaiters.diskFull || len(s.spaceWaiters.retries) == 0:
 	case !c.retriedSpaceWaiters:
 		c.retriedSpaceWaiters = true
 		s.spaceWaiters.retryAll()
 	default:
-		c.gaveUp = true
+		c.gaveUpOnFullDisk = true
 		s.spaceWaiters.retries, s.files.fdWaiters.retries = nil, nil
 		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr())
 	}
-	return c.gaveUp
+	return c.gaveUpOnFullDisk
 }
 
 // publishAllSideFiles saves the scrub's progress, and each partition's checkpoint file and the indexes of its newest
@@ -125,7 +125,7 @@ func (s *Store) closeAll() {
 					seg.users = 0
 				}
 			}
-			st.pinned = nil
+			st.pinnedSegment = nil
 			s.files.closeStream(st)
 		}
 	}

@@ -293,7 +293,7 @@ func newestSegment(d *simdisk.Disk, id StreamID) (base Sequence) {
 // are durable.
 func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
-	o.Store.MaxOpenFiles = maxWriters + maxReads + maxSweepFlushes
+	o.Store.MaxOpenFiles = maxWritebackStreams + maxConcurrentReads + maxSweepFlushes
 	o.Store.SegmentMaxBytes = 2 * format.SegmentHeaderLen
 	o.Journal.FileBytes, o.Journal.MinFiles = 1<<20, 4
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -342,7 +342,7 @@ func TestStore_CloseTakesTimeInProportion(t *testing.T) {
 			ops++
 			if op.Kind == ring.Sync || op.Kind == ring.SyncDir {
 				flushes++
-				overlap += n.s.inflight
+				overlap += n.s.opsInFlight
 			}
 		})
 		n.closeStore()
@@ -408,7 +408,7 @@ func TestStore_ShortagesAmidRandomWorkPass(t *testing.T) {
 					if rng.IntN(8) == 0 {
 						relieve = append(relieve, n.d.Inject(randomShortage(rng)))
 					}
-					n.now += time.Duration(rng.IntN(int(retryEvery)))
+					n.now += time.Duration(rng.IntN(int(shortageRetryInterval)))
 					n.step()
 				}
 				n.finishRounds()
@@ -417,7 +417,7 @@ func TestStore_ShortagesAmidRandomWorkPass(t *testing.T) {
 						f()
 					}
 					for range 3 {
-						n.now += retryEvery
+						n.now += shortageRetryInterval
 						n.settle()
 					}
 					if n.s.Written() != n.j.Flushed() {

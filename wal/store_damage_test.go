@@ -548,7 +548,7 @@ func TestStore_FullDiskDelaysWritebackUntilSpaceIsFree(t *testing.T) {
 	}
 	n.d.SetCapacity(0)
 	for range 5 {
-		n.now += retryEvery
+		n.now += shortageRetryInterval
 		n.settle()
 	}
 	if err := n.s.Err(); err != nil || n.s.Durable() != n.j.Flushed() || n.s.PendingBytes() != 0 || n.s.FreeBytes() <= 0 {

@@ -47,13 +47,14 @@ type topicDeletion struct {
 	topic   uint16
 	streams []*stream
 	phase   dropPhase
-	// path is the directory's new name.
-	path string
+	// renamedDirPath is the directory's new name.
+	renamedDirPath string
 	// lastRound is the newest round that may have records of the topic and come before its deletion.
 	lastRound RoundNumber
 	busy      bool
-	// omittedFromTable is set if the current checkpoint table was begun during dropSweeping, and so omits the topic.
-	omittedFromTable bool
+	// omittedFromCheckpoint is set if the current checkpoint table was begun during dropSweeping, and so omits the
+	// topic.
+	omittedFromCheckpoint bool
 	// dirs are the directories to remove, innermost last; files are files of the last one.
 	dirs  []string
 	files []string
@@ -81,13 +82,13 @@ func (s *Store) DropTopic(topic uint16) {
 		s.streams.remove(st.id)
 		d.streams = append(d.streams, st)
 		if !st.inPass {
-			s.writer.discard(st)
+			s.writer.discardPendingRuns(st)
 		}
 	}
 	clear(s.streamList[len(kept):])
 	s.streamList = kept
 	s.drops.list = append(s.drops.list, d)
-	s.writer.withdrawDropped()
+	s.writer.dequeueDroppedStreams()
 	s.drops.stepDrop(d)
 }
 
@@ -106,8 +107,8 @@ func (s *Store) inDeletedTopic(dir string) bool {
 	return ok && gone
 }
 
-// deleting reports whether files are still being deleted.
-func (s *Store) deleting() bool {
+// isDeletingFiles reports whether files are still being deleted.
+func (s *Store) isDeletingFiles() bool {
 	return len(s.trims.pendingRemoval) > 0 || slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase != dropKeepingMarker })
 }
 
@@ -143,7 +144,7 @@ func (dr *topicDeleter) stepDrop(d *topicDeletion) {
 		d.phase = dropRenaming
 		dr.renameTopic(d)
 	case dropRemoving:
-		if !dr.s.checkPause() && !dr.s.closing.started {
+		if !dr.s.pauseIfDue() && !dr.s.closing.started {
 			dr.removeNext(d)
 		}
 	case dropRenaming, dropSweeping, dropKeepingMarker, dropDone:
@@ -155,19 +156,19 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 	s := dr.s
 	d.busy = true
 	dr.lastSerial++
-	d.path = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.lastSerial))
+	d.renamedDirPath = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.lastSerial))
 	from := format.TopicDir(s.o.Dir, d.topic)
-	s.submit(ring.Op{Kind: ring.Rename, Path: from, Path2: d.path}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Rename, Path: from, Path2: d.renamedDirPath}, func(op *ring.Op) {
 		switch {
 		case isUnrenamable(op.Err):
-			d.path = from // remove it in place; the next start resumes if interrupted
+			d.renamedDirPath = from // remove it in place; the next start resumes if interrupted
 		case op.Err != nil && !diskio.NotExist(op.Err):
 			if !s.retryOnShortage("move deleted topic aside", op.Err, func() { dr.renameTopic(d) }) {
 				s.fail("move deleted topic aside", from, op.Err)
 			}
 			return
 		}
-		dir := filepath.Dir(d.path)
+		dir := filepath.Dir(d.renamedDirPath)
 		s.syncDir(dir, func(op *ring.Op) {
 			if op.Err != nil {
 				s.fail("flush directory", dir, op.Err)
@@ -187,21 +188,21 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 // of an overlay, or its new parent has another project quota.
 func isUnrenamable(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) }
 
-// onTableStarted notes which deleted topics the checkpoint table being built omits.
-func (dr *topicDeleter) onTableStarted() {
+// onCheckpointStarted notes which deleted topics the checkpoint table being built omits.
+func (dr *topicDeleter) onCheckpointStarted() {
 	for _, d := range dr.list {
-		d.omittedFromTable = d.phase == dropSweeping
+		d.omittedFromCheckpoint = d.phase == dropSweeping
 	}
 }
 
-// onTableDurable lets deletions remove their files, or their marker directory, once a durable table allows it.
-func (dr *topicDeleter) onTableDurable() {
+// onCheckpointDurable lets deletions remove their files, or their marker directory, once a durable table allows it.
+func (dr *topicDeleter) onCheckpointDurable() {
 	for _, d := range dr.list {
 		switch {
-		case d.phase == dropSweeping && d.omittedFromTable:
+		case d.phase == dropSweeping && d.omittedFromCheckpoint:
 			d.phase = dropRemoving
-			d.dirs = append(d.dirs, d.path)
-		case d.phase == dropKeepingMarker && dr.s.durable >= d.lastRound:
+			d.dirs = append(d.dirs, d.renamedDirPath)
+		case d.phase == dropKeepingMarker && dr.s.checkpointedRound >= d.lastRound:
 			d.phase = dropRemoving
 		}
 	}
@@ -238,7 +239,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 			if slices.Contains(d.foreignDirs, path) {
 				continue
 			}
-			if _, partition := format.ParseID(name); partition && dir == d.path {
+			if _, partition := format.ParseID(name); partition && dir == d.renamedDirPath {
 				d.dirs = append(d.dirs, path)
 			} else {
 				d.files = append(d.files, path)
@@ -252,7 +253,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 			if len(d.dirs) == 0 {
 				dr.giveUp(d, d.foreignDirs[0], unix.ENOTEMPTY)
 			}
-		case dir == d.path && s.durable < d.lastRound:
+		case dir == d.renamedDirPath && s.checkpointedRound < d.lastRound:
 			d.phase = dropKeepingMarker
 		default:
 			dr.removeDir(d, dir)
@@ -266,7 +267,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 // giveUp leaves the rest of a deleted topic to the next start.
 func (dr *topicDeleter) giveUp(d *topicDeletion, path string, err error) {
 	d.phase = dropDone
-	dr.s.purger.addLeftover(d.topic, d.path)
+	dr.s.purger.addLeftover(d.topic, d.renamedDirPath)
 	dr.s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
 }
 

@@ -129,7 +129,7 @@ func (s *recordSpan) extend(seg *segment, next recordSpan) {
 // keepVerified remembers a span for as long as the file stays open, which bounds the memory of all spans.
 func (seg *segment) keepVerified(s recordSpan) {
 	if seg.fd >= 0 {
-		seg.verified.add(s)
+		seg.verifiedSpans.add(s)
 	}
 }
 
@@ -145,10 +145,10 @@ func (t *readTask) tryFileRange(x *format.SegIndex) bool {
 	var ok bool
 	maxBytes := int64(max(t.maxBytes, min(req.DiskBytes, MaxRangeBytes)))
 	if req.Heads {
-		part, whole, ok = seg.verified.around(t.from, maxBytes, x)
+		part, whole, ok = seg.verifiedSpans.searchSpanFor(t.from, maxBytes, x)
 		ok = ok && t.from == req.From
 	} else {
-		part, ok = seg.verified.spanFrom(t.from, int64(t.maxBytes), x)
+		part, ok = seg.verifiedSpans.spanFrom(t.from, int64(t.maxBytes), x)
 		ok = ok && part.end-part.off >= s.o.Lender.MinRange()
 	}
 	if !ok {
@@ -175,7 +175,7 @@ func (t *readTask) tryFileRange(x *format.SegIndex) bool {
 		if req.File != nil {
 			t.finish(nil)
 		} else {
-			t.locate(seg)
+			t.locateStartOffset(seg)
 		}
 	})
 	return true

@@ -72,7 +72,7 @@ func newRangeStore(t *testing.T) *rangeStore {
 
 func (r *rangeStore) until(done func() bool) {
 	for r.s.Step(r.now); !done(); r.s.Step(r.now) {
-		if r.s.inflight == 0 {
+		if r.s.opsInFlight == 0 {
 			r.now += time.Second
 		} else if err := r.WaitOne(); err != nil {
 			r.t.Fatal(err)

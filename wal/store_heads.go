@@ -24,9 +24,9 @@ type RecordHead struct {
 // PayloadLen returns the length in bytes of the record's key and value.
 func (h *RecordHead) PayloadLen() int { return h.Size - RecordHeaderLen }
 
-// around returns the verified span that holds seq, and the part of it to search for the records from seq on. The part
-// begins at a record, but may end anywhere.
-func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole recordSpan, ok bool) {
+// searchSpanFor returns the verified span that holds seq, and the part of it to search for the records from seq on. The
+// part begins at a record, but may end anywhere.
+func (v verifiedSpans) searchSpanFor(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole recordSpan, ok bool) {
 	if whole, ok = v.find(seq); !ok {
 		return part, whole, false
 	}
@@ -67,7 +67,7 @@ func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 		// Including the next record's head.
 		cached := end <= r.verifiedSpan.end && min(end+format.HeadLen, r.verifiedSpan.end) <= r.cachedPart.end
 		if !cached || (len(heads) > 0 && bytes+int64(h.Size) > maxBytes) {
-			return finishHeads(heads)
+			return repointHeadValues(heads)
 		}
 		if off, next = end, h.Last()+1; next > seq {
 			heads, bytes = append(heads, h), bytes+int64(h.Size)
@@ -76,7 +76,7 @@ func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 	if next != r.verifiedSpan.next {
 		return nil
 	}
-	return finishHeads(heads)
+	return repointHeadValues(heads)
 }
 
 func (r *headReader) at(off int64, h *RecordHead) bool {
@@ -90,8 +90,8 @@ func (r *headReader) at(off int64, h *RecordHead) bool {
 	return err == nil
 }
 
-// finishHeads points the values of copied heads at their own memory.
-func finishHeads(heads []RecordHead) []RecordHead {
+// repointHeadValues points the values of copied heads at their own memory.
+func repointHeadValues(heads []RecordHead) []RecordHead {
 	for i := range heads {
 		h := &heads[i]
 		h.Value = h.buf[RecordHeaderLen:][:len(h.Value)]

@@ -170,7 +170,7 @@ func (n *node) settle() {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded))) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waitingStreams) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAddedBytes))) {
 			n.now = next
 			continue
 		}
@@ -231,7 +231,7 @@ func (n *node) append(id StreamID, size int) {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded))) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waitingStreams) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAddedBytes))) {
 			n.now = next
 		} else if n.d.InFlight() == 0 {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())

@@ -15,10 +15,10 @@ import (
 const (
 	// maxIndexBytes bounds the indexes of full segments kept in memory; one of a 64 MiB segment takes 32 KiB.
 	maxIndexBytes = 64 << 20
-	// scanBytes is how much of a segment is read at once during a scan.
-	scanBytes = 1 << 20
-	// maxIndexFile bounds an index file: one entry and one sum per block of the largest segment.
-	maxIndexFile = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
+	// scanWindowBytes is how much of a segment is read at once during a scan.
+	scanWindowBytes = 1 << 20
+	// maxIndexFileBytes bounds an index file: one entry and one sum per block of the largest segment.
+	maxIndexFileBytes = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
 )
 
 // resumeIndexLoads starts the load that waited for a segment's writes, which have completed or now wait for space.
@@ -29,7 +29,7 @@ func (st *stream) resumeIndexLoads(seg *segment) {
 	}
 	l := st.waitingLoads[i]
 	st.waitingLoads = slices.Delete(st.waitingLoads, i, i+1)
-	l.partial = seg.pendingWrites > 0
+	l.readablePartOnly = seg.pendingWrites > 0
 	l.open()
 }
 
@@ -37,11 +37,12 @@ func (st *stream) resumeIndexLoads(seg *segment) {
 type indexLoad struct {
 	s   *Store
 	seg *segment
-	// active is set if the segment was active when the load began. Only the part before stream.startupOff is loaded.
-	active bool
-	// partial is set if writes to the segment wait for space. The index then covers only the readable part.
-	partial bool
-	end     int64
+	// segmentWasActive is set if the segment was active when the load began. Only the part before
+	// stream.appendStartOffset is loaded.
+	segmentWasActive bool
+	// readablePartOnly is set if writes to the segment wait for space. The index then covers only the readable part.
+	readablePartOnly bool
+	endOffset        int64
 }
 
 // finish passes the result to the segment's index waiters.
@@ -61,25 +62,25 @@ func (l *indexLoad) open() {
 			l.finish(nil, l.openError(err))
 			return
 		}
-		if st := l.seg.st; l.partial && l.seg == st.readableSeg {
-			l.end = st.readableOff
+		if st := l.seg.st; l.readablePartOnly && l.seg == st.readableSeg {
+			l.endOffset = st.readableOff
 			l.scan()
 			return
 		}
-		if l.active {
-			// The bytes before startupOff are unchanged, even if the segment has been closed meanwhile.
-			l.end = l.seg.st.startupOff
+		if l.segmentWasActive {
+			// The bytes before appendStartOffset are unchanged, even if the segment has been closed meanwhile.
+			l.endOffset = l.seg.st.appendStartOffset
 			l.readFile()
 			return
 		}
 		l.s.submit(ring.Op{Kind: ring.Stat, FD: l.seg.fd}, func(op *ring.Op) {
 			if op.Err != nil {
-				l.release(nil, fmt.Errorf("%s: %w", l.path(), op.Err))
+				l.releaseFileAndFinish(nil, fmt.Errorf("%s: %w", l.path(), op.Err))
 				return
 			}
-			l.end = l.seg.end
-			if l.end == 0 {
-				l.end = op.Size
+			l.endOffset = l.seg.endOffset
+			if l.endOffset == 0 {
+				l.endOffset = op.Size
 			}
 			l.readFile()
 		})
@@ -95,8 +96,8 @@ func (l *indexLoad) openError(err error) error {
 	return &CorruptionError{Path: l.path(), Stream: l.seg.st.id, Sequence: l.seg.base, Cause: errNoFile}
 }
 
-// release ends the load.
-func (l *indexLoad) release(x *format.SegIndex, err error) {
+// releaseFileAndFinish ends the load.
+func (l *indexLoad) releaseFileAndFinish(x *format.SegIndex, err error) {
 	l.s.files.release(l.seg)
 	l.finish(x, err)
 }
@@ -105,38 +106,38 @@ func (l *indexLoad) release(x *format.SegIndex, err error) {
 func (l *indexLoad) readFile() {
 	s, st := l.s, l.seg.st
 	path := st.indexPath(l.seg.base)
-	s.readSmallFile(path, maxIndexFile, func(b []byte, err error) {
+	s.readSmallFile(path, maxIndexFileBytes, func(b []byte, err error) {
 		var x *format.SegIndex
 		if err == nil {
 			x, err = format.DecodeIndex(b, st.id, l.seg.base)
 		}
 		switch {
 		case errors.Is(err, ErrNoMemory):
-			l.release(nil, err)
+			l.releaseFileAndFinish(nil, err)
 		case isNewerFormat(err):
-			l.release(nil, st.fileError(path, err))
-		case err != nil || x.Covered != l.end:
+			l.releaseFileAndFinish(nil, st.fileError(path, err))
+		case err != nil || x.Covered != l.endOffset:
 			if err != nil && !diskio.NotExist(err) {
 				s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(), "err", st.fileError(path, err))
 			}
 			l.scan()
 		default:
-			l.done(x, false)
+			l.installIndex(x, false)
 		}
 	})
 }
 
-// done installs the index, which covers the segment up to l.end. made is set if it was rebuilt.
-func (l *indexLoad) done(x *format.SegIndex, made bool) {
+// installIndex installs the index, which covers the segment up to l.endOffset. made is set if it was rebuilt.
+func (l *indexLoad) installIndex(x *format.SegIndex, made bool) {
 	s, seg := l.s, l.seg
-	if l.partial {
+	if l.readablePartOnly {
 		if seg.pendingWrites > 0 {
 			seg.partialIndex = x
 		}
-		l.release(x, nil)
+		l.releaseFileAndFinish(x, nil)
 		return
 	}
-	if l.active {
+	if l.segmentWasActive {
 		if seg != seg.st.active {
 			// The segment was closed meanwhile, so load its whole index.
 			s.files.release(seg)
@@ -148,34 +149,34 @@ func (l *indexLoad) done(x *format.SegIndex, made bool) {
 			return
 		}
 		seg.st.index.Prepend(x)
-		l.release(&seg.st.index.SegIndex, nil)
+		l.releaseFileAndFinish(&seg.st.index.SegIndex, nil)
 		return
 	}
-	seg.end = x.Covered
+	seg.endOffset = x.Covered
 	s.sideFiles.keepIndex(seg, x)
 	if made && s.err == nil && !slices.Contains(x.Sums, 0) {
 		s.sideFiles.publishIndex(seg, x)
 	}
-	l.release(x, nil)
+	l.releaseFileAndFinish(x, nil)
 }
 
 func (l *indexLoad) scan() {
 	if st := l.seg.st; st.quarantineErr != nil && (st.quarantinedEarlier || l.seg.blockSumFailed) {
 		// New checksums would validate whatever the file holds now, which may be intact records that belong elsewhere.
-		l.release(nil, st.quarantineErr)
+		l.releaseFileAndFinish(nil, st.quarantineErr)
 		return
 	}
-	c := &segmentScanner{s: l.s, seg: l.seg, end: l.end, correctBitFlips: true}
+	c := &segmentScanner{s: l.s, seg: l.seg, endOffset: l.endOffset, correctBitFlips: true}
 	c.run(func(err error) {
 		if err != nil {
-			l.release(nil, err)
+			l.releaseFileAndFinish(nil, err)
 			return
 		}
 		x := c.index.SegIndex
 		for _, block := range c.correctedBlocks {
 			x.Sums[block] = 0 // a checksum of corrected bytes would later confirm a guess
 		}
-		l.done(&x, true)
+		l.installIndex(&x, true)
 	})
 }
 
@@ -183,9 +184,9 @@ func (l *indexLoad) scan() {
 type segmentScanner struct {
 	s   *Store
 	seg *segment
-	// end is how far to read.
-	end   int64
-	index format.IndexBuilder
+	// endOffset is how far to read.
+	endOffset int64
+	index     format.IndexBuilder
 	// off and next are the place and sequence of the next record.
 	off  int64
 	next Sequence
@@ -193,9 +194,9 @@ type segmentScanner struct {
 	slab *ring.Slab
 	then func(error)
 	// onRecord, if set, gets every record; its error ends the scan.
-	onRecord func(*Record) error
-	lastMs   uint64
-	epoch    Epoch // the highest leader epoch seen
+	onRecord        func(*Record) error
+	lastTimestampMs uint64
+	epoch           Epoch // the highest leader epoch seen
 	// correctBitFlips lets the scan continue past a record with one flipped bit, which still quarantines the partition.
 	// correctedBlocks lists the blocks of such records.
 	correctBitFlips bool
@@ -232,13 +233,13 @@ func (c *segmentScanner) failCorrupt(off int64, cause error) {
 
 // readWindow reads and parses the next part of the file.
 func (c *segmentScanner) readWindow() {
-	if c.off >= c.end && c.off > 0 {
+	if c.off >= c.endOffset && c.off > 0 {
 		c.finish(nil)
 		return
 	}
 	from := c.off &^ (ring.BlockSize - 1)
 	// Read whole blocks, so that the checksums include the padding.
-	to := min(from+max(scanBytes, int64(format.BlockAlign(int(c.size)))+ring.BlockSize), c.end)
+	to := min(from+max(scanWindowBytes, int64(format.BlockAlign(int(c.size)))+ring.BlockSize), c.endOffset)
 	if to < format.SegmentHeaderLen {
 		c.failCorrupt(to, format.ErrHeaderShort)
 		return
@@ -254,7 +255,7 @@ func (c *segmentScanner) readWindow() {
 			return
 		}
 	}
-	begun := c.s.probeCount
+	begun := c.s.readProbeCount
 	c.s.submit(ring.Op{Kind: ring.Read, FD: c.seg.fd, Off: from, Buf: c.slab.Bytes()[:to-from]}, func(op *ring.Op) {
 		switch {
 		case op.Err != nil:
@@ -290,7 +291,7 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
-		if errors.Is(err, ErrShort) && to < c.end {
+		if errors.Is(err, ErrShort) && to < c.endOffset {
 			if len(b) >= 4 {
 				c.size = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			}
@@ -313,7 +314,7 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, c.next)
 		}
 		if err != nil {
-			c.hash(buf, from)
+			c.updateBlockChecksums(buf, from)
 			c.failCorrupt(c.off, err)
 			return
 		}
@@ -324,21 +325,21 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			}
 		}
 		c.index.Mark(&r, c.off, n)
-		c.lastMs, c.epoch = r.TimestampMs, max(c.epoch, r.LeaderEpoch)
+		c.lastTimestampMs, c.epoch = r.TimestampMs, max(c.epoch, r.LeaderEpoch)
 		c.off += int64(n)
 		c.next = r.Last() + 1
 	}
-	c.hash(buf, from)
+	c.updateBlockChecksums(buf, from)
 	c.readWindow()
 }
 
 // beginsRecord reports whether b, which has a whole header, looks like the start of the record seq.
 func beginsRecord(b []byte, seq Sequence) bool {
-	return claimedSize(b) > 0 && Sequence(binary.BigEndian.Uint64(b[16:])) == seq
+	return claimedRecordBytes(b) > 0 && Sequence(binary.BigEndian.Uint64(b[16:])) == seq
 }
 
-// hash adds the unhashed bytes of buf before c.off to the block checksums.
-func (c *segmentScanner) hash(buf []byte, from int64) {
+// updateBlockChecksums adds the unhashed bytes of buf before c.off to the block checksums.
+func (c *segmentScanner) updateBlockChecksums(buf []byte, from int64) {
 	to := min(c.off, from+int64(len(buf)))
 	if c.index.Off < to {
 		c.index.Write(buf[c.index.Off-from : to-from])

@@ -302,7 +302,7 @@ func TestStoreOptions_EveryProblemIsReported(t *testing.T) {
 // TestStore_KeepsFewFilesOpen has more partitions than descriptors.
 func TestStore_KeepsFewFilesOpen(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
-	o.Store.MaxOpenFiles = maxWriters + maxReads + maxSweepFlushes
+	o.Store.MaxOpenFiles = maxWritebackStreams + maxConcurrentReads + maxSweepFlushes
 	o.Journal.FileBytes, o.Journal.MaxRoundBytes = 1<<20, 512<<10
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	var ids []StreamID

@@ -15,25 +15,25 @@ import (
 // find. The owner then records the change in a dedup snapshot, and Revive accepts records under the id again once that
 // snapshot is durable.
 
-// purgeCheckpoints is how many checkpoints must complete after the last trace of a topic: one may already have begun,
-// and Open may use either slot of the table.
-const purgeCheckpoints = 3
+// checkpointsBeforePurge is how many checkpoints must complete after the last trace of a topic: one may already have
+// begun, and Open may use either slot of the table.
+const checkpointsBeforePurge = 3
 
 // purger holds the state of Purge and Revive. At most one of them runs at a time.
 type purger struct {
 	s *Store
-	// checkpoints counts the checkpoints since Open that covered every added round. lastSeenAtCheckpoint holds its
-	// value when each deleted topic was last seen.
-	checkpoints          uint64
+	// fullCheckpointCount counts the checkpoints since Open that covered every added round. lastSeenAtCheckpoint holds
+	// its value when each deleted topic was last seen.
+	fullCheckpointCount  uint64
 	lastSeenAtCheckpoint map[uint16]uint64
-	// checkpointPastCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The
-	// journal may have discarded rounds before that one, with records that the store never saw.
+	// checkpointPastCatchup is the value of fullCheckpointCount from which recovery begins after the newest catch-up
+	// round. The journal may have discarded rounds before that one, with records that the store never saw.
 	checkpointPastCatchup uint64
-	// leftovers are the directories of deleted topics that could not be removed.
-	leftovers map[uint16]string
+	// unremovedTopicDirs are the directories of deleted topics that could not be removed.
+	unremovedTopicDirs map[uint16]string
 
 	topics            []uint16 // ascending
-	awaitedCheckpoint uint64   // the value of checkpoints to wait for
+	awaitedCheckpoint uint64   // the value of fullCheckpointCount to wait for
 	busy              bool
 	onPurged          func(RoundNumber)
 	onRevived         func()
@@ -43,21 +43,21 @@ func (p *purger) markSeen(topic uint16) {
 	if p.lastSeenAtCheckpoint == nil {
 		p.lastSeenAtCheckpoint = map[uint16]uint64{}
 	}
-	p.lastSeenAtCheckpoint[topic] = p.checkpoints
+	p.lastSeenAtCheckpoint[topic] = p.fullCheckpointCount
 }
 
 // observeRound is called for each round that the store takes.
 func (p *purger) observeRound(r *Round) {
 	if position, ok := r.Position(); ok && position.Flags&CatchupRound != 0 {
-		p.checkpointPastCatchup = p.checkpoints + purgeCheckpoints
+		p.checkpointPastCatchup = p.fullCheckpointCount + checkpointsBeforePurge
 	}
 }
 
 func (p *purger) addLeftover(topic uint16, dir string) {
-	if p.leftovers == nil {
-		p.leftovers = map[uint16]string{}
+	if p.unremovedTopicDirs == nil {
+		p.unremovedTopicDirs = map[uint16]string{}
 	}
-	p.leftovers[topic] = dir
+	p.unremovedTopicDirs[topic] = dir
 }
 
 func (p *purger) has(topic uint16) bool {
@@ -81,7 +81,7 @@ func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 			s.DropTopic(topic)
 		}
 		s.KnowDeleted(topic)
-		p.awaitedCheckpoint = max(p.awaitedCheckpoint, p.lastSeenAtCheckpoint[topic]+purgeCheckpoints)
+		p.awaitedCheckpoint = max(p.awaitedCheckpoint, p.lastSeenAtCheckpoint[topic]+checkpointsBeforePurge)
 	}
 	for _, d := range s.drops.list {
 		if p.has(d.topic) && d.lastRound > s.lastAdded.Round { // it waits for uncommitted rounds, which were discarded
@@ -99,9 +99,9 @@ func (p *purger) step() {
 	switch {
 	case p.busy || s.closing.started:
 	case p.onRevived != nil && !s.snaps.busy[SnapshotDedup]:
-		p.revive()
+		p.allowTopicIDReuse()
 	case p.onPurged == nil:
-	case p.checkpoints < p.awaitedCheckpoint:
+	case p.fullCheckpointCount < p.awaitedCheckpoint:
 		s.sweep.wanted = s.sweep.wanted || (s.sweep.phase == sweepIdle && !s.checkpointsHeld)
 	case slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return p.has(d.topic) }):
 	default:
@@ -119,8 +119,8 @@ func (p *purger) finish() {
 	dir := filepath.Join(s.o.Dir, format.TopicsDir)
 	var steps []ring.Op
 	for _, topic := range p.topics {
-		if path, ok := p.leftovers[topic]; ok {
-			steps = append(steps, ring.Op{Kind: ring.Rename, Path: path, Path2: filepath.Join(dir, fmt.Sprintf(".abandoned-%d-%d", topic, s.durable))})
+		if path, ok := p.unremovedTopicDirs[topic]; ok {
+			steps = append(steps, ring.Op{Kind: ring.Rename, Path: path, Path2: filepath.Join(dir, fmt.Sprintf(".abandoned-%d-%d", topic, s.checkpointedRound))})
 		}
 	}
 	p.busy = true
@@ -139,17 +139,17 @@ func (p *purger) finish() {
 	s.submitInOrder(append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
 		done := p.onPurged
 		p.busy, p.onPurged = false, nil
-		done(s.durable)
+		done(s.checkpointedRound)
 	})
 }
 
-func (p *purger) revive() {
+func (p *purger) allowTopicIDReuse() {
 	s := p.s
 	for _, topic := range p.topics {
 		delete(s.droppedTopics, topic)
 		delete(s.topicsWithDir, topic)
 		delete(p.lastSeenAtCheckpoint, topic)
-		delete(p.leftovers, topic)
+		delete(p.unremovedTopicDirs, topic)
 	}
 	for id := range s.trims.trimPoints {
 		if p.has(id.Topic) {

@@ -17,18 +17,18 @@ import (
 const (
 	// minReadWindowBytes is the least that is read at once: a small read seldom needs a second one.
 	minReadWindowBytes = 2 * format.IndexBlock
-	// directReadUnit is the granularity at which direct reads are remembered. A second reader of the same range uses
-	// the page cache, and so fills it for later readers.
-	directReadUnit = 512 << 10
+	// directReadBytesPerBit is the granularity at which direct reads are remembered. A second reader of the same range
+	// uses the page cache, and so fills it for later readers.
+	directReadBytesPerBit = 512 << 10
 )
 
-// readQueue holds the reads from disk that wait for one of the maxReads slots.
+// readQueue holds the reads from disk that wait for one of the maxConcurrentReads slots.
 type readQueue struct {
-	head, tail *ReadRequest
-	active     int
-	starting   bool
-	digest     xxhash.Digest
-	sharedFDs  sharedFDs
+	head, tail  *ReadRequest
+	activeCount int
+	starting    bool
+	digest      xxhash.Digest
+	sharedFDs   sharedFDs
 }
 
 // readTask is a cold read under way.
@@ -44,24 +44,24 @@ type readTask struct {
 	// nextSequence is the sequence expected at off, where the next window begins.
 	nextSequence Sequence
 	off          int64
-	// size is the length of the record at off, where it is known not to fit a window.
-	size int64
+	// oversizedRecordBytes is the length of the record at off, where it is known not to fit a window.
+	oversizedRecordBytes int64
 	// prefix holds the bytes from off to the end of a block, if ReadRequest.After or the previous window supplied them.
 	prefix []byte
 	slab   *ring.Slab
-	// singleBlock limits windows to one block after a media error. retried is set after rereadFromDisk.
-	singleBlock, retried bool
+	// singleBlock limits windows to one block after a media error. rereadAttempted is set after rereadFromDisk.
+	singleBlock, rereadAttempted bool
 	// fromPreviousEntry makes the read begin one index entry earlier.
 	fromPreviousEntry bool
-	// damagedAt, unless 0, is the offset of a damaged block. A salvage returns the records before it.
-	damagedAt int64
-	// The records found are buf[start:end], which lies in slab, and cover count sequences from first. rest holds the
-	// bytes that follow them; see Chunk.
-	buf        []byte
-	first      Sequence
-	count      int
-	start, end int
-	rest       []byte
+	// damagedBlockOffset, unless 0, is the offset of a damaged block. A salvage returns the records before it.
+	damagedBlockOffset int64
+	// The records found are buf[start:end], which lies in slab, and cover sequenceCount sequences from first. rest
+	// holds the bytes that follow them; see Chunk.
+	buf           []byte
+	first         Sequence
+	sequenceCount int
+	start, end    int
+	rest          []byte
 	// stopBefore, unless 0, is the sequence before which the chunk ends.
 	stopBefore Sequence
 	// hasControl is Chunk.hasControl.
@@ -97,14 +97,14 @@ func (s *Store) stepReads() {
 	}
 	q.starting = true
 	defer func() { q.starting = false }()
-	for q.head != nil && q.active < maxReads {
+	for q.head != nil && q.activeCount < maxConcurrentReads {
 		req := q.head
 		q.head = req.next
 		if q.head == nil {
 			q.tail = nil
 		}
 		req.next = nil
-		q.active++
+		q.activeCount++
 		t := &readTask{s: s, req: req, from: req.From, maxBytes: req.MaxBytes}
 		if t.maxBytes <= 0 {
 			t.maxBytes = DefaultReadBytes
@@ -126,16 +126,16 @@ func (t *readTask) finish(err error) {
 	switch {
 	case err != nil:
 		req.Err = err
-	case t.count > 0:
+	case t.sequenceCount > 0:
 		t.seg.keepVerified(t.verified)
 		req.Chunk = &Chunk{
-			Stream: req.Stream, First: t.first, Count: t.count, slab: t.slab, data: t.buf[t.start:t.end:t.end],
+			Stream: req.Stream, First: t.first, Count: t.sequenceCount, slab: t.slab, data: t.buf[t.start:t.end:t.end],
 			seg: t.seg, endOffset: t.off, rest: t.rest, hasControl: t.hasControl,
 		}
 		t.slab = nil
 	}
 	t.releaseBuffer()
-	t.s.reads.active--
+	t.s.reads.activeCount--
 	req.Done(req)
 	t.s.stepReads()
 }
@@ -178,7 +178,7 @@ func (t *readTask) begin() {
 		t.finish(nil)
 	case t.st.segs[0].base > t.st.first && (t.req.ByTime || t.from < t.st.segs[0].base):
 		t.seg = t.st.segs[0]
-		t.failCorrupt(0, t.st.first, fmt.Errorf("%w: the oldest segment begins with sequence %d", errGap, t.seg.base))
+		t.failCorrupt(0, t.st.first, fmt.Errorf("%w: the oldest segment begins with sequence %d", errSequenceGap, t.seg.base))
 	case t.req.ByTime:
 		t.locateTime(0, t.readableSegments())
 	default:
@@ -190,7 +190,7 @@ func (t *readTask) begin() {
 		if t.req.DueMs != 0 {
 			t.from = t.st.skipUndelayed(t.from, t.req.DueMs)
 		}
-		t.locate(t.st.segs[t.st.segmentOf(t.from)])
+		t.locateStartOffset(t.st.segs[t.st.segmentOf(t.from)])
 	}
 }
 
@@ -205,14 +205,14 @@ func (t *readTask) readableEnd() int64 {
 	if t.seg == t.st.readableSeg {
 		return t.st.readableOff
 	}
-	return t.seg.end
+	return t.seg.endOffset
 }
 
 // locateTime finds the last segment between lo and hi that begins before the time asked for, or lo. A binary search
 // works because timestamps never decrease within a partition.
 func (t *readTask) locateTime(lo, hi int) {
 	if hi-lo <= 1 {
-		t.locate(t.st.segs[lo])
+		t.locateStartOffset(t.st.segs[lo])
 		return
 	}
 	mid := (lo + hi) / 2
@@ -231,8 +231,8 @@ func (t *readTask) locateTime(lo, hi int) {
 	})
 }
 
-// locate finds the offset in seg at which the read starts, and reads the first window.
-func (t *readTask) locate(seg *segment) {
+// locateStartOffset finds the offset in seg at which the read starts, and reads the first window.
+func (t *readTask) locateStartOffset(seg *segment) {
 	t.seg = seg
 	t.s.sideFiles.loadIndex(seg, func(x *format.SegIndex, err error) {
 		if err == nil && !t.req.Salvage {
@@ -246,7 +246,7 @@ func (t *readTask) locate(seg *segment) {
 			return
 		}
 		if c := t.req.After; c != nil && !t.fromPreviousEntry && c.seg == seg && c.Last()+1 == t.from && !t.req.ByTime {
-			t.nextSequence, t.off, t.size, t.prefix = t.from, c.endOffset, 0, c.rest
+			t.nextSequence, t.off, t.oversizedRecordBytes, t.prefix = t.from, c.endOffset, 0, c.rest
 			t.readWindow()
 			return
 		}
@@ -263,7 +263,7 @@ func (t *readTask) locate(seg *segment) {
 		if !ok {
 			e = format.IndexEntry{Sequence: seg.base, Offset: format.SegmentHeaderLen}
 		}
-		t.nextSequence, t.off, t.size, t.prefix = e.Sequence, int64(e.Offset), 0, nil
+		t.nextSequence, t.off, t.oversizedRecordBytes, t.prefix = e.Sequence, int64(e.Offset), 0, nil
 		t.readWindow()
 	})
 }
@@ -298,9 +298,9 @@ func (t *readTask) windowBounds(limit int64) (from, to int64) {
 	if len(t.prefix) > 0 {
 		size -= format.IndexBlock // the prefix takes memory too
 	}
-	to = max(t.alignToRecord(from, from+size), t.off+t.size)
-	if from < t.damagedAt && !t.fromPreviousEntry {
-		to = min(to, t.damagedAt)
+	to = max(t.alignToRecord(from, from+size), t.off+t.oversizedRecordBytes)
+	if from < t.damagedBlockOffset && !t.fromPreviousEntry {
+		to = min(to, t.damagedBlockOffset)
 	}
 	return from, min((to+format.IndexBlock-1)&^(format.IndexBlock-1), limit)
 }
@@ -335,14 +335,14 @@ func roundUpToBlock(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.
 // others need. The caller has acquired the segment's file.
 func (t *readTask) chooseReadPath(seg *segment, limit int64) {
 	from, to := t.windowBounds(limit)
-	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || (seg.directFD < 0 && t.s.files.atLimit()) {
-		t.fetch(seg, seg.fd, limit)
+	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.directUnsupported || seg.openingDirect || (seg.directFD < 0 && t.s.files.atLimit()) {
+		t.fetchWindow(seg, seg.fd, limit)
 		return
 	}
 	t.s.submit(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: from, Size: to - from}, func(op *ring.Op) {
 		switch {
 		case op.Err != nil || op.Size >= (to-from)/2 || seg.openingDirect || !seg.markDirectRead(from):
-			t.fetch(seg, seg.fd, limit)
+			t.fetchWindow(seg, seg.fd, limit)
 		case seg.directFD >= 0:
 			t.fetchDirect(seg, limit)
 		default:
@@ -353,7 +353,7 @@ func (t *readTask) chooseReadPath(seg *segment, limit int64) {
 					t.s.files.adoptDirectFD(seg, op)
 				}
 				if seg.directFD < 0 {
-					t.fetch(seg, seg.fd, limit)
+					t.fetchWindow(seg, seg.fd, limit)
 					return
 				}
 				t.fetchDirect(seg, limit)
@@ -364,12 +364,12 @@ func (t *readTask) chooseReadPath(seg *segment, limit int64) {
 
 func (t *readTask) fetchDirect(seg *segment, limit int64) {
 	t.maxBytes = max(t.maxBytes, min(t.req.DiskBytes, MaxReadBytes))
-	t.fetch(seg, seg.directFD, limit)
+	t.fetchWindow(seg, seg.directFD, limit)
 }
 
 // markDirectRead records a direct read at off, and reports whether it is the first one there.
 func (seg *segment) markDirectRead(off int64) bool {
-	word, bit := int(off/directReadUnit/64), uint64(1)<<(off/directReadUnit%64)
+	word, bit := int(off/directReadBytesPerBit/64), uint64(1)<<(off/directReadBytesPerBit%64)
 	if n := word + 1 - len(seg.directReadBits); n > 0 {
 		seg.directReadBits = append(seg.directReadBits, make([]uint64, n)...)
 	}
@@ -389,9 +389,9 @@ func (s *Store) allocReadBuffer(bytes int) *ring.Slab {
 	return s.o.Pool.Get(bytes)
 }
 
-// fetch reads the window through fd, verifies its block checksums and parses it. A direct read is rounded up to whole
-// blocks, and the excess is ignored.
-func (t *readTask) fetch(seg *segment, fd int, limit int64) {
+// fetchWindow reads the window through fd, verifies its block checksums and parses it. A direct read is rounded up to
+// whole blocks, and the excess is ignored.
+func (t *readTask) fetchWindow(seg *segment, fd int, limit int64) {
 	t.releaseBuffer()
 	from, to := t.windowBounds(limit)
 	room := roundUpToBlock(int64(len(t.prefix)))
@@ -407,9 +407,9 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	if fd == seg.directFD {
 		buf = t.slab.Bytes()[room:][:roundUpToBlock(to-from)]
 	}
-	begun := t.s.probeCount
+	begun := t.s.readProbeCount
 	retryOrFail := func(off int64, err error) {
-		if t.retried {
+		if t.rereadAttempted {
 			seq := t.nextSequence
 			if x := t.index(); x != nil {
 				seq = max(seq, x.First(off)) // where the damage is, not where the read began
@@ -437,7 +437,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 				return
 			}
 			if off, err := t.verifySums(buf[:to-from], from); err != nil {
-				ok, more := t.retried, false
+				ok, more := t.rereadAttempted, false
 				if ok {
 					ok, more = t.correctSingleBitErrors(lead[:int64(len(t.prefix))+to-from], from, off, limit)
 				}
@@ -445,16 +445,16 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 				case more:
 					t.readWindow()
 					return
-				case !ok && t.retried && t.req.Salvage && !t.fromPreviousEntry && off > from:
-					t.damagedAt = off
+				case !ok && t.rereadAttempted && t.req.Salvage && !t.fromPreviousEntry && off > from:
+					t.damagedBlockOffset = off
 					t.readWindow()
 					return
-				case !ok && t.retried && t.req.Salvage && !t.fromPreviousEntry:
+				case !ok && t.rereadAttempted && t.req.Salvage && !t.fromPreviousEntry:
 					t.fromPreviousEntry = true // the damage may be in the end of the record before
-					t.locate(seg)
+					t.locateStartOffset(seg)
 					return
 				case !ok:
-					seg.blockSumFailed = seg.blockSumFailed || t.retried
+					seg.blockSumFailed = seg.blockSumFailed || t.rereadAttempted
 					retryOrFail(off, err)
 					return
 				}
@@ -472,7 +472,7 @@ var errNoFile = errors.New("the file is missing")
 // rereadFromDisk evicts a window that failed verification from the page cache and reads it again. A transient error of
 // the disk or of memory should not quarantine the partition.
 func (t *readTask) rereadFromDisk(seg *segment, from, limit int64) {
-	t.retried = true
+	t.rereadAttempted = true
 	t.s.files.acquire(seg, func(err error) {
 		if err != nil {
 			t.finish(t.openError(err))
@@ -509,7 +509,7 @@ func (t *readTask) nextSegment() {
 		t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("the segment ends before sequence %d, the next one begins with %d", t.nextSequence, next.base))
 		return
 	}
-	t.locate(next)
+	t.locateStartOffset(next)
 }
 
 // parse checks the records in what was read and collects those asked for. buf holds the segment from offset from on;
@@ -533,9 +533,9 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 				t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("%w before the end of what was written", err))
 				return
 			}
-			t.size = 4
+			t.oversizedRecordBytes = 4
 			if len(b) >= 4 {
-				t.size = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
+				t.oversizedRecordBytes = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			}
 			break
 		}
@@ -553,7 +553,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 		t.off += int64(n)
 		t.nextSequence = next
 	}
-	if t.count > 0 {
+	if t.sequenceCount > 0 {
 		if left := to - t.off; left > 0 && left <= format.IndexBlock && to%format.IndexBlock == 0 {
 			t.rest = buf[t.off-from:]
 		}
@@ -616,8 +616,8 @@ func (t *readTask) correctSingleBitErrors(buf []byte, from, bad, limit int64) (o
 			if first >= 0 {
 				t.prefix = nil // it may hold an unconfirmed correction
 			}
-			t.size = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
-			return false, t.size <= MaxRecordLen+2*format.IndexBlock
+			t.oversizedRecordBytes = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
+			return false, t.oversizedRecordBytes <= MaxRecordLen+2*format.IndexBlock
 		case !format.CorrectBitFlip(b):
 			return false, false
 		}
@@ -645,16 +645,16 @@ func (t *readTask) hasBlockSums(off, end, limit int64) bool {
 // collect adds the record at buf[at:at+n] unless it is before what was asked for. It returns false where the chunk is
 // full.
 func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
-	if t.count == 0 {
+	if t.sequenceCount == 0 {
 		if before := r.Last() < t.from; (!t.req.ByTime && before) || (t.req.ByTime && r.TimestampMs < t.req.TimeMs) {
 			return true
 		}
 		t.first, t.start, t.end = r.Sequence, at, at
 	}
-	if t.count > 0 && (t.end-t.start+n > t.maxBytes || r.Sequence == t.stopBefore) {
+	if t.sequenceCount > 0 && (t.end-t.start+n > t.maxBytes || r.Sequence == t.stopBefore) {
 		return false
 	}
-	t.count += r.Count()
+	t.sequenceCount += r.Count()
 	if r.Flags&FlagControl != 0 {
 		t.hasControl = true // not added to verified, because file ranges are sent without filtering
 	} else if !t.req.Salvage {

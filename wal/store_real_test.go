@@ -120,7 +120,7 @@ func TestStore_OnARealDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 		} else {
-			for s.inflight > 0 {
+			for s.opsInFlight > 0 {
 				step()
 			}
 			journal.Kill(j)

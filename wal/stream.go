@@ -21,10 +21,10 @@ type recordRun struct {
 	writtenBytes int
 	// startsNewFile is set if the records must begin a new file.
 	startsNewFile bool
-	// place locates the records in a run file, if they are in one. linkRuns, unless 0, is how many runs from this one
-	// on make up that file.
-	place    journal.Place
-	linkRuns int
+	// runFilePlace locates the records in a run file, if they are in one. runsInLinkableFile, unless 0, is how many
+	// runs from this one on make up that file.
+	runFilePlace       journal.Place
+	runsInLinkableFile int
 }
 
 // stream is the state of a partition, the ledger or the metadata log, and of its files.
@@ -34,29 +34,30 @@ type stream struct {
 	// pathStem replaces dir and the base in the paths of a kept segment; see keptFile.segment.
 	pathStem string
 
-	// runs[head:] await writeback. pendingBytes is their size in bytes, and next the sequence after them. The current
-	// pass writes only the first passRuns of them; otherwise it would never finish a busy partition.
-	runs         []recordRun
-	head         int
-	passRuns     int
-	pendingBytes int64
-	next         Sequence
+	// runs[firstUnwrittenRun:] await writeback. pendingBytes is their size in bytes, and nextAddedSequence the sequence
+	// after them. The current pass writes only the first runsLeftInPass of them; otherwise it would never finish a busy
+	// partition.
+	runs              []recordRun
+	firstUnwrittenRun int
+	runsLeftInPass    int
+	pendingBytes      int64
+	nextAddedSequence Sequence
 
-	// segs lists the stream's files by base sequence. The last one is active: the record writeNext goes to its offset
-	// off, which is 0 until it has a header. index is the active file's index.
-	segs      []*segment
-	active    *segment
-	off       int64
-	writeNext Sequence
-	index     format.IndexBuilder
-	// linkedRuns counts the runs that the active file, linkedFile, holds beyond off.
-	linkedRuns int
-	linkedFile *journal.RunFile
-	// lastMs is the timestamp of the record before writeNext.
-	lastMs uint64
-	ages   recordAges
+	// segs lists the stream's files by base sequence. The last one is active: the record nextSequenceToWrite goes to
+	// its writeOffset, which is 0 until it has a header. index is the active file's index.
+	segs                []*segment
+	active              *segment
+	writeOffset         int64
+	nextSequenceToWrite Sequence
+	index               format.IndexBuilder
+	// linkedRunsLeft counts the runs that the active file, linkedFile, holds beyond writeOffset.
+	linkedRunsLeft int
+	linkedFile     *journal.RunFile
+	// lastTimestampMs is the timestamp of the record before nextSequenceToWrite.
+	lastTimestampMs uint64
+	ages            recordAges
 	// needsTruncate is set if the active file may hold bytes from before a crash after truncateAt. The next record goes
-	// to off, which is truncateAt rounded up to a block boundary.
+	// to writeOffset, which is truncateAt rounded up to a block boundary.
 	needsTruncate bool
 	truncateAt    int64
 	// hasIndexFile is set if recovery found an index file for the active file.
@@ -66,28 +67,29 @@ type stream struct {
 	// staleBases lists the bases of the files that recovery found outside the checkpoint. The journal has their
 	// records, unless they were trimmed or the stream is quarantined.
 	staleBases []Sequence
-	// resumedAt is the sequence at which the replay continued after a gap; see Store.addEntry.
-	resumedAt Sequence
-	// staleActive marks delivery.mql as stale. staleCheckpointFile marks a checkpoint file from before a reset or trim.
-	staleActive         bool
+	// sequenceAfterGap is the sequence at which the replay continued after a gap; see Store.addEntry.
+	sequenceAfterGap Sequence
+	// activeLedgerIsStale marks delivery.mql as stale. staleCheckpointFile marks a checkpoint file from before a reset
+	// or trim.
+	activeLedgerIsStale bool
 	staleCheckpointFile bool
 
-	inDirtyList bool // in writeback.dirtyStreams
-	unsealed    bool // in writeback.unsealed
-	inPass      bool
-	busy        bool // a file is being opened or rolled
+	inDirtyList       bool // in writeback.dirtyStreams
+	writtenSinceSweep bool // in writeback.streamsWrittenSinceSweep
+	inPass            bool
+	busy              bool // a file is being opened or rolled
 	// advancing guards writeback.advance against reentry.
 	advancing bool
-	// pinned is the active file while it is kept open for the pass.
-	pinned   *segment
-	inflight int // writes at the disk
+	// pinnedSegment is the active file while it is kept open for the pass.
+	pinnedSegment  *segment
+	writesInFlight int // writes at the disk
 
 	// readableNext is the sequence after the last completed write, at readableOff in readableSeg. Reads stop there.
 	readableNext Sequence
 	readableSeg  *segment
 	readableOff  int64
-	// startupOff is the offset at which this process began appending to the file that recovery left active.
-	startupOff int64
+	// appendStartOffset is the offset at which this process began appending to the file that recovery left active.
+	appendStartOffset int64
 	// lastReadAt is when the files were read last, if ever.
 	lastReadAt time.Duration
 	wasRead    bool
@@ -102,9 +104,9 @@ type stream struct {
 
 	// first is the stream's first sequence: 1 unless the partition was trimmed or reset.
 	first Sequence
-	// needsFirstRow is set if the checkpoint table must record first. Recovery could not derive it otherwise, or would
-	// mistake files from before a reset for current ones.
-	needsFirstRow bool
+	// needsFirstSequenceRow is set if the checkpoint table must record first. Recovery could not derive it otherwise,
+	// or would mistake files from before a reset for current ones.
+	needsFirstSequenceRow bool
 	// rollPending says that the next record begins a new file.
 	rollPending bool
 	// resetting is set while Store.Reset discards added records. lastSkippedRound is the newest round that had any.
@@ -121,8 +123,8 @@ type stream struct {
 	quarantinedEarlier bool
 	// endLost is set if an unknown number of records may be missing at the end of a quarantined partition.
 	endLost bool
-	// measured is the size of a quarantined partition's directory; see Unmeasured.
-	measured measuredSize
+	// measuredDirSize is the size of a quarantined partition's directory; see Unmeasured.
+	measuredDirSize measuredSize
 	// repair is the zero value unless the partition is quarantined.
 	repair quarantineRepair
 }
@@ -175,21 +177,21 @@ func (t *streamTable) remove(id StreamID) {
 }
 
 func newStream(s *Store, id StreamID) *stream {
-	st := &stream{id: id, dir: format.StreamDir(s.o.Dir, s.o.Journal, id), next: format.FirstSequence, first: format.FirstSequence}
+	st := &stream{id: id, dir: format.StreamDir(s.o.Dir, s.o.Journal, id), nextAddedSequence: format.FirstSequence, first: format.FirstSequence}
 	s.streams.put(st)
 	s.streamList = append(s.streamList, st)
 	return st
 }
 
-// oldest returns the stream's first sequence. For a partition it does so even if that record's file is missing.
-func (st *stream) oldest() Sequence {
+// oldestSequence returns the stream's first sequence. For a partition it does so even if that record's file is missing.
+func (st *stream) oldestSequence() Sequence {
 	switch {
 	case st.id.Kind == Messages:
 		return st.first
 	case len(st.segs) > 0:
 		return st.segs[0].base
 	default:
-		return st.next
+		return st.nextAddedSequence
 	}
 }
 
@@ -206,7 +208,7 @@ func (st *stream) path(seg *segment) string {
 	return filepath.Join(st.dir, format.LogName(st.id.Kind, seg.base, seg == st.active))
 }
 
-var errGap = errors.New("records before this one are missing")
+var errSequenceGap = errors.New("records before this one are missing")
 
 // Add takes over one reference to a committed round, and releases it once writeback has copied its records. Rounds must
 // be added in order; any that are left out must hold nothing committed. Records that a stream already has are skipped,
@@ -232,7 +234,7 @@ func (s *Store) Add(r *Round) error {
 }
 
 func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
-	if e.Stream.Kind == Replica || (e.Stream.Kind == Metadata && s.noMetadata) {
+	if e.Stream.Kind == Replica || (e.Stream.Kind == Metadata && s.metadataQuarantined) {
 		return nil
 	}
 	st := s.streams.get(e.Stream)
@@ -251,23 +253,23 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 		return nil
 	}
 	data, first := r.Data(e), e.First
-	if first > st.next && s.replicated {
-		st.skipPastSnapshot(s.snaps.newest(st.id.Kind)) // an installed snapshot may cover the gap
+	if first > st.nextAddedSequence && s.replicated {
+		st.skipPastSnapshot(s.snaps.newestPosition(st.id.Kind)) // an installed snapshot may cover the gap
 	}
 	roll := st.rollPending
 	switch {
-	case e.Last() < st.next:
+	case e.Last() < st.nextAddedSequence:
 		return nil
-	case first < st.next:
+	case first < st.nextAddedSequence:
 		var rec Record
 		it := Records(data)
-		if !it.SkipTo(st.next, &rec) || rec.Sequence != st.next {
-			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Round: r.Number, Cause: errInsideBatch}
+		if !it.SkipTo(st.nextAddedSequence, &rec) || rec.Sequence != st.nextAddedSequence {
+			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.nextAddedSequence, Round: r.Number, Cause: errInsideBatch}
 		}
-		data, first = data[it.Offset():], st.next
-	case first > st.next:
-		gap := &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Round: r.Number,
-			Cause: fmt.Errorf("%w: the journal continues at sequence %d", errGap, first)}
+		data, first = data[it.Offset():], st.nextAddedSequence
+	case first > st.nextAddedSequence:
+		gap := &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.nextAddedSequence, Round: r.Number,
+			Cause: fmt.Errorf("%w: the journal continues at sequence %d", errSequenceGap, first)}
 		if !s.recovering {
 			return gap
 		}
@@ -275,23 +277,23 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 		// early. Quarantine the stream, and keep the remaining records in a new file.
 		st.abandonActive()
 		s.quarantine(st, gap)
-		st.resumedAt = first
+		st.sequenceAfterGap = first
 		roll = true
 	}
 	r.Retain()
-	if len(st.runs) == cap(st.runs) && 2*st.head >= len(st.runs) { // compact, since the queue may never drain
-		rest := copy(st.runs, st.runs[st.head:])
+	if len(st.runs) == cap(st.runs) && 2*st.firstUnwrittenRun >= len(st.runs) { // compact, since the queue may never drain
+		rest := copy(st.runs, st.runs[st.firstUnwrittenRun:])
 		clear(st.runs[rest:])
-		st.runs, st.head = st.runs[:rest], 0
+		st.runs, st.firstUnwrittenRun = st.runs[:rest], 0
 	}
 	st.rollPending = false
-	st.runs = append(st.runs, recordRun{round: r, data: data, first: first, last: e.Last(), startsNewFile: roll, place: place})
-	st.next = e.Last() + 1
+	st.runs = append(st.runs, recordRun{round: r, data: data, first: first, last: e.Last(), startsNewFile: roll, runFilePlace: place})
+	st.nextAddedSequence = e.Last() + 1
 	if s.writer.pendingBytes == 0 {
 		s.writer.pendingSince = s.now
 	}
 	s.writer.pendingBytes += int64(len(data))
-	s.writer.totalAdded += int64(len(data))
+	s.writer.totalAddedBytes += int64(len(data))
 	st.pendingBytes += int64(len(data))
 	if !st.inDirtyList {
 		st.inDirtyList = true
@@ -303,7 +305,7 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 // abandonActive leaves the active file as recovery found it, without truncating it. Later records go to a new file.
 func (st *stream) abandonActive() {
 	if st.needsTruncate {
-		st.active, st.needsTruncate, st.off = nil, false, 0
+		st.active, st.needsTruncate, st.writeOffset = nil, false, 0
 	}
 }
 

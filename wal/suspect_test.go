@@ -48,7 +48,7 @@ func newFlushedLog(t *testing.T, pool *ring.Pool, swept LogIndex) *vouched {
 			f.sweep()
 		}
 	}
-	v.log, v.table, v.epoch = f.written, f.s.durable, f.j.Epoch()
+	v.log, v.table, v.epoch = f.written, f.s.checkpointedRound, f.j.Epoch()
 	f.closeJournal()
 	v.d = f.d.Clone()
 	f.kill()

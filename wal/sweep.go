@@ -28,20 +28,20 @@ const (
 // sweep flushes the files that writeback has written, and then writes a checkpoint table.
 type sweep struct {
 	s *Store
-	// wanted asks for another sweep, which flushes newDirs too. began is when the last one began.
-	wanted  bool
-	newDirs map[string]struct{}
-	began   time.Duration
+	// wanted asks for another sweep, which flushes newDirs too. lastStartedAt is when the last one began.
+	wanted        bool
+	newDirs       map[string]struct{}
+	lastStartedAt time.Duration
 
-	phase           sweepPhase
-	upTo            format.JournalPoint
-	partial         bool // it stopped at a window of run files, and so omits some added rounds
-	beganDuringHold bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
-	files           []*segment
-	fileCount       int // how many files there were
-	dirs            []string
-	inflight        int
-	rows            []sealedRow
+	phase                    sweepPhase
+	upTo                     format.JournalPoint
+	omitsAddedRounds         bool // it stopped at a window of run files, and so omits some added rounds
+	beganWithCheckpointsHeld bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
+	files                    []*segment
+	fileCount                int // how many files there were
+	dirs                     []string
+	flushesInFlight          int
+	rows                     []sealedRow
 }
 
 // sealedRow is what a stream's checkpoint becomes when the table is durable.
@@ -57,25 +57,25 @@ func (w *sweep) hasUnsweptData() bool {
 	if s.checkpointsHeld {
 		return s.files.dirtyBytes > 0
 	}
-	return s.lastAdded.Round > s.durable
+	return s.lastAdded.Round > s.checkpointedRound
 }
 
 // hasWork reports whether a sweep has something to do.
 func (w *sweep) hasWork() bool {
-	return w.hasUnsweptData() || len(w.s.trims.awaitingTables) > 0 || w.s.trims.hasBlockedTrims || w.s.trims.hasLeftovers
+	return w.hasUnsweptData() || len(w.s.trims.awaitingCheckpoints) > 0 || w.s.trims.hasBlockedTrims || w.s.trims.hasUnremovedSegments
 }
 
 func (w *sweep) due() bool {
 	s := w.s
-	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waitsForWindow() || s.links.beforeWindow.Round > w.upTo.Round)
+	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waitsForWindow() || s.links.lastPointBeforeWindow.Round > w.upTo.Round)
 }
 
-func (w *sweep) stepClock() {
+func (w *sweep) requestIfDue() {
 	s := w.s
 	if w.phase != sweepIdle || s.closing.started {
 		return // StartClose has asked for the last one
 	}
-	if s.files.dirtyBytes >= w.maxDirty()/2 || (w.hasWork() && s.now-w.began >= s.o.SweepEvery) {
+	if s.files.dirtyBytes >= w.maxDirtyBytes()/2 || (w.hasWork() && s.now-w.lastStartedAt >= s.o.SweepEvery) {
 		w.wanted = true
 	}
 }
@@ -83,19 +83,19 @@ func (w *sweep) stepClock() {
 // SweepBytes returns how much should be published between two sweeps, by the number of files that the last one had to
 // flush.
 func (s *Store) SweepBytes() int64 {
-	return min(int64(s.sweep.fileCount)*sweepFileBytes, s.o.SweepMost)
+	return min(int64(s.sweep.fileCount)*targetSweepBytesPerFile, s.o.SweepMost)
 }
 
-// maxDirty returns how much may be written to files and not be flushed.
-func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
+// maxDirtyBytes returns how much may be written to files and not be flushed.
+func (w *sweep) maxDirtyBytes() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
 
 // begin is called at the start of the writeback pass that seals the files.
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
-	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.lastAdded
-	w.began, w.beganDuringHold = s.now, s.checkpointsHeld
-	if s.onSweepStart != nil && !s.closing.started && !w.beganDuringHold {
+	w.phase, w.upTo, w.omitsAddedRounds = sweepWriting, upTo, upTo != s.lastAdded
+	w.lastStartedAt, w.beganWithCheckpointsHeld = s.now, s.checkpointsHeld
+	if s.onSweepStart != nil && !s.closing.started && !w.beganWithCheckpointsHeld {
 		s.onSweepStart(upTo.Round)
 	}
 }
@@ -109,7 +109,7 @@ func (w *sweep) beginFlush() {
 	w.fileCount = len(w.files)
 	for i, seg := range s.files.dirtySegs {
 		seg.inDirtyList = false
-		seg.writtenAtSweep = seg.writtenBytes
+		seg.writtenBytesAtSweep = seg.writtenBytes
 		s.files.dirtySegs[i] = nil
 	}
 	s.files.dirtySegs = s.files.dirtySegs[:0]
@@ -150,16 +150,16 @@ func (w *sweep) step() {
 			}
 			w.phase = sweepSnapshot
 		case sweepSnapshot:
-			if w.beganDuringHold {
-				w.skipTable()
+			if w.beganWithCheckpointsHeld {
+				w.endWithoutCheckpoint()
 				return
 			}
-			if !s.snaps.dedupReady(s, w.upTo.Round) {
+			if !s.snaps.dedupAllowsCheckpoint(s, w.upTo.Round) {
 				return
 			}
 			if s.replicated && w.tableRound() < w.upTo.Round {
 				// The table would pair an earlier round number with a later round's position in the replicated log.
-				w.skipTable()
+				w.endWithoutCheckpoint()
 				return
 			}
 			if s.table.writingInterim {
@@ -182,20 +182,20 @@ func (w *sweep) maxParallelFlushes() int {
 
 // syncFiles flushes the sweep's files and reports whether all are flushed.
 func (w *sweep) syncFiles() bool {
-	for len(w.files) > 0 && w.inflight < w.maxParallelFlushes() && !w.s.checkPause() {
+	for len(w.files) > 0 && w.flushesInFlight < w.maxParallelFlushes() && !w.s.pauseIfDue() {
 		n := len(w.files) - 1
 		seg := w.files[n]
 		w.files[n] = nil
 		w.files = w.files[:n]
 		if seg.dirtyBytes() == 0 {
-			seg.writtenAtSweep = 0
+			seg.writtenBytesAtSweep = 0
 			continue // it was flushed early
 		}
 		w.s.filesSincePause++
-		w.inflight++
+		w.flushesInFlight++
 		w.syncFile(seg)
 	}
-	return len(w.files) == 0 && w.inflight == 0
+	return len(w.files) == 0 && w.flushesInFlight == 0
 }
 
 // syncFile flushes a file. After a failure it is never tried again: the kernel may have dropped what it could not
@@ -210,9 +210,9 @@ func (w *sweep) syncFile(seg *segment) {
 		s.submit(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 			if op.Err == nil {
 				// Writes submitted since the sweep began flushing stay dirty.
-				s.files.markFlushed(seg, seg.writtenAtSweep)
+				s.files.markFlushed(seg, seg.writtenBytesAtSweep)
 			}
-			seg.writtenAtSweep = 0
+			seg.writtenBytesAtSweep = 0
 			err := op.Err
 			if err == nil { // after a failed flush, the page cache has the only good copy
 				s.files.evictFromPageCache(seg)
@@ -224,7 +224,7 @@ func (w *sweep) syncFile(seg *segment) {
 }
 
 func (w *sweep) syncDone(seg *segment, err error) {
-	w.inflight--
+	w.flushesInFlight--
 	if err != nil && !(seg.st.dropped && diskio.NotExist(err)) {
 		w.s.fail("flush segment", seg.st.path(seg), err)
 	}
@@ -234,14 +234,14 @@ func (w *sweep) syncDone(seg *segment, err error) {
 // syncDirs flushes the directories in which the sweep's files were made, and reports whether all are flushed.
 func (w *sweep) syncDirs() bool {
 	s := w.s
-	for len(w.dirs) > 0 && w.inflight < w.maxParallelFlushes() && !s.checkPause() {
+	for len(w.dirs) > 0 && w.flushesInFlight < w.maxParallelFlushes() && !s.pauseIfDue() {
 		n := len(w.dirs) - 1
 		dir := w.dirs[n]
 		w.dirs = w.dirs[:n]
 		s.filesSincePause++
-		w.inflight++
+		w.flushesInFlight++
 		s.syncDir(dir, func(op *ring.Op) {
-			w.inflight--
+			w.flushesInFlight--
 			// The directory of a topic that was deleted meanwhile has been renamed.
 			if op.Err != nil && !(diskio.NotExist(op.Err) && s.inDeletedTopic(dir)) {
 				s.fail("flush directory", dir, op.Err)
@@ -249,7 +249,7 @@ func (w *sweep) syncDirs() bool {
 			w.step()
 		})
 	}
-	return len(w.dirs) == 0 && w.inflight == 0
+	return len(w.dirs) == 0 && w.flushesInFlight == 0
 }
 
 // end is called when the table is durable.
@@ -273,23 +273,23 @@ func (w *sweep) end(point format.JournalPoint) {
 		}
 	}
 	clear(w.rows)
-	moved := point.Round > s.durable
-	s.links.onTableDurable(s.durable, point.Round)
-	s.durable = point.Round
-	if !w.partial {
-		s.purger.checkpoints++
+	moved := point.Round > s.checkpointedRound
+	s.links.onCheckpointDurable(s.checkpointedRound, point.Round)
+	s.checkpointedRound = point.Round
+	if !w.omitsAddedRounds {
+		s.purger.fullCheckpointCount++
 	}
-	s.drops.onTableDurable()
-	s.resets.onTableDurable()
+	s.drops.onCheckpointDurable()
+	s.resets.onCheckpointDurable()
 	s.pruneLogs()
 	if moved && s.onDurable != nil {
-		s.onDurable(s.durable)
+		s.onDurable(s.checkpointedRound)
 	}
 	s.writer.step()
 }
 
-// skipTable ends a sweep without a checkpoint table. The journal keeps the rounds after the previous table.
-func (w *sweep) skipTable() {
+// endWithoutCheckpoint ends a sweep without a checkpoint table. The journal keeps the rounds after the previous table.
+func (w *sweep) endWithoutCheckpoint() {
 	w.phase = sweepIdle
 	w.s.writer.journalFull = false
 	clear(w.rows)
@@ -312,7 +312,7 @@ func (w *sweep) tableRound() RoundNumber {
 	if s.onSweepStart != nil || s.snaps.dedupPosition > 0 {
 		round = min(round, RoundNumber(s.snaps.dedupPosition))
 	}
-	return max(round, s.durable)
+	return max(round, s.checkpointedRound)
 }
 
 // submitInOrder runs steps one after the other and then calls done. It stops, without done, if fail returns true.

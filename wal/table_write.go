@@ -24,7 +24,7 @@ type tableWriter struct {
 	// writingInterim is set while a table is being written outside a sweep; see writeInterim.
 	writingInterim    bool
 	warnedTooManyRows bool // the warning about retention has been logged
-	// rowEstimate is an upper bound on the rows needed, counted at rowsCountedAt; see trimmer.firstRowFits.
+	// rowEstimate is an upper bound on the rows needed, counted at rowsCountedAt; see trimmer.firstSequenceRowFits.
 	rowEstimate   int
 	rowsCountedAt time.Duration
 }
@@ -36,8 +36,8 @@ func (t *tableWriter) free() {
 	}
 }
 
-// reserve gets memory for a slot.
-func (t *tableWriter) reserve(pool *ring.Pool, slotBytes int) bool {
+// reserveSlotBuffer gets memory for a slot.
+func (t *tableWriter) reserveSlotBuffer(pool *ring.Pool, slotBytes int) bool {
 	if t.slab != nil && len(t.slab.Bytes()) >= slotBytes {
 		return true
 	}
@@ -50,15 +50,17 @@ func (t *tableWriter) reserve(pool *ring.Pool, slotBytes int) bool {
 	return true
 }
 
-// fits reports whether a table of n rows needs no new file.
-func (t *tableWriter) fits(n int) bool { return t.fd >= 0 && format.TableSlotBytes(n) <= t.slotBytes }
+// rowsFitSlot reports whether a table of n rows needs no new file.
+func (t *tableWriter) rowsFitSlot(n int) bool {
+	return t.fd >= 0 && format.TableSlotBytes(n) <= t.slotBytes
+}
 
 // write writes the sweep's rows.
 func (t *tableWriter) write() {
 	s := t.s
 	point := s.sweep.upTo
 	point.Round = s.sweep.tableRound()
-	t.build(point, s.sweep.rows, func() { s.sweep.end(point) })
+	t.writeRows(point, s.sweep.rows, func() { s.sweep.end(point) })
 }
 
 // writeInterim rewrites the last table without the topics and segments removed since. On a full disk no sweep can
@@ -66,8 +68,8 @@ func (t *tableWriter) write() {
 func (t *tableWriter) writeInterim() {
 	s := t.s
 	waits := (s.writer.pass.active && s.sweep.phase <= sweepWriting) || s.sweep.phase == sweepSnapshot
-	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.listsAllFiles || s.resets.awaitsTable() ||
-		(len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.omittedFromTable })) {
+	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.listsAllFiles || s.resets.awaitsCheckpoint() ||
+		(len(s.trims.awaitingCheckpoints) == 0 && !s.trims.hasUnremovedSegments && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.omittedFromCheckpoint })) {
 		return
 	}
 	var rows []sealedRow
@@ -76,14 +78,14 @@ func (t *tableWriter) writeInterim() {
 			rows = append(rows, sealedRow{st, st.durableCheckpoint})
 		}
 	}
-	if !t.fits(t.countRows(rows)) {
+	if !t.rowsFitSlot(t.countRows(rows)) {
 		return
 	}
 	t.writingInterim = true
-	t.build(t.point, rows, func() {
+	t.writeRows(t.point, rows, func() {
 		t.writingInterim = false
 		s.trims.removeLeftovers()
-		s.drops.onTableDurable()
+		s.drops.onCheckpointDurable()
 		s.resets.step()
 		s.sweep.step()
 	})
@@ -97,26 +99,26 @@ func (t *tableWriter) countRows(rows []sealedRow) (n int) {
 		}
 	}
 	for _, st := range t.s.streamList {
-		if st.needsFirstRow {
+		if st.needsFirstSequenceRow {
 			n++
 		}
 	}
 	return n
 }
 
-// build writes a table into the older slot of the file, or a new file where it doesn't fit, and calls done when it is
-// durable.
-func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done func()) {
+// writeRows writes a table into the older slot of the file, or a new file where it doesn't fit, and calls done when it
+// is durable.
+func (t *tableWriter) writeRows(point format.JournalPoint, rows []sealedRow, done func()) {
 	s := t.s
 	if s.err != nil {
 		return // as in runFileOp
 	}
-	s.drops.onTableStarted()
-	s.trims.onTableStarted()
+	s.drops.onCheckpointStarted()
+	s.trims.onCheckpointStarted()
 	n := t.countRows(rows)
 	path := filepath.Join(s.journalDir, format.TableFile)
 	// A trimmed partition needs a second row. Reserve it early, because trims must work when the disk is full.
-	grow := !t.fits(n) || (!s.spaceWaiters.diskFull && !t.fits(min(2*len(s.streamList), format.MaxTableRows)))
+	grow := !t.rowsFitSlot(n) || (!s.spaceWaiters.diskFull && !t.rowsFitSlot(min(2*len(s.streamList), format.MaxTableRows)))
 	slotBytes := t.slotBytes
 	if grow {
 		slotBytes = max(format.TableSlotBytes(format.MinTableRows), format.TableSlotBytes(3*len(s.streamList)), format.TableSlotBytes(n+n/2), slotBytes)
@@ -126,8 +128,8 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 		s.fail("write checkpoint table", path, format.ErrTableRows)
 		return
 	}
-	if !t.reserve(s.o.Pool, slotBytes) {
-		s.waitForSpace("create checkpoint table", ErrNoMemory, func() { t.build(point, rows, done) })
+	if !t.reserveSlotBuffer(s.o.Pool, slotBytes) {
+		s.waitForSpace("create checkpoint table", ErrNoMemory, func() { t.writeRows(point, rows, done) })
 		return
 	}
 	t.point = point
@@ -143,7 +145,7 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 		}
 	}
 	for _, st := range s.streamList {
-		if st.needsFirstRow {
+		if st.needsFirstSequenceRow {
 			format.PutTableBegin(b[end:], format.TableBegin{Stream: st.id, First: st.first})
 			end += format.TableRowLen
 		}
@@ -162,7 +164,7 @@ func (t *tableWriter) onWritten(path string, err error, done func()) {
 		t.s.fail("write checkpoint table", path, err)
 		return
 	}
-	t.s.trims.onTableDurable()
+	t.s.trims.onCheckpointDurable()
 	done()
 }
 
@@ -186,7 +188,7 @@ func (t *tableWriter) create(path string, slotBytes, used int, point format.Jour
 		}
 		again := func() {
 			t.generation-- // it was not written
-			t.build(point, rows, done)
+			t.writeRows(point, rows, done)
 		}
 		if op.Kind == ring.SyncDir { // the rename has already replaced the old file
 			again = func() { t.create(path, slotBytes, used, point, rows, done) }

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// probeBlocks is how many blocks a probe tries before it considers a file unreadable.
-const probeBlocks = 16
+// maxProbedBlocks is how many blocks a probe tries before it considers a file unreadable.
+const maxProbedBlocks = 16
 
 // mediaError reports whether a read failed because of the storage medium. Buffered reads return EIO. Direct reads may
 // also return ENODATA for a medium error, or EILSEQ for a failed integrity check (Linux, block/blk-core.c).
@@ -21,10 +21,10 @@ func mediaError(err error) bool {
 // failedReads are reads of a segment that have failed, by offset.
 type failedReads map[int64]failedReadRange
 
-// failedReadRange holds the end offset of a failed read, and Store.probeCount after the probe that followed it.
+// failedReadRange holds the end offset of a failed read, and Store.readProbeCount after the probe that followed it.
 type failedReadRange struct {
-	end   int64
-	probe uint64
+	end         int64
+	probeNumber uint64
 }
 
 // clearFailedRead forgets an earlier failure at off if a successful read up to end covers it.
@@ -34,7 +34,7 @@ func (seg *segment) clearFailedRead(off, end int64) {
 	}
 }
 
-// classifyReadError calls then with the error for a failed read from off to end. begun is Store.probeCount when the
+// classifyReadError calls then with the error for a failed read from off to end. begun is Store.readProbeCount when the
 // read was submitted.
 //
 // On a node with peers, a range counts as corrupt once two reads of it, one after the other, have failed while a probe
@@ -52,15 +52,15 @@ func (s *Store) classifyReadError(seg *segment, off, end int64, seq Sequence, be
 		switch {
 		case !ok:
 			delete(seg.failedReads, off)
-		case again && begun >= before.probe:
+		case again && begun >= before.probeNumber:
 			failed = &CorruptionError{Path: path, Offset: off, Stream: seg.st.id, Sequence: seq,
 				Cause: fmt.Errorf("the disk cannot read this block: %w", err)}
 		case !again:
-			s.probeCount++
+			s.readProbeCount++
 			if seg.failedReads == nil {
 				seg.failedReads = failedReads{}
 			}
-			seg.failedReads[off] = failedReadRange{end, s.probeCount}
+			seg.failedReads[off] = failedReadRange{end, s.readProbeCount}
 		}
 		then(failed)
 	})
@@ -91,7 +91,7 @@ func (s *Store) probeReadable(path string, then func(ok bool)) {
 				switch {
 				case op.Err == nil:
 					end(op.N > 0)
-				case block+1 == probeBlocks || !mediaError(op.Err):
+				case block+1 == maxProbedBlocks || !mediaError(op.Err):
 					end(false)
 				default:
 					try(block + 1)

@@ -50,19 +50,19 @@ func (s *Store) TopicBytes(topic uint16, unmeasured *[]Unmeasured) (bytes int64)
 		}
 		bytes += st.pendingBytes
 		if st.quarantineErr != nil { // segs may lack some of its files
-			size, ok := st.measured.get()
+			size, ok := st.measuredDirSize.get()
 			if bytes += size; ok {
 				continue
 			}
-			*unmeasured = append(*unmeasured, Unmeasured{dir: st.dir, size: &st.measured})
+			*unmeasured = append(*unmeasured, Unmeasured{dir: st.dir, size: &st.measuredDirSize})
 		}
 		for _, seg := range st.segs {
 			size, ok := seg.fileBytes()
 			if !ok {
 				size = s.o.SegmentMaxBytes
-				*unmeasured = append(*unmeasured, Unmeasured{st.dir, seg.base, &seg.measured})
+				*unmeasured = append(*unmeasured, Unmeasured{st.dir, seg.base, &seg.measuredSize})
 			}
-			bytes += size + seg.sideBytes(size)
+			bytes += size + seg.sideFileBytes(size)
 		}
 	}
 	return bytes
@@ -72,16 +72,16 @@ func (s *Store) TopicBytes(topic uint16, unmeasured *[]Unmeasured) (bytes int64)
 func (seg *segment) fileBytes() (bytes int64, ok bool) {
 	switch {
 	case seg == seg.st.active:
-		return seg.st.off, true
-	case seg.end > 0:
-		return seg.end, true
+		return seg.st.writeOffset, true
+	case seg.endOffset > 0:
+		return seg.endOffset, true
 	default:
-		return seg.measured.get()
+		return seg.measuredSize.get()
 	}
 }
 
-// sideBytes returns the size of the indexes of a segment of the given length.
-func (seg *segment) sideBytes(length int64) (bytes int64) {
+// sideFileBytes returns the size of the indexes of a segment of the given length.
+func (seg *segment) sideFileBytes(length int64) (bytes int64) {
 	if seg != seg.st.active { // at most an entry and a checksum for each block
 		blocks := (length + format.IndexBlock - 1) / format.IndexBlock
 		bytes = format.IndexHeaderLen + blocks*(format.IndexEntryLen+8)

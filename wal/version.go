@@ -69,7 +69,7 @@ func (p versionProbe) check(name string) (err error) {
 	case isJournal:
 		_, err = journal.DecodeFileHeader("", p.read(0, journal.FileHeaderLen), 0, 0)
 	case strings.HasSuffix(name, format.IndexSuffix) && p.read(4, 1)[0] > format.IndexVersion:
-		_, err = format.DecodeIndex(p.read(0, min(p.size, maxIndexFile)), StreamID{}, 0)
+		_, err = format.DecodeIndex(p.read(0, min(p.size, maxIndexFileBytes)), StreamID{}, 0)
 	case name == format.CheckpointFile:
 		_, err = format.DecodeCheckpoint(p.read(0, min(p.size, ring.BlockSize)))
 	case isMetadata:

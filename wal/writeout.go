@@ -13,17 +13,17 @@ import (
 type writeback struct {
 	s *Store
 	// pendingBytes counts the bytes that await writeback, the oldest since pendingSince. A pass begins when it reaches
-	// threshold. totalAdded counts all bytes ever added.
-	pendingBytes, totalAdded, threshold int64
-	pendingSince                        time.Duration
-	// dirtyStreams lists the streams with records for the next pass, unsealed those written since the last sweep, and
-	// waiting those that wait for a write buffer or for the pacer.
-	dirtyStreams, unsealed, waiting []*stream
+	// passThresholdBytes. totalAddedBytes counts all bytes ever added.
+	pendingBytes, totalAddedBytes, passThresholdBytes int64
+	pendingSince                                      time.Duration
+	// dirtyStreams lists the streams with records for the next pass, streamsWrittenSinceSweep those written since the
+	// last sweep, and waitingStreams those that wait for a write buffer or for the pacer.
+	dirtyStreams, streamsWrittenSinceSweep, waitingStreams []*stream
 
-	pass           writebackPass
-	copiedThisStep int  // bytes copied to write buffers since the last Step began
-	memoryWanted   bool // publishers wait for the next pass's end
-	journalFull    bool // the journal is full: publishers wait for the next sweep's end
+	pass                  writebackPass
+	bytesCopiedThisStep   int  // bytes copied to write buffers since the last Step began
+	publishersAwaitMemory bool // publishers wait for the next pass's end
+	journalFull           bool // the journal is full: publishers wait for the next sweep's end
 
 	// allBuffers lists the write buffers, freeBuffers the unused ones, and buffer is being filled. spareWrites is a
 	// free list.
@@ -34,9 +34,9 @@ type writeback struct {
 
 // writeBuffer holds the data of several writes, possibly of different streams. It is free when the last has completed.
 type writeBuffer struct {
-	slab *ring.Slab
-	used int
-	refs int
+	slab      *ring.Slab
+	usedBytes int
+	refs      int
 }
 
 // fileWrite is one write of a part of a writeBuffer.
@@ -69,23 +69,23 @@ type writebackPass struct {
 // Time sets the pace only when little is published. Pacing by time alone would oscillate: a pass that delays commits
 // leaves little for the next one, so publishing and writeback would take turns.
 type writebackPacer struct {
-	began        time.Duration
-	addedAtStart int64 // writeback.totalAdded when the pass began
-	// totalBytes are to be written by the time targetAdded more bytes are published, or within maxDuration.
-	totalBytes, targetAdded int64
-	maxDuration             time.Duration
-	pieceBytes              int   // how many bytes are written at once
-	writtenBytes            int64 // bytes of all pieces so far
-	copiedInPiece           int   // bytes of the current piece
+	startedAt         time.Duration
+	addedBytesAtStart int64 // writeback.totalAddedBytes when the pass began
+	// totalBytes are to be written by the time targetAddedBytes more bytes are published, or within maxDuration.
+	totalBytes, targetAddedBytes int64
+	maxDuration                  time.Duration
+	pieceBytes                   int   // how many bytes are written at once
+	writtenBytes                 int64 // bytes of all pieces so far
+	bytesCopiedInPiece           int   // bytes of the current piece
 	// writtenFraction is the share of totalBytes in complete pieces. The next piece waits until the same share of
-	// targetAdded has been published, or of maxDuration has passed.
+	// targetAddedBytes has been published, or of maxDuration has passed.
 	writtenFraction float64
 }
 
 // pieceSizeFor returns the piece size if the given bytes were published in the time gathered. It is the power of two
-// that holds what is published in pieceTime, limited to between minWritePieceBytes and writeBufferBytes.
+// that holds what is published in publishTimePerPiece, limited to between minWritePieceBytes and writeBufferBytes.
 func pieceSizeFor(bytes int64, gathered time.Duration) int {
-	bytesPerPieceTime := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
+	bytesPerPieceTime := float64(bytes) * float64(publishTimePerPiece) / float64(max(gathered, publishTimePerPiece))
 	piece := minWritePieceBytes
 	for piece < writeBufferBytes && float64(piece) < bytesPerPieceTime {
 		piece *= 2
@@ -96,23 +96,23 @@ func pieceSizeFor(bytes int64, gathered time.Duration) int {
 // countCopied counts n copied bytes, and updates writtenFraction after each complete piece.
 func (p *writebackPacer) countCopied(n int) {
 	p.writtenBytes += int64(n)
-	p.copiedInPiece += n
-	if p.copiedInPiece >= p.pieceBytes {
-		p.copiedInPiece, p.writtenFraction = 0, float64(p.writtenBytes)/float64(max(p.totalBytes, 1))
+	p.bytesCopiedInPiece += n
+	if p.bytesCopiedInPiece >= p.pieceBytes {
+		p.bytesCopiedInPiece, p.writtenFraction = 0, float64(p.writtenBytes)/float64(max(p.totalBytes, 1))
 	}
 }
 
 // mayWrite reports whether the next piece may be written.
 func (p *writebackPacer) mayWrite(now time.Duration, taken int64) bool {
-	return float64(taken-p.addedAtStart) >= p.writtenFraction*float64(p.targetAdded) || float64(now-p.began) >= p.writtenFraction*float64(p.maxDuration)
+	return float64(taken-p.addedBytesAtStart) >= p.writtenFraction*float64(p.targetAddedBytes) || float64(now-p.startedAt) >= p.writtenFraction*float64(p.maxDuration)
 }
 
 // nextWriteAt estimates when mayWrite becomes true.
 func (p *writebackPacer) nextWriteAt(now time.Duration, taken int64) time.Duration {
-	at := p.began + time.Duration(p.writtenFraction*float64(p.maxDuration)) + 1
-	if taken -= p.addedAtStart; taken > 0 {
-		left := p.writtenFraction*float64(p.targetAdded) - float64(taken)
-		at = min(at, now+max(time.Duration(left*float64(now-p.began)/float64(taken)), paceStep))
+	at := p.startedAt + time.Duration(p.writtenFraction*float64(p.maxDuration)) + 1
+	if taken -= p.addedBytesAtStart; taken > 0 {
+		left := p.writtenFraction*float64(p.targetAddedBytes) - float64(taken)
+		at = min(at, now+max(time.Duration(left*float64(now-p.startedAt)/float64(taken)), minWaitBetweenPieces))
 	}
 	return at
 }
@@ -131,13 +131,13 @@ func (wb *writeback) passDue() bool {
 	case s.sweep.due():
 		return true
 	case s.links.waitsForWindow():
-		return s.lastWritten.Round < s.links.beforeWindow.Round && s.files.dirtyBytes < s.sweep.maxDirty()
+		return s.lastWritten.Round < s.links.lastPointBeforeWindow.Round && s.files.dirtyBytes < s.sweep.maxDirtyBytes()
 	case wb.pendingBytes == 0:
 		return s.lastWritten.Round < s.lastAdded.Round
-	case s.files.dirtyBytes >= s.sweep.maxDirty() && !s.recovering:
+	case s.files.dirtyBytes >= s.sweep.maxDirtyBytes() && !s.recovering:
 		return false // wait for a sweep to flush the dirty bytes
 	}
-	return s.unpaced || wb.memoryWanted || wb.pendingBytes >= wb.threshold || s.now-wb.pendingSince >= s.o.WriteOutEvery
+	return s.pausesDisabled || wb.publishersAwaitMemory || wb.pendingBytes >= wb.passThresholdBytes || s.now-wb.pendingSince >= s.o.WriteOutEvery
 }
 
 func (wb *writeback) beginPass(seal bool) {
@@ -145,44 +145,44 @@ func (wb *writeback) beginPass(seal bool) {
 	p := &wb.pass
 	upTo := s.lastAdded
 	if s.links.waitsForWindow() {
-		upTo = s.links.beforeWindow
+		upTo = s.links.lastPointBeforeWindow
 	}
 	p.active, p.padsFiles, p.upTo = true, seal, upTo
 	p.pace = writebackPacer{
-		began: s.now, addedAtStart: wb.totalAdded,
-		targetAdded: int64(float64(wb.pendingBytes) * paceShare), maxDuration: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
-		pieceBytes: pieceSizeFor(wb.totalAdded-p.pace.addedAtStart, s.now-p.pace.began), // since the pass before began
+		startedAt: s.now, addedBytesAtStart: wb.totalAddedBytes,
+		targetAddedBytes: int64(float64(wb.pendingBytes) * passCatchUpFraction), maxDuration: time.Duration(float64(s.o.WriteOutEvery) * passCatchUpFraction),
+		pieceBytes: pieceSizeFor(wb.totalAddedBytes-p.pace.addedBytesAtStart, s.now-p.pace.startedAt), // since the pass before began
 	}
 	p.queue, p.nextStream = append(p.queue[:0], wb.dirtyStreams...), 0
 	for _, st := range wb.dirtyStreams {
 		end := len(st.runs)
-		for end > st.head && st.runs[end-1].round.Number > upTo.Round && upTo != s.lastAdded {
+		for end > st.firstUnwrittenRun && st.runs[end-1].round.Number > upTo.Round && upTo != s.lastAdded {
 			end--
 		}
-		st.inDirtyList, st.inPass, st.passRuns = end < len(st.runs), true, end-st.head
+		st.inDirtyList, st.inPass, st.runsLeftInPass = end < len(st.runs), true, end-st.firstUnwrittenRun
 		s.links.markLinkable(st)
 	}
 	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, func(st *stream) bool { return !st.inDirtyList })
-	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*targetPassBytesPerStream, s.o.WriteOutMost))
+	wb.passThresholdBytes = max(s.o.WriteOutBytes, min(int64(len(p.queue))*targetPassBytesPerStream, s.o.WriteOutMost))
 	if seal {
-		wb.beginSeal()
+		wb.beginSweepPass()
 	}
 	// A header or a pad for each stream may be more than the records.
 	p.pace.totalBytes = wb.pendingBytes + int64(len(p.queue))*ring.BlockSize
 }
 
-// beginSeal starts a sweep, and adds the streams written since the last one to the pass so that they are padded.
-func (wb *writeback) beginSeal() {
+// beginSweepPass starts a sweep, and adds the streams written since the last one to the pass so that they are padded.
+func (wb *writeback) beginSweepPass() {
 	p := &wb.pass
-	for i, st := range wb.unsealed {
-		st.unsealed = false
+	for i, st := range wb.streamsWrittenSinceSweep {
+		st.writtenSinceSweep = false
 		if !st.inPass {
 			st.inPass = true
 			p.queue = append(p.queue, st)
 		}
-		wb.unsealed[i] = nil
+		wb.streamsWrittenSinceSweep[i] = nil
 	}
-	wb.unsealed = wb.unsealed[:0]
+	wb.streamsWrittenSinceSweep = wb.streamsWrittenSinceSweep[:0]
 	wb.s.sweep.begin(p.upTo)
 }
 
@@ -195,7 +195,7 @@ func (wb *writeback) pumpPass() {
 		return
 	}
 	p.pumping = true
-	for p.nextStream < len(p.queue) && p.activeStreams < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.checkPause() {
+	for p.nextStream < len(p.queue) && p.activeStreams < maxWritebackStreams && len(wb.waitingStreams) == 0 && s.err == nil && !s.pauseIfDue() {
 		st := p.queue[p.nextStream]
 		p.queue[p.nextStream] = nil
 		p.nextStream++
@@ -212,7 +212,7 @@ func (wb *writeback) pumpPass() {
 func (wb *writeback) endPass() {
 	s := wb.s
 	p := &wb.pass
-	p.active, wb.memoryWanted = false, false
+	p.active, wb.publishersAwaitMemory = false, false
 	if wb.pendingBytes > 0 {
 		wb.pendingSince = s.now
 	}
@@ -247,31 +247,31 @@ func (wb *writeback) advance(st *stream) {
 func (wb *writeback) advanceOnce(st *stream) bool {
 	switch {
 	case st.dropped:
-		wb.discard(st)
+		wb.discardPendingRuns(st)
 		wb.leavePass(st)
 		return false
-	case st.linkedRuns > 0:
+	case st.linkedRunsLeft > 0:
 		if !wb.s.links.indexLinkedRun(st) {
-			wb.waiting = append(wb.waiting, st)
+			wb.waitingStreams = append(wb.waitingStreams, st)
 			return false
 		}
 		return true
-	case st.passRuns == 0 && !(wb.pass.padsFiles && st.active != nil && format.PadLen(st.off) > 0):
+	case st.runsLeftInPass == 0 && !(wb.pass.padsFiles && st.active != nil && format.PadLen(st.writeOffset) > 0):
 		wb.leavePass(st)
 		return false
-	case st.active != nil && (st.pinned == nil || st.needsTruncate):
+	case st.active != nil && (st.pinnedSegment == nil || st.needsTruncate):
 		wb.openActive(st)
 		return true
-	case st.active == nil, wb.rollDue(st) && format.PadLen(st.off) == 0:
-		wb.startFile(st, st.runs[st.head].first)
+	case st.active == nil, wb.rollDue(st) && format.PadLen(st.writeOffset) == 0:
+		wb.rollToNewFile(st, st.runs[st.firstUnwrittenRun].first)
 		return true
 	}
-	if wb.wantsDirectIO(st) && st.active.directFD < 0 && !st.active.noDirect {
+	if wb.wantsDirectIO(st) && st.active.directFD < 0 && !st.active.directUnsupported {
 		wb.openDirect(st)
 		return true
 	}
 	if !wb.copyAndSubmit(st) {
-		wb.waiting = append(wb.waiting, st)
+		wb.waitingStreams = append(wb.waitingStreams, st)
 		return false
 	}
 	return true
@@ -279,18 +279,18 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 
 // rollDue reports whether the next run begins a new file.
 func (wb *writeback) rollDue(st *stream) bool {
-	if st.head == len(st.runs) || st.runs[st.head].writtenBytes > 0 || st.off <= format.SegmentHeaderLen {
+	if st.firstUnwrittenRun == len(st.runs) || st.runs[st.firstUnwrittenRun].writtenBytes > 0 || st.writeOffset <= format.SegmentHeaderLen {
 		return false
 	}
-	r := &st.runs[st.head]
+	r := &st.runs[st.firstUnwrittenRun]
 	limit := wb.s.o.SegmentMaxBytes
 	if st.id.Kind != Messages {
 		limit = MaxSegmentBytes
-		if wb.s.snaps.covers(st.id.Kind, st.active.base) {
+		if wb.s.snaps.coversLogFile(st.id.Kind, st.active.base) {
 			limit = wb.s.o.LogRollBytes
 		}
 	}
-	return r.startsNewFile || r.linkRuns > 0 || st.off+int64(len(r.data)) > limit
+	return r.startsNewFile || r.runsInLinkableFile > 0 || st.writeOffset+int64(len(r.data)) > limit
 }
 
 // leavePass ends a stream's part in the pass; its writes may still be under way. Only advanceOnce calls it.
@@ -298,19 +298,19 @@ func (wb *writeback) leavePass(st *stream) {
 	st.inPass = false
 	wb.unpinActive(st)
 	wb.pass.activeStreams--
-	if wb.pass.padsFiles && !st.dropped && st.active != nil && st.writeNext > 1 {
-		st.sealedCheckpoint = format.Checkpoint{Next: st.writeNext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
+	if wb.pass.padsFiles && !st.dropped && st.active != nil && st.nextSequenceToWrite > 1 {
+		st.sealedCheckpoint = format.Checkpoint{Next: st.nextSequenceToWrite, Base: st.active.base, Offset: uint32(st.writeOffset), LastMs: st.lastTimestampMs}
 	}
 	wb.advanceReadable(st)
 }
 
 // advanceReadable makes the written records readable once the stream has left the pass and its writes have completed.
 func (wb *writeback) advanceReadable(st *stream) {
-	if st.inflight > 0 || st.inPass {
+	if st.writesInFlight > 0 || st.inPass {
 		return
 	}
 	if st.active != nil {
-		st.readableNext, st.readableOff, st.readableSeg = st.writeNext, st.off, st.active
+		st.readableNext, st.readableOff, st.readableSeg = st.nextSequenceToWrite, st.writeOffset, st.active
 	}
 }
 
@@ -324,28 +324,28 @@ func (wb *writeback) copyAndSubmit(st *stream) bool {
 	if w == nil {
 		return false
 	}
-	off := st.off
+	off := st.writeOffset
 	direct := wb.wantsDirectIO(st) && st.active.directFD >= 0
 	if direct {
 		// Direct I/O needs the buffer to be aligned like the file offset.
-		w.used = min(w.used+int((off-int64(w.used))&(ring.BlockSize-1)), writeBufferBytes)
+		w.usedBytes = min(w.usedBytes+int((off-int64(w.usedBytes))&(ring.BlockSize-1)), writeBufferBytes)
 	}
-	room := wb.nextWriteSpace(st, w.slab.Bytes()[w.used:], direct)
-	n := wb.fill(st, room, direct)
+	room := wb.nextWriteSpace(st, w.slab.Bytes()[w.usedBytes:], direct)
+	n := wb.fillWriteSpace(st, room, direct)
 	if n == 0 {
 		// The rest of the buffer is too small.
 		wb.buffer = nil
 		if w.refs == 0 {
-			w.used = 0
+			w.usedBytes = 0
 			wb.freeBuffers = append(wb.freeBuffers, w)
 		}
 		return true
 	}
-	w.used += n
-	wb.copiedThisStep += n
+	w.usedBytes += n
+	wb.bytesCopiedThisStep += n
 	wb.pass.pace.countCopied(n)
 	wb.submitPieces(st, w, off, room[:n:n], direct)
-	if w.used == writeBufferBytes {
+	if w.usedBytes == writeBufferBytes {
 		wb.buffer = nil
 	}
 	return true
@@ -364,7 +364,7 @@ func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte
 	if !direct || st.pendingBytes < int64(piece) || wb.padDue(st, direct) { // padding is never split
 		return rest[:min(len(rest), piece)]
 	}
-	if n := piece - int(st.off%int64(piece)); n <= len(rest) {
+	if n := piece - int(st.writeOffset%int64(piece)); n <= len(rest) {
 		return rest[:n]
 	}
 	return nil
@@ -373,44 +373,44 @@ func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte
 // isUrgent reports whether writeback ignores its pace: either it is lagging, or publishers may be waiting for it, so
 // that no publishes would set the pace.
 func (wb *writeback) isUrgent() bool {
-	return wb.s.unpaced || wb.journalFull || wb.memoryWanted || len(wb.s.resets.list) > 0 || wb.pendingBytes >= 3*wb.threshold/2
+	return wb.s.pausesDisabled || wb.journalFull || wb.publishersAwaitMemory || len(wb.s.resets.list) > 0 || wb.pendingBytes >= 3*wb.passThresholdBytes/2
 }
 
 // mayCopy reports whether more may be copied to write buffers at this moment.
 func (wb *writeback) mayCopy() bool {
-	return wb.copiedThisStep < maxCopyBytesPerStep && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAdded) || wb.isUrgent())
+	return wb.bytesCopiedThisStep < maxCopyBytesPerStep && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAddedBytes) || wb.isUrgent())
 }
 
-// fill copies header, records and pad into room, as much as fits, and moves the stream's end.
-func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
+// fillWriteSpace copies header, records and pad into room, as much as fits, and moves the stream's end.
+func (wb *writeback) fillWriteSpace(st *stream, room []byte, direct bool) int {
 	n := 0
-	if st.off == 0 {
+	if st.writeOffset == 0 {
 		if len(room) < format.SegmentHeaderLen {
 			return 0
 		}
-		st.active.createdMs = max(wb.s.o.Wall(), st.lastMs) // in case the clock was set back
+		st.active.createdMs = max(wb.s.o.Wall(), st.lastTimestampMs) // in case the clock was set back
 		format.PutSegmentHeader(room, &format.SegmentHeader{
 			Stream: st.id, Journal: wb.s.o.Journal, Base: st.active.base, CreatedMs: st.active.createdMs,
 		})
 		n = format.SegmentHeaderLen
-		st.off = format.SegmentHeaderLen
+		st.writeOffset = format.SegmentHeaderLen
 		st.index.Write(room[:n])
 	}
-	for st.passRuns > 0 && n < len(room) && !wb.rollDue(st) {
+	for st.runsLeftInPass > 0 && n < len(room) && !wb.rollDue(st) {
 		n += wb.fillRun(st, room[n:])
 	}
-	if pad := format.PadLen(st.off); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
+	if pad := format.PadLen(st.writeOffset); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
 		clear(room[n : n+pad])
 		st.index.Write(room[n : n+pad])
 		n += pad
-		st.off += int64(pad)
+		st.writeOffset += int64(pad)
 	}
 	return n
 }
 
 // padDue reports whether the stream's file must now be padded to a block boundary.
 func (wb *writeback) padDue(st *stream, direct bool) bool {
-	if st.passRuns == 0 {
+	if st.runsLeftInPass == 0 {
 		return wb.pass.padsFiles || direct
 	}
 	return wb.rollDue(st)
@@ -418,7 +418,7 @@ func (wb *writeback) padDue(st *stream, direct bool) bool {
 
 // fillRun copies the next run, or a part of it.
 func (wb *writeback) fillRun(st *stream, room []byte) int {
-	r := &st.runs[st.head]
+	r := &st.runs[st.firstUnwrittenRun]
 	if r.writtenBytes == 0 && st.id.Kind == Messages {
 		wb.beginRun(st, r)
 	}
@@ -429,12 +429,12 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 
 // beginRun indexes the records of a partition's next run, which will be written at the stream's end.
 func (wb *writeback) beginRun(st *stream, r *recordRun) {
-	lastMs, dueMs := st.index.MarkRun(r.data, st.off)
-	st.lastMs, st.active.latestDueMs = max(st.lastMs, lastMs), max(st.active.latestDueMs, dueMs)
-	st.active.writingSpan.extend(st.active, recordSpan{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
-	wb.copiedThisStep += wb.s.sideFiles.keys.indexWrittenRun(st, r)
-	if st.ages.writtenFrom == 0 {
-		st.ages.writtenFrom = r.first
+	lastMs, dueMs := st.index.MarkRun(r.data, st.writeOffset)
+	st.lastTimestampMs, st.active.latestDueMs = max(st.lastTimestampMs, lastMs), max(st.active.latestDueMs, dueMs)
+	st.active.writingSpan.extend(st.active, recordSpan{st.writeOffset, st.writeOffset + int64(len(r.data)), r.first, r.last + 1})
+	wb.bytesCopiedThisStep += wb.s.sideFiles.keys.indexWrittenRun(st, r)
+	if st.ages.firstWrittenSinceOpen == 0 {
+		st.ages.firstWrittenSinceOpen = r.first
 	}
 }
 
@@ -443,18 +443,18 @@ func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
 	if st.id.Kind == Messages {
 		st.index.Write(r.data[r.writtenBytes : r.writtenBytes+n])
 	}
-	st.off += int64(n)
+	st.writeOffset += int64(n)
 	wb.pendingBytes -= int64(n)
 	st.pendingBytes -= int64(n)
 	r.writtenBytes += n
 	if r.writtenBytes == len(r.data) {
-		st.writeNext = r.last + 1
+		st.nextSequenceToWrite = r.last + 1
 		r.round.Release()
 		*r = recordRun{}
-		st.head++
-		st.passRuns--
-		if st.head == len(st.runs) && cap(st.runs) > 256 { // free the memory of a burst
-			st.runs, st.head = nil, 0
+		st.firstUnwrittenRun++
+		st.runsLeftInPass--
+		if st.firstUnwrittenRun == len(st.runs) && cap(st.runs) > 256 { // free the memory of a burst
+			st.runs, st.firstUnwrittenRun = nil, 0
 		}
 	}
 }
@@ -515,9 +515,9 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	wb.markUnsealed(st)
 	w.refs++
 	seg.pendingWrites++
-	st.inflight++
+	st.writesInFlight++
 	wb.pass.writesInFlight++
-	s.inflight++
+	s.opsInFlight++
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
 	// Buffered writes run on the store's thread. io_uring would hand each to a kernel worker, and waking that takes as
@@ -529,21 +529,21 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 
 // markUnsealed notes that the pass changes a stream's file, so that the next sweep seals it.
 func (wb *writeback) markUnsealed(st *stream) {
-	if !st.unsealed && !wb.pass.padsFiles {
-		st.unsealed = true
-		wb.unsealed = append(wb.unsealed, st)
+	if !st.writtenSinceSweep && !wb.pass.padsFiles {
+		st.writtenSinceSweep = true
+		wb.streamsWrittenSinceSweep = append(wb.streamsWrittenSinceSweep, st)
 	}
 }
 
 // done handles a completed write. One that failed for lack of space is retried with the same buffer.
 func (p *fileWrite) done(op *ring.Op) {
 	s, seg, w := p.s, p.seg, p.buf
-	s.inflight--
+	s.opsInFlight--
 	switch full := NoSpace(op.Err); {
 	case op.Err == nil, full && seg.st.dropped:
 	case full && s.err == nil:
 		s.waitForSpace("write segment", op.Err, func() {
-			s.inflight++
+			s.opsInFlight++
 			s.disk.Submit(&p.op)
 		})
 		seg.st.resumeIndexLoads(seg)
@@ -556,13 +556,13 @@ func (p *fileWrite) done(op *ring.Op) {
 	s.writer.pass.writesInFlight--
 	w.refs--
 	if w.refs == 0 {
-		w.used = 0
+		w.usedBytes = 0
 		if w != s.writer.buffer {
 			s.writer.freeBuffers = append(s.writer.freeBuffers, w)
 		}
 	}
 	st := seg.st
-	st.inflight--
+	st.writesInFlight--
 	seg.pendingWrites--
 	s.files.release(seg)
 	s.writer.advanceReadable(st)
@@ -576,49 +576,49 @@ func (p *fileWrite) done(op *ring.Op) {
 
 // resumeWaiting advances the streams that wait for a write buffer or for the pacer.
 func (wb *writeback) resumeWaiting() {
-	for len(wb.waiting) > 0 && wb.mayCopy() && wb.hasBuffer() && wb.s.err == nil {
-		st := wb.waiting[0]
-		copy(wb.waiting, wb.waiting[1:])
-		wb.waiting = wb.waiting[:len(wb.waiting)-1]
+	for len(wb.waitingStreams) > 0 && wb.mayCopy() && wb.hasBuffer() && wb.s.err == nil {
+		st := wb.waitingStreams[0]
+		copy(wb.waitingStreams, wb.waitingStreams[1:])
+		wb.waitingStreams = wb.waitingStreams[:len(wb.waitingStreams)-1]
 		wb.advance(st)
 	}
 }
 
-// withdrawDropped removes the streams of deleted topics from the queues for a pass, a write buffer or a side file. On a
-// full disk they could wait there forever, although deleting them is what frees space.
-func (wb *writeback) withdrawDropped() {
+// dequeueDroppedStreams removes the streams of deleted topics from the queues for a pass, a write buffer or a side
+// file. On a full disk they could wait there forever, although deleting them is what frees space.
+func (wb *writeback) dequeueDroppedStreams() {
 	dropped := func(st *stream) bool { return st.dropped }
 	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, dropped)
-	wb.unsealed = slices.DeleteFunc(wb.unsealed, dropped)
+	wb.streamsWrittenSinceSweep = slices.DeleteFunc(wb.streamsWrittenSinceSweep, dropped)
 	p := &wb.pass
 	p.queue = p.queue[:p.nextStream+len(slices.DeleteFunc(p.queue[p.nextStream:], func(st *stream) bool {
 		if st.dropped {
-			wb.discard(st)
+			wb.discardPendingRuns(st)
 			st.inPass = false
 		}
 		return st.dropped
 	}))]
 	for {
-		i := slices.IndexFunc(wb.waiting, dropped)
+		i := slices.IndexFunc(wb.waitingStreams, dropped)
 		if i < 0 {
 			break
 		}
-		st := wb.waiting[i]
-		wb.waiting = slices.Delete(wb.waiting, i, i+1)
+		st := wb.waitingStreams[i]
+		wb.waitingStreams = slices.Delete(wb.waitingStreams, i, i+1)
 		wb.advance(st)
 	}
 	wb.s.atomicWrites.cancel(func(pub *atomicWrite) bool { return pub.st != nil && pub.st.dropped })
 	wb.pumpPass()
 }
 
-// discard drops a stream's records that await writeback, and releases their rounds.
-func (wb *writeback) discard(st *stream) {
-	for i := st.head; i < len(st.runs); i++ {
+// discardPendingRuns drops a stream's records that await writeback, and releases their rounds.
+func (wb *writeback) discardPendingRuns(st *stream) {
+	for i := st.firstUnwrittenRun; i < len(st.runs); i++ {
 		r := &st.runs[i]
 		wb.pendingBytes -= int64(len(r.data) - r.writtenBytes)
 		r.round.Release()
 		*r = recordRun{}
 	}
-	st.runs, st.head, st.passRuns, st.pendingBytes = st.runs[:0], 0, 0, 0
-	st.linkedRuns, st.linkedFile = 0, nil
+	st.runs, st.firstUnwrittenRun, st.runsLeftInPass, st.pendingBytes = st.runs[:0], 0, 0, 0
+	st.linkedRunsLeft, st.linkedFile = 0, nil
 }

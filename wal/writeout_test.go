@@ -45,7 +45,7 @@ func TestStore_LargeWritesEndAtMultiplesOfAPiece(t *testing.T) {
 		n.publish(300_001, p0)
 	}
 	st, large := n.s.streams.get(p0), 0
-	end := st.off + st.pendingBytes
+	end := st.writeOffset + st.pendingBytes
 	n.d.Hold(func(op *ring.Op) bool {
 		if to := op.Off + int64(len(op.Buf)); op.Kind == ring.Write && op.FD == st.active.directFD && to < end {
 			if large++; to%minWritePieceBytes != 0 {

@@ -18,7 +18,7 @@ func (m *Machine) growPartitions(now time.Duration, count int, fx *Effects) {
 			for i := from; i < count && !mb.leaving; i++ {
 				p := mb.broadcastPartitionState(i)
 				mb.ownedPartitions = append(mb.ownedPartitions, p)
-				m.newNotice(now, p, protocol.NoticeAssign)
+				m.setPendingNotice(now, p, protocol.NoticeAssign)
 				m.sendNotice(now, p, fx)
 			}
 		}

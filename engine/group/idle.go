@@ -6,27 +6,27 @@ import "time"
 // or a failover can therefore postpone an expiry but never hasten it, and time in which no consumer could have
 // connected does not count.
 type idleClock struct {
-	running             bool
+	groupUnused         bool
 	since               time.Duration
 	nextExpireRequestAt time.Duration // Expire is not repeated before it
 }
 
 // trackIdle starts or stops the idle clock after the membership may have changed.
 func (m *Machine) trackIdle(now time.Duration) {
-	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlight.uncommittedChanges == 0; idle != m.idle.running {
-		m.idle = idleClock{running: idle, since: now}
+	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idle.groupUnused {
+		m.idle = idleClock{groupUnused: idle, since: now}
 	}
-	if at, ok := m.expiresAt(); ok {
+	if at, ok := m.idleExpiryTime(); ok {
 		m.wakeNoLaterThan(at)
 	}
 }
 
-func (m *Machine) expiresAt() (time.Duration, bool) {
-	return max(m.idle.since+m.opts.IdleExpiry, m.idle.nextExpireRequestAt), m.idle.running && m.opts.IdleExpiry > 0
+func (m *Machine) idleExpiryTime() (time.Duration, bool) {
+	return max(m.idle.since+m.opts.IdleExpiry, m.idle.nextExpireRequestAt), m.idle.groupUnused && m.opts.IdleExpiry > 0
 }
 
 func (m *Machine) tickIdle(now time.Duration, fx *Effects) {
-	if at, ok := m.expiresAt(); ok && at <= now {
+	if at, ok := m.idleExpiryTime(); ok && at <= now {
 		m.idle.nextExpireRequestAt = now + ProposeRetry
 		fx.add(Effect{Kind: Expire})
 	}
@@ -34,7 +34,7 @@ func (m *Machine) tickIdle(now time.Duration, fx *Effects) {
 
 // Idle returns how long the group has been without members and unused, as far as this machine has seen.
 func (m *Machine) Idle(now time.Duration) time.Duration {
-	if !m.idle.running {
+	if !m.idle.groupUnused {
 		return 0
 	}
 	return now - m.idle.since

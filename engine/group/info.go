@@ -29,7 +29,7 @@ func (m *Machine) Members() []MemberInfo {
 	for _, mb := range m.members {
 		if !mb.leaving {
 			all = append(all, MemberInfo{ID: mb.id, Connected: mb.session != 0, JoinEpoch: mb.joinEpoch,
-				InstalledEpoch: mb.confirmedEpoch})
+				InstalledEpoch: mb.confirmedAssignmentEpoch})
 		}
 	}
 	return all
@@ -46,5 +46,5 @@ func (m *Machine) Parts() []PartInfo {
 
 // Settled reports whether every change is committed and every notice confirmed.
 func (m *Machine) Settled() bool {
-	return m.inFlight.uncommittedChanges == 0 && len(m.pendingJoins) == 0 && len(m.notices) == 0 && m.retryAt == 0
+	return m.inFlightBatch.uncommittedChangeCount == 0 && len(m.pendingJoins) == 0 && len(m.partitionByNoticeID) == 0 && m.retryProposalAt == 0
 }

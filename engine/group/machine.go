@@ -20,36 +20,37 @@ type Machine struct {
 	lastMemberID       uint64
 	lastNoticeID       uint64
 
-	members   []*member // ascending by id
-	bySession map[uint64]*member
-	// activeCount counts the members that are not leaving, and disconnectedCount those of them without a session.
-	activeCount, disconnectedCount int
+	members         []*member // ascending by id
+	memberBySession map[uint64]*member
+	// activeMemberCount counts the members that are not leaving, and disconnectedMemberCount those of them without a
+	// session.
+	activeMemberCount, disconnectedMemberCount int
 	// partitionStates are the partitions, in order. It is empty in a broadcast group, where each member has its own,
 	// and in a work queue, which assigns none.
 	partitionStates []*partitionState
 	partitionCount  int
-	// notices maps the id of each unconfirmed notice to its partition. noticeTimers orders the same partitions by their
-	// next resend or timeout.
-	notices      map[uint64]*partitionState
-	noticeTimers noticeHeap
+	// partitionByNoticeID maps the id of each unconfirmed notice to its partition. noticeTimers orders the same
+	// partitions by their next resend or timeout.
+	partitionByNoticeID map[uint64]*partitionState
+	noticeTimers        noticeHeap
 
-	pendingJoins []joinRequest
-	inFlight     changeBatch
-	// wakeAt is at or before the first time at which tick has work; hasWake is false if there is no such time. It is
-	// not updated when a deadline moves later, as a member's does with every request.
-	wakeAt  time.Duration
-	hasWake bool
-	// retryAt is when to propose again after a refused batch, or for the first time after a restart; 0 if neither is
-	// pending.
-	retryAt time.Duration
+	pendingJoins  []joinRequest
+	inFlightBatch changeBatch
+	// wakeAt is at or before the first time at which tick has work; wakeScheduled is false if there is no such time. It
+	// is not updated when a deadline moves later, as a member's does with every request.
+	wakeAt        time.Duration
+	wakeScheduled bool
+	// retryProposalAt is when to propose again after a refused batch, or for the first time after a restart; 0 if
+	// neither is pending.
+	retryProposalAt time.Duration
 	// needsReassign makes the next batch recompute the targets even if the members do not change.
 	needsReassign bool
-	// unproposedLeaves counts the members whose removal is decided but not proposed yet. releasedParts are the
+	// unproposedLeaveCount counts the members whose removal is decided but not proposed yet. releasedPartitions are the
 	// partitions that were released since the last batch.
-	unproposedLeaves int
-	releasedParts    []*partitionState
-	idle             idleClock
-	closed           bool
+	unproposedLeaveCount int
+	releasedPartitions   []*partitionState
+	idle                 idleClock
+	groupDeleted         bool
 }
 
 // member is one member, from the commit of its join to the commit of its removal.
@@ -58,8 +59,9 @@ type member struct {
 	joinEpoch uint32
 	// consumerID is Event.Consumer. It is not in the metadata log, so it is unknown while awaitingRejoin is set.
 	consumerID uint64
-	// confirmedEpoch is the highest assignment epoch that the member has confirmed, or the one that it started with.
-	confirmedEpoch uint32
+	// confirmedAssignmentEpoch is the highest assignment epoch that the member has confirmed, or the one that it
+	// started with.
+	confirmedAssignmentEpoch uint32
 	// session is 0 while the member has no connection. Unless it rejoins, it is removed at rejoinDeadline.
 	session        uint64
 	rejoinDeadline time.Duration
@@ -83,66 +85,66 @@ type partitionState struct {
 	partition uint16
 
 	owner                  uint64
-	indexInOwnerPartitions int // index in its owner's parts
+	indexInOwnerPartitions int // index in member.ownedPartitions
 	ownershipEpoch         uint64
 	// targetOwner is the member that should own the partition. If owner is another member, a handover is in progress.
 	targetOwner uint64
 	// assignConfirmed means that the owner has confirmed the ASSIGN, so delivery may run.
 	assignConfirmed bool
-	// released means that the owner has given the partition up, timed out or is leaving. The next batch assigns it
-	// under a new ownership epoch, if any member is eligible.
-	released bool
+	// releasedByOwner means that the owner has given the partition up, timed out or is leaving. The next batch assigns
+	// it under a new ownership epoch, if any member is eligible.
+	releasedByOwner bool
 	// isForcedRevokeCopy marks a stand-in in member.forcedRevokes.
 	isForcedRevokeCopy bool
 	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
-	pendingNotice  protocol.Notice
-	noticeDeadline time.Duration
-	resendNoticeAt time.Duration
-	heapIndex      int // 1-based position in Machine.noticeTimers; 0 if absent
+	pendingNotice   protocol.Notice
+	noticeDeadline  time.Duration
+	resendNoticeAt  time.Duration
+	noticeHeapIndex int // 1-based position in Machine.noticeTimers; 0 if absent
 }
 
 // joinRequest is a Join that is not committed yet.
 type joinRequest struct {
 	requestRef uint64
 	session    uint64 // 0 if the connection has closed meanwhile
-	member     uint64
+	memberID   uint64
 	consumerID uint64
 }
 
 // changeBatch is a set of changes that are proposed together, with the epochs and counters that hold once they are
 // committed.
 type changeBatch struct {
-	uncommittedChanges int // changes still to be committed; 0 if no batch is in flight
-	joins              []joinRequest
-	leaves             []*member
-	partChanges        []PartChange
-	membershipEpoch    uint32
-	assignmentEpoch    uint32
-	lastOwnershipEpoch uint64
-	lastMemberID       uint64
+	uncommittedChangeCount int // changes still to be committed; 0 if no batch is in flight
+	joins                  []joinRequest
+	leaves                 []*member
+	partitionChanges       []PartChange
+	membershipEpoch        uint32
+	assignmentEpoch        uint32
+	lastOwnershipEpoch     uint64
+	lastMemberID           uint64
 }
 
 // New returns the machine of a group whose committed state is st. The members in st have no connection yet, and get
 // SessionTimeout from now to rejoin.
 func New(now time.Duration, opts Options, st State) *Machine {
 	m := &Machine{
-		opts:               opts,
-		membershipEpoch:    st.MembershipEpoch,
-		assignmentEpoch:    st.AssignmentEpoch,
-		lastOwnershipEpoch: st.LastOwnership,
-		lastMemberID:       max(st.LastMember, opts.MemberBase),
-		lastNoticeID:       opts.NoticeBase,
-		bySession:          make(map[uint64]*member),
-		partitionCount:     len(st.Parts),
-		notices:            make(map[uint64]*partitionState),
+		opts:                opts,
+		membershipEpoch:     st.MembershipEpoch,
+		assignmentEpoch:     st.AssignmentEpoch,
+		lastOwnershipEpoch:  st.LastOwnership,
+		lastMemberID:        max(st.LastMember, opts.MemberBase),
+		lastNoticeID:        opts.NoticeBase,
+		memberBySession:     make(map[uint64]*member),
+		partitionCount:      len(st.Parts),
+		partitionByNoticeID: make(map[uint64]*partitionState),
 	}
 	for _, s := range st.Members {
 		m.members = append(m.members, &member{
-			id: s.ID, joinEpoch: s.JoinEpoch, confirmedEpoch: st.AssignmentEpoch, lastHeard: now,
+			id: s.ID, joinEpoch: s.JoinEpoch, confirmedAssignmentEpoch: st.AssignmentEpoch, lastHeard: now,
 			rejoinDeadline: now + SessionTimeout, awaitingRejoin: true,
 		})
 	}
-	m.activeCount, m.disconnectedCount = len(m.members), len(m.members)
+	m.activeMemberCount, m.disconnectedMemberCount = len(m.members), len(m.members)
 	if opts.Broadcast {
 		for _, mb := range m.members {
 			m.assignAllPartitionsTo(mb)
@@ -155,21 +157,21 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		}
 	}
 	// Notices are not persisted, so create one for every owned partition. It is sent when its member rejoins.
-	for p := range m.allParts() {
+	for p := range m.allPartitions() {
 		if p.owner != 0 {
 			if p.targetOwner != 0 && p.targetOwner != p.owner {
-				m.newNotice(now, p, protocol.NoticeRevoke)
+				m.setPendingNotice(now, p, protocol.NoticeRevoke)
 			} else {
-				m.newNotice(now, p, protocol.NoticeAssign)
+				m.setPendingNotice(now, p, protocol.NoticeAssign)
 			}
 		}
 	}
 	if len(m.members) > 0 {
 		// The log may end between a membership change and the assignment that follows it, so the first Tick rebalances.
 		m.needsReassign = true
-		m.retryAt = max(now, 1)
+		m.retryProposalAt = max(now, 1)
 	}
-	m.recomputeWake()
+	m.recomputeWakeTime()
 	m.trackIdle(now)
 	return m
 }
@@ -196,8 +198,8 @@ func (m *Machine) setOwner(p *partitionState, id uint64) {
 	}
 }
 
-// allParts yields every partitionState, including those of broadcast members and the stand-ins of forced REVOKEs.
-func (m *Machine) allParts() iter.Seq[*partitionState] {
+// allPartitions yields every partitionState, including those of broadcast members and the stand-ins of forced REVOKEs.
+func (m *Machine) allPartitions() iter.Seq[*partitionState] {
 	return func(yield func(*partitionState) bool) {
 		for _, p := range m.partitionStates {
 			if !yield(p) {
@@ -221,15 +223,15 @@ func (m *Machine) allParts() iter.Seq[*partitionState] {
 	}
 }
 
-// sortedParts returns the partitions that the member owns, in ascending order.
-func (mb *member) sortedParts() []*partitionState {
+// sortedPartitions returns the partitions that the member owns, in ascending order.
+func (mb *member) sortedPartitions() []*partitionState {
 	return slices.SortedFunc(slices.Values(mb.ownedPartitions), func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 }
 
 // Step handles one event. now must never decrease. Effects are appended to fx in the order in which they must be
 // carried out.
 func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
-	if m.closed {
+	if m.groupDeleted {
 		m.stepDeletedGroup(ev, fx)
 		return
 	}
@@ -282,24 +284,26 @@ func (m *Machine) stepDeletedGroup(ev *Event, fx *Effects) {
 
 // Deadline returns when the machine needs its next Tick, or false if it needs none. The time may be earlier than
 // necessary.
-func (m *Machine) Deadline() (time.Duration, bool) { return m.wakeAt, m.hasWake && !m.closed }
+func (m *Machine) Deadline() (time.Duration, bool) {
+	return m.wakeAt, m.wakeScheduled && !m.groupDeleted
+}
 
 // wakeNoLaterThan ensures that Deadline is no later than t.
 func (m *Machine) wakeNoLaterThan(t time.Duration) {
-	if !m.hasWake || t < m.wakeAt {
-		m.wakeAt, m.hasWake = t, true
+	if !m.wakeScheduled || t < m.wakeAt {
+		m.wakeAt, m.wakeScheduled = t, true
 	}
 }
 
-// recomputeWake sets wakeAt from the proposal retry, the members and the notices. trackIdle adds the idle expiry.
-func (m *Machine) recomputeWake() {
-	m.hasWake = false
-	if m.retryAt != 0 && m.inFlight.uncommittedChanges == 0 {
-		m.wakeNoLaterThan(m.retryAt)
+// recomputeWakeTime sets wakeAt from the proposal retry, the members and the notices. trackIdle adds the idle expiry.
+func (m *Machine) recomputeWakeTime() {
+	m.wakeScheduled = false
+	if m.retryProposalAt != 0 && m.inFlightBatch.uncommittedChangeCount == 0 {
+		m.wakeNoLaterThan(m.retryProposalAt)
 	}
 	for _, mb := range m.members {
 		if !mb.leaving {
-			m.wakeNoLaterThan(mb.expiry())
+			m.wakeNoLaterThan(mb.removalDeadline())
 		}
 	}
 	if len(m.noticeTimers) > 0 {
@@ -307,8 +311,8 @@ func (m *Machine) recomputeWake() {
 	}
 }
 
-// expiry returns when the member is removed unless it sends something or rejoins.
-func (mb *member) expiry() time.Duration {
+// removalDeadline returns when the member is removed unless it sends something or rejoins.
+func (mb *member) removalDeadline() time.Duration {
 	if mb.session == 0 {
 		return mb.rejoinDeadline
 	}
@@ -317,7 +321,7 @@ func (mb *member) expiry() time.Duration {
 
 func (m *Machine) tick(now time.Duration, fx *Effects) {
 	for _, mb := range m.members {
-		if !mb.leaving && mb.expiry() <= now {
+		if !mb.leaving && mb.removalDeadline() <= now {
 			m.removeMember(mb, protocol.CodeUnknownMember,
 				"the member sent nothing for 10 s (or had no connection for 3 s) and was removed: SUB again", false, fx)
 		}
@@ -325,11 +329,11 @@ func (m *Machine) tick(now time.Duration, fx *Effects) {
 	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextNoticeTime() <= now {
 		m.tickNotice(now, m.noticeTimers[0], fx)
 	}
-	if m.retryAt <= now {
+	if m.retryProposalAt <= now {
 		m.maybePropose(fx)
 	}
 	m.tickIdle(now, fx)
-	m.recomputeWake()
+	m.recomputeWakeTime()
 }
 
 // close ends all sessions and responds to all pending requests. The batch in flight no longer matters, because the
@@ -341,10 +345,10 @@ func (m *Machine) close(ev *Event, fx *Effects) {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
-	for _, j := range slices.Concat(m.inFlight.joins, m.pendingJoins) {
+	for _, j := range slices.Concat(m.inFlightBatch.joins, m.pendingJoins) {
 		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: ev.Code, Text: ev.Text})
 	}
-	*m = Machine{opts: m.opts, closed: true}
+	*m = Machine{opts: m.opts, groupDeleted: true}
 }
 
 // member finds a member by its id.
@@ -366,7 +370,7 @@ func (m *Machine) memberLimit() int {
 	case m.opts.Broadcast:
 		return max(broadcastMemberLimit, m.partitionCount)
 	default:
-		return max(minMemberLimit, m.partitionCount, m.opts.Share.TopicPartitions)
+		return max(minDefaultMemberLimit, m.partitionCount, m.opts.Share.TopicPartitions)
 	}
 }
 

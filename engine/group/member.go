@@ -36,12 +36,12 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 	m.bindSession(mb, ev.Session)
 	mb.lastHeard = now
 	fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Member: mb.id, MembershipEpoch: mb.joinEpoch,
-		AssignmentEpoch: mb.confirmedEpoch})
+		AssignmentEpoch: mb.confirmedAssignmentEpoch})
 	// Report the partitions that it has lost before those that it still owns.
 	for _, number := range slices.Sorted(maps.Keys(mb.forcedRevokes)) {
 		m.sendNotice(now, mb.forcedRevokes[number], fx)
 	}
-	for _, p := range mb.sortedParts() {
+	for _, p := range mb.sortedPartitions() {
 		if p.pendingNotice.NoticeID != 0 {
 			if p.pendingNotice.Kind == protocol.NoticeAssign {
 				p.noticeDeadline = now + AssignTimeout
@@ -62,7 +62,8 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 	}
 	if mb.awaitingRejoin {
 		mb.awaitingRejoin, mb.consumerID = false, ev.Consumer
-		// addAssignment may have excluded this member, or computeTargets may have been waiting for its consumer id.
+		// addPartitionChanges may have excluded this member, or computeTargetOwners may have been waiting for its
+		// consumer id.
 		m.needsReassign = m.needsReassign || len(mb.ownedPartitions) == 0 || m.opts.Share.isSpread()
 		m.maybePropose(fx)
 	}
@@ -88,9 +89,9 @@ func (m *Machine) heartbeat(now time.Duration, ev *Event, fx *Effects) {
 	mb.lastHeard = now
 	response := Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Member: mb.id}
 	switch {
-	case ev.MembershipEpoch < mb.joinEpoch, ev.AssignmentEpoch < mb.confirmedEpoch:
+	case ev.MembershipEpoch < mb.joinEpoch, ev.AssignmentEpoch < mb.confirmedAssignmentEpoch:
 		response.Code = protocol.CodeStaleGeneration
-		response.Text = fmt.Sprintf("epochs %d/%d are older than the member's own %d/%d: use those of the SUB response and the last NOTICE", ev.MembershipEpoch, ev.AssignmentEpoch, mb.joinEpoch, mb.confirmedEpoch)
+		response.Text = fmt.Sprintf("epochs %d/%d are older than the member's own %d/%d: use those of the SUB response and the last NOTICE", ev.MembershipEpoch, ev.AssignmentEpoch, mb.joinEpoch, mb.confirmedAssignmentEpoch)
 	case ev.MembershipEpoch > m.membershipEpoch, ev.AssignmentEpoch > m.assignmentEpoch:
 		response.Code = protocol.CodeStaleGeneration
 		response.Text = fmt.Sprintf("epochs %d/%d are newer than the group's %d/%d: SUB again", ev.MembershipEpoch,
@@ -112,15 +113,15 @@ func (m *Machine) leave(ev *Event, fx *Effects) {
 // sessionClosed starts the period in which the session's member may rejoin. Delivery has already ended with the
 // connection. If the session's join is still pending, it is marked as abandoned.
 func (m *Machine) sessionClosed(now time.Duration, session uint64) {
-	if mb := m.bySession[session]; mb != nil {
+	if mb := m.memberBySession[session]; mb != nil {
 		m.bindSession(mb, 0)
 		mb.rejoinDeadline = now + LostTimeout
 		m.wakeNoLaterThan(mb.rejoinDeadline)
 		return
 	}
-	for i := range m.inFlight.joins {
-		if m.inFlight.joins[i].session == session {
-			m.inFlight.joins[i].session = 0
+	for i := range m.inFlightBatch.joins {
+		if m.inFlightBatch.joins[i].session == session {
+			m.inFlightBatch.joins[i].session = 0
 		}
 	}
 	for i := range m.pendingJoins {
@@ -139,29 +140,29 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	m.stopDelivery(mb, graceful, fx)
 	for _, p := range mb.ownedPartitions {
 		m.dropNotice(p)
-		p.assignConfirmed, p.released = false, true
+		p.assignConfirmed, p.releasedByOwner = false, true
 	}
 	for _, p := range mb.forcedRevokes {
 		m.dropNotice(p)
 	}
 	m.endSession(mb, code, text, graceful, fx)
 	mb.leaving = true
-	m.unproposedLeaves++
-	m.activeCount--
+	m.unproposedLeaveCount++
+	m.activeMemberCount--
 	// The member has no session by now, so it was counted as disconnected.
-	m.disconnectedCount--
+	m.disconnectedMemberCount--
 }
 
-// bindSession sets the session of a member that is not leaving, and updates disconnectedCount. 0 disconnects it.
+// bindSession sets the session of a member that is not leaving, and updates disconnectedMemberCount. 0 disconnects it.
 func (m *Machine) bindSession(mb *member, session uint64) {
 	if mb.session != 0 {
-		delete(m.bySession, mb.session)
-		m.disconnectedCount++
+		delete(m.memberBySession, mb.session)
+		m.disconnectedMemberCount++
 	}
 	mb.session = session
 	if session != 0 {
-		m.bySession[session] = mb
-		m.disconnectedCount--
+		m.memberBySession[session] = mb
+		m.disconnectedMemberCount--
 	}
 }
 
@@ -170,7 +171,7 @@ func (m *Machine) stopDelivery(mb *member, graceful bool, fx *Effects) {
 	if mb.session == 0 {
 		return
 	}
-	for _, p := range mb.sortedParts() {
+	for _, p := range mb.sortedPartitions() {
 		if p.assignConfirmed {
 			fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch, Graceful: graceful})

@@ -320,7 +320,7 @@ func (m *model) checkMoves(changes []Change) {
 		promised := p.Target
 		if !slices.Contains(live, promised) {
 			promised = p.Owner
-			if m.m.partitionStates[i].released || !slices.Contains(live, promised) {
+			if m.m.partitionStates[i].releasedByOwner || !slices.Contains(live, promised) {
 				continue
 			}
 		}
@@ -630,7 +630,7 @@ func (m *model) checkMachine() {
 	if mEpoch > m.state.MembershipEpoch || aEpoch > m.state.AssignmentEpoch {
 		m.fail("the machine is at %d/%d, the log at %d/%d", mEpoch, aEpoch, m.state.MembershipEpoch, m.state.AssignmentEpoch)
 	}
-	if at, ok := m.m.Deadline(); ok != m.m.hasWake || !nothingDueBefore(m.m, at, ok) {
+	if at, ok := m.m.Deadline(); ok != m.m.wakeScheduled || !nothingDueBefore(m.m, at, ok) {
 		m.fail("the machine wants a tick at %v (%t), but something is due earlier", at, ok)
 	}
 	limit := m.opts.MaxMembers
@@ -656,7 +656,7 @@ func (m *model) checkIndexes() {
 				lost++
 			}
 		}
-		if mb.session != 0 && x.bySession[mb.session] != mb {
+		if mb.session != 0 && x.memberBySession[mb.session] != mb {
 			m.fail("session %d does not find member %d", mb.session, mb.id)
 		}
 		for i, p := range mb.ownedPartitions {
@@ -665,21 +665,21 @@ func (m *model) checkIndexes() {
 			}
 		}
 	}
-	if staying != x.activeCount || lost != x.disconnectedCount {
-		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.activeCount, x.disconnectedCount)
+	if staying != x.activeMemberCount || lost != x.disconnectedMemberCount {
+		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.activeMemberCount, x.disconnectedMemberCount)
 	}
 	noticed := 0
-	for p := range x.allParts() {
+	for p := range x.allPartitions() {
 		if p.owner != 0 && !p.isForcedRevokeCopy {
 			owned--
 		}
-		if (p.pendingNotice.NoticeID != 0) != (p.heapIndex != 0) || (p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.pendingNotice.NoticeID] != p)) {
+		if (p.pendingNotice.NoticeID != 0) != (p.noticeHeapIndex != 0) || (p.noticeHeapIndex != 0 && (x.noticeTimers[p.noticeHeapIndex-1] != p || x.partitionByNoticeID[p.pendingNotice.NoticeID] != p)) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
-		noticed += min(p.heapIndex, 1)
+		noticed += min(p.noticeHeapIndex, 1)
 	}
-	if owned != 0 || noticed != len(x.noticeTimers) || noticed != len(x.notices) {
-		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.noticeTimers), len(x.notices))
+	if owned != 0 || noticed != len(x.noticeTimers) || noticed != len(x.partitionByNoticeID) {
+		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.noticeTimers), len(x.partitionByNoticeID))
 	}
 	for i := 1; i < len(x.noticeTimers); i++ {
 		if x.noticeTimers[i].Before(x.noticeTimers[(i-1)/2]) {
@@ -691,18 +691,18 @@ func (m *model) checkIndexes() {
 // nothingDueBefore reports whether no deadline is before at or, if some is false, whether there is none at all.
 func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 	early := func(t time.Duration) bool { return !some || t < at }
-	if t, expires := m.expiresAt(); expires && early(t) {
+	if t, expires := m.idleExpiryTime(); expires && early(t) {
 		return false
 	}
-	if m.retryAt != 0 && m.inFlight.uncommittedChanges == 0 && early(m.retryAt) {
+	if m.retryProposalAt != 0 && m.inFlightBatch.uncommittedChangeCount == 0 && early(m.retryProposalAt) {
 		return false
 	}
 	for _, mb := range m.members {
-		if !mb.leaving && early(mb.expiry()) {
+		if !mb.leaving && early(mb.removalDeadline()) {
 			return false
 		}
 	}
-	for p := range m.allParts() {
+	for p := range m.allPartitions() {
 		if p.pendingNotice.NoticeID != 0 && early(min(p.noticeDeadline, p.resendNoticeAt)) {
 			return false
 		}

@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// newNotice creates a notice for the partition's current owner, replacing any older one, and starts its timers. It does
-// not send it; see sendNotice.
-func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.NoticeKind) {
+// setPendingNotice creates a notice for the partition's current owner, replacing any older one, and starts its timers.
+// It does not send it; see sendNotice.
+func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind protocol.NoticeKind) {
 	m.dropNotice(p)
 	m.lastNoticeID++
 	p.pendingNotice = protocol.Notice{
@@ -16,7 +16,7 @@ func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.
 		MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch, OwnershipEpoch: p.ownershipEpoch,
 		MemberID: p.owner,
 	}
-	m.notices[p.pendingNotice.NoticeID] = p
+	m.partitionByNoticeID[p.pendingNotice.NoticeID] = p
 	p.noticeDeadline = now + AssignTimeout
 	if kind == protocol.NoticeRevoke {
 		p.noticeDeadline = now + m.opts.Handover + RevokeTimeout
@@ -29,7 +29,7 @@ func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.
 // Noticed returns the session of the member that an unconfirmed notice is addressed to. It returns 0 if there is no
 // such notice or the member has no connection.
 func (m *Machine) Noticed(id uint64) (session uint64) {
-	if p := m.notices[id]; p != nil {
+	if p := m.partitionByNoticeID[id]; p != nil {
 		if mb := m.member(p.owner); mb != nil {
 			session = mb.session
 		}
@@ -39,7 +39,7 @@ func (m *Machine) Noticed(id uint64) (session uint64) {
 
 func (m *Machine) dropNotice(p *partitionState) {
 	if p.pendingNotice.NoticeID != 0 {
-		delete(m.notices, p.pendingNotice.NoticeID)
+		delete(m.partitionByNoticeID, p.pendingNotice.NoticeID)
 		p.pendingNotice = protocol.Notice{}
 		m.noticeTimers.remove(p)
 	}
@@ -72,8 +72,8 @@ func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) 
 	}
 }
 
-// releasePart takes a partition from its owner, which has confirmed the REVOKE or timed out.
-func (m *Machine) releasePart(p *partitionState, fx *Effects) {
+// releasePartition takes a partition from its owner, which has confirmed the REVOKE or timed out.
+func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
 	mb := m.member(p.owner)
 	if p.isForcedRevokeCopy {
@@ -85,8 +85,8 @@ func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 		fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
 			OwnershipEpoch: p.ownershipEpoch, Graceful: true})
 	}
-	p.assignConfirmed, p.released = false, true
-	m.releasedParts = append(m.releasedParts, p)
+	p.assignConfirmed, p.releasedByOwner = false, true
+	m.releasedPartitions = append(m.releasedPartitions, p)
 }
 
 // forceRevoke takes a partition from an owner that has not confirmed the REVOKE in time. A stand-in keeps resending the
@@ -94,7 +94,7 @@ func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 // partition.
 func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
 	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.member(p.owner)
-	m.releasePart(p, fx)
+	m.releasePartition(p, fx)
 	if mb == nil {
 		return
 	}
@@ -108,7 +108,7 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, isForcedRevokeCopy: true,
 		pendingNotice: notice, noticeDeadline: noDeadline, resendNoticeAt: now + NoticeRepeat}
 	mb.forcedRevokes[p.partition] = q
-	m.notices[notice.NoticeID] = q
+	m.partitionByNoticeID[notice.NoticeID] = q
 	m.noticeTimers.set(q)
 }
 
@@ -118,12 +118,12 @@ const noDeadline = time.Duration(1<<63 - 1)
 // handleControlAck handles a CONTROL_ACK. Unless it exactly echoes an unconfirmed notice to its sender, it only keeps
 // the member alive. Duplicates and confirmations of replaced notices are therefore harmless.
 func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
-	mb := m.bySession[ev.Session]
+	mb := m.memberBySession[ev.Session]
 	if mb == nil || mb.leaving {
 		return
 	}
 	mb.lastHeard = now
-	p := m.notices[ev.Ack.NoticeID]
+	p := m.partitionByNoticeID[ev.Ack.NoticeID]
 	if p == nil {
 		return
 	}
@@ -139,7 +139,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 		}
 		m.raiseConfirmedEpoch(mb, epoch, fx)
-		m.releasePart(p, fx)
+		m.releasePartition(p, fx)
 		m.maybePropose(fx)
 		return
 	}
@@ -166,8 +166,8 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 // raiseConfirmedEpoch records an assignment epoch that the member has confirmed. Its heartbeats with older ones are
 // stale from now on.
 func (m *Machine) raiseConfirmedEpoch(mb *member, epoch uint32, fx *Effects) {
-	if epoch > mb.confirmedEpoch {
-		mb.confirmedEpoch = epoch
+	if epoch > mb.confirmedAssignmentEpoch {
+		mb.confirmedAssignmentEpoch = epoch
 		fx.add(Effect{Kind: Confirmed, Session: mb.session, Member: mb.id, AssignmentEpoch: epoch})
 	}
 }

@@ -13,20 +13,20 @@ func (p *partitionState) nextNoticeTime() time.Duration {
 }
 
 // noticeHeap is a min-heap of the partitions with an unconfirmed notice, by nextNoticeTime and then by notice id. Each
-// partition stores its position in heapIndex.
+// partition stores its position in noticeHeapIndex.
 type noticeHeap container.Heap[*partitionState]
 
 // set inserts p, or restores the heap order after its time has changed.
 func (h *noticeHeap) set(p *partitionState) {
-	if heap := (*container.Heap[*partitionState])(h); p.heapIndex == 0 {
+	if heap := (*container.Heap[*partitionState])(h); p.noticeHeapIndex == 0 {
 		heap.Push(p)
 	} else {
-		heap.Fix(p.heapIndex - 1)
+		heap.Fix(p.noticeHeapIndex - 1)
 	}
 }
 
 func (h *noticeHeap) remove(p *partitionState) {
-	(*container.Heap[*partitionState])(h).Remove(p.heapIndex - 1)
+	(*container.Heap[*partitionState])(h).Remove(p.noticeHeapIndex - 1)
 }
 
 func (p *partitionState) Before(o *partitionState) bool {
@@ -34,4 +34,4 @@ func (p *partitionState) Before(o *partitionState) bool {
 		cmp.Compare(p.pendingNotice.NoticeID, o.pendingNotice.NoticeID)) < 0
 }
 
-func (p *partitionState) Moved(index int) { p.heapIndex = index }
+func (p *partitionState) Moved(index int) { p.noticeHeapIndex = index }

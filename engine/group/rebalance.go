@@ -12,41 +12,41 @@ import (
 // maybePropose proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
 // batch is in flight; handleCommitted calls it again.
 func (m *Machine) maybePropose(fx *Effects) {
-	if m.inFlight.uncommittedChanges > 0 || m.closed {
+	if m.inFlightBatch.uncommittedChangeCount > 0 || m.groupDeleted {
 		return
 	}
-	m.retryAt = 0
+	m.retryProposalAt = 0
 	f := changeBatch{membershipEpoch: m.membershipEpoch, assignmentEpoch: m.assignmentEpoch,
 		lastOwnershipEpoch: m.lastOwnershipEpoch, lastMemberID: m.lastMemberID}
 	m.admitJoins(&f, fx)
-	if len(f.joins) == 0 && m.unproposedLeaves == 0 && len(m.releasedParts) == 0 && !m.needsReassign {
+	if len(f.joins) == 0 && m.unproposedLeaveCount == 0 && len(m.releasedPartitions) == 0 && !m.needsReassign {
 		return
 	}
 	changes := m.addMemberChanges(&f)
-	// If only handovers are pending, tryAssignReleasedParts completes them without a pass over all partitions.
-	if len(changes) > 0 || m.needsReassign || !m.tryAssignReleasedParts(&f) {
-		m.addAssignment(&f, len(changes) > 0 || m.needsReassign)
+	// If only handovers are pending, tryAssignReleasedPartitions completes them without a pass over all partitions.
+	if len(changes) > 0 || m.needsReassign || !m.tryAssignReleasedPartitions(&f) {
+		m.addPartitionChanges(&f, len(changes) > 0 || m.needsReassign)
 	}
-	m.needsReassign, m.unproposedLeaves = false, 0
-	clear(m.releasedParts)
-	m.releasedParts = m.releasedParts[:0]
-	if len(f.partChanges) > 0 {
+	m.needsReassign, m.unproposedLeaveCount = false, 0
+	clear(m.releasedPartitions)
+	m.releasedPartitions = m.releasedPartitions[:0]
+	if len(f.partitionChanges) > 0 {
 		changes = append(changes, Change{Kind: Assigned, MembershipEpoch: f.membershipEpoch,
-			AssignmentEpoch: f.assignmentEpoch, Parts: f.partChanges})
+			AssignmentEpoch: f.assignmentEpoch, Parts: f.partitionChanges})
 	}
 	if len(changes) == 0 {
 		return
 	}
-	f.uncommittedChanges = len(changes)
-	m.inFlight = f
+	f.uncommittedChangeCount = len(changes)
+	m.inFlightBatch = f
 	fx.add(Effect{Kind: Propose, Changes: changes})
 }
 
 // addMemberChanges adds the leaving members to the batch, and gives the joining ones their ids. It returns the changes
 // for both, removals first.
 func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
-	// After a refused batch, members are still leaving although unproposedLeaves is 0, but needsReassign is set.
-	if m.unproposedLeaves > 0 || m.needsReassign {
+	// After a refused batch, members are still leaving although unproposedLeaveCount is 0, but needsReassign is set.
+	if m.unproposedLeaveCount > 0 || m.needsReassign {
 		for _, mb := range m.members {
 			if mb.leaving {
 				f.leaves = append(f.leaves, mb)
@@ -58,26 +58,26 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 	for i := range f.joins {
 		f.membershipEpoch++
 		f.lastMemberID++
-		f.joins[i].member = f.lastMemberID
+		f.joins[i].memberID = f.lastMemberID
 		changes = append(changes, Change{Kind: Joined, Member: f.lastMemberID, Session: f.joins[i].session,
 			MembershipEpoch: f.membershipEpoch})
 	}
 	return changes
 }
 
-// tryAssignReleasedParts adds changes to the batch that give each released partition to its target, under a new
+// tryAssignReleasedPartitions adds changes to the batch that give each released partition to its target, under a new
 // ownership epoch. If any of the targets is gone or leaving, it adds nothing and returns false.
-func (m *Machine) tryAssignReleasedParts(f *changeBatch) bool {
-	for _, p := range m.releasedParts {
+func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
+	for _, p := range m.releasedPartitions {
 		if mb := m.member(p.targetOwner); mb == nil || mb.leaving {
 			return false
 		}
 	}
-	slices.SortFunc(m.releasedParts, func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
-	for _, p := range m.releasedParts {
-		if p.released {
+	slices.SortFunc(m.releasedPartitions, func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
+	for _, p := range m.releasedPartitions {
+		if p.releasedByOwner {
 			f.lastOwnershipEpoch++
-			f.partChanges = append(f.partChanges,
+			f.partitionChanges = append(f.partitionChanges,
 				PartChange{Partition: p.partition, Member: p.targetOwner, OwnershipEpoch: f.lastOwnershipEpoch})
 		}
 	}
@@ -93,12 +93,12 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
 		}
-		if over := m.activeCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedCount {
+		if over := m.activeMemberCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedMemberCount {
 			for range over {
 				m.evictDisconnected(fx)
 			}
 		}
-		members := m.activeCount + len(f.joins)
+		members := m.activeMemberCount + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitionCount > MaxBroadcastAssignments {
 			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
 				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitionCount)})
@@ -126,13 +126,13 @@ func (m *Machine) evictDisconnected(fx *Effects) {
 	m.removeMember(first, protocol.CodeUnknownMember, "", false, fx)
 }
 
-// addAssignment adds the partition changes to the batch. It computes new targets if rebalance is set or a partition has
-// no eligible member, and a new ownership epoch for every partition that is unowned or released.
+// addPartitionChanges adds the partition changes to the batch. It computes new targets if rebalance is set or a
+// partition has no eligible member, and a new ownership epoch for every partition that is unowned or released.
 //
 // A joining member gets partitions only in the next batch, once its join is committed and its response is sent. If the
 // leader changed before that, the new one would find partitions owned by a member that no client knows of. For the same
 // reason, a member loaded from the log that is neither an owner nor a target gets nothing until it rejoins.
-func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
+func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 	if len(m.partitionStates) == 0 {
 		return
 	}
@@ -156,20 +156,20 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 		switch {
 		case isEligible(p.targetOwner):
 			target[i] = p.targetOwner
-		case isEligible(p.owner) && !p.released:
+		case isEligible(p.owner) && !p.releasedByOwner:
 			target[i] = p.owner
 		default:
 			rebalance = true
 		}
 	}
 	if rebalance {
-		target = m.computeTargets(eligible, target)
+		target = m.computeTargetOwners(eligible, target)
 	}
 	targetsChanged := false
 	for i, to := range target {
 		p := m.partitionStates[i]
 		change := PartChange{Partition: p.partition, Member: to}
-		if !isEligible(p.owner) || p.released {
+		if !isEligible(p.owner) || p.releasedByOwner {
 			// Nobody consumes the partition, so it gets its new owner in this batch. For one that is in use, only the
 			// target changes, and the owner gets a REVOKE after the commit.
 			f.lastOwnershipEpoch++
@@ -178,7 +178,7 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 			continue
 		}
 		targetsChanged = targetsChanged || p.targetOwner != to
-		f.partChanges = append(f.partChanges, change)
+		f.partitionChanges = append(f.partitionChanges, change)
 	}
 	if targetsChanged {
 		f.assignmentEpoch++
@@ -188,15 +188,15 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 // handleCommitted counts one committed change of the batch in flight. After the last one it applies the whole batch,
 // sends its responses and notices, and proposes the next.
 func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
-	if m.inFlight.uncommittedChanges == 0 {
+	if m.inFlightBatch.uncommittedChangeCount == 0 {
 		return
 	}
-	m.inFlight.uncommittedChanges--
-	if m.inFlight.uncommittedChanges > 0 {
+	m.inFlightBatch.uncommittedChangeCount--
+	if m.inFlightBatch.uncommittedChangeCount > 0 {
 		return
 	}
-	f := m.inFlight
-	m.inFlight = changeBatch{}
+	f := m.inFlightBatch
+	m.inFlightBatch = changeBatch{}
 	before := m.assignmentEpoch
 	m.membershipEpoch, m.assignmentEpoch, m.lastOwnershipEpoch, m.lastMemberID =
 		f.membershipEpoch, f.assignmentEpoch, f.lastOwnershipEpoch, f.lastMemberID
@@ -205,38 +205,38 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	for _, j := range f.joins {
 		joinEpoch++
 		m.addMember(now, j, joinEpoch, before, fx)
-		// The new member gets its partitions in the next batch; see addAssignment.
+		// The new member gets its partitions in the next batch; see addPartitionChanges.
 		m.needsReassign = true
 	}
-	for _, c := range f.partChanges {
+	for _, c := range f.partitionChanges {
 		p := m.partitionStates[c.Partition]
 		p.targetOwner = c.Member
 		if c.OwnershipEpoch != 0 {
 			m.setOwner(p, c.Member)
-			p.ownershipEpoch, p.assignConfirmed, p.released = c.OwnershipEpoch, false, false
+			p.ownershipEpoch, p.assignConfirmed, p.releasedByOwner = c.OwnershipEpoch, false, false
 			if m.member(c.Member).leaving {
 				// Its removal was decided while the batch was in flight.
-				p.released = true
+				p.releasedByOwner = true
 				continue
 			}
-			m.newNotice(now, p, protocol.NoticeAssign)
+			m.setPendingNotice(now, p, protocol.NoticeAssign)
 			m.sendNotice(now, p, fx)
 		}
 	}
-	m.sendRevokes(now, f.partChanges, fx)
+	m.sendRevokes(now, f.partitionChanges, fx)
 	m.maybePropose(fx)
 }
 
 // addMember creates the member for a committed join and responds to it. The member starts at the assignment epoch from
 // before the batch, and learns of later ones from its notices.
 func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignmentEpoch uint32, fx *Effects) {
-	mb := &member{id: j.member, joinEpoch: joinEpoch, consumerID: j.consumerID, confirmedEpoch: assignmentEpoch,
+	mb := &member{id: j.memberID, joinEpoch: joinEpoch, consumerID: j.consumerID, confirmedAssignmentEpoch: assignmentEpoch,
 		lastHeard: now, rejoinDeadline: now + LostTimeout}
 	m.members = append(m.members, mb)
-	m.activeCount++
-	m.disconnectedCount++
+	m.activeMemberCount++
+	m.disconnectedMemberCount++
 	m.bindSession(mb, j.session)
-	m.wakeNoLaterThan(mb.expiry())
+	m.wakeNoLaterThan(mb.removalDeadline())
 	fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch,
 		AssignmentEpoch: assignmentEpoch})
 	if j.session == 0 { // the connection has closed, so no client will ever learn this member's id
@@ -246,7 +246,7 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	if m.opts.Broadcast {
 		m.assignAllPartitionsTo(mb)
 		for _, p := range mb.ownedPartitions {
-			m.newNotice(now, p, protocol.NoticeAssign)
+			m.setPendingNotice(now, p, protocol.NoticeAssign)
 			m.sendNotice(now, p, fx)
 		}
 	}
@@ -271,7 +271,7 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 	for _, p := range m.partitionStates {
 		if gone[p.owner] {
 			m.setOwner(p, 0)
-			p.released = false
+			p.releasedByOwner = false
 		}
 		if gone[p.targetOwner] {
 			p.targetOwner = 0
@@ -285,13 +285,13 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.partitionStates[c.Partition]
-		if p.owner == 0 || p.released || p.targetOwner == 0 || p.targetOwner == p.owner {
+		if p.owner == 0 || p.releasedByOwner || p.targetOwner == 0 || p.targetOwner == p.owner {
 			continue
 		}
 		if p.pendingNotice.NoticeID != 0 && p.pendingNotice.Kind == protocol.NoticeRevoke {
 			continue
 		}
-		m.newNotice(now, p, protocol.NoticeRevoke)
+		m.setPendingNotice(now, p, protocol.NoticeRevoke)
 		if mb := m.member(p.owner); p.assignConfirmed && mb != nil && mb.session != 0 {
 			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
@@ -303,19 +303,19 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 // handleBatchRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The
 // removals remain decided, and are proposed again with the next batch, after ProposeRetry at the latest.
 func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
-	if m.inFlight.uncommittedChanges == 0 {
+	if m.inFlightBatch.uncommittedChangeCount == 0 {
 		return
 	}
-	for _, j := range m.inFlight.joins {
+	for _, j := range m.inFlightBatch.joins {
 		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeMetadataReadOnly})
 	}
-	for _, mb := range m.inFlight.leaves {
+	for _, mb := range m.inFlightBatch.leaves {
 		for _, ref := range mb.pendingLeaveRequests {
 			fx.add(Effect{Kind: Answer, Ref: ref, Code: protocol.CodeMetadataReadOnly})
 		}
 		mb.pendingLeaveRequests = nil
 	}
-	m.inFlight, m.needsReassign = changeBatch{}, true // needsReassign also proposes the removals again
-	m.retryAt = now + ProposeRetry
-	m.wakeNoLaterThan(m.retryAt)
+	m.inFlightBatch, m.needsReassign = changeBatch{}, true // needsReassign also proposes the removals again
+	m.retryProposalAt = now + ProposeRetry
+	m.wakeNoLaterThan(m.retryProposalAt)
 }

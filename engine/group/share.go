@@ -23,8 +23,9 @@ func (s Share) isSpread() bool { return s.TopicPartitions > 0 }
 // SetShare updates the Share after a spread topic has grown, which raises the default member limit.
 func (m *Machine) SetShare(s Share) { m.opts.Share = s }
 
-// computeTargets returns the member that should own each partition. eligible and previous are the arguments of Assign.
-func (m *Machine) computeTargets(eligible, previous []uint64) []uint64 {
+// computeTargetOwners returns the member that should own each partition. eligible and previous are the arguments of
+// Assign.
+func (m *Machine) computeTargetOwners(eligible, previous []uint64) []uint64 {
 	if !m.opts.Share.isSpread() {
 		return m.opts.Strategy.assign(eligible, previous)
 	}

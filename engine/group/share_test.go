@@ -32,7 +32,7 @@ func TestShare_ReplicaGroupsBalanceTheWholeTopicWhateverTheJoinOrder(t *testing.
 			total += sizes[i]
 		}
 		owned := map[uint64]int{}
-		for range 1 + rng.IntN(max(total, minMemberLimit)) {
+		for range 1 + rng.IntN(max(total, minDefaultMemberLimit)) {
 			owned[rng.Uint64()|1] = 0
 		}
 		consumers, first := slices.Sorted(maps.Keys(owned)), 0

@@ -131,7 +131,7 @@ func TestMachine_HundredMembersShareAThousandPartitions(t *testing.T) {
 	for range 20 { // heartbeats alone keep everybody, and cost no more than a tick now and then
 		h.now += 3 * time.Second
 		for _, s := range all {
-			h.step(Event{Kind: Heartbeat, Ref: h.ref(), Session: s, Member: h.m.bySession[s].id, MembershipEpoch: members, AssignmentEpoch: h.m.assignmentEpoch})
+			h.step(Event{Kind: Heartbeat, Ref: h.ref(), Session: s, Member: h.m.memberBySession[s].id, MembershipEpoch: members, AssignmentEpoch: h.m.assignmentEpoch})
 		}
 		if at, ok := h.m.Deadline(); ok && at <= h.now {
 			h.step(Event{Kind: Tick})
@@ -153,12 +153,12 @@ func benchmarkHeartbeat(b *testing.B, members int) {
 	var fx Effects
 	for s := range uint64(members) {
 		m.Step(0, &Event{Kind: Join, Session: s + 1}, &fx)
-		for m.inFlight.uncommittedChanges > 0 {
+		for m.inFlightBatch.uncommittedChangeCount > 0 {
 			m.Step(0, &Event{Kind: Committed}, &fx)
 		}
 		fx.Reset()
 	}
-	ev := Event{Kind: Heartbeat, Session: 1, Member: m.bySession[1].id, MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch}
+	ev := Event{Kind: Heartbeat, Session: 1, Member: m.memberBySession[1].id, MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch}
 	b.ReportAllocs()
 	for b.Loop() {
 		fx.Reset()

@@ -63,11 +63,12 @@ const MaxWaiting = 1024
 // protocol.CodeGroupAssignmentLimit.
 const MaxBroadcastAssignments = 1 << 16
 
-// The default member limits. A group that assigns partitions may have a member for each, and at least minMemberLimit.
+// The default member limits. A group that assigns partitions may have a member for each, and at least
+// minDefaultMemberLimit.
 const (
-	minMemberLimit       = 10
-	broadcastMemberLimit = 1000
-	sharedMemberLimit    = 10000
+	minDefaultMemberLimit = 10
+	broadcastMemberLimit  = 1000
+	sharedMemberLimit     = 10000
 )
 
 // Options configures a Machine.

@@ -18,18 +18,18 @@ var (
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.clearCursor(c)
 	c.skipTo = 0
-	c.nextExpiry = never
-	c.book.wakeHeap.set(c, never)
-	c.book.deferralHeap.set(c, never)
-	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.nextUncommitted = floor, floor+1, floor+1
-	c.lastCommitted = max(c.lastCommitted, floor)
-	if !c.book.restored {
-		c.lastCommitted = floor // the partition may have been truncated, so its previous end cannot be trusted
+	c.nextLeaseExpiry = never
+	c.book.cursorsByWakeTime.set(c, never)
+	c.book.cursorsByDeferralTime.set(c, never)
+	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.nextUncommittedDeliver = floor, floor+1, floor+1
+	c.lastCommittedSeq = max(c.lastCommittedSeq, floor)
+	if !c.book.timesAreMonotonic {
+		c.lastCommittedSeq = floor // the partition may have been truncated, so its previous end cannot be trusted
 	}
 	c.finishedSinceStart = Counts{}
-	c.started = true
-	if c.book.restored && c.pendingResets > 0 {
-		c.pendingResets--
+	c.startCommitted = true
+	if c.book.timesAreMonotonic && c.pendingStartsAndForgets > 0 {
+		c.pendingStartsAndForgets--
 	}
 	if c.Recorded() {
 		fx.markReady(c)
@@ -40,8 +40,8 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 // it opened them when it queued the item.
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.openSet, first+Sequence(count)-1
-	w.nextUncommitted = max(w.nextUncommitted, last+1)
-	if !w.clock.restored && w.countByState[deferred] > 0 {
+	w.nextUncommittedDeliver = max(w.nextUncommittedDeliver, last+1)
+	if !w.clock.timesAreMonotonic && w.countByState[deferred] > 0 {
 		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
 			if e := w.at(pos); e.state == deferred { // the leader found it due, whatever this node's clock says
 				e.dueAt = 0
@@ -54,12 +54,12 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	if first > w.nextFresh {
 		return errSequenceGap
 	}
-	if uint64(w.openCount)+uint64(last-w.nextFresh) >= maxOpen {
+	if uint64(w.openCount)+uint64(last-w.nextFresh) >= maxOpenPerCursor {
 		return errTooManyOpen
 	}
-	if !w.clock.restored {
+	if !w.clock.timesAreMonotonic {
 		// While replaying, store the messages as one run, which advances w.nextFresh past the loop below.
-		w.addRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
+		w.openFreshRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
 	}
 	for ; w.nextFresh <= last; w.nextFresh++ {
 		w.add(entry{seq: w.nextFresh, state: waiting})
@@ -98,7 +98,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 			n.Dropped++
 		}
 		c.openSet.remove(pos)
-		if e.failures > 0 {
+		if e.failedAttempts > 0 {
 			c.book.errorTexts().deleteText(c.key, e.seq)
 		}
 		if c.keyOrder != nil {
@@ -112,18 +112,18 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		} else {
 			n.Dropped += passed
 		}
-		c.advanceTo(last + 1)
+		c.advanceNextFreshTo(last + 1)
 	}
 	c.finishedSinceStart.add(n)
-	if c.book.restored {
-		c.finishedByProcess.add(n)
+	if c.book.timesAreMonotonic {
+		c.finishedByThisProcess.add(n)
 	}
 	return nil
 }
 
-// advanceTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
-func (c *Cursor) advanceTo(next Sequence) {
-	c.openSet.nextFresh, c.openSet.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
+// advanceNextFreshTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
+func (c *Cursor) advanceNextFreshTo(next Sequence) {
+	c.openSet.nextFresh, c.openSet.nextUncommittedDeliver, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
 	if next >= c.skipTo {
 		c.skipTo = 0
 	}
@@ -141,12 +141,12 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		return nil
 	}
 	e := r.openSet.at(pos)
-	if f.Failures < e.failures || (f.Failures == e.failures && e.state != failing) {
+	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing) {
 		return nil // already applied: a snapshot may be newer than the record
 	}
-	e.failures, e.reason, e.delayMs = f.Failures, f.Reason, f.DelayMs
+	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
-	case !r.openSet.clock.restored:
+	case !r.openSet.clock.timesAreMonotonic:
 		// Keep the wall-clock time. restore converts it, and checks the attempts once the options are known.
 		r.openSet.setState(pos, waiting)
 		e.dueAt = time.Duration(f.DueMs)
@@ -171,7 +171,7 @@ func (w *openSet) applyDefer(f Deferral) error {
 		return errNeverDelivered
 	}
 	pos, ok := w.findOpen(f.Sequence)
-	if !ok || w.clock.restored || w.at(pos).failures > 0 {
+	if !ok || w.clock.timesAreMonotonic || w.at(pos).failedAttempts > 0 {
 		return nil
 	}
 	w.setState(pos, deferred)
@@ -191,12 +191,12 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 		return nil
 	}
 	e := w.at(pos)
-	if e.failures == 0 {
+	if e.failedAttempts == 0 {
 		return errNoFailure
 	}
 	w.setState(pos, parked)
 	e.delivery = DeliveryID(deadLetterEnd)
-	if w.clock.restored {
+	if w.clock.timesAreMonotonic {
 		onExhausted(e)
 	}
 	return nil
@@ -205,7 +205,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 // restore converts the recorded wall-clock times to monotonic ones, rebuilds the heaps, and passes exhausted and parked
 // messages to onExhausted.
 func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
-	r.openSet.nextUncommitted = r.openSet.nextFresh
+	r.openSet.nextUncommittedDeliver = r.openSet.nextFresh
 	r.openSet.shrink()
 	r.reset()
 	for p := r.openSet.head; p != r.openSet.tail; p++ {
@@ -218,13 +218,13 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 			if remaining > 0 {
 				e.dueAt = roundUpDeadline(now + time.Duration(remaining)*time.Millisecond)
 			}
-			if e.failures > 0 && r.openSet.opts.outOfAttempts(e) {
+			if e.failedAttempts > 0 && r.openSet.opts.outOfAttempts(e) {
 				r.openSet.setState(p, exhausted)
 				onExhausted(e)
 				continue
 			}
 			if remaining == 0 { // due, and possibly delivered since, so it no longer counts as deferred
-				if e.failures > 0 {
+				if e.failedAttempts > 0 {
 					e.delayMs = 0
 				}
 				r.openSet.setState(p, waiting)

@@ -12,20 +12,20 @@ type Book struct {
 	Hosted func(group uint16, member uint64) bool
 
 	clock
-	cursors         map[packedKey]*Cursor
-	cursorsPerGroup map[uint32]int // maps have no fast path for 16-bit keys
-	cursorList      []*Cursor      // for iteration; sorted by key after compactAndSort
-	removedCount    int            // removed cursors that are still in cursorList
-	unsorted        bool           // cursorList is out of order
-	jitterSource    Source
-	capacity        *Room
-	wakeHeap        cursorHeap    // cursors by their next lease expiry, retry or review
-	deferralHeap    cursorHeap    // cursors by their next deferred message
-	pendingQueues   []*eventQueue // queues with events for the next record, oldest first
-	freeQueues      []*eventQueue
-	defaultOpts     Options
-	spanTotals      spanTotals
-	tables          [MaxTableID]Table
+	cursors               map[packedKey]*Cursor
+	cursorsPerGroup       map[uint32]int // maps have no fast path for 16-bit keys
+	cursorList            []*Cursor      // for iteration; sorted by key after compactAndSortCursors
+	removedCursorsInList  int            // removed cursors that are still in cursorList
+	cursorListUnsorted    bool           // cursorList is out of order
+	jitterSource          Source
+	capacity              *Room
+	cursorsByWakeTime     cursorHeap    // cursors by their next lease expiry, retry or review
+	cursorsByDeferralTime cursorHeap    // cursors by their next deferred message
+	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
+	freeEventQueues       []*eventQueue
+	defaultOpts           Options
+	spanTotals            spanTotals
+	tables                [MaxTableID]Table
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
 	snapshotSectionSizeHint int
 
@@ -34,15 +34,15 @@ type Book struct {
 
 // clock says how to interpret the times in a book's entries.
 type clock struct {
-	restored  bool          // Restore has run, so the times are monotonic instead of wall-clock
-	pausedFor time.Duration // how far the clock of leases and retries lags real time; see LeftOut
+	timesAreMonotonic bool          // Restore has run, so the times are monotonic instead of wall-clock
+	lagBehindRealTime time.Duration // how far the clock of leases and retries lags real time; see LeftOut
 }
 
 // dueTime returns when a waiting or deferred message is due, on the clock of leases and retries. Deferred messages
 // store their due time in real time.
 func (k *clock) dueTime(e *entry) time.Duration {
 	if e.state == deferred {
-		return e.dueAt - k.pausedFor
+		return e.dueAt - k.lagBehindRealTime
 	}
 	return e.dueAt
 }
@@ -56,7 +56,7 @@ func NewBook(source Source, room *Room) *Book {
 	return &Book{
 		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
 		jitterSource: source, capacity: room, defaultOpts: DefaultOptions(),
-		deferralHeap: cursorHeap{kind: byDeferralTime},
+		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime},
 	}
 }
 
@@ -68,21 +68,21 @@ func (b *Book) Knows(group uint16) bool { return b.cursorsPerGroup[uint32(group)
 
 // Cursors returns all cursors, sorted by key. The caller borrows the slice until the next change.
 func (b *Book) Cursors() []*Cursor {
-	b.compactAndSort()
+	b.compactAndSortCursors()
 	return b.cursorList
 }
 
-// compactAndSort drops removed cursors from cursorList and sorts it. This is done lazily, so that adding or removing
-// the cursors of a large group does not cost a pass over the list for each. Cursors are usually added in key order,
-// which needs no sort.
-func (b *Book) compactAndSort() {
-	if b.removedCount > 0 {
+// compactAndSortCursors drops removed cursors from cursorList and sorts it. This is done lazily, so that adding or
+// removing the cursors of a large group does not cost a pass over the list for each. Cursors are usually added in key
+// order, which needs no sort.
+func (b *Book) compactAndSortCursors() {
+	if b.removedCursorsInList > 0 {
 		b.cursorList = slices.DeleteFunc(b.cursorList, func(c *Cursor) bool { return c.removed })
-		b.removedCount = 0
+		b.removedCursorsInList = 0
 	}
-	if b.unsorted {
+	if b.cursorListUnsorted {
 		slices.SortFunc(b.cursorList, func(x, y *Cursor) int { return x.key.Compare(y.key) })
-		b.unsorted = false
+		b.cursorListUnsorted = false
 	}
 }
 
@@ -91,7 +91,7 @@ func (b *Book) compactAndSort() {
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
 	c.opts, c.openSet.opts = opts, opts
-	c.openSet.initialAckFloor, c.openSet.nextFresh, c.lastCommitted = floor, floor+1, floor
+	c.openSet.initialAckFloor, c.openSet.nextFresh, c.lastCommittedSeq = floor, floor+1, floor
 	c.Seek(floor)
 	return c
 }
@@ -100,18 +100,18 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // group's settings change. A new MaxAttempts is compared with a message's failures when it next fails, or at Restore.
 func (c *Cursor) Configure(opts *Options) {
 	c.opts, c.openSet.opts = opts, opts
-	if c.book.restored {
+	if c.book.timesAreMonotonic {
 		c.retries.applyNewOptions()
-		c.book.wakeHeap.set(c, 0) // the next Tick recomputes the cursor's timers
+		c.book.cursorsByWakeTime.set(c, 0) // the next Tick recomputes the cursor's timers
 	}
 }
 
 // Forget queues the removal of a cursor whose group, broadcast member or topic is deleted. The cursor delivers nothing
 // more.
 func (b *Book) Forget(c *Cursor) {
-	c.pendingResets++
+	c.pendingStartsAndForgets++
 	q := c.pendingEvents()
-	seek, floor := q.startQueued && !c.started, q.startAckFloor // a FORGET needs a START before it
+	seek, floor := q.startQueued && !c.startCommitted, q.startAckFloor // a FORGET needs a START before it
 	q.reset()
 	q.startQueued, q.startAckFloor, q.forgetQueued = seek, floor, true
 }
@@ -120,14 +120,14 @@ func (b *Book) insertCursor(k Key) *Cursor {
 	if b.Cursor(k) != nil {
 		panic("ledger: a second cursor for " + k.String()) // a bug in the host, which must check Cursor first
 	}
-	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextExpiry: never}
+	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
 	c.openSet = openSet{nextFresh: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
 		endedLeases: &b.endedLeases}
 	c.retries, c.delayed = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
 	b.cursors[k.packed()] = c
 	b.cursorsPerGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
-		b.unsorted = true
+		b.cursorListUnsorted = true
 	}
 	b.cursorList = append(b.cursorList, c)
 	return c
@@ -136,45 +136,45 @@ func (b *Book) insertCursor(k Key) *Cursor {
 func (b *Book) removeCursor(c *Cursor) {
 	b.clearCursor(c)
 	c.removed = true
-	for _, o := range []*cursorHeap{&b.wakeHeap, &b.deferralHeap, &b.capacity.active.waiters,
-		&b.capacity.deferred.waiters} {
+	for _, o := range []*cursorHeap{&b.cursorsByWakeTime, &b.cursorsByDeferralTime, &b.capacity.active.waitingCursors,
+		&b.capacity.deferred.waitingCursors} {
 		o.set(c, never)
 	}
 	if c.eventQueue != nil {
-		c.eventQueue.reset() // AppendRecord removes it from pendingQueues
+		c.eventQueue.reset() // AppendRecord removes it from pendingEventQueues
 	}
 	delete(b.cursors, c.key.packed())
 	b.cursorsPerGroup[uint32(c.key.Group)]--
 	if b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
 		delete(b.cursorsPerGroup, uint32(c.key.Group))
 	}
-	b.removedCount++
-	if b.removedCount > len(b.cursorList)/2 {
-		b.compactAndSort()
+	b.removedCursorsInList++
+	if b.removedCursorsInList > len(b.cursorList)/2 {
+		b.compactAndSortCursors()
 	}
 }
 
-func (b *Book) allocQueue(c *Cursor) *eventQueue {
+func (b *Book) allocEventQueue(c *Cursor) *eventQueue {
 	var q *eventQueue
-	if n := len(b.freeQueues); n > 0 {
-		q, b.freeQueues = b.freeQueues[n-1], b.freeQueues[:n-1]
+	if n := len(b.freeEventQueues); n > 0 {
+		q, b.freeEventQueues = b.freeEventQueues[n-1], b.freeEventQueues[:n-1]
 	} else {
 		q = new(eventQueue)
 	}
 	q.cursor = c
-	b.pendingQueues = append(b.pendingQueues, q)
+	b.pendingEventQueues = append(b.pendingEventQueues, q)
 	return q
 }
 
 // Pending reports whether any queued events have yet to be written to a record.
-func (b *Book) Pending() bool { return len(b.pendingQueues) > 0 }
+func (b *Book) Pending() bool { return len(b.pendingEventQueues) > 0 }
 
 // OnlyDelivers reports whether the queued events include no ACK and nothing else whose commit is awaited, and have
 // fewer than limit runs of deliveries. That leaves deliveries, deferrals, and most skips and SCHEDULEs, for which the
 // host may postpone the record until something else is queued.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
-	for _, q := range b.pendingQueues {
+	for _, q := range b.pendingEventQueues {
 		if len(q.acks) > 0 || q.cursor.needsPromptCommit(q) {
 			return false
 		}
@@ -188,26 +188,26 @@ func (b *Book) OnlyDelivers(limit int) bool {
 // Deferrable reports whether the commit of the queued events holds up nothing but responses to ACKs: no delivery,
 // retry, dead letter or reset.
 func (b *Book) Deferrable() bool {
-	return b.capacity.active.waiters.minKey() == never &&
-		!slices.ContainsFunc(b.pendingQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
+	return b.capacity.active.waitingCursors.minKey() == never &&
+		!slices.ContainsFunc(b.pendingEventQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
 }
 
 // AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes, or nothing if
 // there are none. The host proposes the record, and passes it to Apply once it is committed. Call AppendRecord until
 // Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
-	w := recordWriter{buf: append(dst, recordVersion1), start: len(dst), limit: len(dst) + MaxRecord, wallMs: wallMs}
+	w := recordWriter{buf: append(dst, recordVersion1), recordOffset: len(dst), maxBufBytes: len(dst) + MaxRecord, wallMs: wallMs}
 	taken := 0
-	for _, q := range b.pendingQueues {
+	for _, q := range b.pendingEventQueues {
 		if !w.drainQueue(q) {
 			break
 		}
 		taken++
 		q.cursor.eventQueue, q.cursor = nil, nil
 		q.reset()
-		b.freeQueues = append(b.freeQueues, q)
+		b.freeEventQueues = append(b.freeEventQueues, q)
 	}
-	b.pendingQueues = dropFront(b.pendingQueues, taken)
+	b.pendingEventQueues = dropFront(b.pendingEventQueues, taken)
 	if len(w.buf) == len(dst)+1 {
 		return dst
 	}
@@ -232,7 +232,7 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 			return fmt.Errorf("%w: %s item of %s: %w", ErrRecord, it.Kind, it.Key, err)
 		}
 	}
-	if b.restored {
+	if b.timesAreMonotonic {
 		b.capacity.wakeWaiters(fx)
 	}
 	return nil
@@ -279,7 +279,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		}
 		c.openSet.trimHoles()
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
-			if fx.markReady(c); b.restored {
+			if fx.markReady(c); b.timesAreMonotonic {
 				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
 			}
 		}
@@ -290,7 +290,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
-		if b.restored {
+		if b.timesAreMonotonic {
 			b.markReadyIfRetryDue(c, now, fx)
 		}
 	case KindExhausted:
@@ -314,18 +314,18 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 // Tick expires leases, and reports the cursors that have a retry or a deferred message due. It returns the time of the
 // next deadline, or a negative value if there is none.
 func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
-	for b.wakeHeap.minKey() <= now {
-		c := b.wakeHeap.items[0].cursor
+	for b.cursorsByWakeTime.minKey() <= now {
+		c := b.cursorsByWakeTime.items[0].cursor
 		c.expireLeases(now)
 		b.markReadyIfRetryDue(c, now, fx)
 	}
 	for b.nextDeferralTime() <= now {
-		b.markReadyIfRetryDue(b.deferralHeap.items[0].cursor, now, fx)
+		b.markReadyIfRetryDue(b.cursorsByDeferralTime.items[0].cursor, now, fx)
 	}
 	// A cursor that was woken earlier may not have used the free capacity, for example because it has no consumer. Wake
 	// the next ones.
 	b.capacity.wakeWaiters(fx)
-	next := b.wakeHeap.minKey()
+	next := b.cursorsByWakeTime.minKey()
 	if at, ok := b.NextReal(now); ok {
 		next = min(next, at)
 	}
@@ -357,20 +357,20 @@ func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
 // rearmTimers sets a cursor's timers to its next lease expiry, retry or review, and to its next deferred message.
 func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
 	wake, delay := c.retries.nextDeadlines(now)
-	b.wakeHeap.set(c, min(wake, max(c.nextExpiry, c.noLeaseExpiryBefore)))
-	b.deferralHeap.set(c, delay)
+	b.cursorsByWakeTime.set(c, min(wake, max(c.nextLeaseExpiry, c.noLeaseExpiryBefore)))
+	b.cursorsByDeferralTime.set(c, delay)
 }
 
 // NextTimer returns when Tick next has to check a lease, a retry or a review. That may have changed since the last
 // Tick.
 func (b *Book) NextTimer() (at time.Duration, ok bool) {
-	at = b.wakeHeap.minKey()
+	at = b.cursorsByWakeTime.minKey()
 	return at, at != never
 }
 
 // LeftOut reports real time that has passed without advancing now, as during a pause of the process. Leases and retries
 // are unaffected. Deferred messages wait by real time, so they become due that much earlier.
-func (b *Book) LeftOut(missed time.Duration) { b.pausedFor += missed }
+func (b *Book) LeftOut(missed time.Duration) { b.lagBehindRealTime += missed }
 
 // NextReal returns when Tick must be called even if the clock of leases and retries is stopped: when the next deferred
 // message is due, or a waiting cursor can be given free capacity.
@@ -384,8 +384,8 @@ func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 
 // nextDeferralTime returns when the next deferred message is due, on the clock of leases and retries.
 func (b *Book) nextDeferralTime() time.Duration {
-	if at := b.deferralHeap.minKey(); at != never {
-		return at - b.pausedFor
+	if at := b.cursorsByDeferralTime.minKey(); at != never {
+		return at - b.lagBehindRealTime
 	}
 	return never
 }
@@ -394,11 +394,11 @@ func (b *Book) nextDeferralTime() time.Duration {
 // recorded delay, measured by the wall clock but never longer than the whole delay. Exhausted and parked messages are
 // reported in fx.
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
-	b.pausedFor = 0
+	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {
 		c.retries.restore(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
 		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.markReadyIfRetryDue(c, now, fx)
 	}
-	b.restored = true
+	b.timesAreMonotonic = true
 }

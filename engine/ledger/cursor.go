@@ -19,21 +19,21 @@ type Cursor struct {
 	keyOrder   *keyChains  // nil unless a ByKey cursor has had open messages
 	eventQueue *eventQueue // events for the next record, nil if none
 
-	lastCommitted Sequence // the partition's last committed message, as the host reported it
-	skipTo        Sequence // the fresh messages below it are being skipped; 0 if none
+	lastCommittedSeq Sequence // the partition's last committed message, as the host reported it
+	skipTo           Sequence // the fresh messages below it are being skipped; 0 if none
 
-	finishedSinceStart Counts // messages finished since the last START
-	finishedByProcess  Counts // messages finished by this process; never reset
-	delivered          uint64 // deliveries made by this process
-	retried            uint64 // of those, the second and later attempts
+	finishedSinceStart    Counts // messages finished since the last START
+	finishedByThisProcess Counts // messages finished by this process; never reset
+	deliveryCount         uint64 // deliveries made by this process
+	redeliveryCount       uint64 // of those, the second and later attempts
 
-	nextExpiry          time.Duration // no lease expires before it; never if there is none
-	noLeaseExpiryBefore time.Duration // nor before this; see Drain
-	started             bool          // a START is committed
-	removed             bool          // a FORGET is committed, and the book has removed the cursor
-	openLimitHit        bool          // a fresh message waits because too many are open
-	deferLimitHit       bool          // a fresh message waits because too many are deferred
-	pendingResets       int           // STARTs and FORGETs that are queued or proposed
+	nextLeaseExpiry         time.Duration // no lease expires before it; never if there is none
+	noLeaseExpiryBefore     time.Duration // nor before this; see Drain
+	startCommitted          bool          // a START is committed
+	removed                 bool          // a FORGET is committed, and the book has removed the cursor
+	openLimitHit            bool          // a fresh message waits because too many are open
+	deferLimitHit           bool          // a fresh message waits because too many are deferred
+	pendingStartsAndForgets int           // STARTs and FORGETs that are queued or proposed
 
 	heapSlots [numHeapKinds]heapSlot
 }
@@ -75,7 +75,7 @@ func (c *Cursor) Owner() Owner { return c.openSet.owner }
 
 // Floor returns the highest sequence up to which every ACK or drop is committed.
 func (c *Cursor) Floor() Sequence {
-	oldest := c.openSet.oldest()
+	oldest := c.openSet.oldestUnfinishedSeq()
 	if c.HasSpans() {
 		oldest = min(oldest, c.delayed.spans[0].Oldest)
 	}
@@ -86,11 +86,11 @@ func (c *Cursor) Floor() Sequence {
 func (c *Cursor) Next() Sequence { return c.openSet.nextFresh }
 
 // Last returns the last committed sequence that the host reported.
-func (c *Cursor) Last() Sequence { return c.lastCommitted }
+func (c *Cursor) Last() Sequence { return c.lastCommittedSeq }
 
 // Recorded reports whether the cursor's START is committed and no Seek or Forget is pending. Otherwise nothing is
 // delivered, and events about deliveries have no effect.
-func (c *Cursor) Recorded() bool { return c.started && c.pendingResets == 0 }
+func (c *Cursor) Recorded() bool { return c.startCommitted && c.pendingStartsAndForgets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
 func (c *Cursor) InFlight() int {
@@ -100,9 +100,9 @@ func (c *Cursor) InFlight() int {
 // Stats returns the cursor's statistics.
 func (c *Cursor) Stats() Stats {
 	s := Stats{
-		Start: c.openSet.initialAckFloor, Floor: c.Floor(), Last: max(c.lastCommitted, c.openSet.nextFresh-1),
-		Counts: c.finishedSinceStart, Run: c.finishedByProcess,
-		InFlight: uint64(c.InFlight()), Delivered: c.delivered, Retried: c.retried,
+		Start: c.openSet.initialAckFloor, Floor: c.Floor(), Last: max(c.lastCommittedSeq, c.openSet.nextFresh-1),
+		Counts: c.finishedSinceStart, Run: c.finishedByThisProcess,
+		InFlight: uint64(c.InFlight()), Delivered: c.deliveryCount, Retried: c.redeliveryCount,
 	}
 	s.Depth = uint64(s.Last - s.Floor)
 	s.Unsettled = uint64(s.Last-c.openSet.nextFresh+1) + uint64(c.openSet.openCount)
@@ -115,8 +115,8 @@ func (c *Cursor) Stats() Stats {
 // NotDue returns how many delayed messages are not due yet. Unlike Stats.Deferred, it excludes those that are due and
 // only lack a consumer. If any message is deferred, it costs a pass over the open ones.
 func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
-	present := now + c.book.pausedFor
-	if !c.book.restored {
+	present := now + c.book.lagBehindRealTime
+	if !c.book.timesAreMonotonic {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
 	for pos, left := c.openSet.head, c.openSet.countByState[deferred]; left > 0; pos++ {
@@ -126,7 +126,7 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 			}
 		}
 	}
-	return n + uint64(c.openSet.countByState[addingToSpan]) + c.delayed.estimateNotDue(wallMs)
+	return n + uint64(c.openSet.countByState[addingToSpan]) + c.delayed.estimateNotDueCount(wallMs)
 }
 
 // Range is the consecutive messages from First to Last, inclusive.
@@ -157,11 +157,11 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 // Committed records that the partition's messages up to last are committed, and reports whether an idle cursor now has
 // something to deliver.
 func (c *Cursor) Committed(last Sequence) bool {
-	if last <= c.lastCommitted {
+	if last <= c.lastCommittedSeq {
 		return false
 	}
-	idle := c.openSet.nextFresh > c.lastCommitted
-	c.lastCommitted = last
+	idle := c.openSet.nextFresh > c.lastCommittedSeq
+	c.lastCommittedSeq = last
 	return idle && c.openSet.nextFresh <= last
 }
 
@@ -174,7 +174,7 @@ func (c *Cursor) Own(o Owner) {
 	c.openSet.owner = o
 	if c.noLeaseExpiryBefore != 0 { // the drain applied to the previous owner
 		c.noLeaseExpiryBefore = 0
-		c.book.wakeHeap.set(c, 0)
+		c.book.cursorsByWakeTime.set(c, 0)
 	}
 }
 
@@ -191,16 +191,16 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayed.holdsOldestOfOrderedGroup() {
 		return 0, 0, false
 	}
-	if c.retries.suspectsOnly {
+	if c.retries.offerSuspectsOnly {
 		if e := c.retries.firstSuspect(); e != nil && e.dueAt <= now {
-			return e.seq, e.failures + 1, true
+			return e.seq, e.failedAttempts + 1, true
 		}
 		return 0, 0, false
 	}
 	if e := c.retries.nextDue(now); e != nil {
-		return e.seq, e.failures + 1, true
+		return e.seq, e.failedAttempts + 1, true
 	}
-	if c.openSet.nextFresh > c.lastCommitted || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
+	if c.openSet.nextFresh > c.lastCommittedSeq || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
 		c.keyOrder.blocksNewMessages() {
 		return 0, 0, false
 	}
@@ -223,7 +223,7 @@ func (c *Cursor) wakeIfUnblocked(fx *Effects) {
 // the shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
 // free.
 func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
-	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.activeCount(), c.opts.MaxOpen
+	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.nonDeferredCount(), c.opts.MaxOpen
 	if s == deferred {
 		count, limit = int(c.openSet.countByState[deferred]), MaxDeferred
 	}
@@ -238,8 +238,8 @@ func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 // cursor knows, it was neither delivered nor deferred. After a restart that includes messages that were in flight, or
 // whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
-	e := c.openSet.get(seq)
-	return e == nil || (e.failures == 0 && e.delayMs == 0 && e.delivery == 0)
+	e := c.openSet.openEntry(seq)
+	return e == nil || (e.failedAttempts == 0 && e.delayMs == 0 && e.delivery == 0)
 }
 
 // MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the
@@ -253,7 +253,7 @@ func (c *Cursor) MayDefer(seq Sequence) bool {
 // group. It queues a DEFER, after a placeholder DELIVER if the message is fresh.
 func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duration, wallMs uint64) {
 	ms := uint32(min(max(left.Milliseconds(), 1), maxDelayMs))
-	at := roundUpDeadline(now + c.book.pausedFor + left)
+	at := roundUpDeadline(now + c.book.lagBehindRealTime + left)
 	pos, ok := c.openSet.findOpen(seq)
 	if !ok {
 		c.openSet.openWithoutDelivering(c.pendingEvents(), deferred, 1, delivery)
@@ -278,25 +278,25 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	} else {
 		pos = c.retries.dequeue(seq)
 		e := c.openSet.at(pos)
-		if e.failures > 0 {
-			c.retried++
+		if e.failedAttempts > 0 {
+			c.redeliveryCount++
 		}
 		if c.opts.isSuspect(e) {
-			c.retries.lastSuspect = seq
-		} else if c.retries.lastSuspect == seq {
-			c.retries.lastSuspect = 0 // no longer a suspect, because the group's settings have changed
+			c.retries.lastDeliveredSuspect = seq
+		} else if c.retries.lastDeliveredSuspect == seq {
+			c.retries.lastDeliveredSuspect = 0 // no longer a suspect, because the group's settings have changed
 		}
 		e.delivery, e.dueAt = delivery, until
 		c.openSet.setState(pos, leased)
 		c.book.rearmTimers(c, now)
 	}
 	if c.opts.Shared {
-		c.openSet.setHolder(pos, c.openSet.owner.Member)
+		c.openSet.setLeaseHolder(pos, c.openSet.owner.Member)
 	}
-	c.delivered++
-	if until < c.nextExpiry {
-		c.nextExpiry = until
-		c.book.wakeHeap.lowerKey(c, until)
+	c.deliveryCount++
+	if until < c.nextLeaseExpiry {
+		c.nextLeaseExpiry = until
+		c.book.cursorsByWakeTime.lowerKey(c, until)
 	}
 	c.pendingEvents().addDeliver(seq, delivery, c.openSet.owner)
 }
@@ -335,7 +335,7 @@ func (c *Cursor) Ack(
 	c.pendingEvents().addAck(seq)
 	if c.keyOrder != nil && mutant.Is("key-released-early") {
 		c.keyOrder.finishAndUnblockNext(seq, now)
-		c.book.wakeHeap.set(c, 0)
+		c.book.cursorsByWakeTime.set(c, 0)
 	}
 	return Settling
 }
@@ -465,7 +465,7 @@ func (c *Cursor) Drop(seq Sequence) bool {
 // Ended reports whether seq, which the cursor has opened, will not be retried: it is finished, being dropped or out of
 // attempts.
 func (c *Cursor) Ended(seq Sequence) bool {
-	e := c.openSet.get(seq)
+	e := c.openSet.openEntry(seq)
 	if e == nil {
 		return true
 	}
@@ -503,12 +503,12 @@ func (c *Cursor) Skip(first Sequence) {
 // Discard drops an open message that retention has removed while it waits for a retry, its delay or its key.
 func (c *Cursor) Discard(seq Sequence) bool {
 	pos, ok := c.openSet.find(seq)
-	if !ok || !c.Recorded() || !c.openSet.at(pos).state.idle() {
+	if !ok || !c.Recorded() || !c.openSet.at(pos).state.awaitsDelivery() {
 		return false
 	}
 	c.openSet.setState(pos, dropping)
 	c.pendingEvents().addDrop(seq, 1)
-	c.book.wakeHeap.set(c, 0) // the cursor's timer may have been set for this message
+	c.book.cursorsByWakeTime.set(c, 0) // the cursor's timer may have been set for this message
 	return true
 }
 
@@ -516,13 +516,13 @@ func (c *Cursor) Discard(seq Sequence) bool {
 // being dead-lettered stay open, so the host repeats the call until Expired reports true.
 func (c *Cursor) Expire(first Sequence) {
 	for pos := c.openSet.head; pos != c.openSet.tail && c.openSet.at(pos).seq < first; pos++ {
-		if c.openSet.at(pos).state.idle() {
+		if c.openSet.at(pos).state.awaitsDelivery() {
 			c.Discard(c.openSet.at(pos).seq)
 		}
 	}
 	// Drop the spans that end before first. A span that is still growing, is firing, or extends further is corrected
 	// when it next fires.
-	for _, s := range c.delayed.spans[:c.delayed.searchIndex(first)] {
+	for _, s := range c.delayed.spans[:c.delayed.indexAtOrAfter(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
 		}
@@ -535,7 +535,7 @@ func (c *Cursor) Expire(first Sequence) {
 func (c *Cursor) Seek(floor Sequence) {
 	q := c.pendingEvents()
 	if !q.startQueued {
-		c.pendingResets++
+		c.pendingStartsAndForgets++
 	}
 	q.reset()
 	q.startQueued, q.startAckFloor = true, floor
@@ -545,7 +545,7 @@ func (c *Cursor) Seek(floor Sequence) {
 // reset to last, or to its floor if that is lower, so acknowledged messages above the floor are delivered again.
 func (c *Cursor) Truncate(last Sequence) {
 	last = min(last, c.Floor())
-	c.lastCommitted = last
+	c.lastCommittedSeq = last
 	c.Seek(last)
 }
 
@@ -554,12 +554,12 @@ func (c *Cursor) Truncate(last Sequence) {
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	pos, ok := c.openSet.find(seq)
 	if !ok || !c.openSet.at(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
-		seq >= c.openSet.nextUncommitted {
+		seq >= c.openSet.nextUncommittedDeliver {
 		return false
 	}
 	e := c.openSet.at(pos)
 	if e.state == deferred {
-		until += c.book.pausedFor
+		until += c.book.lagBehindRealTime
 	}
 	e.dueAt = roundUpDeadline(until)
 	c.retries.enqueueAs(pos, e.state)
@@ -577,7 +577,7 @@ const useGroupBackoff time.Duration = math.MinInt64
 // commit.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
 	if delay == useGroupBackoff {
-		delay = c.opts.retryDelay(int(c.openSet.at(pos).failures)+1, c.book.jitterSource)
+		delay = c.opts.retryDelay(int(c.openSet.at(pos).failedAttempts)+1, c.book.jitterSource)
 	}
 	if c.opts.MaxAge > 0 {
 		delay = min(delay, c.opts.MaxAge+time.Millisecond)
@@ -590,16 +590,16 @@ func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duratio
 	}
 	e.delivery = 0
 	c.pendingEvents().fails = append(c.pendingEvents().fails, failure{
-		seq: e.seq, failures: min(e.failures+1, maxFailures), reason: reason, delayMs: uint32(delay.Milliseconds()),
+		seq: e.seq, failedAttempts: min(e.failedAttempts+1, maxFailedAttempts), reason: reason, delayMs: uint32(delay.Milliseconds()),
 	})
 }
 
 // expireLeases fails the deliveries whose leases have expired, and frees unused memory.
 func (c *Cursor) expireLeases(now time.Duration) {
-	if now < max(c.nextExpiry, c.noLeaseExpiryBefore) {
+	if now < max(c.nextLeaseExpiry, c.noLeaseExpiryBefore) {
 		return
 	}
-	c.nextExpiry = never
+	c.nextLeaseExpiry = never
 	if c.openSet.countByState[leased] > 0 && c.Recorded() {
 		l := c.openSet.iterLeases(c.openSet.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
@@ -610,7 +610,7 @@ func (c *Cursor) expireLeases(now time.Duration) {
 			c.openSet.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
 			c.retries.enqueue(pos)
 		}
-		c.nextExpiry = c.openSet.earliestDeadline()
+		c.nextLeaseExpiry = c.openSet.earliestDeadline()
 	}
 	if c.retries.waitingCount() == 0 {
 		c.retries.reset()
@@ -624,7 +624,7 @@ func (c *Cursor) expireLeases(now time.Duration) {
 // pendingEvents returns the cursor's queue for the next record, and allocates it if there is none.
 func (c *Cursor) pendingEvents() *eventQueue {
 	if c.eventQueue == nil {
-		c.eventQueue = c.book.allocQueue(c)
+		c.eventQueue = c.book.allocEventQueue(c)
 	}
 	return c.eventQueue
 }

@@ -19,9 +19,9 @@ const (
 	MaxErrorBytes = 32 << 20
 )
 
-type errorKey [3*2 + 8]byte
+type errorTextKey [3*2 + 8]byte
 
-func errorKeyOf(k Key, seq Sequence) (key errorKey) {
+func errorTextKeyOf(k Key, seq Sequence) (key errorTextKey) {
 	binary.BigEndian.PutUint16(key[0:], k.Group)
 	binary.BigEndian.PutUint16(key[2:], k.Topic)
 	binary.BigEndian.PutUint16(key[4:], k.Partition)
@@ -46,24 +46,24 @@ func (c *Cursor) Explain(text string) {
 
 // LastError returns the last committed text of an open message, or nil. The caller may keep it.
 func (c *Cursor) LastError(seq Sequence) []byte {
-	key := errorKeyOf(c.key, seq)
+	key := errorTextKeyOf(c.key, seq)
 	text, _ := c.book.Table(ErrorTable).Get(key[:])
 	return text
 }
 
 // putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
 func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool {
-	const fixed = maxItemHeaderBytes + 4 + failBytes + 2 + 2 + len(errorKey{}) + 4
+	const fixed = maxItemHeaderBytes + 4 + failElementBytes + 2 + 2 + len(errorTextKey{}) + 4
 	n := 0
-	for ; n < len(*list) && w.countThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
+	for ; n < len(*list) && w.elementsThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
 		f := &(*list)[n]
 		w.putFailures(k, &[]failure{f.failure})
-		key := errorKeyOf(k, f.seq)
+		key := errorTextKeyOf(k, f.seq)
 		w.buf = binary.BigEndian.AppendUint16(append(w.buf, byte(KindPut), byte(ErrorTable)), uint16(len(key)))
 		w.buf = append(w.buf, key[:]...)
-		w.u32(uint32(len(f.text)))
+		w.putUint32(uint32(len(f.text)))
 		w.buf = append(w.buf, f.text...)
-		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 	}
 	if *list = dropFront(*list, n); len(*list) > 0 {
 		return false
@@ -88,14 +88,14 @@ func (t errorTexts) add(key, text []byte) {
 
 // deleteText removes the text of a message, if it has one.
 func (t errorTexts) deleteText(k Key, seq Sequence) {
-	key := errorKeyOf(k, seq)
+	key := errorTextKeyOf(k, seq)
 	t.delete(key[:])
 }
 
 // deleteCursorTexts removes the texts of a cursor's open messages.
 func (t errorTexts) deleteCursorTexts(k Key, w *window) {
 	for pos := w.head; pos != w.tail && t.Len() > 0; pos++ {
-		if e := w.at(pos); e.state != done && e.failures > 0 {
+		if e := w.at(pos); e.state != done && e.failedAttempts > 0 {
 			t.deleteText(k, e.seq)
 		}
 	}

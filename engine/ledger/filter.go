@@ -11,7 +11,7 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 	if seq != c.openSet.nextFresh {
 		return 1
 	}
-	return c.openSet.openableFreshCount(c.lastCommitted) // in an ordered group too, since none of them is delivered
+	return c.openSet.openableFreshCount(c.lastCommittedSeq) // in an ordered group too, since none of them is delivered
 }
 
 // Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
@@ -23,13 +23,13 @@ func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
 	if first != c.openSet.nextFresh {
 		c.openSet.setState(c.retries.dequeue(first), dropping)
-		c.book.wakeHeap.set(c, 0) // the next retry may need a timer
+		c.book.cursorsByWakeTime.set(c, 0) // the next retry may need a timer
 		return
 	}
 	c.openSet.openWithoutDelivering(q, dropping, count, delivery)
 }
 
-const skippedRowBytes = 3*2 + 8 + 8
+const skippedCountRowBytes = 3*2 + 8 + 8
 
 // appendSkippedCounts writes a row for each cursor that has skipped messages, in key order:
 //
@@ -45,11 +45,11 @@ func (b *Book) appendSkippedCounts(dst []byte) []byte {
 }
 
 func (b *Book) loadSkippedCounts(data []byte) error {
-	if len(data)%skippedRowBytes != 0 {
+	if len(data)%skippedCountRowBytes != 0 {
 		return errors.New("a count of skipped messages is truncated")
 	}
 	be := binary.BigEndian
-	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedRowBytes:] {
+	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedCountRowBytes:] {
 		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || skipped == 0 ||

@@ -20,7 +20,7 @@ type Kept struct {
 // spans, that takes one ADOPT per span. With ranges, it takes a placeholder DELIVER for each range and a DROP for each
 // gap, whose messages count as dropped.
 func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
-	w := recordWriter{buf: []byte{recordVersion1}, limit: math.MaxInt}
+	w := recordWriter{buf: []byte{recordVersion1}, maxBufBytes: math.MaxInt}
 	start := floor
 	switch {
 	case len(kept.Spans) > 0:
@@ -62,13 +62,13 @@ func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 
 // Untried reports whether the cursor has reached a delayed message that still waits for its first attempt.
 func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
-	if e := c.openSet.get(seq); e != nil {
-		return e.failures == 0 && (e.state.idle() || e.state == addingToSpan)
+	if e := c.openSet.openEntry(seq); e != nil {
+		return e.failedAttempts == 0 && (e.state.awaitsDelivery() || e.state == addingToSpan)
 	}
 	return c.Scheduled(seq, dueMs)
 }
 
 // Expired reports whether Expire(first) has nothing left to do. A span that reaches beyond first does not count.
 func (c *Cursor) Expired(first Sequence) bool {
-	return c.Recorded() && c.openSet.oldest() >= first && (!c.HasSpans() || c.delayed.spans[0].Last >= first)
+	return c.Recorded() && c.openSet.oldestUnfinishedSeq() >= first && (!c.HasSpans() || c.delayed.spans[0].Last >= first)
 }

@@ -26,10 +26,10 @@ const NoKey KeyHash = 0
 
 // keyChains keeps, for each key, a doubly linked list (a chain) of its open messages in sequence order.
 type keyChains struct {
-	openSet *openSet
-	retries *retryQueues
-	newest  map[KeyHash]Sequence
-	links   map[Sequence]keyLink
+	openSet        *openSet
+	retries        *retryQueues
+	newestSeqByKey map[KeyHash]Sequence
+	links          map[Sequence]keyLink
 	// The keys of the open messages in [unknownKeysFrom, unknownKeysEnd) are not known yet.
 	unknownKeysFrom, unknownKeysEnd Sequence
 }
@@ -46,15 +46,15 @@ func (k *keyChains) appendToChain(seq Sequence, key KeyHash) (first bool) {
 		return true
 	}
 	if k.links == nil {
-		k.newest, k.links = make(map[KeyHash]Sequence), make(map[Sequence]keyLink)
+		k.newestSeqByKey, k.links = make(map[KeyHash]Sequence), make(map[Sequence]keyLink)
 	}
-	prev := k.newest[key]
+	prev := k.newestSeqByKey[key]
 	if prev != 0 {
 		before := k.links[prev]
 		before.next = seq
 		k.links[prev] = before
 	}
-	k.newest[key], k.links[seq] = seq, keyLink{key: key, prev: prev}
+	k.newestSeqByKey[key], k.links[seq] = seq, keyLink{key: key, prev: prev}
 	return prev == 0
 }
 
@@ -71,9 +71,9 @@ func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 		after.prev = l.prev
 		k.links[l.next] = after
 	case l.prev != 0:
-		k.newest[l.key] = l.prev
+		k.newestSeqByKey[l.key] = l.prev
 	default:
-		delete(k.newest, l.key)
+		delete(k.newestSeqByKey, l.key)
 	}
 	if l.prev == 0 {
 		return l.next
@@ -86,7 +86,7 @@ func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 
 // AdmitRoom returns how many consecutive fresh messages Admit may open, after Peek has returned the first of them.
 func (c *Cursor) AdmitRoom() int {
-	return min(c.openSet.openableFreshCount(c.lastCommitted), MaxBehind-int(c.openSet.countByState[keyBlocked]))
+	return min(c.openSet.openableFreshCount(c.lastCommittedSeq), MaxBehind-int(c.openSet.countByState[keyBlocked]))
 }
 
 // Admit opens the next fresh message with a placeholder DELIVER, and reports whether it is deliverable, that is, not
@@ -130,7 +130,7 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 		}
 	}
 	r.waitingHeap = r.waitingHeap[:0]
-	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldest(), unknownKeysEnd: w.nextFresh}
+	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldestUnfinishedSeq(), unknownKeysEnd: w.nextFresh}
 }
 
 // Unread returns the oldest open message whose key the host has yet to supply with Learn. That includes messages that
@@ -187,7 +187,7 @@ func (c *Cursor) Waiting() int { return int(c.openSet.countByState[waiting]) }
 // The result is at least 1. If it is more, they are all on their first attempt.
 func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	for pos, _ := c.openSet.find(seq); pos != c.openSet.tail && n < limit; pos, n = pos+1, n+1 {
-		if e := c.openSet.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failures > 0 || e.delayMs > 0 {
+		if e := c.openSet.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failedAttempts > 0 || e.delayMs > 0 {
 			break
 		}
 	}
@@ -204,7 +204,7 @@ func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, deliv
 		}
 		e.delivery, e.dueAt = delivery+DeliveryID(i), until
 		r.openSet.setState(pos+i, leased)
-		r.openSet.setHolder(pos+i, r.openSet.owner.Member)
+		r.openSet.setLeaseHolder(pos+i, r.openSet.owner.Member)
 		q.addDeliver(e.seq, e.delivery, r.openSet.owner)
 	}
 }

@@ -125,7 +125,7 @@ func TestKeyOrder_DroppingMidChainUnblocksNothing(t *testing.T) {
 	b.commit()
 	b.ack(b.want(3)[0])
 	b.commit()
-	if b.wantFloor(4); len(b.c.keyOrder.newest)+len(b.c.keyOrder.links) != 0 {
+	if b.wantFloor(4); len(b.c.keyOrder.newestSeqByKey)+len(b.c.keyOrder.links) != 0 {
 		t.Fatalf("chains are left: %+v", b.c.keyOrder)
 	}
 }

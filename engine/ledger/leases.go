@@ -28,7 +28,7 @@ func (w *window) indexLease(pos uint64) {
 		m.minDelivery, m.minDeadline = min(m.minDelivery, e.delivery), min(m.minDeadline, e.dueAt)
 	}
 	m.leasedBits |= 1 << (slot % leaseBlockSize)
-	w.leaseSearchStart = min(w.leaseSearchStart, pos)
+	w.leaseSearchStartPos = min(w.leaseSearchStartPos, pos)
 }
 
 // unindexLease removes the entry at pos from its leaseBlock. The block's bounds stay as they are.
@@ -64,12 +64,12 @@ func (w *window) earliestDeadline() time.Duration {
 // gets exact bounds, so that a fruitless search is not repeated. During the iteration the caller may change the entry
 // that next has returned, and nothing else in the window.
 type leaseIter struct {
-	w           *window
-	pos, end    uint64
-	maxDelivery DeliveryID
-	maxDeadline time.Duration
-	candidates  uint64 // slots of the current block that are still to be checked
-	base        uint64 // position of the current block's slot 0
+	window            *window
+	pos, end          uint64
+	maxDelivery       DeliveryID
+	maxDeadline       time.Duration
+	uncheckedSlotBits uint64 // slots of the current block that are still to be checked
+	blockStartPos     uint64 // position of the current block's slot 0
 }
 
 // iterLeases returns an iterator over the leases before position end, and expands the runs up to there.
@@ -82,18 +82,18 @@ func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration
 
 // iterRingLeases is iterLeases for an end that is at most ringEnd.
 func (w *window) iterRingLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
-	return leaseIter{w: w, pos: max(w.head, w.leaseSearchStart), end: end, maxDelivery: delivery, maxDeadline: until}
+	return leaseIter{window: w, pos: max(w.head, w.leaseSearchStartPos), end: end, maxDelivery: delivery, maxDeadline: until}
 }
 
 // iterAllLeases returns an iterator over all leases.
 func (w *window) iterAllLeases() leaseIter { return w.iterLeases(w.tail, math.MaxUint64, never) }
 
 func (l *leaseIter) next() (pos uint64, ok bool) {
-	w := l.w
+	w := l.window
 	for {
-		for l.candidates != 0 {
-			pos := l.base + uint64(bits.TrailingZeros64(l.candidates))
-			l.candidates &= l.candidates - 1
+		for l.uncheckedSlotBits != 0 {
+			pos := l.blockStartPos + uint64(bits.TrailingZeros64(l.uncheckedSlotBits))
+			l.uncheckedSlotBits &= l.uncheckedSlotBits - 1
 			if e := w.ringEntry(pos); e.delivery <= l.maxDelivery && e.dueAt <= l.maxDeadline {
 				return pos, true
 			}
@@ -103,13 +103,13 @@ func (l *leaseIter) next() (pos uint64, ok bool) {
 		}
 		slot := l.pos & uint64(len(w.ring)-1)
 		first := slot % leaseBlockSize // the block's earlier slots may belong to the other end of the window
-		l.base = l.pos - first
-		l.pos = l.base + uint64(min(leaseBlockSize, len(w.ring)))
+		l.blockStartPos = l.pos - first
+		l.pos = l.blockStartPos + uint64(min(leaseBlockSize, len(w.ring)))
 		i := slot / leaseBlockSize
 		m := &w.leaseBlocks[i]
-		if m.leasedBits == 0 && l.base <= w.leaseSearchStart {
+		if m.leasedBits == 0 && l.blockStartPos <= w.leaseSearchStartPos {
 			// There is no lease up to here, so later searches can start after this block.
-			w.leaseSearchStart = max(w.leaseSearchStart, l.pos)
+			w.leaseSearchStartPos = max(w.leaseSearchStartPos, l.pos)
 		}
 		if m.leasedBits == 0 || !l.mayMatch(m) {
 			continue
@@ -117,9 +117,9 @@ func (l *leaseIter) next() (pos uint64, ok bool) {
 		if w.recomputeLeaseBlockBounds(i); !l.mayMatch(&w.leaseBlocks[i]) {
 			continue
 		}
-		l.candidates = w.leaseBlocks[i].leasedBits >> first << first
-		if left := l.end - l.base; left < leaseBlockSize {
-			l.candidates &= 1<<left - 1
+		l.uncheckedSlotBits = w.leaseBlocks[i].leasedBits >> first << first
+		if left := l.end - l.blockStartPos; left < leaseBlockSize {
+			l.uncheckedSlotBits &= 1<<left - 1
 		}
 	}
 }

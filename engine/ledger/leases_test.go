@@ -208,8 +208,8 @@ func TestLeases_UnleasedPrefixIsScannedOnlyOnce(t *testing.T) {
 			t.Fatalf("a lease is found at %d: %t", p, ok)
 		}
 	}
-	if w.leaseSearchStart < w.tail-leaseBlockSize {
-		t.Errorf("the next walk begins at %d of %d", w.leaseSearchStart, w.tail)
+	if w.leaseSearchStartPos < w.tail-leaseBlockSize {
+		t.Errorf("the next walk begins at %d of %d", w.leaseSearchStartPos, w.tail)
 	}
 }
 

@@ -95,15 +95,15 @@ const (
 
 // Limits that do not depend on a group's settings.
 const (
-	// maxOpen bounds Options.MaxOpen and what recovery accepts.
-	maxOpen = 1 << 20
+	// maxOpenPerCursor bounds Options.MaxOpen and what recovery accepts.
+	maxOpenPerCursor = 1 << 20
 	// MaxDeferred is how many messages of one cursor may be deferred, that is, wait in its window for their delay. At
 	// the limit, the next delayed message blocks the fresh ones. Room limits the total over all cursors.
-	MaxDeferred = maxOpen / 2
-	// maxFailures is where the count of failed attempts saturates. The protocol's attempt field has 16 bits.
-	maxFailures = 1<<16 - 2
+	MaxDeferred = maxOpenPerCursor / 2
+	// maxFailedAttempts is where the count of failed attempts saturates. The protocol's attempt field has 16 bits.
+	maxFailedAttempts = 1<<16 - 2
 	// MaxAttempts is the largest valid Options.MaxAttempts.
-	MaxAttempts = maxFailures
+	MaxAttempts = maxFailedAttempts
 	// deadlineQuantum, about 17 ms, is the granularity of deadlines. Rounding them up to it limits a cursor to one scan
 	// for expired leases per quantum, whatever the clients do.
 	deadlineQuantum = 1 << 24 * time.Nanosecond
@@ -162,8 +162,8 @@ func (o *Options) Validate() error {
 		}
 	}
 	check(o.Lease > 0, "ledger: lease %v is not positive", o.Lease)
-	check(o.MaxAttempts >= 0 && o.MaxAttempts <= maxFailures, "ledger: maximum of attempts %d is not within 0..%d",
-		o.MaxAttempts, maxFailures)
+	check(o.MaxAttempts >= 0 && o.MaxAttempts <= maxFailedAttempts, "ledger: maximum of attempts %d is not within 0..%d",
+		o.MaxAttempts, maxFailedAttempts)
 	check(len(o.Backoff) > 0, "ledger: no backoff delays")
 	for _, d := range o.Backoff {
 		check(d >= 0 && d.Milliseconds() <= maxDelayMs, "ledger: backoff delay %v is not within 0..%d ms", d,
@@ -173,7 +173,7 @@ func (o *Options) Validate() error {
 		o.JitterPercent)
 	check(o.MaxDelay > 0 && o.MaxDelay.Milliseconds() <= maxDelayMs, "ledger: maximum delay %v is not within 1..%d ms",
 		o.MaxDelay, int64(maxDelayMs))
-	check(o.MaxOpen > 0 && o.MaxOpen <= maxOpen, "ledger: open messages %d are not within 1..%d", o.MaxOpen, maxOpen)
+	check(o.MaxOpen > 0 && o.MaxOpen <= maxOpenPerCursor, "ledger: open messages %d are not within 1..%d", o.MaxOpen, maxOpenPerCursor)
 	return errors.Join(errs...)
 }
 
@@ -200,7 +200,7 @@ func (o *Options) retryDelay(failures int, src Source) time.Duration {
 
 // outOfAttempts reports whether e was rejected or has used all its attempts.
 func (o *Options) outOfAttempts(e *entry) bool {
-	return e.reason == ReasonRejected || (o.MaxAttempts > 0 && int(e.failures) >= o.MaxAttempts)
+	return e.failureReason == ReasonRejected || (o.MaxAttempts > 0 && int(e.failedAttempts) >= o.MaxAttempts)
 }
 
 // roundUpDeadline rounds t up to a multiple of deadlineQuantum.
@@ -248,9 +248,9 @@ func (fx *Effects) Reset() {
 // reportExhausted adds a message of c to Parked or Exhausted, according to its state.
 func (fx *Effects) reportExhausted(c *Cursor, e *entry) {
 	if e.state == parked {
-		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
+		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failedAttempts), e.failureReason})
 	} else {
-		fx.Exhausted = append(fx.Exhausted, Exhausted{c, e.seq, int(e.failures), e.reason})
+		fx.Exhausted = append(fx.Exhausted, Exhausted{c, e.seq, int(e.failedAttempts), e.failureReason})
 	}
 }
 

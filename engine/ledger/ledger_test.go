@@ -289,7 +289,7 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 		}
 	})
 	bad := DefaultOptions()
-	bad.MaxAttempts, bad.Lease, bad.MaxOpen = -1, 0, maxOpen+1
+	bad.MaxAttempts, bad.Lease, bad.MaxOpen = -1, 0, maxOpenPerCursor+1
 	if bad.Validate() == nil {
 		t.Fatal("impossible options pass")
 	}
@@ -602,13 +602,13 @@ func TestLedger_StaleOwnersAreRefusedByEpoch(t *testing.T) {
 func TestLedger_FailuresStopCountingAtTheirMaximum(t *testing.T) {
 	b := newCursorRig(t, func(o *Options) { o.MaxAttempts = 0 })
 	b.c.Committed(1)
-	for range maxFailures + 3 {
+	for range maxFailedAttempts + 3 {
 		d := b.take()
 		b.c.Nack(d.seq, d.id, owner.Epoch, false, true, b.now)
 		b.commit()
 		b.log = b.log[:0]
 	}
-	if d := b.take(); d.attempt != maxFailures+1 {
+	if d := b.take(); d.attempt != maxFailedAttempts+1 {
 		t.Fatalf("attempt %d", d.attempt)
 	}
 }
@@ -709,7 +709,7 @@ func TestBook_DeadlinesOfManyCursorsComeInTheirOrder(t *testing.T) {
 		book.Forget(c)
 	}
 	commit()
-	if next := book.Tick(now+time.Hour, &fx); next >= 0 || len(book.wakeHeap.items) != 0 {
+	if next := book.Tick(now+time.Hour, &fx); next >= 0 || len(book.cursorsByWakeTime.items) != 0 {
 		t.Fatalf("next deadline %v", next)
 	}
 }
@@ -893,24 +893,24 @@ func TestLedger_SecondForgetChangesNothing(t *testing.T) {
 
 func TestLedger_RecordsThatContradictHistoryAreErrors(t *testing.T) {
 	rec := func(kind Kind, body func(*recordWriter)) []byte {
-		w := recordWriter{buf: []byte{recordVersion1}, limit: 1 << 20}
+		w := recordWriter{buf: []byte{recordVersion1}, maxBufBytes: 1 << 20}
 		w.putHeader(kind, key)
 		body(&w)
 		return w.buf
 	}
 	runs := func(first uint64, count uint32) func(*recordWriter) {
-		return func(w *recordWriter) { w.u32(1); w.u64(first); w.u32(count) }
+		return func(w *recordWriter) { w.putUint32(1); w.putUint64(first); w.putUint32(count) }
 	}
-	start := rec(KindStart, func(w *recordWriter) { w.u64(0) })
+	start := rec(KindStart, func(w *recordWriter) { w.putUint64(0) })
 	deliver := func(first uint64, count uint32) []byte {
 		return rec(KindDeliver, func(w *recordWriter) {
-			w.u64(1)
-			w.u64(1)
-			w.u64(1)
-			w.u32(1)
-			w.u64(first)
-			w.u32(count)
-			w.u64(1)
+			w.putUint64(1)
+			w.putUint64(1)
+			w.putUint64(1)
+			w.putUint32(1)
+			w.putUint64(first)
+			w.putUint32(count)
+			w.putUint64(1)
 		})
 	}
 	for name, recs := range map[string][][]byte{
@@ -918,9 +918,9 @@ func TestLedger_RecordsThatContradictHistoryAreErrors(t *testing.T) {
 		"ACK of what is fresh":  {start, rec(KindAck, runs(1, 1))},
 		"ACK beyond delivery":   {start, deliver(1, 3), rec(KindAck, runs(2, 3))},
 		"DELIVER with a gap":    {start, deliver(2, 1)},
-		"too many open":         {start, deliver(1, maxOpen+1)},
+		"too many open":         {start, deliver(1, maxOpenPerCursor+1)},
 		"DROP with a gap":       {start, rec(KindDrop, runs(3, 1))},
-		"EXHAUSTED without one": {start, deliver(1, 1), rec(KindExhausted, func(w *recordWriter) { w.u64(1); w.u64(0) })},
+		"EXHAUSTED without one": {start, deliver(1, 1), rec(KindExhausted, func(w *recordWriter) { w.putUint64(1); w.putUint64(0) })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, fx := NewBook(rand.NewPCG(0, 0), nil), Effects{}

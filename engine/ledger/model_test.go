@@ -401,7 +401,7 @@ func (w *simulation) tick(d time.Duration) {
 			if m.status != sLeased || len(s.o.pendingSeeks) > 0 {
 				continue
 			}
-			switch e := s.c.openSet.get(seq); {
+			switch e := s.c.openSet.openEntry(seq); {
 			case e.state == failing && m.until <= w.now:
 				s.o.setStatus(m, sFailing)
 			case e.state == failing:
@@ -542,7 +542,7 @@ func (w *simulation) crash() {
 		s.c.Committed(s.o.last)
 		s.o.crash(s.c.Next(), w.now)
 		for seq, m := range s.o.msgs {
-			if e := s.c.openSet.get(seq); e != nil && e.state == deferred { // the crash may have lost a later DELIVER
+			if e := s.c.openSet.openEntry(seq); e != nil && e.state == deferred { // the crash may have lost a later DELIVER
 				if m.status != sWaiting || !m.deferred || m.failures > 0 {
 					w.fatalf("%v: message %d is deferred, but %+v", s.key, seq, m)
 				}
@@ -589,11 +589,11 @@ func wouldOffer(c *Cursor, now time.Duration) bool {
 	if !c.Recorded() || c.openSet.owner == (Owner{}) {
 		return false
 	}
-	if e := c.retries.nextCandidate(); e != nil && c.book.dueTime(e) <= now {
+	if e := c.retries.nextEntryToOffer(); e != nil && c.book.dueTime(e) <= now {
 		return true
 	}
-	return c.openSet.nextFresh <= c.lastCommitted && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
-		c.openSet.activeCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
+	return c.openSet.nextFresh <= c.lastCommittedSeq && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
+		c.openSet.nonDeferredCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
 }
 
 func (w *simulation) checkNumbers(s *cursorModel) {
@@ -631,7 +631,7 @@ func (w *simulation) checkNumbers(s *cursorModel) {
 		w.fatalf("%v: the ranges of what is unsettled lack %d messages", s.key, int64(st.Unsettled))
 	}
 	late := len(o.sorted(func(m *oracleMsg) bool { return m.deferred && !m.status.finished() })) // exempt from MaxOpen
-	if s.c.openSet.openCount != o.open() || s.c.openSet.activeCount() > s.opts.MaxOpen+late {
+	if s.c.openSet.openCount != o.open() || s.c.openSet.nonDeferredCount() > s.opts.MaxOpen+late {
 		w.fatalf("%v: %d open messages, want %d", s.key, s.c.openSet.openCount, o.open())
 	}
 }
@@ -668,8 +668,8 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			slot := p & uint64(len(win.ring)-1)
 			m := &win.leaseBlocks[slot/leaseBlockSize]
 			marked[slot/leaseBlockSize] |= 1 << (slot % leaseBlockSize)
-			if m.minDelivery > e.delivery || m.minDeadline > e.dueAt || (c.Recorded() && c.nextExpiry > e.dueAt) {
-				w.fatalf("%v: message %d has delivery %d until %v, its mark says %+v, the cursor %v", s.key, e.seq, e.delivery, e.dueAt, m, c.nextExpiry)
+			if m.minDelivery > e.delivery || m.minDeadline > e.dueAt || (c.Recorded() && c.nextLeaseExpiry > e.dueAt) {
+				w.fatalf("%v: message %d has delivery %d until %v, its mark says %+v, the cursor %v", s.key, e.seq, e.delivery, e.dueAt, m, c.nextLeaseExpiry)
 			}
 		}
 	}
@@ -681,7 +681,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 	if counts[done] = 0; counts != c.openSet.countByState || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.countByState[waiting]+c.openSet.countByState[deferred])+int(c.openSet.countByState[leased])+2*leaseBlockSize {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.countByState, counts, len(c.retries.waitingHeap))
 	}
-	for _, o := range []*cursorHeap{&w.book.wakeHeap, &w.book.deferralHeap, &w.room.active.waiters, &w.room.deferred.waiters} {
+	for _, o := range []*cursorHeap{&w.book.cursorsByWakeTime, &w.book.cursorsByDeferralTime, &w.room.active.waitingCursors, &w.room.deferred.waitingCursors} {
 		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || (p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1]))) {
 			w.fatalf("%v: the order %d is none at %d", s.key, o.kind, p.index)
 		}

@@ -21,7 +21,7 @@ const (
 // over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
 	w := &c.openSet
-	fresh := w.nextFresh <= c.lastCommitted
+	fresh := w.nextFresh <= c.lastCommittedSeq
 	if _, unread := c.keyOrder.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
 		return ObstacleNone, 0
 	}
@@ -90,12 +90,12 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 		if o := obstacleOf(w, e, now); first[o] == 0 {
 			first[o] = e.seq
 		}
-		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keyOrder.blocksOthers(e.seq) {
+		if failedKey == 0 && e.failedAttempts > 0 && c.Behind() > 0 && c.keyOrder.blocksOthers(e.seq) {
 			failedKey = e.seq
 		}
 	}
-	if first[ObstacleLease] == 0 && w.runs.count > 0 { // runs are in flight
-		first[ObstacleLease] = w.runs.first
+	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // runs are in flight
+		first[ObstacleLease] = w.runTail.first
 	}
 	return first, failedKey
 }

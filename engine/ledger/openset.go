@@ -6,13 +6,13 @@ import "time"
 // the shared Room and the list of ended leases consistent.
 type openSet struct {
 	window
-	countByState    [droppingParked + 1]int32 // open entries by state
-	initialAckFloor Sequence                  // the floor at which the group began
-	nextFresh       Sequence                  // the first fresh sequence
-	nextUncommitted Sequence                  // in a restored book, the lowest sequence whose DELIVER is not committed
-	owner           Owner                     // gets the new leases
-	group           uint16
-	mayHaveDeferred bool // an open message may have been deferred, even if it is due by now
+	countByState           [droppingParked + 1]int32 // open entries by state
+	initialAckFloor        Sequence                  // the floor at which the group began
+	nextFresh              Sequence                  // the first fresh sequence
+	nextUncommittedDeliver Sequence                  // in a restored book, the lowest sequence whose DELIVER is not committed
+	owner                  Owner                     // gets the new leases
+	group                  uint16
+	mayHaveDeferred        bool // an open message may have been deferred, even if it is due by now
 
 	opts        *Options
 	clock       *clock
@@ -44,7 +44,7 @@ func (w *openSet) remove(pos uint64) {
 
 // adjustStateCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
 func (w *openSet) adjustStateCount(s entryState, n int) {
-	w.capacity.quotaFor(s).open += n
+	w.capacity.quotaFor(s).openCount += n
 	w.countByState[s] += int32(n)
 	if w.countByState[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
@@ -88,24 +88,24 @@ func (w *openSet) findOwnedLease(seq Sequence, delivery DeliveryID) (pos uint64,
 	return pos, ok && w.at(pos).state == leased && w.ringEntry(pos).delivery == delivery && w.heldByOwner(pos)
 }
 
-// oldest returns the lowest sequence that is open or fresh.
-func (w *openSet) oldest() Sequence {
+// oldestUnfinishedSeq returns the lowest sequence that is open or fresh.
+func (w *openSet) oldestUnfinishedSeq() Sequence {
 	if w.openCount == 0 {
 		return w.nextFresh
 	}
 	return w.seqAt(w.head)
 }
 
-// activeCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.
-func (w *openSet) activeCount() int { return w.openCount - int(w.countByState[deferred]) }
+// nonDeferredCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.
+func (w *openSet) nonDeferredCount() int { return w.openCount - int(w.countByState[deferred]) }
 
 // remainingOpenCapacity returns how many messages may be opened at once. The caller has checked the capacity for the
 // first.
 func (w *openSet) remainingOpenCapacity() int {
 	// Each opened message raises the cursor's count and lowers the free capacity, so only half the difference is
 	// usable.
-	active, q := w.activeCount(), &w.capacity.active
-	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.limit-q.open-active)/2)))
+	active, q := w.nonDeferredCount(), &w.capacity.active
+	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
 }
 
 // openableFreshCount is remainingOpenCapacity, limited to the fresh messages up to last.
@@ -144,9 +144,9 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		verdict = Settling
 	}
 	// Acknowledge the leases that are stored as runs without expanding them.
-	for t := &w.runs; w.firstLeaseRunPos() < end && t.leases.Front().delivery <= delivery; verdict = Settling {
+	for t := &w.runTail; w.firstLeaseRunPos() < end && t.leases.Front().firstDelivery <= delivery; verdict = Settling {
 		pos := w.firstLeaseRunPos()
-		n := t.ack(min(end-1-pos, uint64(delivery-t.leases.Front().delivery)) + 1)
+		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leases.Front().firstDelivery)) + 1)
 		w.queueAcked(events(), w.seqAt(pos), int(n))
 	}
 	return verdict

@@ -32,7 +32,7 @@ type Progress struct {
 // Progress looks up a message in a restored book. It changes no message's state. A message that waits in a span is
 // reported as StageDone; use Scheduled to tell the two apart.
 func (c *Cursor) Progress(seq Sequence) Progress {
-	e := c.openSet.get(seq)
+	e := c.openSet.openEntry(seq)
 	switch {
 	case seq <= c.openSet.initialAckFloor:
 		return Progress{Stage: StageBefore}
@@ -41,14 +41,14 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	case e == nil:
 		return Progress{Stage: StageDone}
 	}
-	p := Progress{Stage: StagePending, Failures: int(e.failures), Reason: e.reason}
+	p := Progress{Stage: StagePending, Failures: int(e.failedAttempts), Reason: e.failureReason}
 	switch e.state {
 	case leased:
 		p.Stage, p.At = StageLeased, e.dueAt
 	case acking:
 		p.Stage = StageLeased
 	case failing, waiting:
-		if e.state == failing || e.failures > 0 {
+		if e.state == failing || e.failedAttempts > 0 {
 			p.Stage, p.At = StageRetrying, e.dueAt
 		}
 	case exhausted, parking, parked, droppingParked:
@@ -59,7 +59,7 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 		p.At = c.book.dueTime(e)
 	case keyBlocked:
 		p.Behind = seq < c.keyOrder.unknownKeysFrom || seq >= c.keyOrder.unknownKeysEnd
-		if e.failures > 0 {
+		if e.failedAttempts > 0 {
 			p.Stage, p.At = StageRetrying, e.dueAt
 		}
 	case addingToSpan, done:
@@ -69,4 +69,4 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 
 // Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or
 // a reset skipped them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
-func (c *Cursor) Absent() uint64 { return c.delayed.skippedByAdopt }
+func (c *Cursor) Absent() uint64 { return c.delayed.seqsSkippedByAdopt }

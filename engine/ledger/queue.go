@@ -22,10 +22,10 @@ type deliverRun struct {
 
 // failure is a queued element of a FAIL.
 type failure struct {
-	seq      Sequence
-	failures uint16
-	reason   Reason
-	delayMs  uint32
+	seq            Sequence
+	failedAttempts uint16
+	reason         Reason
+	delayMs        uint32
 }
 
 // deferral is a queued element of a DEFER.
@@ -72,7 +72,7 @@ func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 		(c.skipTo != 0 && len(q.skips) > 0) ||
 		(len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.acks) > 0 && len(c.retries.suspectHeap) > 0) ||
-		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.urgent)))
+		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))
 }
 
 func (q *eventQueue) addDeliver(seq Sequence, delivery DeliveryID, owner Owner) {

@@ -58,12 +58,12 @@ var kindNames = [...]string{
 }
 
 const (
-	itemHeaderBytes    = 1 + 3*2 // without the member
-	maxItemHeaderBytes = itemHeaderBytes + 8
-	deliverBytes       = 8 + 4 + 8
-	runBytes           = 8 + 4
-	failBytes          = 8 + 2 + 1 + 4 + 8
-	deferBytes         = 8 + 4 + 8
+	itemHeaderBytes     = 1 + 3*2 // without the member
+	maxItemHeaderBytes  = itemHeaderBytes + 8
+	deliverElementBytes = 8 + 4 + 8
+	runElementBytes     = 8 + 4
+	failElementBytes    = 8 + 2 + 1 + 4 + 8
+	deferElementBytes   = 8 + 4 + 8
 )
 
 // Item is one decoded item. Elements are read with Run, Delivery and Failure; they alias the record.
@@ -78,23 +78,23 @@ type Item struct {
 	Row          RowChange   // PUT, DELETE and TRIM, which have no Key
 	Timers       TimerChange // SCHEDULE, FIRE and ADOPT
 	// Len is the number of elements of DELIVER, ACK, DROP, FILTER, FAIL and DEFER.
-	Len      int
-	elements []byte
+	Len             int
+	encodedElements []byte
 }
 
 // Run returns element i of an ACK, DROP, FILTER or DELIVER.
 func (it *Item) Run(i int) (first Sequence, count uint32) {
-	size := runBytes
+	size := runElementBytes
 	if it.Kind == KindDeliver {
-		size = deliverBytes
+		size = deliverElementBytes
 	}
-	b := it.elements[i*size:]
+	b := it.encodedElements[i*size:]
 	return Sequence(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint32(b[8:])
 }
 
 // Delivery returns the first delivery id of element i of a DELIVER.
 func (it *Item) Delivery(i int) DeliveryID {
-	return DeliveryID(binary.BigEndian.Uint64(it.elements[i*deliverBytes+12:]))
+	return DeliveryID(binary.BigEndian.Uint64(it.encodedElements[i*deliverElementBytes+12:]))
 }
 
 // Failure is an element of a FAIL.
@@ -108,7 +108,7 @@ type Failure struct {
 
 // Failure returns element i of a FAIL.
 func (it *Item) Failure(i int) Failure {
-	b := it.elements[i*failBytes:]
+	b := it.encodedElements[i*failElementBytes:]
 	return Failure{
 		Sequence: Sequence(binary.BigEndian.Uint64(b)),
 		Failures: binary.BigEndian.Uint16(b[8:]),
@@ -127,7 +127,7 @@ type Deferral struct {
 
 // Deferral returns element i of a DEFER.
 func (it *Item) Deferral(i int) Deferral {
-	b := it.elements[i*deferBytes:]
+	b := it.encodedElements[i*deferElementBytes:]
 	return Deferral{Sequence(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint32(b[8:]),
 		binary.BigEndian.Uint64(b[12:])}
 }
@@ -212,18 +212,18 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 		}
 		it.Owner = Owner{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
-		return d.readElements(it, b[24:], deliverBytes)
+		return d.readElements(it, b[24:], deliverElementBytes)
 	case KindAck, KindDrop:
-		return d.readElements(it, b, runBytes)
+		return d.readElements(it, b, runElementBytes)
 	case KindSchedule, KindFire, KindAdopt:
 		return d.readSpanItem(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
 			return d.fail(it, "is of a newer format version than its record")
 		}
-		return d.readElements(it, b, runBytes)
+		return d.readElements(it, b, runElementBytes)
 	case KindFail:
-		return d.readElements(it, b, failBytes)
+		return d.readElements(it, b, failElementBytes)
 	case KindExhausted:
 		if len(b) < 16 {
 			return d.fail(it, "ends early")
@@ -239,7 +239,7 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 		if d.version < recordVersion3 {
 			return d.fail(it, "is of a newer format version than its record")
 		}
-		return d.readElements(it, b, deferBytes)
+		return d.readElements(it, b, deferElementBytes)
 	default:
 		return d.fail(it, "unknown kind")
 	}
@@ -262,7 +262,7 @@ func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 		return d.fail(it, "ends early")
 	}
 	it.Len = int(n)
-	it.elements, d.rest = b[:it.Len*size], b[it.Len*size:]
+	it.encodedElements, d.rest = b[:it.Len*size], b[it.Len*size:]
 	switch it.Kind {
 	case KindFail:
 		return d.checkFailures(it)
@@ -293,7 +293,7 @@ func (d *Decoder) checkFailures(it *Item) bool {
 		switch {
 		case f.Sequence <= prev || f.Sequence > maxSequence:
 			return d.fail(it, "sequences out of order")
-		case f.Failures == 0 || f.Failures > maxFailures:
+		case f.Failures == 0 || f.Failures > maxFailedAttempts:
 			return d.fail(it, "failures out of range")
 		case f.Reason < ReasonNack || f.Reason > ReasonRejected:
 			return d.fail(it, "unknown reason")
@@ -321,16 +321,16 @@ func (d *Decoder) checkDeferrals(it *Item) bool {
 // recordWriter appends items to a record until buf reaches limit bytes. The record begins with its version byte at
 // buf[start], which is raised when an item needs a newer format.
 type recordWriter struct {
-	buf    []byte
-	start  int
-	limit  int
-	wallMs uint64
+	buf          []byte
+	recordOffset int
+	maxBufBytes  int
+	wallMs       uint64
 }
 
-// countThatFit returns how many elements of the given size still fit after fixed bytes. For size 0, it returns 1 if the
-// fixed bytes fit.
-func (w *recordWriter) countThatFit(fixed, size int) int {
-	left := w.limit - len(w.buf) - fixed
+// elementsThatFit returns how many elements of the given size still fit after fixed bytes. For size 0, it returns 1 if
+// the fixed bytes fit.
+func (w *recordWriter) elementsThatFit(fixed, size int) int {
+	left := w.maxBufBytes - len(w.buf) - fixed
 	if left < 0 {
 		return 0
 	}
@@ -343,36 +343,36 @@ func (w *recordWriter) countThatFit(fixed, size int) int {
 func (w *recordWriter) putHeader(kind Kind, k Key) {
 	if k.Member != 0 {
 		kind |= memberKindFlag
-		w.buf[w.start] = max(w.buf[w.start], recordVersion2)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion2)
 	}
 	w.buf = append(w.buf, byte(kind))
 	w.buf = binary.BigEndian.AppendUint16(w.buf, k.Group)
 	w.buf = binary.BigEndian.AppendUint16(w.buf, k.Topic)
 	w.buf = binary.BigEndian.AppendUint16(w.buf, k.Partition)
 	if k.Member != 0 {
-		w.u64(k.Member)
+		w.putUint64(k.Member)
 	}
 }
 
-func (w *recordWriter) u64(v uint64) { w.buf = binary.BigEndian.AppendUint64(w.buf, v) }
-func (w *recordWriter) u32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.buf, v) }
+func (w *recordWriter) putUint64(v uint64) { w.buf = binary.BigEndian.AppendUint64(w.buf, v) }
+func (w *recordWriter) putUint32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.buf, v) }
 
 // drainQueue moves the events of q into the record, in the order in which they must be applied, and reports whether all
 // of them fit. The rest stay queued for the next record.
 func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	k, opts := q.cursor.key, q.cursor.opts
 	if q.startQueued {
-		if w.countThatFit(maxItemHeaderBytes+8+len(q.encodedKeptDelayed), 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+8+len(q.encodedKeptDelayed), 0) == 0 {
 			return false
 		}
 		w.putHeader(KindStart, k)
-		w.u64(uint64(q.startAckFloor))
+		w.putUint64(uint64(q.startAckFloor))
 		w.buf = append(w.buf, q.encodedKeptDelayed...)
-		w.buf[w.start] = max(w.buf[w.start], q.keptRecordVersion)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], q.keptRecordVersion)
 		q.startQueued = false
 	}
 	for len(q.delivers) > 0 {
-		n := w.countThatFit(maxItemHeaderBytes+28, deliverBytes)
+		n := w.elementsThatFit(maxItemHeaderBytes+28, deliverElementBytes)
 		if n == 0 {
 			return false
 		}
@@ -393,12 +393,12 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		return false
 	}
 	for len(q.exhausted) > 0 {
-		if w.countThatFit(maxItemHeaderBytes+16, 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+16, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindExhausted, k)
-		w.u64(uint64(q.exhausted[0].seq))
-		w.u64(uint64(q.exhausted[0].deadLetterEnd))
+		w.putUint64(uint64(q.exhausted[0].seq))
+		w.putUint64(uint64(q.exhausted[0].deadLetterEnd))
 		q.exhausted = dropFront(q.exhausted, 1)
 	}
 	q.drops = mergeRuns(q.drops)
@@ -406,7 +406,7 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		return false
 	}
 	if q.forgetQueued {
-		if w.countThatFit(maxItemHeaderBytes, 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindForget, k)
@@ -423,14 +423,14 @@ func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until u
 		n++
 	}
 	w.putHeader(KindDeliver, k)
-	w.u64(owner.Member)
-	w.u64(owner.Epoch)
-	w.u64(until)
-	w.u32(uint32(n))
+	w.putUint64(owner.Member)
+	w.putUint64(owner.Epoch)
+	w.putUint64(until)
+	w.putUint32(uint32(n))
 	for _, d := range (*list)[:n] {
-		w.u64(uint64(d.first))
-		w.u32(d.count)
-		w.u64(uint64(d.delivery))
+		w.putUint64(uint64(d.first))
+		w.putUint32(d.count)
+		w.putUint64(uint64(d.delivery))
 	}
 	*list = dropFront(*list, n)
 }
@@ -441,18 +441,18 @@ func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, runBytes))
+	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, runElementBytes))
 	if n == 0 {
 		return false
 	}
 	w.putHeader(kind, k)
 	if kind == KindFilter {
-		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 	}
-	w.u32(uint32(n))
+	w.putUint32(uint32(n))
 	for _, r := range (*list)[:n] {
-		w.u64(uint64(r.first))
-		w.u32(r.count)
+		w.putUint64(uint64(r.first))
+		w.putUint32(r.count)
 	}
 	*list = dropFront(*list, n)
 	return len(*list) == 0
@@ -462,19 +462,19 @@ func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, failBytes))
+	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, failElementBytes))
 	if n == 0 {
 		return false
 	}
 	slices.SortFunc(*list, func(a, b failure) int { return cmp.Compare(a.seq, b.seq) })
 	w.putHeader(KindFail, k)
-	w.u32(uint32(n))
+	w.putUint32(uint32(n))
 	for _, f := range (*list)[:n] {
-		w.u64(uint64(f.seq))
-		w.buf = binary.BigEndian.AppendUint16(w.buf, f.failures)
+		w.putUint64(uint64(f.seq))
+		w.buf = binary.BigEndian.AppendUint16(w.buf, f.failedAttempts)
 		w.buf = append(w.buf, byte(f.reason))
-		w.u32(f.delayMs)
-		w.u64(w.wallMs + uint64(f.delayMs))
+		w.putUint32(f.delayMs)
+		w.putUint64(w.wallMs + uint64(f.delayMs))
 	}
 	*list = dropFront(*list, n)
 	return len(*list) == 0
@@ -484,21 +484,21 @@ func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, deferBytes))
+	n := min(len(*list), w.elementsThatFit(maxItemHeaderBytes+4, deferElementBytes))
 	if n == 0 {
 		return false
 	}
 	slices.SortFunc(*list, func(a, b deferral) int { return cmp.Compare(a.seq, b.seq) })
 	w.putHeader(KindDefer, c.key)
-	w.buf[w.start] = max(w.buf[w.start], recordVersion3)
-	w.u32(uint32(n))
+	w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion3)
+	w.putUint32(uint32(n))
 	for _, f := range (*list)[:n] {
-		w.u64(uint64(f.seq))
-		w.u32(f.delayMs)
-		if e := c.openSet.get(f.seq); e != nil && e.state != deferred {
+		w.putUint64(uint64(f.seq))
+		w.putUint32(f.delayMs)
+		if e := c.openSet.openEntry(f.seq); e != nil && e.state != deferred {
 			f.dueMs = 0 // it was delivered meanwhile; that DELIVER precedes this item, which must not defer it again
 		}
-		w.u64(f.dueMs)
+		w.putUint64(f.dueMs)
 	}
 	*list = dropFront(*list, n)
 	return len(*list) == 0

@@ -28,8 +28,8 @@ type RowChange struct {
 // Changes builds one ledger record of changes to keyed tables. They are applied together and in order. The zero value
 // is empty. Its methods panic if a table id or a key length is out of range.
 type Changes struct {
-	buf      []byte
-	reserved [MaxTableID]tableGrowth
+	buf            []byte
+	reservedGrowth [MaxTableID]tableGrowth
 }
 
 // Put sets the value of a key, and copies both. Afterwards the value is at the very end of Bytes.
@@ -114,13 +114,13 @@ func cutKey(b []byte) (key, rest []byte, ok bool) {
 // cutRow reads key_len u16 | key | value_len u32 | value.
 func cutRow(b []byte) (key, value, rest []byte, ok bool) {
 	if key, b, ok = cutKey(b); ok {
-		value, rest, ok = cutBytes(b)
+		value, rest, ok = cutLengthPrefixed(b)
 	}
 	return key, value, rest, ok
 }
 
-// cutBytes reads length u32 | bytes.
-func cutBytes(b []byte) (value, rest []byte, ok bool) {
+// cutLengthPrefixed reads length u32 | bytes.
+func cutLengthPrefixed(b []byte) (value, rest []byte, ok bool) {
 	if len(b) < 4 || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)-4) {
 		return nil, nil, false
 	}

@@ -63,7 +63,7 @@ func TestRecord_BytesAreFrozen(t *testing.T) {
 // bookWithDeferrals is bookWithEveryKind with deferred messages.
 func bookWithDeferrals(member uint64) *Book {
 	b := bookWithEveryKind(member)
-	b.pendingQueues[0].defers = []deferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
+	b.pendingEventQueues[0].defers = []deferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
 	return b
 }
 
@@ -104,7 +104,7 @@ func TestSnapshot_OfEveryVersionIsRead(t *testing.T) {
 
 // encodeItems writes decoded items again.
 func encodeItems(t *testing.T, value []byte) []byte {
-	w := recordWriter{buf: []byte{value[0]}, limit: 1 << 30}
+	w := recordWriter{buf: []byte{value[0]}, maxBufBytes: 1 << 30}
 	var it Item
 	d := NewDecoder(value)
 	for d.Next(&it) {
@@ -116,48 +116,48 @@ func encodeItems(t *testing.T, value []byte) []byte {
 		switch it.Kind {
 		case KindPut, KindDelete, KindTrim: // above
 		case KindStart:
-			w.u64(uint64(it.Floor))
+			w.putUint64(uint64(it.Floor))
 		case KindExhausted:
-			w.u64(uint64(it.Seq))
-			w.u64(uint64(it.Letters))
+			w.putUint64(uint64(it.Seq))
+			w.putUint64(uint64(it.Letters))
 		case KindForget:
 		case KindDefer:
-			w.buf[w.start] = max(w.buf[w.start], recordVersion3)
-			w.u32(uint32(it.Len))
+			w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion3)
+			w.putUint32(uint32(it.Len))
 			for i := range it.Len {
 				f := it.Deferral(i)
-				w.u64(uint64(f.Sequence))
-				w.u32(f.DelayMs)
-				w.u64(f.DueMs)
+				w.putUint64(uint64(f.Sequence))
+				w.putUint32(f.DelayMs)
+				w.putUint64(f.DueMs)
 			}
 		case KindAdopt:
 			w.buf = it.Timers.Span.Append(w.buf)
-			w.u64(uint64(it.Timers.From))
-			w.u64(uint64(it.Timers.To))
+			w.putUint64(uint64(it.Timers.From))
+			w.putUint64(uint64(it.Timers.To))
 		case KindDeliver, KindAck, KindDrop, KindFail, KindFilter, KindSchedule, KindFire:
 			if it.Kind == KindSchedule || it.Kind == KindFire {
 				w.buf = it.Timers.Span.Append(w.buf)
 			}
 			if it.Kind == KindDeliver {
-				w.u64(it.Owner.Member)
-				w.u64(it.Owner.Epoch)
-				w.u64(it.LeaseUntilMs)
+				w.putUint64(it.Owner.Member)
+				w.putUint64(it.Owner.Epoch)
+				w.putUint64(it.LeaseUntilMs)
 			}
-			w.u32(uint32(it.Len))
+			w.putUint32(uint32(it.Len))
 			for i := range it.Len {
 				if it.Kind == KindFail {
 					f := it.Failure(i)
-					w.u64(uint64(f.Sequence))
+					w.putUint64(uint64(f.Sequence))
 					w.buf = append(w.buf, byte(f.Failures>>8), byte(f.Failures), byte(f.Reason))
-					w.u32(f.DelayMs)
-					w.u64(f.DueMs)
+					w.putUint32(f.DelayMs)
+					w.putUint64(f.DueMs)
 					continue
 				}
 				first, n := it.Run(i)
-				w.u64(uint64(first))
-				w.u32(n)
+				w.putUint64(uint64(first))
+				w.putUint32(n)
 				if it.Kind == KindDeliver {
-					w.u64(uint64(it.Delivery(i)))
+					w.putUint64(uint64(it.Delivery(i)))
 				}
 			}
 		}

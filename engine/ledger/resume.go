@@ -8,9 +8,9 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommitted && c.skipTo == 0 &&
+	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.skipTo == 0 &&
 		!c.delayed.holdsOldestOfOrderedGroup() &&
-		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommitted) {
+		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommittedSeq) {
 		if c.CloseSpan(); c.keyOrder == nil {
 			c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 		}

@@ -9,15 +9,15 @@ import (
 // retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
 // stale item in a heap, which pruneAndPeek and dropStale discard.
 type retryQueues struct {
-	openSet      *openSet
-	waitingHeap  retryHeap // failed, returned, unblocked or fired messages
-	suspectHeap  retryHeap // suspects that reached the front of waitingHeap; see also SetAside
-	deferredHeap retryHeap // deferred messages, which wait by real time
-	lastSuspect  Sequence  // the suspect that was delivered last
+	openSet              *openSet
+	waitingHeap          retryHeap // failed, returned, unblocked or fired messages
+	suspectHeap          retryHeap // suspects that reached the front of waitingHeap; see also SetAside
+	deferredHeap         retryHeap // deferred messages, which wait by real time
+	lastDeliveredSuspect Sequence  // the suspect that was delivered last
 	// retryReviewHeap holds the times at which the host checks failed messages; see Options.Review.
 	retryReviewHeap retryHeap
-	// suspectsOnly is set from SelectForSuspects to the next Select.
-	suspectsOnly bool
+	// offerSuspectsOnly is set from SelectForSuspects to the next Select.
+	offerSuspectsOnly bool
 }
 
 // waitingCount returns the number of waiting and deferred messages.
@@ -29,17 +29,17 @@ func (r *retryQueues) reset() {
 	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.retryReviewHeap = nil, nil, nil, nil
 }
 
-// nextDue returns the result of nextCandidate if it is due, or nil.
+// nextDue returns the result of nextEntryToOffer if it is due, or nil.
 func (r *retryQueues) nextDue(now time.Duration) *entry {
-	if e := r.nextCandidate(); e != nil && r.openSet.clock.dueTime(e) <= now {
+	if e := r.nextEntryToOffer(); e != nil && r.openSet.clock.dueTime(e) <= now {
 		return e
 	}
 	return nil
 }
 
-// nextCandidate returns the entry to offer next, due or not, or nil. In an ordered group only the oldest open message
-// qualifies.
-func (r *retryQueues) nextCandidate() *entry {
+// nextEntryToOffer returns the entry to offer next, due or not, or nil. In an ordered group only the oldest open
+// message qualifies.
+func (r *retryQueues) nextEntryToOffer() *entry {
 	w := r.openSet
 	if r.waitingCount() == 0 {
 		return nil
@@ -76,7 +76,7 @@ func (r *retryQueues) firstWaiting() *entry {
 // pruneAndPeek discards the stale items at the front of h, and returns the entry of the first valid one, or nil.
 func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 	for len(*h) > 0 {
-		e := r.openSet.get((*h)[0].seq)
+		e := r.openSet.openEntry((*h)[0].seq)
 		if e != nil && e.state.awaitsDueTime() && e.dueAt == (*h)[0].dueAt &&
 			(e.state == deferred) == (h == &r.deferredHeap) {
 			return e
@@ -98,7 +98,7 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 	if s == deferred {
 		h = &r.deferredHeap
 	}
-	if e.failures > 0 && r.openSet.opts.Review {
+	if e.failedAttempts > 0 && r.openSet.opts.Review {
 		r.scheduleRetryReview(e.seq)
 	}
 	if h.Push(retryItem{e.dueAt, e.seq}); len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
@@ -112,7 +112,7 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 func (r *retryQueues) dropStale(h *retryHeap) {
 	slices.SortFunc(*h, func(a, b retryItem) int { return cmp.Or(cmp.Compare(a.dueAt, b.dueAt), cmp.Compare(a.seq, b.seq)) })
 	*h = slices.DeleteFunc(slices.Compact(*h), func(x retryItem) bool {
-		e := r.openSet.get(x.seq)
+		e := r.openSet.openEntry(x.seq)
 		return e == nil || !e.state.awaitsDueTime() || e.dueAt != x.dueAt
 	})
 }
@@ -134,7 +134,7 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 // enqueueDueNow makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
 // restore rebuilds the heaps.
 func (r *retryQueues) enqueueDueNow(seq Sequence) {
-	if r.openSet.clock.restored {
+	if r.openSet.clock.timesAreMonotonic {
 		r.waitingHeap.Push(retryItem{0, seq})
 	}
 }
@@ -144,7 +144,7 @@ func (r *retryQueues) enqueueDueNow(seq Sequence) {
 func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duration) {
 	wake, delay = never, never
 	var nextRetry, nextDeferred *entry
-	switch e := r.nextCandidate(); {
+	switch e := r.nextEntryToOffer(); {
 	case !r.openSet.opts.Ordered && e != nil:
 		nextRetry, nextDeferred = r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
 	case e != nil && e.state == deferred:

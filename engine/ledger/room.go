@@ -17,25 +17,25 @@ const minOpenPerCursor = 16
 // the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with a factor of 1.)
 //
 // A Room belongs to the goroutine of its books.
-type Room struct{ active, deferred quota }
+type Room struct{ active, deferred openQuota }
 
-// quota counts and limits one kind of open messages.
-type quota struct {
-	limit, open int
-	waiters     cursorHeap // cursors that have a fresh message and no capacity for it
+// openQuota counts and limits one kind of open messages.
+type openQuota struct {
+	maxOpenCount, openCount int
+	waitingCursors          cursorHeap // cursors that have a fresh message and no capacity for it
 }
 
 // NewRoom returns a Room for limit messages of each kind. Recovery keeps all open messages, even beyond the limit.
 func NewRoom(limit int) *Room {
-	return &Room{quota{limit: limit, waiters: cursorHeap{kind: byActiveCount}},
-		quota{limit: limit, waiters: cursorHeap{kind: byDeferredCount}}}
+	return &Room{openQuota{maxOpenCount: limit, waitingCursors: cursorHeap{kind: byActiveCount}},
+		openQuota{maxOpenCount: limit, waitingCursors: cursorHeap{kind: byDeferredCount}}}
 }
 
 // Open is the number of messages that are open now.
-func (r *Room) Open() int { return r.active.open + r.deferred.open }
+func (r *Room) Open() int { return r.active.openCount + r.deferred.openCount }
 
 // quotaFor returns the quota that open messages in state s count toward.
-func (r *Room) quotaFor(s entryState) *quota {
+func (r *Room) quotaFor(s entryState) *openQuota {
 	if s == deferred {
 		return &r.deferred
 	}
@@ -53,21 +53,23 @@ func (r *Room) wakeWaiters(fx *Effects) {
 }
 
 // cursorLimit returns how many messages a cursor whose own limit is n may have open at present.
-func (q *quota) cursorLimit(n int) int { return min(n, max(minOpenPerCursor, q.limit-q.open)) }
+func (q *openQuota) cursorLimit(n int) int {
+	return min(n, max(minOpenPerCursor, q.maxOpenCount-q.openCount))
+}
 
 // addWaiter registers c, which has count messages in this quota, to be woken when it may open more.
-func (q *quota) addWaiter(c *Cursor, count int) { q.waiters.set(c, time.Duration(count)) }
+func (q *openQuota) addWaiter(c *Cursor, count int) { q.waitingCursors.set(c, time.Duration(count)) }
 
-func (q *quota) canWakeWaiter() bool {
-	return int(q.waiters.minKey()) < max(minOpenPerCursor, q.limit-q.open)
+func (q *openQuota) canWakeWaiter() bool {
+	return int(q.waitingCursors.minKey()) < max(minOpenPerCursor, q.maxOpenCount-q.openCount)
 }
 
 // wakeWaiters reports as many waiting cursors as ready as there is capacity for if each opens one message. Those with
 // the fewest open messages come first.
-func (q *quota) wakeWaiters(fx *Effects) {
-	for left := q.limit - q.open; int(q.waiters.minKey()) < max(minOpenPerCursor, left); left-- {
-		c := q.waiters.items[0].cursor
-		q.waiters.set(c, never)
+func (q *openQuota) wakeWaiters(fx *Effects) {
+	for left := q.maxOpenCount - q.openCount; int(q.waitingCursors.minKey()) < max(minOpenPerCursor, left); left-- {
+		c := q.waitingCursors.items[0].cursor
+		q.waitingCursors.set(c, never)
 		fx.markReady(c)
 	}
 }

@@ -178,7 +178,7 @@ func TestRoom_RemovedCursorsLeaveTheWaiterHeap(t *testing.T) {
 		h.book.Forget(c)
 		h.commit()
 	}
-	if n := len(h.room.active.waiters.items); n > 1 {
+	if n := len(h.room.active.waitingCursors.items); n > 1 {
 		t.Errorf("%d cursors that are gone are kept", n)
 	}
 }

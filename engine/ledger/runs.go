@@ -7,21 +7,21 @@ func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
-	return c.openSet.openableFreshCount(c.lastCommitted)
+	return c.openSet.openableFreshCount(c.lastCommittedSeq)
 }
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runs.count > 0)) {
+	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runTail.messageCount > 0)) {
 		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
 		// it would expand them.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
-		c.openSet.addRun(leased, leaseRun{uint64(count), delivery, until})
-		c.delivered += uint64(count)
-		if until < c.nextExpiry {
-			c.nextExpiry = until
-			c.book.wakeHeap.lowerKey(c, until)
+		c.openSet.openFreshRun(leased, leaseRun{uint64(count), delivery, until})
+		c.deliveryCount += uint64(count)
+		if until < c.nextLeaseExpiry {
+			c.nextLeaseExpiry = until
+			c.book.cursorsByWakeTime.lowerKey(c, until)
 		}
 		q.addDeliver(first, delivery, c.openSet.owner)
 		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
@@ -30,7 +30,7 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	if first < c.openSet.nextFresh && count > 1 {
 		// Admitted messages have entries already. The last one goes through Take, which sets the timers.
 		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
-		c.delivered += uint64(count - 1)
+		c.deliveryCount += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
 	}
@@ -73,8 +73,8 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		m.leasedBits &^= mask
 		n += i
 	}
-	for t := &w.runs; n < count && t.leases.Len() > 0; n += int(t.ack(uint64(count - n))) {
-		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
+	for t := &w.runTail; n < count && t.leases.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
+		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leases.Front().firstDelivery != delivery+DeliveryID(n) {
 			break
 		}
 	}
@@ -91,7 +91,7 @@ func (w *openSet) removeAckedPrefix(first, last Sequence) int {
 	for w.head < end {
 		entries, _, _ := w.leaseBlockEntries(w.head, end)
 		i := 0
-		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
+		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failedAttempts == 0 {
 			i++
 		}
 		w.head += uint64(i)
@@ -100,7 +100,7 @@ func (w *openSet) removeAckedPrefix(first, last Sequence) int {
 		}
 	}
 	n := int(w.head - start)
-	w.leaseSearchStart, w.openCount = max(w.leaseSearchStart, w.head), w.openCount-n
+	w.leaseSearchStartPos, w.openCount = max(w.leaseSearchStartPos, w.head), w.openCount-n
 	w.adjustStateCount(acking, -n)
 	return n
 }

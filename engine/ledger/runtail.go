@@ -13,8 +13,8 @@ import (
 //	head            ringEnd       firstLeaseRunPos             tail
 //	| ring entries  | unleased    | lease run | lease run | ... |
 type runTail struct {
-	first Sequence
-	count uint64
+	first        Sequence
+	messageCount uint64
 	// unleasedPrefixLen counts the leading messages without a lease. Their state is acking, or waiting before Restore.
 	unleasedPrefixLen uint64
 	unleasedState     entryState
@@ -23,33 +23,33 @@ type runTail struct {
 
 // leaseRun is one lease of messages with consecutive delivery ids.
 type leaseRun struct {
-	count    uint64
-	delivery DeliveryID
-	until    time.Duration
+	count         uint64
+	firstDelivery DeliveryID
+	deadline      time.Duration
 }
 
 // ringEnd returns the first position without an entry.
-func (w *window) ringEnd() uint64 { return w.tail - w.runs.count }
+func (w *window) ringEnd() uint64 { return w.tail - w.runTail.messageCount }
 
 // firstLeaseRunPos returns the position of the first lease run.
-func (w *window) firstLeaseRunPos() uint64 { return w.ringEnd() + w.runs.unleasedPrefixLen }
+func (w *window) firstLeaseRunPos() uint64 { return w.ringEnd() + w.runTail.unleasedPrefixLen }
 
 // seqAt returns the sequence at pos without expanding a run.
 func (w *window) seqAt(pos uint64) Sequence {
 	if end := w.ringEnd(); pos >= end {
-		return w.runs.first + Sequence(pos-end)
+		return w.runTail.first + Sequence(pos-end)
 	}
 	return w.ringEntry(pos).seq
 }
 
 // expandRuns converts the runs that begin at or before pos into ring entries.
 func (w *window) expandRuns(pos uint64) {
-	for t := &w.runs; t.count > 0 && w.ringEnd() <= pos; {
+	for t := &w.runTail; t.messageCount > 0 && w.ringEnd() <= pos; {
 		r, s, step := leaseRun{count: t.unleasedPrefixLen}, t.unleasedState, DeliveryID(0)
 		if t.unleasedPrefixLen == 0 {
 			r, s, step = t.leases.Take(), leased, 1
 		}
-		if r.count == 0 || r.count > t.count {
+		if r.count == 0 || r.count > t.messageCount {
 			panic("ledger: the runs of a window do not add up to its messages")
 		}
 		w.reserve(int(r.count))
@@ -57,8 +57,8 @@ func (w *window) expandRuns(pos uint64) {
 		for from, end := w.ringEnd(), w.ringEnd()+r.count; from < end; {
 			entries, m, mask := w.leaseBlockEntries(from, end)
 			for i := range entries {
-				entries[i] = entry{seq: seq, delivery: r.delivery, dueAt: r.until, state: s}
-				seq, r.delivery = seq+1, r.delivery+step
+				entries[i] = entry{seq: seq, delivery: r.firstDelivery, dueAt: r.deadline, state: s}
+				seq, r.firstDelivery = seq+1, r.firstDelivery+step
 			}
 			if s == leased {
 				w.indexLease(from) // the first entry has the lowest delivery id, so it sets the block's bounds
@@ -66,14 +66,14 @@ func (w *window) expandRuns(pos uint64) {
 			}
 			from += uint64(len(entries))
 		}
-		t.first, t.count, t.unleasedPrefixLen = seq, t.count-r.count, 0
+		t.first, t.messageCount, t.unleasedPrefixLen = seq, t.messageCount-r.count, 0
 	}
 }
 
-// addRun opens the next r.count fresh messages as leased or, before Restore, as waiting.
-func (w *openSet) addRun(s entryState, r leaseRun) {
-	t := &w.runs
-	if t.first+Sequence(t.count) != w.nextFresh { // the new run does not directly follow the existing ones
+// openFreshRun opens the next r.count fresh messages as leased or, before Restore, as waiting.
+func (w *openSet) openFreshRun(s entryState, r leaseRun) {
+	t := &w.runTail
+	if t.first+Sequence(t.messageCount) != w.nextFresh { // the new run does not directly follow the existing ones
 		w.expandRuns(w.tail)
 		t.first = w.nextFresh
 	}
@@ -82,16 +82,16 @@ func (w *openSet) addRun(s entryState, r leaseRun) {
 	} else {
 		t.unleasedPrefixLen, t.unleasedState = t.unleasedPrefixLen+r.count, s
 	}
-	t.count, w.tail, w.nextFresh = t.count+r.count, w.tail+r.count, w.nextFresh+Sequence(r.count)
+	t.messageCount, w.tail, w.nextFresh = t.messageCount+r.count, w.tail+r.count, w.nextFresh+Sequence(r.count)
 	w.openCount += int(r.count)
 	w.adjustStateCount(s, int(r.count))
 }
 
-// ack acknowledges up to limit messages of the first lease run, and returns their number.
-func (t *runTail) ack(limit uint64) uint64 {
+// ackFromFirstLeaseRun acknowledges up to limit messages of the first lease run, and returns their number.
+func (t *runTail) ackFromFirstLeaseRun(limit uint64) uint64 {
 	r := t.leases.Front()
 	n := min(limit, r.count)
-	r.count, r.delivery = r.count-n, r.delivery+DeliveryID(n)
+	r.count, r.firstDelivery = r.count-n, r.firstDelivery+DeliveryID(n)
 	if r.count == 0 {
 		t.leases.Take()
 	}
@@ -102,12 +102,12 @@ func (t *runTail) ack(limit uint64) uint64 {
 // removeUnleasedRunPrefix removes the unleased messages from first to last at the front of the runs, and returns their
 // number.
 func (w *openSet) removeUnleasedRunPrefix(first, last Sequence) uint64 {
-	t := &w.runs
+	t := &w.runTail
 	if t.unleasedPrefixLen == 0 || t.first < first || t.first > last {
 		return 0
 	}
 	n := min(t.unleasedPrefixLen, uint64(last-t.first)+1)
-	t.first, t.count, t.unleasedPrefixLen = t.first+Sequence(n), t.count-n, t.unleasedPrefixLen-n
+	t.first, t.messageCount, t.unleasedPrefixLen = t.first+Sequence(n), t.messageCount-n, t.unleasedPrefixLen-n
 	w.tail, w.openCount = w.tail-n, w.openCount-int(n)
 	w.adjustStateCount(t.unleasedState, -int(n))
 	return n

@@ -14,9 +14,9 @@ import (
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
 func openEntries(c *Cursor) (list []entry) {
 	w := c.openSet.window
-	w.ring, w.leaseBlocks, w.runs.leases = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
-	for i := range c.openSet.runs.leases.Len() {
-		w.runs.leases.Push(*c.openSet.runs.leases.At(i))
+	w.ring, w.leaseBlocks, w.runTail.leases = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
+	for i := range c.openSet.runTail.leases.Len() {
+		w.runTail.leases.Push(*c.openSet.runTail.leases.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		e := *w.at(pos)

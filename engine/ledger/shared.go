@@ -8,7 +8,7 @@ import "iter"
 
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
 // ends no lease.
-func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.suspectsOnly = o, false }
+func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, false }
 
 // heldByOwner reports whether the lease at pos belongs to the current owner.
 func (w *openSet) heldByOwner(pos uint64) bool { return w.leaseHolder(pos) == w.owner.Member }
@@ -16,7 +16,7 @@ func (w *openSet) heldByOwner(pos uint64) bool { return w.leaseHolder(pos) == w.
 // leaseHolder returns the member that holds the lease at pos.
 func (w *openSet) leaseHolder(pos uint64) uint64 {
 	if w.opts.Shared {
-		return w.holder(pos)
+		return w.storedLeaseHolder(pos)
 	}
 	return w.owner.Member
 }
@@ -33,21 +33,21 @@ func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
 func (c *Cursor) Holders() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		l := c.openSet.iterAllLeases()
-		for pos, ok := l.next(); ok && yield(c.openSet.holder(pos)); {
+		for pos, ok := l.next(); ok && yield(c.openSet.storedLeaseHolder(pos)); {
 			pos, ok = l.next()
 		}
 	}
 }
 
-// setHolder records the member that the entry at pos is leased to.
-func (w *window) setHolder(pos, member uint64) {
+// setLeaseHolder records the member that the entry at pos is leased to.
+func (w *window) setLeaseHolder(pos, member uint64) {
 	if w.leaseHolders == nil {
 		w.leaseHolders = make([]uint64, len(w.ring))
 	}
 	w.leaseHolders[pos&uint64(len(w.ring)-1)] = member
 }
 
-func (w *window) holder(pos uint64) uint64 {
+func (w *window) storedLeaseHolder(pos uint64) uint64 {
 	if w.leaseHolders == nil {
 		return 0
 	}

@@ -38,7 +38,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
 		version = 3
 	}
-	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.started && c.openSet.scanForDeferred() }) {
+	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.startCommitted && c.openSet.scanForDeferred() }) {
 		version = snapshotVersion4
 	}
 	sectionData := b.appendSections(make([]byte, 0, b.snapshotSectionSizeHint))
@@ -51,10 +51,10 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	dst = binary.BigEndian.AppendUint32(dst, 0)
 	n := uint32(0)
 	for _, c := range all {
-		if !b.restored {
+		if !b.timesAreMonotonic {
 			c.openSet.shrink() // a restored book does this in expireLeases
 		}
-		if !c.started {
+		if !c.startCommitted {
 			continue
 		}
 		n++
@@ -65,7 +65,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 			dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
 		}
 		dst = binary.BigEndian.AppendUint64(dst, uint64(c.openSet.initialAckFloor))
-		next := c.openSet.committedNext()
+		next := c.openSet.firstUncommittedDeliver()
 		dst = binary.BigEndian.AppendUint64(dst, uint64(next))
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Acked)
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Dropped)
@@ -83,10 +83,10 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	return append(dst, sectionData...)
 }
 
-// committedNext returns the lowest sequence whose DELIVER is not committed.
-func (w *openSet) committedNext() Sequence {
-	if w.clock.restored {
-		return w.nextUncommitted
+// firstUncommittedDeliver returns the lowest sequence whose DELIVER is not committed.
+func (w *openSet) firstUncommittedDeliver() Sequence {
+	if w.clock.timesAreMonotonic {
+		return w.nextUncommittedDeliver
 	}
 	return w.nextFresh
 }
@@ -98,7 +98,7 @@ func (w *openSet) scanForDeferred() bool {
 	if !w.mayHaveDeferred {
 		return false
 	}
-	next := w.committedNext()
+	next := w.firstUncommittedDeliver()
 	for p := w.head; p != w.tail && w.at(p).seq < next; p++ {
 		if w.at(p).wasDeferred() {
 			return true
@@ -110,7 +110,7 @@ func (w *openSet) scanForDeferred() bool {
 // appendTo appends the entry in the snapshot format, with its due time converted to the wall clock.
 func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.seq))
-	dst = binary.BigEndian.AppendUint16(dst, e.failures)
+	dst = binary.BigEndian.AppendUint16(dst, e.failedAttempts)
 	var (
 		reason, isParked   byte
 		delayMs            uint32
@@ -119,16 +119,16 @@ func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64)
 	switch {
 	case e.state != deferred && e.wasDeferred():
 		delayMs = e.delayMs
-	case e.state == deferred || (e.state.idle() && e.failures > 0):
+	case e.state == deferred || (e.state.awaitsDelivery() && e.failedAttempts > 0):
 		delayMs, due = e.delayMs, wallMs
-		if !k.restored {
+		if !k.timesAreMonotonic {
 			due = uint64(e.dueAt)
 		} else if at := k.dueTime(e); at > now {
 			due += uint64((at - now).Milliseconds())
 		}
 	}
-	if e.failures > 0 {
-		reason = byte(e.reason)
+	if e.failedAttempts > 0 {
+		reason = byte(e.failureReason)
 		if e.state == parked || e.state == droppingParked {
 			isParked, deadLetterEnd = 1, uint64(e.delivery)
 		}
@@ -182,7 +182,7 @@ func (b *Book) Load(data []byte) error {
 		if data, err = c.openSet.load(data, version, &c.finishedSinceStart); err != nil {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
-		c.started, c.lastCommitted = true, c.openSet.nextFresh-1
+		c.startCommitted, c.lastCommittedSeq = true, c.openSet.nextFresh-1
 	}
 	if version == NewestSnapshotVersion {
 		var err error
@@ -216,7 +216,7 @@ func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
 	switch {
 	case w.nextFresh == 0 || w.nextFresh > maxSequence || w.initialAckFloor >= w.nextFresh:
 		return nil, fmt.Errorf("positions %d and %d out of range", w.initialAckFloor, w.nextFresh)
-	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntryBytes:
+	case open > maxOpenPerCursor || uint64(open) > uint64(len(data))/snapshotEntryBytes:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(w.nextFresh) || n.Dropped > uint64(w.nextFresh) ||
 		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.nextFresh-w.initialAckFloor-1)):
@@ -247,21 +247,21 @@ func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
 
 func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err error) {
 	e = entry{
-		seq:      Sequence(binary.BigEndian.Uint64(b)),
-		failures: binary.BigEndian.Uint16(b[8:]),
-		reason:   Reason(b[10]),
-		delayMs:  binary.BigEndian.Uint32(b[12:]),
-		state:    waiting,
+		seq:            Sequence(binary.BigEndian.Uint64(b)),
+		failedAttempts: binary.BigEndian.Uint16(b[8:]),
+		failureReason:  Reason(b[10]),
+		delayMs:        binary.BigEndian.Uint32(b[12:]),
+		state:          waiting,
 	}
 	due := binary.BigEndian.Uint64(b[16:])
 	deadLetterEnd = binary.BigEndian.Uint64(b[24:])
 	switch {
-	case b[11] > 1 || e.failures > maxFailures || due > maxSequence:
+	case b[11] > 1 || e.failedAttempts > maxFailedAttempts || due > maxSequence:
 		return e, 0, fmt.Errorf("sequence %d: field out of range", e.seq)
-	case e.failures == 0 && (e.reason != 0 || b[11] != 0 ||
+	case e.failedAttempts == 0 && (e.failureReason != 0 || b[11] != 0 ||
 		((e.delayMs != 0 || due != 0) && (version < snapshotVersion4 || e.delayMs == 0))):
 		return e, 0, fmt.Errorf("sequence %d: details of a failure that did not happen", e.seq)
-	case e.failures > 0 && (e.reason < ReasonNack || e.reason > ReasonRejected):
+	case e.failedAttempts > 0 && (e.failureReason < ReasonNack || e.failureReason > ReasonRejected):
 		return e, 0, fmt.Errorf("sequence %d: unknown reason", e.seq)
 	case deadLetterEnd != 0 && b[11] == 0:
 		return e, 0, fmt.Errorf("sequence %d: has a dead-letter position but is not parked", e.seq)
@@ -273,7 +273,7 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 		}
 	}
 	e.dueAt = time.Duration(due)
-	if e.failures == 0 && e.delayMs > 0 {
+	if e.failedAttempts == 0 && e.delayMs > 0 {
 		e.state = deferred
 	}
 	return e, deadLetterEnd, nil
@@ -281,7 +281,7 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 
 // wasDeferred reports whether an open message without a failure was deferred, whether or not its delay has ended.
 func (e *entry) wasDeferred() bool {
-	return e.state != done && e.failures == 0 && e.delayMs > 0
+	return e.state != done && e.failedAttempts == 0 && e.delayMs > 0
 }
 
 // appendKey writes a cursor's key in the format of a snapshot's sections:

@@ -6,15 +6,15 @@ import (
 	"fmt"
 )
 
-// section is a part of a snapshot after the cursors. Sections without content are not written.
-type section struct {
+// snapshotSection is a part of a snapshot after the cursors. Sections without content are not written.
+type snapshotSection struct {
 	tag    byte
 	append func(b *Book, dst []byte) []byte
 	load   func(b *Book, body []byte) error
 }
 
-// sections are ordered by tag. Tags are never reused.
-var sections = []section{
+// snapshotSections are ordered by tag. Tags are never reused.
+var snapshotSections = []snapshotSection{
 	{1, (*Book).appendTables, (*Book).loadTables},
 	{2, (*Book).appendSkippedCounts, (*Book).loadSkippedCounts},
 	{4, (*Book).appendSpans, (*Book).loadSpans},
@@ -23,7 +23,7 @@ var sections = []section{
 const sectionHeaderBytes = 1 + 4
 
 func (b *Book) appendSections(dst []byte) []byte {
-	for _, s := range sections {
+	for _, s := range snapshotSections {
 		start := len(dst)
 		dst = s.append(b, append(dst, s.tag, 0, 0, 0, 0))
 		if n := len(dst) - start - sectionHeaderBytes; n > 0 {
@@ -40,11 +40,11 @@ func (b *Book) loadSections(data []byte) ([]byte, error) {
 	if len(data) == 0 {
 		return nil, fmt.Errorf("%w: snapshot ends before its sections", ErrRecord)
 	}
-	for _, s := range sections {
+	for _, s := range snapshotSections {
 		if len(data) == 0 || data[0] != s.tag {
 			continue
 		}
-		body, rest, ok := cutBytes(data[1:])
+		body, rest, ok := cutLengthPrefixed(data[1:])
 		if !ok || len(body) == 0 {
 			return nil, fmt.Errorf("%w: snapshot ends within section %d", ErrRecord, s.tag)
 		}

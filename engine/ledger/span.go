@@ -75,9 +75,9 @@ func (s Span) From(seq Sequence) Span {
 	return s
 }
 
-// estimateNotDue estimates how many of the messages are not due. It assumes that their due times are spread evenly
+// estimateNotDueCount estimates how many of the messages are not due. It assumes that their due times are spread evenly
 // between the first and the last.
-func (s *Span) estimateNotDue(wallMs uint64) uint64 {
+func (s *Span) estimateNotDueCount(wallMs uint64) uint64 {
 	switch first := s.Next.DueMs(); {
 	case wallMs < first:
 		return uint64(s.Count)

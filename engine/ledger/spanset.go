@@ -26,16 +26,16 @@ const (
 	MaxFired = 4096
 )
 
-// spanTotals is the state that the spanSets of a book share.
+// spanTotals is the state that the delayedSpans of a book share.
 type spanTotals struct {
-	spanCount             int
-	messagesSinceSnapshot int        // messages added to spans since the last snapshot
-	firedScratch          []Sequence // reused by reopen
+	spanCount              int
+	scheduledSinceSnapshot int        // messages added to spans since the last snapshot
+	firedScratch           []Sequence // reused by openFiredMessages
 }
 
 // ScheduledSinceSnapshot returns how many messages were added to spans since AppendSnapshot. Their records are small,
 // but replaying them costs time for each message.
-func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.messagesSinceSnapshot }
+func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduledSinceSnapshot }
 
 // delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
 type delayedSpans struct {
@@ -45,15 +45,15 @@ type delayedSpans struct {
 	spans        []*spanEntry               // disjoint, by sequence
 	byDue        container.Heap[*spanEntry] // the spans without a pending FIRE
 	messageCount uint64                     // messages in all spans
-	// skippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
-	skippedByAdopt uint64
-	pendingFires   int // FIREs that are queued or proposed
+	// seqsSkippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
+	seqsSkippedByAdopt uint64
+	pendingFires       int // FIREs that are queued or proposed
 
 	// growingSpanFirst is the First of the open span, to which fresh messages are added, or 0. That span must get every
-	// delayed message up to growingSpanLimit that is due at growingSpanMinDueMs or later, which is why it needs no list
-	// of them.
-	growingSpanFirst, growingSpanLimit Sequence
-	growingSpanMinDueMs                uint64
+	// delayed message up to growingSpanMaxSeq that is due at growingSpanMinDueMs or later, which is why it needs no
+	// list of them.
+	growingSpanFirst, growingSpanMaxSeq Sequence
+	growingSpanMinDueMs                 uint64
 }
 
 // spanEntry is a span with its position in delayedSpans.byDue.
@@ -67,14 +67,14 @@ func (s *spanEntry) Before(o *spanEntry) bool {
 }
 func (s *spanEntry) Moved(index int) { s.heapIndex = index }
 
-// searchIndex returns the index of the first span that ends at or after seq, or len(t.spans).
-func (t *delayedSpans) searchIndex(seq Sequence) int {
+// indexAtOrAfter returns the index of the first span that ends at or after seq, or len(t.spans).
+func (t *delayedSpans) indexAtOrAfter(seq Sequence) int {
 	return sort.Search(len(t.spans), func(i int) bool { return t.spans[i].Last >= seq })
 }
 
 // spanAt returns the span whose range contains seq, or nil.
 func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
-	if i := t.searchIndex(seq); i < len(t.spans) && t.spans[i].First <= seq {
+	if i := t.indexAtOrAfter(seq); i < len(t.spans) && t.spans[i].First <= seq {
 		return t.spans[i]
 	}
 	return nil
@@ -108,7 +108,7 @@ func (c *Cursor) Scheduled(seq Sequence, dueMs uint64) bool {
 
 // Holds reports whether a delayed message is open or waits in a span. dueMs is from its record.
 func (c *Cursor) Holds(seq Sequence, dueMs uint64) bool {
-	return c.openSet.get(seq) != nil || c.Scheduled(seq, dueMs)
+	return c.openSet.openEntry(seq) != nil || c.Scheduled(seq, dueMs)
 }
 
 // MayHold reports whether any message from first to last is open or may wait in a span.
@@ -118,7 +118,7 @@ func (c *Cursor) MayHold(first, last Sequence) bool {
 			return true
 		}
 	}
-	i := c.delayed.searchIndex(first)
+	i := c.delayed.indexAtOrAfter(first)
 	return i < len(c.delayed.spans) && c.delayed.spans[i].Oldest <= last
 }
 
@@ -135,7 +135,7 @@ func (c *Cursor) Needs(first Sequence) Sequence {
 
 // Resident returns how many deferred messages are in the cursor's window, and in all windows that share its Room.
 func (c *Cursor) Resident() (own, all int) {
-	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.open
+	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.openCount
 }
 
 // OpenSpan begins a span with the next fresh message. Until it is closed, the host has to Schedule every fresh delayed
@@ -149,7 +149,7 @@ func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
 	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.spanCount >= MaxBookSpans {
 		return false
 	}
-	t.growingSpanFirst, t.growingSpanLimit, t.growingSpanMinDueMs = t.openSet.nextFresh, min(until, t.openSet.nextFresh+MaxSpanWidth-1), minDueMs
+	t.growingSpanFirst, t.growingSpanMaxSeq, t.growingSpanMinDueMs = t.openSet.nextFresh, min(until, t.openSet.nextFresh+MaxSpanWidth-1), minDueMs
 	return true
 }
 
@@ -160,18 +160,18 @@ func (c *Cursor) CloseSpan() { c.delayed.growingSpanFirst = 0 }
 func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayed.growingSpanAccepts(dueMs) }
 
 func (t *delayedSpans) growingSpanAccepts(dueMs uint64) bool {
-	return t.growingSpanFirst != 0 && t.openSet.nextFresh <= t.growingSpanLimit && dueMs >= t.growingSpanMinDueMs
+	return t.growingSpanFirst != 0 && t.openSet.nextFresh <= t.growingSpanMaxSeq && dueMs >= t.growingSpanMinDueMs
 }
 
 // Schedule adds the next fresh message, for which SpanTakes is true, to the open span, with up to count-1 more of the
 // same record. Like TakeRun it must stay within FreshRoom. It returns how many it added, each of which uses a delivery
 // id for its placeholder DELIVER.
 func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	return c.delayed.schedule(c.pendingEvents(), count, delivery, storedMs, dueMs)
+	return c.delayed.addFreshToGrowingSpan(c.pendingEvents(), count, delivery, storedMs, dueMs)
 }
 
-func (t *delayedSpans) schedule(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	count = min(count, int(t.growingSpanLimit-t.openSet.nextFresh+1))
+func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
+	count = min(count, int(t.growingSpanMaxSeq-t.openSet.nextFresh+1))
 	first := t.openSet.nextFresh
 	t.openSet.openWithoutDelivering(q, addingToSpan, count, delivery)
 	n := len(q.spanEvents)
@@ -208,7 +208,7 @@ func (c *Cursor) BlockingSpan() (Span, bool) {
 
 // holdsOldestOfOrderedGroup reports whether the group is ordered and its oldest unfinished message is in a span.
 func (t *delayedSpans) holdsOldestOfOrderedGroup() bool {
-	return len(t.spans) > 0 && t.openSet.opts.Ordered && t.spans[0].Oldest < t.openSet.oldest()
+	return len(t.spans) > 0 && t.openSet.opts.Ordered && t.spans[0].Oldest < t.openSet.oldestUnfinishedSeq()
 }
 
 // Growing reports whether messages may still be added to a span.
@@ -236,7 +236,7 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 		return 0
 	case c.delayed.holdsOldestOfOrderedGroup():
 		return MaxFired
-	case c.opts.Ordered || c.openSet.openCount >= maxOpen/4*3 || c.retries.nextDue(now) != nil:
+	case c.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDue(now) != nil:
 		return 0
 	case !c.checkCapacityOrAddWaiter(leased):
 		c.openLimitHit = true
@@ -307,14 +307,14 @@ func (c *Cursor) Adopt(kept []Span, first Sequence) {
 
 // addToStats adds the spans to a cursor's statistics.
 func (t *delayedSpans) addToStats(s *Stats) {
-	s.Start += Sequence(t.skippedByAdopt)
+	s.Start += Sequence(t.seqsSkippedByAdopt)
 	s.Unsettled += t.messageCount
 	s.Deferred += t.messageCount
 }
 
-func (t *delayedSpans) estimateNotDue(wallMs uint64) (n uint64) {
+func (t *delayedSpans) estimateNotDueCount(wallMs uint64) (n uint64) {
 	for _, s := range t.spans {
-		n += s.estimateNotDue(wallMs)
+		n += s.estimateNotDueCount(wallMs)
 	}
 	return n
 }

@@ -22,15 +22,15 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 		var dropped uint64
 		dropped, err = c.delayed.applyFire(it, &c.retries)
 		c.finishedSinceStart.Dropped += dropped
-		if c.book.restored {
-			c.finishedByProcess.Dropped += dropped
+		if c.book.timesAreMonotonic {
+			c.finishedByThisProcess.Dropped += dropped
 		}
 	default:
 		if err = c.delayed.applyAdopt(&it.Timers); err == nil {
-			c.advanceTo(it.Timers.To)
+			c.advanceNextFreshTo(it.Timers.To)
 		}
 	}
-	if err == nil && c.book.restored {
+	if err == nil && c.book.timesAreMonotonic {
 		c.wakeIfUnblocked(fx)
 		fx.markReady(c)
 		c.book.rearmTimers(c, now)
@@ -58,7 +58,7 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 		}
 	}
 	t.openSet.trimHoles()
-	t.totals.messagesSinceSnapshot += int(part.Count)
+	t.totals.scheduledSinceSnapshot += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
 		return t.appendSpan(part)
@@ -97,7 +97,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 		return 0, errSpanOrder
 	case fired > MaxFired || fired > uint64(s.Count) || (rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired):
 		return 0, errSpanCount
-	case t.openSet.openCount+int(fired) > maxOpen:
+	case t.openSet.openCount+int(fired) > maxOpenPerCursor:
 		return 0, errTooManyOpen
 	}
 	if err := t.openFiredMessages(it, r); err != nil {
@@ -106,7 +106,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	t.messageCount -= uint64(s.Count - rest.Count)
 	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
 		// An adopted span's count was only an upper bound, so the difference is not a loss.
-		t.skippedByAdopt, dropped = t.skippedByAdopt+dropped, 0
+		t.seqsSkippedByAdopt, dropped = t.seqsSkippedByAdopt+dropped, 0
 	}
 	if s.heapIndex == 0 {
 		t.pendingFires--
@@ -118,7 +118,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 		t.byDue.Push(s)
 		return dropped, nil
 	}
-	i := t.searchIndex(s.First)
+	i := t.indexAtOrAfter(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
 	t.totals.spanCount--
 	return dropped, nil
@@ -178,6 +178,6 @@ func (t *delayedSpans) applyAdopt(ch *TimerChange) error {
 	if err := t.appendSpan(&ch.Span); err != nil {
 		return err
 	}
-	t.skippedByAdopt += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
+	t.seqsSkippedByAdopt += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
 	return nil
 }

@@ -35,8 +35,10 @@ type spanEvent struct {
 	runs []seqRun
 }
 
-// urgent reports whether the item should be proposed at once, instead of waiting to share a record.
-func (ev spanEvent) urgent() bool { return ev.kind != KindSchedule || ev.Span.Count >= MaxFired }
+// needsPromptCommit reports whether the item should be proposed at once, instead of waiting to share a record.
+func (ev spanEvent) needsPromptCommit() bool {
+	return ev.kind != KindSchedule || ev.Span.Count >= MaxFired
+}
 
 // Append appends the encoded span.
 func (s *Span) Append(dst []byte) []byte {
@@ -69,22 +71,22 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
 		ev := &(*list)[i]
-		if w.countThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
+		if w.elementsThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.runs)*runElementBytes, 0) == 0 {
 			break
 		}
 		written++
 		w.putHeader(ev.kind, k)
-		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 		w.buf = ev.Span.Append(w.buf)
 		if ev.kind == KindAdopt {
-			w.u64(uint64(ev.From))
-			w.u64(uint64(ev.To))
+			w.putUint64(uint64(ev.From))
+			w.putUint64(uint64(ev.To))
 			continue
 		}
-		w.u32(uint32(len(ev.runs)))
+		w.putUint32(uint32(len(ev.runs)))
 		for _, r := range ev.runs {
-			w.u64(uint64(r.first))
-			w.u32(r.count)
+			w.putUint64(uint64(r.first))
+			w.putUint32(r.count)
 		}
 	}
 	if *list = (*list)[written:]; len(*list) == 0 {
@@ -114,7 +116,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
 		d.rest = b[4:]
 		return true
-	case !d.readElements(it, b, runBytes):
+	case !d.readElements(it, b, runElementBytes):
 		return false
 	}
 	first, _ := it.Run(0)
@@ -137,14 +139,14 @@ const spansHeaderBytes = 3*2 + 8 + 8 + 4
 //
 //	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
 func (b *Book) appendSpans(dst []byte) []byte {
-	b.spanTotals.messagesSinceSnapshot = 0
+	b.spanTotals.scheduledSinceSnapshot = 0
 	for _, c := range b.Cursors() {
 		t := &c.delayed
-		if len(t.spans) == 0 && t.skippedByAdopt == 0 {
+		if len(t.spans) == 0 && t.seqsSkippedByAdopt == 0 {
 			continue
 		}
 		dst = appendKey(dst, c.key)
-		dst = binary.BigEndian.AppendUint64(dst, t.skippedByAdopt)
+		dst = binary.BigEndian.AppendUint64(dst, t.seqsSkippedByAdopt)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
 		for _, s := range t.spans {
 			dst = s.Append(dst)
@@ -166,7 +168,7 @@ func (b *Book) loadSpans(data []byte) error {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[spansHeaderBytes:]
-		c.delayed.skippedByAdopt = absent
+		c.delayed.seqsSkippedByAdopt = absent
 		for i := range spans {
 			var s Span
 			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayed.appendSpan(&s) != nil {

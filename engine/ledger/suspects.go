@@ -12,24 +12,24 @@ import "time"
 func (o *Options) deliversSuspectsSeparately() bool { return o.Shared || o.SuspectsApart }
 
 func (o *Options) isSuspect(e *entry) bool {
-	return e.failures > 0 && o.MaxAttempts > 0 && int(e.failures)+1 >= o.MaxAttempts &&
-		(e.reason == ReasonConnection || e.reason == ReasonExpired)
+	return e.failedAttempts > 0 && o.MaxAttempts > 0 && int(e.failedAttempts)+1 >= o.MaxAttempts &&
+		(e.failureReason == ReasonConnection || e.failureReason == ReasonExpired)
 }
 
 // Suspect reports whether seq, which Peek has just returned, is a suspect.
 func (c *Cursor) Suspect(seq Sequence) bool {
-	e := c.openSet.get(seq)
+	e := c.openSet.openEntry(seq)
 	return e != nil && c.opts.isSuspect(e)
 }
 
 // suspectInFlight reports whether the last suspect is still leased, or its outcome is not committed yet.
 func (r *retryQueues) suspectInFlight() bool {
-	e := r.openSet.get(r.lastSuspect)
+	e := r.openSet.openEntry(r.lastDeliveredSuspect)
 	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
 // SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
-func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.retries.suspectsOnly = o, true }
+func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, true }
 
 // SuspectDue reports whether a cursor that separates suspects has one to deliver.
 func (c *Cursor) SuspectDue(now time.Duration) bool {

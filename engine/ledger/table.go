@@ -27,8 +27,8 @@ type Table struct {
 	rows           map[string]*row
 	oldest, newest *row
 	bytes          int
-	reserved       tableGrowth
-	watcher        func(key string, value []byte)
+	reservedGrowth tableGrowth
+	onRowChanged   func(key string, value []byte)
 }
 
 type row struct {
@@ -45,7 +45,7 @@ func (b *Book) Table(id TableID) *Table { return &b.tables[id-1] }
 
 // Watch registers f to be called after every change of a row, including those that Load makes. value is nil for a
 // deletion.
-func (t *Table) Watch(f func(key string, value []byte)) { t.watcher = f }
+func (t *Table) Watch(f func(key string, value []byte)) { t.onRowChanged = f }
 
 // Len returns the number of rows.
 func (t *Table) Len() int { return len(t.rows) }
@@ -88,8 +88,8 @@ func (t *Table) put(key, value []byte) {
 	}
 	t.bytes += len(value) - len(r.value)
 	r.value = bytes.Clone(value)
-	if t.watcher != nil {
-		t.watcher(r.key, r.value)
+	if t.onRowChanged != nil {
+		t.onRowChanged(r.key, r.value)
 	}
 }
 
@@ -105,8 +105,8 @@ func (t *Table) remove(r *row) {
 		r.newer.older = r.older
 	}
 	t.bytes -= len(r.key) + len(r.value)
-	if delete(t.rows, r.key); t.watcher != nil {
-		t.watcher(r.key, nil)
+	if delete(t.rows, r.key); t.onRowChanged != nil {
+		t.onRowChanged(r.key, nil)
 	}
 }
 
@@ -137,7 +137,7 @@ func (b *Book) Reserve(c *Changes) error {
 		if it.Kind != KindPut {
 			continue
 		}
-		g := &c.reserved[it.Row.Table-1]
+		g := &c.reservedGrowth[it.Row.Table-1]
 		if old, ok := b.Table(it.Row.Table).Get(it.Row.Key); ok {
 			g.bytes += max(len(it.Row.Value)-len(old), 0)
 		} else {
@@ -146,12 +146,12 @@ func (b *Book) Reserve(c *Changes) error {
 		}
 	}
 	var err error
-	for i, g := range c.reserved {
+	for i, g := range c.reservedGrowth {
 		t := &b.tables[i]
-		t.reserved.rows += g.rows
-		t.reserved.bytes += g.bytes
-		if g != (tableGrowth{}) && (t.Len()+t.reserved.rows > MaxTableRows ||
-			t.bytes+t.reserved.bytes > MaxTableBytes) {
+		t.reservedGrowth.rows += g.rows
+		t.reservedGrowth.bytes += g.bytes
+		if g != (tableGrowth{}) && (t.Len()+t.reservedGrowth.rows > MaxTableRows ||
+			t.bytes+t.reservedGrowth.bytes > MaxTableBytes) {
 			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows,
 				MaxTableBytes)
 		}
@@ -164,9 +164,9 @@ func (b *Book) Reserve(c *Changes) error {
 
 // Release undoes Reserve.
 func (b *Book) Release(c *Changes) {
-	for i, g := range c.reserved {
-		b.tables[i].reserved.rows -= g.rows
-		b.tables[i].reserved.bytes -= g.bytes
+	for i, g := range c.reservedGrowth {
+		b.tables[i].reservedGrowth.rows -= g.rows
+		b.tables[i].reservedGrowth.bytes -= g.bytes
 	}
-	clear(c.reserved[:])
+	clear(c.reservedGrowth[:])
 }

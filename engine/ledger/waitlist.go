@@ -94,7 +94,7 @@ func (r *retryQueues) scheduleRetryReview(seq Sequence) {
 func (r *retryQueues) resetRetryReviews() {
 	r.retryReviewHeap = nil
 	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEnd(); pos++ {
-		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failures > 0 {
+		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failedAttempts > 0 {
 			r.retryReviewHeap.Push(retryItem{0, e.seq})
 		}
 	}

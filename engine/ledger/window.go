@@ -27,37 +27,37 @@ const (
 // awaitsDueTime reports whether a message in state s is offered once it is due.
 func (s entryState) awaitsDueTime() bool { return s == waiting || s == deferred }
 
-// idle reports whether a message in state s is waiting, deferred or keyBlocked: no consumer has it, and no outcome is
-// pending.
-func (s entryState) idle() bool { return s.awaitsDueTime() || s == keyBlocked }
+// awaitsDelivery reports whether a message in state s is waiting, deferred or keyBlocked: no consumer has it, and no
+// outcome is pending.
+func (s entryState) awaitsDelivery() bool { return s.awaitsDueTime() || s == keyBlocked }
 
 // entry is an open message. Before Restore, dueAt of a waiting or deferred message is a wall-clock time in
 // milliseconds, which Restore converts to monotonic time.
 type entry struct {
-	seq      Sequence
-	delivery DeliveryID
-	dueAt    time.Duration
-	delayMs  uint32
-	failures uint16 // committed failed attempts
-	state    entryState
-	reason   Reason
+	seq            Sequence
+	delivery       DeliveryID
+	dueAt          time.Duration
+	delayMs        uint32
+	failedAttempts uint16 // committed failed attempts
+	state          entryState
+	failureReason  Reason
 }
 
 // window is the ring of open messages, sorted by sequence, with holes for those that finished out of order.
 type window struct {
-	ring             []entry      // its length is a power of two
-	leaseBlocks      []leaseBlock // one for each leaseBlockSize slots of the ring
-	leaseHolders     []uint64     // the lease holder of each slot; nil unless the cursor is shared
-	head, tail       uint64       // position p is in slot p % len(ring)
-	openCount        int          // messages that are not done, including those in runs
-	leaseSearchStart uint64       // no entry before this position is leased
-	runs             runTail      // the newest messages, which have no entries yet
+	ring                []entry      // its length is a power of two
+	leaseBlocks         []leaseBlock // one for each leaseBlockSize slots of the ring
+	leaseHolders        []uint64     // the lease holder of each slot; nil unless the cursor is shared
+	head, tail          uint64       // position p is in slot p % len(ring)
+	openCount           int          // messages that are not done, including those in runs
+	leaseSearchStartPos uint64       // no entry before this position is leased
+	runTail             runTail      // the newest messages, which have no entries yet
 }
 
 // at returns the entry at pos, and expands its run if it has none. That may move the ring: positions stay valid, but
 // earlier pointers must no longer be written through.
 func (w *window) at(pos uint64) *entry {
-	if w.runs.count > 0 {
+	if w.runTail.messageCount > 0 {
 		w.expandRuns(pos)
 	}
 	return &w.ring[pos&uint64(len(w.ring)-1)]
@@ -75,7 +75,7 @@ func (w *window) reserve(n int) {
 
 // push appends an entry; its sequence must be the highest.
 func (w *window) push(e entry) {
-	if w.runs.count > 0 || w.tail-w.head == uint64(len(w.ring)) {
+	if w.runTail.messageCount > 0 || w.tail-w.head == uint64(len(w.ring)) {
 		w.expandRuns(w.tail)
 		w.reserve(1)
 	}
@@ -87,8 +87,8 @@ func (w *window) push(e entry) {
 // find returns the position of seq, or of the first higher one, and whether it was found.
 func (w *window) find(seq Sequence) (pos uint64, ok bool) {
 	end := w.ringEnd()
-	if t := &w.runs; t.count > 0 && seq >= t.first {
-		pos = end + min(uint64(seq-t.first), t.count)
+	if t := &w.runTail; t.messageCount > 0 && seq >= t.first {
+		pos = end + min(uint64(seq-t.first), t.messageCount)
 		return pos, pos < w.tail
 	}
 	if w.head == end {
@@ -125,8 +125,8 @@ func (w *window) findOpen(seq Sequence) (pos uint64, ok bool) {
 	return pos, ok
 }
 
-// get returns the open entry of seq, or nil.
-func (w *window) get(seq Sequence) *entry {
+// openEntry returns the open entry of seq, or nil.
+func (w *window) openEntry(seq Sequence) *entry {
 	if pos, ok := w.findOpen(seq); ok {
 		return w.at(pos)
 	}
@@ -146,8 +146,8 @@ func (w *window) trimHoles() {
 	for w.head != end && w.ringEntry(w.head).state == done {
 		w.head++
 	}
-	w.leaseSearchStart = max(w.leaseSearchStart, w.head)
-	if n := int(end - w.head); n >= 64 && w.openCount-int(w.runs.count) < n/2 {
+	w.leaseSearchStartPos = max(w.leaseSearchStartPos, w.head)
+	if n := int(end - w.head); n >= 64 && w.openCount-int(w.runTail.messageCount) < n/2 {
 		clear(w.leaseBlocks)
 		to := w.head
 		for p := w.head; p != end; p++ {
@@ -162,8 +162,8 @@ func (w *window) trimHoles() {
 
 // shrink releases memory after a burst.
 func (w *window) shrink() {
-	if w.runs.count == 0 {
-		w.runs = runTail{}
+	if w.runTail.messageCount == 0 {
+		w.runTail = runTail{}
 	}
 	switch n := int(w.ringEnd() - w.head); {
 	case n == 0:
@@ -187,7 +187,7 @@ func (w *window) copyEntry(pos uint64, src *window, from uint64) {
 	e := src.ringEntry(from)
 	*w.ringEntry(pos) = *e
 	if src.leaseHolders != nil {
-		w.setHolder(pos, src.holder(from))
+		w.setLeaseHolder(pos, src.storedLeaseHolder(from))
 	}
 	if e.state == leased {
 		w.indexLease(pos)

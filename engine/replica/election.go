@@ -11,15 +11,15 @@ import (
 
 // election is a node's state from its pre-vote until it has fetched the rounds that it lacks.
 type election struct {
-	preVoteID     uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
-	epoch         Epoch
-	deadline      time.Duration
-	resendAt      time.Duration
-	prepareSent   bool     // the promise to itself is durable and PREPARE was sent
-	selfPromise   promise  // this node's promise to itself
-	highestEnds   []End    // per log, the highest end among the promises
-	fetchSources  []NodeID // per log, the node that has that end
-	stillFetching []bool   // per log, whether it is still being fetched
+	preVoteID           uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
+	epoch               Epoch
+	deadline            time.Duration
+	resendRequestsAt    time.Duration
+	prepareSent         bool     // the promise to itself is durable and PREPARE was sent
+	selfPromise         promise  // this node's promise to itself
+	highestPromisedEnds []End    // per log, the highest end among the promises
+	fetchSources        []NodeID // per log, the node that has that end
+	logsStillFetching   []bool   // per log, whether it is still being fetched
 	// logsInUnfinishedCatchup marks the logs whose catch-up was unfinished when the campaign began. They must come from
 	// a peer.
 	logsInUnfinishedCatchup []bool
@@ -37,7 +37,7 @@ const incompleteLogWaitLeases = 3
 func (n *Node) canCampaign() bool {
 	// A voter with an incomplete log gives the others time to elect a node that needs no catch-up. With a single log it
 	// never campaigns, because a node that holds that log can.
-	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+incompleteLogWaitLeases*n.cfg.Lease
+	waited := n.now >= max(n.leaseUntil, n.yieldToCandidatesUntil)+incompleteLogWaitLeases*n.cfg.Lease
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner may have forgotten promising the next epoch to another node. Until the promise is in force, this node
 	// may not know its own ends.
@@ -82,7 +82,7 @@ func (n *Node) startPreVote() {
 	n.role = preCandidate
 	n.election = election{preVoteID: n.election.preVoteID + 1, deadline: n.now + 3*n.cfg.Heartbeat}
 	for i := range n.peers {
-		n.peers[i].responded, n.peers[i].granted = false, false
+		n.peers[i].respondedToCampaign, n.peers[i].voteGranted = false, false
 	}
 	// A single node is its own quorum.
 	if n.hasElectionQuorum() {
@@ -93,9 +93,9 @@ func (n *Node) startPreVote() {
 }
 
 func (n *Node) sendPreVotes() {
-	n.election.resendAt = n.now + n.cfg.Heartbeat
+	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.responded {
+		if p := &n.peers[i]; !p.respondedToCampaign {
 			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.highestEpoch, n.state.Promised) + 1, Session: n.election.preVoteID})
 		}
 	}
@@ -121,7 +121,7 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 // abstainReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0. It
 // accompanies a granted vote, so that the candidate does not defer to this node.
 func (n *Node) abstainReason() Reason {
-	if n.resigned || n.lacksMetadata || n.now < n.yieldUntil || n.hasIncompleteLog() {
+	if n.resigned || n.lacksMetadata || n.now < n.yieldToCandidatesUntil || n.hasIncompleteLog() {
 		return NoVote
 	}
 	return 0
@@ -145,18 +145,18 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	// Even a late or negative response shows an epoch that the next campaign must exceed.
 	n.highestEpoch = max(n.highestEpoch, m.Epoch)
 	// Ignore duplicates and responses to an earlier pre-vote.
-	if n.role != preCandidate || m.Session != n.election.preVoteID || p.responded {
+	if n.role != preCandidate || m.Session != n.election.preVoteID || p.respondedToCampaign {
 		return
 	}
-	p.responded, p.granted, p.promise = true, m.Granted, promise{standing: m.Standing, abstains: m.Reason != 0}
+	p.respondedToCampaign, p.voteGranted, p.promise = true, m.Granted, promise{standing: m.Standing, cannotCampaign: m.Reason != 0}
 	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
-	if n.failedAttempts > 0 {
-		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.responded })
+	if n.failedCampaigns > 0 {
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.respondedToCampaign })
 	}
 	switch {
 	case n.hasElectionQuorum() && n.fitness.deferCampaign(n.now, n.cfg.Lease):
 		// This node could win but is unfit to lead, so the fit nodes go first.
-		n.role, n.nextPreVoteAt = follower, n.fitness.campaignAt
+		n.role, n.nextPreVoteAt = follower, n.fitness.deferCampaignUntil
 	case n.hasElectionQuorum():
 		n.campaign()
 	case n.cannotWin():
@@ -186,12 +186,12 @@ func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 		voters = 1
 	}
 	for i := range n.peers {
-		if p := &n.peers[i]; p.responded && p.granted {
+		if p := &n.peers[i]; p.respondedToCampaign && p.voteGranted {
 			granted++
 			if p.promise.standing == Voter || mutant.Is("suspect-votes") {
 				voters++
 				betterCandidate = betterCandidate ||
-					((n.standing != Voter || n.hasIncompleteLog()) && !p.promise.abstains)
+					((n.standing != Voter || n.hasIncompleteLog()) && !p.promise.cannotCampaign)
 			}
 		}
 	}
@@ -206,7 +206,7 @@ func (n *Node) cannotWin() bool {
 	}
 	granted := 1
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.responded || p.granted {
+		if p := &n.peers[i]; !p.respondedToCampaign || p.voteGranted {
 			granted++
 		}
 	}
@@ -220,9 +220,9 @@ func (n *Node) abandonElection() {
 		n.emitEvent(EventElectionLost, 0, 0)
 	}
 	was := n.role
-	n.failedAttempts++
+	n.failedCampaigns++
 	n.role = follower
-	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedAttempts)
+	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedCampaigns)
 	if n.leader != 0 {
 		n.leader = 0
 		n.emit(LeaderLost{})
@@ -231,7 +231,7 @@ func (n *Node) abandonElection() {
 		// This node won but could not fetch what it lacks. Let a node that has those rounds go first, and release the
 		// peers from the lease that this node's heartbeats have started.
 		n.nextPreVoteAt += 2 * n.cfg.Lease
-		n.yieldUntil = n.nextPreVoteAt + n.cfg.Lease
+		n.yieldToCandidatesUntil = n.nextPreVoteAt + n.cfg.Lease
 		n.broadcastResign()
 	}
 }
@@ -252,7 +252,7 @@ func (n *Node) campaign() {
 			n.abandonElection()
 			return
 		}
-		n.yieldUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
+		n.yieldToCandidatesUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
 	}
 	// becomeElected must not trust this node's end of these logs.
 	n.election.logsInUnfinishedCatchup = slices.Clone(n.promotion.catchupDiscardedRounds)
@@ -267,17 +267,17 @@ func (n *Node) campaign() {
 	n.election.epoch, n.election.prepareSent = e, false
 	n.election.deadline = n.now + n.promiseTimeout()
 	// Turn the resend timer off until startPrepare has sent the first PREPARE.
-	n.election.resendAt = n.election.deadline
+	n.election.resendRequestsAt = n.election.deadline
 	// Pre-votes bind nobody and carry no ends, so they must not count as promises.
 	for i := range n.peers {
-		n.peers[i].responded, n.peers[i].granted = false, false
+		n.peers[i].respondedToCampaign, n.peers[i].voteGranted = false, false
 	}
 	n.emitEvent(EventElection, 0, 0)
 }
 
 // promiseTimeout is how long a candidate waits for its own promise, and then again for those of its peers. It doubles
 // with each of the first three failures, so that nodes with slow disks can elect a leader too.
-func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedAttempts, 3) }
+func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedCampaigns, 3) }
 
 // startPrepare asks the peers for their promises. The candidate's own promise is durable by now, so it cannot give this
 // epoch to another node after a crash. Its logs are fenced, so its own ends are valid for the election.
@@ -296,9 +296,9 @@ func (n *Node) startPrepare() {
 
 // sendPrepares sends PREPARE to the peers that have not responded, except one that is still delayed.
 func (n *Node) sendPrepares() {
-	n.election.resendAt = n.now + n.cfg.Heartbeat
+	n.election.resendRequestsAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.responded && (p.id != n.election.delayedPreparePeer || n.now >= n.election.delayedPrepareAt) {
+		if p := &n.peers[i]; !p.respondedToCampaign && (p.id != n.election.delayedPreparePeer || n.now >= n.election.delayedPrepareAt) {
 			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.election.epoch})
 		}
 	}
@@ -309,7 +309,7 @@ func (n *Node) electionTick() {
 	switch {
 	case n.now >= n.election.deadline:
 		n.abandonElection()
-	case n.now < n.election.resendAt:
+	case n.now < n.election.resendRequestsAt:
 	case n.role == preCandidate:
 		n.sendPreVotes()
 	case n.election.prepareSent:
@@ -355,10 +355,10 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 // onPromise counts a peer's promise for this node's current campaign.
 func (n *Node) onPromise(p *peerState, m Message) {
 	// A promise of another epoch is useless: the peer may have acknowledged more rounds since it reported those ends.
-	if n.role != candidate || !n.election.prepareSent || m.Epoch != n.election.epoch || p.granted {
+	if n.role != candidate || !n.election.prepareSent || m.Epoch != n.election.epoch || p.voteGranted {
 		return
 	}
-	p.responded, p.granted, p.promise = true, true, promise{standing: m.Standing, abstains: m.Reason != 0, ends: m.Ends}
+	p.respondedToCampaign, p.voteGranted, p.promise = true, true, promise{standing: m.Standing, cannotCampaign: m.Reason != 0, ends: m.Ends}
 	switch {
 	case n.hasElectionQuorum():
 		n.becomeElected()
@@ -376,10 +376,10 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 	switch n.role {
 	case candidate:
 		// Messages may be reordered. A promise holds even if the peer refused another copy of the request.
-		if p.granted {
+		if p.voteGranted {
 			return
 		}
-		p.responded = true
+		p.respondedToCampaign = true
 		// A higher epoch means that a later election has begun, which would depose this node anyway.
 		if n.cannotWin() || m.Epoch > n.election.epoch {
 			n.abandonElection()
@@ -389,7 +389,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 		// brings all nodes into one epoch.
 		if m.Reason == StaleEpoch && m.Epoch > n.state.Promised {
 			n.becomeFollower()
-			n.failedAttempts = 0
+			n.failedCampaigns = 0
 			n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 		}
 	default:
@@ -404,21 +404,21 @@ func (n *Node) becomeElected() {
 		invariant.Fail("replica.elected_by_majority", "epoch", n.election.epoch, "promises", granted,
 			"nodes", len(n.cfg.Nodes))
 	}
-	if n.durablePersistToken < n.promiseToken {
-		invariant.Fail("replica.elected_after_persist", "epoch", n.election.epoch, "token", n.promiseToken,
+	if n.durablePersistToken < n.promisePersistToken {
+		invariant.Fail("replica.elected_after_persist", "epoch", n.election.epoch, "token", n.promisePersistToken,
 			"durable", n.durablePersistToken)
 	}
 	logs := n.logCount()
-	n.election.highestEnds, n.election.fetchSources, n.election.stillFetching =
+	n.election.highestPromisedEnds, n.election.fetchSources, n.election.logsStillFetching =
 		make([]End, logs), make([]NodeID, logs), make([]bool, logs)
-	copy(n.election.highestEnds, n.election.selfPromise.ends)
+	copy(n.election.highestPromisedEnds, n.election.selfPromise.ends)
 	for k := range logs {
-		best, floor := &n.election.highestEnds[k], n.election.selfPromise.ends[k].Floor
+		best, floor := &n.election.highestPromisedEnds[k], n.election.selfPromise.ends[k].Floor
 		n.election.fetchSources[k] = n.cfg.Self
 		for i := range n.peers {
 			p := &n.peers[i]
 			// A peer that has not promised has reported no ends for this epoch.
-			if !p.granted {
+			if !p.voteGranted {
 				continue
 			}
 			end := p.promise.ends[k]
@@ -464,7 +464,7 @@ func (n *Node) becomeElected() {
 // node meanwhile.
 func (n *Node) fetchMissingRounds() {
 	n.election.deadline = n.now + n.cfg.FetchTimeout
-	for k, best := range n.election.highestEnds {
+	for k, best := range n.election.highestPromisedEnds {
 		own := n.election.selfPromise.ends[k]
 		if n.election.fetchSources[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
 			continue
@@ -475,7 +475,7 @@ func (n *Node) fetchMissingRounds() {
 			// Both ends are from the same leader, so this log is a prefix of the source's.
 			after = own.Last.Index
 		}
-		n.election.stillFetching[k] = true
+		n.election.logsStillFetching[k] = true
 		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.fetchSources[k], After: after,
 			Upto: best.Last})
 	}
@@ -485,7 +485,7 @@ func (n *Node) fetchMissingRounds() {
 // leadIfFetched starts leading once no log is missing rounds. An opening round sealed any earlier could take the index
 // of a committed round.
 func (n *Node) leadIfFetched() {
-	for _, m := range n.election.stillFetching {
+	for _, m := range n.election.logsStillFetching {
 		if m {
 			return
 		}
@@ -509,13 +509,13 @@ func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 	n.advanceClock(now)
 	// Ignore the result of an abandoned election, whose chosen end no longer applies.
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.stillFetching) &&
-		n.election.stillFetching[log] {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) &&
+		n.election.logsStillFetching[log] {
 		// Anything short of the chosen end may lack a committed round.
-		if end.Last.Less(n.election.highestEnds[log].Last) {
+		if end.Last.Less(n.election.highestPromisedEnds[log].Last) {
 			n.fetchFailed(log)
 		} else {
-			n.election.stillFetching[log] = false
+			n.election.logsStillFetching[log] = false
 			n.leadIfFetched()
 		}
 	}
@@ -525,7 +525,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 // FetchFailed reports that a fetch cannot be completed. The node abandons the election.
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	n.advanceClock(now)
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.stillFetching) {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) {
 		n.fetchFailed(log)
 	}
 	n.maybeHandOverAndEmitState()

@@ -40,20 +40,21 @@ func (u Unfitness) String() string {
 var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
-	// unfitWaitLeases is for how many leases an unfit node that could be elected leaves the election to the others.
-	unfitWaitLeases = 3
+	// unfitCampaignDelayLeases is for how many leases an unfit node that could be elected leaves the election to the
+	// others.
+	unfitCampaignDelayLeases = 3
 	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff, because the
-	// cause may be the workload, which follows the leadership. It starts over after unfitBackoffReset without one.
-	minUnfitBackoff   = 15 * time.Second
-	maxUnfitBackoff   = 10 * time.Minute
-	unfitBackoffReset = 30 * time.Minute
+	// cause may be the workload, which follows the leadership. It starts over after unfitBackoffResetAfter without one.
+	minUnfitBackoff        = 15 * time.Second
+	maxUnfitBackoff        = 10 * time.Minute
+	unfitBackoffResetAfter = 30 * time.Minute
 )
 
 // fitness is a node's own reasons not to lead, and the timers that go with them.
 type fitness struct {
-	reasons Unfitness
-	// campaignAt is when an unfit node stops leaving the election to the others, or 0 if it has not begun to.
-	campaignAt time.Duration
+	unfitReasons Unfitness
+	// deferCampaignUntil is when an unfit node stops leaving the election to the others, or 0 if it has not begun to.
+	deferCampaignUntil time.Duration
 	// lastHandoverAt is when an unfit leader last handed over, on whichever node. handoverBackoff is 0 before the first
 	// time.
 	lastHandoverAt, handoverBackoff time.Duration
@@ -63,37 +64,37 @@ type fitness struct {
 
 // noteHandover records a handover, and starts the pause before this node may hand over for being unfit.
 func (f *fitness) noteHandover(now time.Duration) {
-	if now-f.lastHandoverAt >= unfitBackoffReset {
+	if now-f.lastHandoverAt >= unfitBackoffResetAfter {
 		f.handoverBackoff = 0
 	}
 	f.lastHandoverAt, f.handoverBackoff = now, min(max(2*f.handoverBackoff, minUnfitBackoff), maxUnfitBackoff)
 }
 
 func (f *fitness) handoverDue(now time.Duration) bool {
-	return f.reasons != 0 && now >= f.lastHandoverAt+f.handoverBackoff
+	return f.unfitReasons != 0 && now >= f.lastHandoverAt+f.handoverBackoff
 }
 
-// deferCampaign reports whether a node that has won a pre-vote must wait until campaignAt, and starts that wait. The
-// wait begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have had no
-// majority either.
+// deferCampaign reports whether a node that has won a pre-vote must wait until deferCampaignUntil, and starts that
+// wait. The wait begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have
+// had no majority either.
 func (f *fitness) deferCampaign(now, lease time.Duration) bool {
-	if f.reasons == 0 {
+	if f.unfitReasons == 0 {
 		return false
 	}
-	if f.campaignAt == 0 {
-		f.campaignAt = now + unfitWaitLeases*lease
+	if f.deferCampaignUntil == 0 {
+		f.deferCampaignUntil = now + unfitCampaignDelayLeases*lease
 	}
-	return now < f.campaignAt
+	return now < f.deferCampaignUntil
 }
 
 // SetUnfitness replaces the reasons why this node should not lead. Its responses to heartbeats carry them.
 func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 	n.advanceClock(now)
-	if reasons == 0 && n.fitness.campaignAt != 0 {
+	if reasons == 0 && n.fitness.deferCampaignUntil != 0 {
 		n.nextPreVoteAt = min(n.nextPreVoteAt, max(n.now, n.leaseUntil)+n.cfg.electionDelay(0))
-		n.fitness.campaignAt = 0
+		n.fitness.deferCampaignUntil = 0
 	}
-	n.fitness.reasons = reasons
+	n.fitness.unfitReasons = reasons
 	n.maybeHandOverAndEmitState()
 }
 
@@ -102,7 +103,7 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 func (n *Node) handOverIfUnfit() {
 	nominee := &n.leadership.nominee
 	candidates := successorChooser{peers: n.peers, cfg: &n.cfg, now: n.now, followerProgressKnown: n.leadership.openingRoundsApplied,
-		leaderUnfitness: n.fitness.reasons}
+		leaderUnfitness: n.fitness.unfitReasons}
 	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
 		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
 			*nominee = nomination{to: to, since: n.now, byUnfitLeader: true}
@@ -114,9 +115,9 @@ func (n *Node) handOverIfUnfit() {
 		return
 	}
 	switch p := n.peer(nominee.to); {
-	case n.fitness.reasons == 0 || !candidates.qualifies(p):
+	case n.fitness.unfitReasons == 0 || !candidates.qualifies(p):
 		*nominee = nomination{}
-	case p.hasRenewed && p.renewedAt >= nominee.since && !nominee.declined:
+	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.since && !nominee.declined:
 		n.resignUnfit(p)
 	case n.now-nominee.since > n.cfg.Lease:
 		n.fitness.failedNominee, *nominee = p.id, nomination{}
@@ -132,7 +133,7 @@ func (n *Node) resignUnfit(to *peerState) {
 	n.stepDown(false)
 	for i := range n.peers {
 		p := &n.peers[i]
-		n.send(p.id, Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: p == to, Unfit: n.fitness.reasons})
+		n.send(p.id, Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: p == to, Unfit: n.fitness.unfitReasons})
 	}
 	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
 }

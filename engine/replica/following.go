@@ -29,7 +29,7 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	}
 	following := n.leader == from
 	if m.Kind == KindInstall {
-		n.installSession, n.installAckPending = m.Session, true
+		n.pendingInstallSessionID, n.installAckPending = m.Session, true
 		n.failedFetchPeer = 0 // another node has fetched everything and leads, so the failure no longer matters
 		// The logs may have grown since the last fence, so read their ends again before responding.
 		if following && !n.installAckAwaitsFence {
@@ -48,7 +48,7 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 func (n *Node) followClaimedLeader() {
 	if n.leader != n.claimedLeader {
 		n.leader = n.claimedLeader
-		n.failedAttempts = 0
+		n.failedCampaigns = 0
 		n.emitFollow()
 		n.emitEvent(EventFollows, n.leader, 0)
 		n.startCatchup()
@@ -56,16 +56,16 @@ func (n *Node) followClaimedLeader() {
 	if n.installAckPending && !n.installAckAwaitsFence {
 		n.installAckPending = false
 		n.send(n.leader, Message{
-			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.installSession, Instance: n.instance,
+			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.pendingInstallSessionID, Instance: n.instance,
 			Standing: n.standing,
-			Space:    n.diskSpace, Unfit: n.fitness.reasons, Ends: slices.Clone(n.latestEnds),
+			Space:    n.diskSpace, Unfit: n.fitness.unfitReasons, Ends: slices.Clone(n.latestEnds),
 		})
 	}
 }
 
 func (n *Node) emitFollow() {
-	if n.durablePersistToken < n.promiseToken {
-		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promiseToken,
+	if n.durablePersistToken < n.promisePersistToken {
+		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promisePersistToken,
 			"durable", n.durablePersistToken)
 	}
 	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.standing == Voter})
@@ -85,13 +85,13 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 	}
 	if len(m.Commits) > 0 {
 		// Commit indexes show that the sender really leads. An elected node may yet fail to fetch what it lacks.
-		n.fitness.campaignAt = 0
+		n.fitness.deferCampaignUntil = 0
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
 	reason := n.onNomination(m.Nominated)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
-		Space: n.diskSpace, Unfit: n.fitness.reasons, Reason: reason,
+		Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Reason: reason,
 	})
 	// A target for an earlier instance may predate commits that relied on data this node has since lost.
 	if m.Confirmed && m.Instance == n.instance {
@@ -109,10 +109,10 @@ func (n *Node) onResign(from NodeID, m Message) {
 	// A reason means that the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
 		n.replacedDamagedLeader, n.replacedDamagedLeaderAt = true, n.now
-		if n.fitness.reasons != 0 {
+		if n.fitness.unfitReasons != 0 {
 			// This node is unfit but is the only in-sync follower, so it campaigns without waiting for the others, and
 			// does not hand the leadership straight back.
-			n.fitness.campaignAt = n.now
+			n.fitness.deferCampaignUntil = n.now
 			n.fitness.noteHandover(n.now)
 		}
 	}

@@ -16,24 +16,24 @@ import (
 // A late message must not make a node that was wiped after the formation look like an original member. A response
 // therefore names the instance that asked, and KindForm names the instance that responded to the probe.
 type formation struct {
-	nextProbeAt  time.Duration
-	reports      []formationReport // in the order of Node.peers
-	persistToken uint64            // of the state that is being persisted
+	nextProbeAt       time.Duration
+	peerReports       []formationReport // in the order of Node.peers
+	stagePersistToken uint64            // of the state that is being persisted
 	// The node and instance to send KindFormAck to once that state is durable.
-	ackTo       NodeID
-	ackInstance Instance
+	pendingAckNode     NodeID
+	pendingAckInstance Instance
 }
 
 // formationReport is what a peer last reported about its stage.
 type formationReport struct {
-	known              bool
-	stage              Stage
-	cluster            ClusterID
-	reportedLogCount   uint16
-	instance           Instance
-	clusterIDPersisted bool // it has persisted this node's Cluster
-	logCountRequired   bool // it is empty, and a new cluster must have its number of logs
-	conflictReported   bool // the conflict with that number has been reported
+	received                 bool
+	stage                    Stage
+	cluster                  ClusterID
+	reportedLogCount         uint16
+	instance                 Instance
+	clusterIDPersisted       bool // it has persisted this node's Cluster
+	logCountRequired         bool // it is empty, and a new cluster must have its number of logs
+	logCountConflictReported bool // the conflict with that number has been reported
 }
 
 // formationMessage returns a message about this node's stage; to is the other node's instance, if that is known.
@@ -50,7 +50,9 @@ func (n *Node) formationMessage(k Kind, to Instance) Message {
 }
 
 // stagePersistPending reports whether a formation stage is still being persisted.
-func (n *Node) stagePersistPending() bool { return n.formation.persistToken > n.durablePersistToken }
+func (n *Node) stagePersistPending() bool {
+	return n.formation.stagePersistToken > n.durablePersistToken
+}
 
 func (n *Node) formationTick() {
 	if n.now < n.formation.nextProbeAt {
@@ -59,7 +61,7 @@ func (n *Node) formationTick() {
 	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
-		if s := &n.formation.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePersistPending() && s.known && !s.clusterIDPersisted {
+		if s := &n.formation.peerReports[i]; n.isFounder() && n.stage() == Forming && !n.stagePersistPending() && s.received && !s.clusterIDPersisted {
 			n.send(n.peers[i].id, n.formationMessage(KindForm, s.instance))
 		}
 	}
@@ -80,9 +82,9 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 		if m.Session == uint64(n.instance) {
 			same := report.instance == m.Instance
 			*report = formationReport{
-				known: true, stage: m.Stage, cluster: m.Cluster, reportedLogCount: m.Logs, instance: m.Instance,
+				received: true, stage: m.Stage, cluster: m.Cluster, reportedLogCount: m.Logs, instance: m.Instance,
 				logCountRequired:   m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
-				clusterIDPersisted: report.clusterIDPersisted && same, conflictReported: report.conflictReported && same,
+				clusterIDPersisted: report.clusterIDPersisted && same, logCountConflictReported: report.logCountConflictReported && same,
 			}
 			n.advanceFormation()
 		}
@@ -102,7 +104,7 @@ func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
 func (n *Node) formationReportOf(id NodeID) *formationReport {
 	for i := range n.peers {
 		if n.peers[i].id == id {
-			return &n.formation.reports[i]
+			return &n.formation.peerReports[i]
 		}
 	}
 	return nil
@@ -114,7 +116,7 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePersistPending():
 	case n.stage() == Empty && m.Stage == Forming:
 		n.persistStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
-		n.formation.ackTo, n.formation.ackInstance = from, m.Instance
+		n.formation.pendingAckNode, n.formation.pendingAckInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
 		n.emitEvent(EventForeignCluster, from, 0)
 	default:
@@ -126,8 +128,8 @@ func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 func (n *Node) persistStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
-	n.formation.persistToken = n.persist()
-	n.featureLevels.levelPersistToken = n.formation.persistToken
+	n.formation.stagePersistToken = n.persist()
+	n.featureLevels.levelPersistToken = n.formation.stagePersistToken
 }
 
 // advanceFormation takes the next step of the formation that the peers' reports allow.
@@ -139,10 +141,10 @@ func (n *Node) advanceFormation() {
 		return
 	}
 	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
-	for i := range n.formation.reports {
-		s := &n.formation.reports[i]
+	for i := range n.formation.peerReports {
+		s := &n.formation.peerReports[i]
 		switch {
-		case !s.known:
+		case !s.received:
 			return
 		case s.stage == Forming && cluster == ClusterID{}:
 			cluster, logs = s.cluster, s.reportedLogCount // this node began forming that cluster and then lost its disk
@@ -174,33 +176,33 @@ func (n *Node) advanceFormation() {
 // require different numbers it returns 0, because the choice is permanent.
 func (n *Node) agreedLogCount() uint16 {
 	logs, required := uint16(n.cfg.Logs), n.cfg.LogsRequired
-	for i := range n.formation.reports {
-		switch s := &n.formation.reports[i]; {
+	for i := range n.formation.peerReports {
+		switch s := &n.formation.peerReports[i]; {
 		case !s.logCountRequired:
 		case !required || s.reportedLogCount == logs:
 			logs, required = s.reportedLogCount, true
 		default:
-			if !s.conflictReported {
-				s.conflictReported = true
+			if !s.logCountConflictReported {
+				s.logCountConflictReported = true
 				n.emitEvent(EventLogsDiffer, n.peers[i].id, 0)
 			}
 			return 0
 		}
 	}
-	if !required && n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, levelReportingLogCount) {
+	if !required && n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, minLevelReportingLogCount) {
 		return 1 // an older node reports 1 whether or not its operator chose that, so 1 may be required
 	}
 	return logs
 }
 
-// levelReportingLogCount is the lowest MaxLevel of the versions that say whether they require one log or nothing.
-const levelReportingLogCount = 3
+// minLevelReportingLogCount is the lowest MaxLevel of the versions that say whether they require one log or nothing.
+const minLevelReportingLogCount = 3
 
 // maybeJoinFormedCluster joins a cluster that a peer reports as formed, and reports whether it did.
 func (n *Node) maybeJoinFormedCluster() bool {
-	for i := range n.formation.reports {
-		s := &n.formation.reports[i]
-		if !s.known || s.stage != Formed || s.reportedLogCount < 1 || s.reportedLogCount > MaxLogs {
+	for i := range n.formation.peerReports {
+		s := &n.formation.peerReports[i]
+		if !s.received || s.stage != Formed || s.reportedLogCount < 1 || s.reportedLogCount > MaxLogs {
 			continue
 		}
 		switch {
@@ -222,13 +224,13 @@ func (n *Node) maybeJoinFormedCluster() bool {
 
 // onStagePersisted continues the formation once a stage is durable.
 func (n *Node) onStagePersisted() {
-	if n.formation.persistToken == 0 || n.stagePersistPending() {
+	if n.formation.stagePersistToken == 0 || n.stagePersistPending() {
 		return
 	}
-	n.formation.persistToken = 0
-	if to := n.formation.ackTo; to != 0 {
-		n.formation.ackTo = 0
-		n.send(to, n.formationMessage(KindFormAck, n.formation.ackInstance))
+	n.formation.stagePersistToken = 0
+	if to := n.formation.pendingAckNode; to != 0 {
+		n.formation.pendingAckNode = 0
+		n.send(to, n.formationMessage(KindFormAck, n.formation.pendingAckInstance))
 	}
 	if n.stage() != Formed {
 		n.formation.nextProbeAt = n.now // take the next step at once

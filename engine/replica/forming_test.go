@@ -298,8 +298,8 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	}
 	s.progress(1, 1)
 	s.do(func(now time.Duration) { s.n.Opened(now, s.n.state.Promised) })
-	if !s.n.Serving(s.now) || s.n.reportedQuorum.State != Healthy {
-		t.Errorf("%+v", s.n.reportedQuorum)
+	if !s.n.Serving(s.now) || s.n.reportedQuorumState.State != Healthy {
+		t.Errorf("%+v", s.n.reportedQuorumState)
 	}
 	if s.advanceTime(time.Minute); !s.n.Serving(s.now) {
 		t.Error("it does not go on serving")

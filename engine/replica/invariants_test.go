@@ -13,11 +13,11 @@ func TestInvariants_FireOnABrokenLog(t *testing.T) {
 		"replica.committed_never_truncated": func(l, _ *Log) { l.truncateFrom(5) },
 		"replica.leader_never_truncates":    func(_, l *Log) { l.truncateFrom(6) },
 		"replica.commit_in_own_epoch": func(_, l *Log) {
-			l.runs.list[1].epoch = 2
+			l.epochRuns.list[1].epoch = 2
 			l.PeerFlushed(2, 3, 2, true, 6)
 		},
 		"replica.commit_within_log": func(_, l *Log) {
-			l.peers[0].flushed, l.peers[1].flushed = 7, 7
+			l.peers[0].flushedIndex, l.peers[1].flushedIndex = 7, 7
 			l.advanceCommit()
 		},
 		"replica.seal_in_promised_epoch": func(_, l *Log) {
@@ -29,7 +29,7 @@ func TestInvariants_FireOnABrokenLog(t *testing.T) {
 			l.Ack()
 		},
 		"replica.flushed_within_log": func(l, _ *Log) {
-			l.flushed++
+			l.flushedIndex++
 			l.Ack()
 		},
 	} {
@@ -46,7 +46,7 @@ func TestInvariants_FireOnABrokenNode(t *testing.T) {
 		"replica.elected_by_majority": (*Node).becomeElected,
 		"replica.elected_after_persist": func(n *Node) {
 			n.campaign()
-			n.peers[0].responded, n.peers[0].granted = true, true
+			n.peers[0].respondedToCampaign, n.peers[0].voteGranted = true, true
 			n.becomeElected()
 		},
 		"replica.lead_in_promised_epoch": func(n *Node) {

@@ -37,13 +37,13 @@ type PeerProgress struct {
 // Progress fills in p, reusing its slice.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
-	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.runs.last, Flushed: l.flushed, Commit: l.commit, Acked: acked, Complete: l.leading || l.complete, Diverged: l.diverged, Peers: p.Peers[:0]}
+	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRuns.last, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
 	if !l.leading {
 		return
 	}
 	for i := range l.peers {
 		q := &l.peers[i]
-		pp := PeerProgress{Node: q.node, Instance: q.instance, Voter: q.voter, Flushed: q.flushed}
+		pp := PeerProgress{Node: q.node, Instance: q.instance, Voter: q.voter, Flushed: q.flushedIndex}
 		if q.diverged {
 			// This matches no instance, so a diverged follower is never sent a promotion target.
 			pp.Instance = 0
@@ -54,48 +54,48 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	since                time.Duration // when this node was elected
+	electedAt            time.Duration // when this node was elected
 	heartbeatAt          time.Duration
 	openingRoundsApplied bool // the opening rounds are committed and applied
 	serving              bool
 	hasServed            bool    // it has served in this epoch before
 	readOnly             bool    // serving has not begun, or has stopped; see updateServing
 	probeRoundsPending   bool    // ProbeLogs was emitted and Probed is outstanding
-	resumeBarrier        []Index // per log, the round that must commit before serving resumes
+	resumeAfterCommitOf  []Index // per log, the round that must commit before serving resumes
 	logs                 []logState
 	nominee              nomination
 
 	// The contents of the last SetRoom; see updateQuorumSpace.
-	spaceReported, quorumHasSpace bool
-	fullNodes, scratchNodes       []NodeID
+	quorumSpaceReported, quorumHasSpace bool
+	fullDiskNodes, scratchFullDiskNodes []NodeID
 }
 
 // logState is what a leader's Node knows of a log.
 type logState struct {
-	known               bool
-	last, commit        Index
-	awaitingCommit      bool // rounds are uncommitted, and the commit index has not moved since awaitingCommitSince
-	awaitingCommitSince time.Duration
+	progressKnown          bool
+	lastIndex, commitIndex Index
+	awaitingCommit         bool // rounds are uncommitted, and the commit index has not moved since awaitingCommitSince
+	awaitingCommitSince    time.Duration
 }
 
 // peerLog is what a leader's Node knows of a follower's log.
 type peerLog struct {
-	instance            Instance
-	voter               bool
-	lagSampleIndex      Index // the leader's last index at lagSampledAt, which measures how long the follower takes to flush
-	lagSampledAt        time.Duration
-	behind              bool // it has not flushed the leader's last round
-	flushedAllCommitted bool // it has flushed everything that is committed
-	caughtUp            bool // under this leader, it has flushed up to the leader's last round or to lagSampleIndex
-	lagBytes            uint64
+	instance                Instance
+	voter                   bool
+	lagSampleIndex          Index // the leader's last index at lagSampledAt, which measures how long the follower takes to flush
+	lagSampledAt            time.Duration
+	lastRoundUnflushed      bool // it has not flushed the leader's last round
+	flushedAllCommitted     bool // it has flushed everything that is committed
+	caughtUpUnderThisLeader bool // under this leader, it has flushed up to the leader's last round or to lagSampleIndex
+	lagBytes                uint64
 }
 
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
-	n.leadership = leadership{since: n.now, readOnly: true, logs: make([]logState, n.logCount())}
+	n.leadership = leadership{electedAt: n.now, readOnly: true, logs: make([]logState, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
-		p.joined, p.instance, p.standing, p.hasRenewed, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
+		p.installAcked, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
 		p.diskSpace, p.unfit = Space{}, 0
 		p.installSessionID++
 		p.logs = make([]peerLog, n.logCount())
@@ -110,14 +110,14 @@ func (n *Node) becomeLeader() {
 			"candidate", n.state.Candidate)
 	}
 	n.role = leader
-	n.failedAttempts, n.fitness.campaignAt = 0, 0
+	n.failedCampaigns, n.fitness.deferCampaignUntil = 0, 0
 	if n.standing != Voter {
 		// All nodes promised, so this one now has everything that is left. It need not wait for the write: if it
 		// crashes first, it restarts as a suspect.
 		n.state.Suspect, n.standing = false, Voter
 		n.persist()
 	}
-	clear(n.promotion.catchingUp) // its logs are now the source for catch-ups
+	clear(n.promotion.logsCatchingUp) // its logs are now the source for catch-ups
 	clear(n.promotion.catchupDiscardedRounds)
 	n.emit(Lead{Epoch: n.state.Promised})
 	for i := range n.peers {
@@ -130,26 +130,26 @@ func (n *Node) sendInstall(p *peerState) {
 	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.installSessionID})
 }
 
-// resetSession ends the session with a peer. The peer must report its ends again before it gets more rounds.
-func (n *Node) resetSession(p *peerState) {
-	if p.joined {
+// resetInstallSession ends the session with a peer. The peer must report its ends again before it gets more rounds.
+func (n *Node) resetInstallSession(p *peerState) {
+	if p.installAcked {
 		n.emit(PeerLeft{Peer: p.id})
-		p.leftAt = n.now
+		p.sessionEndedAt = n.now
 	}
-	p.joined, p.promotionTarget = false, nil
+	p.installAcked, p.promotionTarget = false, nil
 	p.installSessionID++
 }
 
 // leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.election.deadline {
-		n.fetchFailed(slices.Index(n.election.stillFetching, true)) // it would lead if no log were missing
+		n.fetchFailed(slices.Index(n.election.logsStillFetching, true)) // it would lead if no log were missing
 		return
 	}
 	if n.commitsStalled() {
 		n.emitEvent(EventMuffled, 0, 0)
-		n.withdrawalBackoff = min(max(2*n.withdrawalBackoff, handoverInterval), 30*handoverInterval)
-		n.outOfElectionsUntil, n.nextWithdrawalAt = n.now+withdrawalLengthInLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
+		n.stallStepDownBackoff = min(max(2*n.stallStepDownBackoff, minHandoverInterval), 30*minHandoverInterval)
+		n.outOfElectionsUntil, n.nextStallStepDownAt = n.now+noCampaignAfterStallLeases*n.cfg.Lease, n.now+n.stallStepDownBackoff
 		n.becomeFollower()
 		n.broadcastResign()
 		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
@@ -161,32 +161,32 @@ func (n *Node) leaderTick() {
 }
 
 const (
-	// stalledCommitTimeouts is for how many QuorumTimeouts commits must stall before the leader steps down.
-	stalledCommitTimeouts = 5
-	// withdrawalLengthInLeases is how long it then stays out of elections, as a multiple of Config.Lease.
-	withdrawalLengthInLeases = 5
+	// stepDownAfterQuorumTimeouts is for how many QuorumTimeouts commits must stall before the leader steps down.
+	stepDownAfterQuorumTimeouts = 5
+	// noCampaignAfterStallLeases is how long it then stays out of elections, as a multiple of Config.Lease.
+	noCampaignAfterStallLeases = 5
 )
 
 // commitsStalled reports whether a log has long committed nothing although both followers respond and have free space,
 // as when the network drops large packets. They would renew this leader's lease forever, yet might be able to commit
 // without it.
 func (n *Node) commitsStalled() bool {
-	if n.role != leader || len(n.peers) == 0 || n.now < n.nextWithdrawalAt || n.diskSpace.Full {
+	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt || n.diskSpace.Full {
 		return false
 	}
 	since := time.Duration(0) // when the later of the two joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.joined || p.standing != Voter || p.diskSpace.Full || n.now-p.heardAt > n.cfg.Lease {
+		if !p.installAcked || p.standing != Voter || p.diskSpace.Full || n.now-p.heardAt > n.cfg.Lease {
 			return false
 		}
-		since = max(since, p.joinedAt)
-		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
+		since = max(since, p.installAckedAt)
+		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUpUnderThisLeader }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
 	return slices.ContainsFunc(n.leadership.logs, func(s logState) bool {
-		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stalledCommitTimeouts*n.cfg.QuorumTimeout
+		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stepDownAfterQuorumTimeouts*n.cfg.QuorumTimeout
 	})
 }
 
@@ -204,19 +204,19 @@ func (n *Node) sendHeartbeats() {
 			Granted:   n.mayStopVotingForRepair(i),
 			Nominated: p.id == n.leadership.nominee.to,
 		}
-		if p.joined {
+		if p.installAcked {
 			m.Instance = p.instance
 			if n.preparePromotion(p) {
 				m.Confirmed, m.Ends = true, slices.Clone(p.promotionTarget)
 			}
 		}
 		n.send(p.id, m)
-		if n.role == leader && !p.joined {
+		if n.role == leader && !p.installAcked {
 			n.sendInstall(p)
 		}
 	}
 	if n.role == leader && n.now >= n.LeaseEnd() {
-		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.standing, p.joined })
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.standing, p.installAcked })
 	}
 }
 
@@ -232,10 +232,10 @@ func (n *Node) mayStopVotingForRepair(i int) bool {
 func (l *leadership) commitIndexes() []Index {
 	c := make([]Index, len(l.logs))
 	for k := range l.logs {
-		if !l.logs[k].known {
+		if !l.logs[k].progressKnown {
 			return nil
 		}
-		c[k] = l.logs[k].commit
+		c[k] = l.logs[k].commitIndex
 	}
 	return c
 }
@@ -261,8 +261,8 @@ func (n *Node) leaseStart() (time.Duration, bool) {
 	var times [MaxNodes]time.Duration
 	acked := times[:0]
 	for i := range n.peers {
-		if n.peers[i].hasRenewed {
-			acked = append(acked, n.peers[i].renewedAt)
+		if n.peers[i].hasRenewedLease {
+			acked = append(acked, n.peers[i].leaseRenewedAt)
 		}
 	}
 	if len(acked) < need {
@@ -280,10 +280,10 @@ func (n *Node) Serving(now time.Duration) bool {
 // onInstallAck joins a peer to the logs, with the instance, standing and ends that it reports.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.joined || m.Instance == 0 {
+	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.installAcked || m.Instance == 0 {
 		return
 	}
-	p.joined, p.promotionTarget, p.joinedAt = true, nil, n.now
+	p.installAcked, p.promotionTarget, p.installAckedAt = true, nil, n.now
 	p.instance, p.standing, p.unfit = m.Instance, m.Standing, m.Unfit
 	n.recordSpace(p, m.Space)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
@@ -306,13 +306,13 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		if mutant.Is("lease-from-receipt") {
 			sent = n.now
 		}
-		p.renewedAt, p.hasRenewed = max(p.renewedAt, sent), true
+		p.leaseRenewedAt, p.hasRenewedLease = max(p.leaseRenewedAt, sent), true
 	}
 	switch {
-	case n.role != leader || !p.joined:
+	case n.role != leader || !p.installAcked:
 	case m.Instance != p.instance:
 		// The peer has restarted, caught up or found damage, so what was known of its logs no longer holds.
-		n.resetSession(p)
+		n.resetInstallSession(p)
 		n.sendInstall(p)
 	case m.Standing == Voter && p.standing != Voter:
 		// The follower has persisted its promotion. The logs learn of it from its FLUSHED frames.
@@ -333,7 +333,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	for k := range p.logs {
 		// Logs run on their own goroutines. One that has not seen the new instance may still commit with the old one's
 		// flushes.
-		if !n.leadership.logs[k].known || p.logs[k].instance != p.instance || p.logs[k].voter {
+		if !n.leadership.logs[k].progressKnown || p.logs[k].instance != p.instance || p.logs[k].voter {
 			p.promotionTarget = nil
 			return false
 		}
@@ -342,7 +342,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	if p.promotionTarget == nil {
 		p.promotionTarget, p.promotionTargetAt = make([]End, len(p.logs)), n.now
 		for k := range p.logs {
-			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].last}
+			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].lastIndex}
 		}
 	}
 	// A learner may have promised a later epoch and forgotten it, and must not then help this leader to commit. With
@@ -375,14 +375,14 @@ func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 // onLeaderProgress records a leading log's commit index and how far each follower lags.
 func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s := &n.leadership.logs[log]
-	moved := p.Commit > s.commit || !s.known
-	if s.known && moved {
-		n.withdrawalBackoff = 0
+	moved := p.Commit > s.commitIndex || !s.progressKnown
+	if s.progressKnown && moved {
+		n.stallStepDownBackoff = 0
 	}
-	s.known = true
-	s.last, s.commit = p.Last, max(s.commit, p.Commit)
+	s.progressKnown = true
+	s.lastIndex, s.commitIndex = p.Last, max(s.commitIndex, p.Commit)
 	switch {
-	case s.commit >= s.last:
+	case s.commitIndex >= s.lastIndex:
 		s.awaitingCommit = false
 	case moved || !s.awaitingCommit:
 		s.awaitingCommit, s.awaitingCommitSince = true, n.now
@@ -394,17 +394,17 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 			continue
 		}
 		l := &peer.logs[log]
-		l.caughtUp = (l.instance == q.Instance && l.caughtUp) || q.Flushed >= p.Last ||
+		l.caughtUpUnderThisLeader = (l.instance == q.Instance && l.caughtUpUnderThisLeader) || q.Flushed >= p.Last ||
 			(l.lagSampleIndex > 0 && q.Flushed >= l.lagSampleIndex)
 		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
 		if q.Flushed >= l.lagSampleIndex {
 			l.lagSampleIndex, l.lagSampledAt = p.Last, n.now
 		}
 		// A follower that has left counts as caught up again only once it reaches the leader's current last round.
-		if !peer.joined {
-			l.caughtUp, l.lagSampleIndex = q.Flushed >= p.Last, p.Last
+		if !peer.installAcked {
+			l.caughtUpUnderThisLeader, l.lagSampleIndex = q.Flushed >= p.Last, p.Last
 		}
-		l.behind, l.flushedAllCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
+		l.lastRoundUnflushed, l.flushedAllCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
 	}
 }
 
@@ -421,7 +421,7 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised && n.leadership.probeRoundsPending && len(lasts) == n.logCount() {
-		n.leadership.probeRoundsPending, n.leadership.resumeBarrier = false, lasts
+		n.leadership.probeRoundsPending, n.leadership.resumeAfterCommitOf = false, lasts
 	}
 	n.maybeHandOverAndEmitState()
 }
@@ -447,7 +447,7 @@ func (n *Node) maybeHandOverAndEmitState() {
 		n.updateServing()
 		n.updateQuorumSpace()
 	}
-	n.updateQuorum()
+	n.updateQuorumState()
 }
 
 // updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new
@@ -459,7 +459,7 @@ func (n *Node) updateServing() {
 	case !l.openingRoundsApplied: // until then, rounds committed by earlier leaders may not be applied here
 	case !lease || l.commitOverdue(n.now, n.cfg.QuorumTimeout):
 		if !l.readOnly {
-			l.readOnly, l.resumeBarrier = true, nil
+			l.readOnly, l.resumeAfterCommitOf = true, nil
 			if lease {
 				n.stopServing(NoQuorum)
 			} else {
@@ -467,24 +467,24 @@ func (n *Node) updateServing() {
 			}
 		}
 	case !l.readOnly: // already serving
-	case !n.leadership.resumeBarrierNeeded():
+	case !n.leadership.needsProbeRoundsToResume():
 		n.startServing()
-	case l.resumeBarrier == nil && !l.probeRoundsPending:
+	case l.resumeAfterCommitOf == nil && !l.probeRoundsPending:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
 		l.probeRoundsPending = true
 		n.emit(ProbeLogs{Epoch: n.state.Promised})
-	case l.resumeBarrier != nil && l.resumeBarrierCommitted():
+	case l.resumeAfterCommitOf != nil && l.probeRoundsCommitted():
 		n.startServing()
 	}
 }
 
-// resumeBarrierNeeded reports whether this leader has served before. The first time, the opening rounds are the
+// needsProbeRoundsToResume reports whether this leader has served before. The first time, the opening rounds are the
 // barrier.
-func (l *leadership) resumeBarrierNeeded() bool { return l.hasServed }
+func (l *leadership) needsProbeRoundsToResume() bool { return l.hasServed }
 
-func (l *leadership) resumeBarrierCommitted() bool {
-	for k, b := range l.resumeBarrier {
-		if l.logs[k].commit < b {
+func (l *leadership) probeRoundsCommitted() bool {
+	for k, b := range l.resumeAfterCommitOf {
+		if l.logs[k].commitIndex < b {
 			return false
 		}
 	}
@@ -495,7 +495,7 @@ func (n *Node) startServing() {
 	if n.role != leader || n.now >= n.LeaseEnd() {
 		invariant.Fail("replica.serve_under_lease", "role", n.Role(), "now", n.now, "lease_end", n.LeaseEnd())
 	}
-	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeBarrier =
+	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeAfterCommitOf =
 		false, true, true, nil
 	n.nominatedUntil = 0
 	n.emit(Serve{Epoch: n.state.Promised})
@@ -511,28 +511,28 @@ func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 	return false
 }
 
-// lags reports whether a follower is beyond the soft gap.
-func (p *peerState) lags(now time.Duration, cfg *Config) bool {
+// exceedsSoftGap reports whether a follower is beyond the soft gap.
+func (p *peerState) exceedsSoftGap(now time.Duration, cfg *Config) bool {
 	if now-p.heardAt > cfg.SoftGap {
 		return true
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.lagBytes > cfg.SoftGapBytes || (l.behind && now-l.lagSampledAt > cfg.SoftGap) {
+		if l.lagBytes > cfg.SoftGapBytes || (l.lastRoundUnflushed && now-l.lagSampledAt > cfg.SoftGap) {
 			return true
 		}
 	}
 	return false
 }
 
-// updateQuorum emits SetQuorum and its events when the quorum state changes.
-func (n *Node) updateQuorum() {
+// updateQuorumState emits SetQuorum and its events when the quorum state changes.
+func (n *Node) updateQuorumState() {
 	q := SetQuorum{State: Healthy}
 	switch {
 	case n.role == leader && !n.leadership.readOnly:
 		for i := range n.peers {
 			p := &n.peers[i]
-			lags := p.lags(n.now, &n.cfg)
+			lags := p.exceedsSoftGap(n.now, &n.cfg)
 			if lags != p.lagging {
 				p.lagging = lags
 				if lags {
@@ -548,11 +548,11 @@ func (n *Node) updateQuorum() {
 	case n.role != follower || n.leader == 0:
 		q = SetQuorum{State: ReadOnly, Code: n.readOnlyCode()}
 	}
-	if n.quorumReported && q == n.reportedQuorum {
+	if n.quorumStateReported && q == n.reportedQuorumState {
 		return
 	}
-	was := n.reportedQuorum.State
-	n.quorumReported, n.reportedQuorum = true, q
+	was := n.reportedQuorumState.State
+	n.quorumStateReported, n.reportedQuorumState = true, q
 	n.emit(q)
 	switch {
 	case n.role != leader:

@@ -16,30 +16,30 @@ import (
 // are ignored. The host writes data of a level only once ClusterLevel has reached it, so no disk holds such data
 // without a state file that older binaries refuse.
 
-// levelTable tracks the feature levels of all nodes.
-type levelTable struct {
+// featureLevelTable tracks the feature levels of all nodes.
+type featureLevelTable struct {
 	ownDurableLevel   uint16 // of this node
 	levelPersistToken uint64 // of the write that raises Persistent.Level
 	// peers has the levels in each peer's last message, in the order of Node.peers.
 	peers []LevelReport
 }
 
-// record stores the levels in a peer's message and returns them.
-func (t *levelTable) record(from NodeID, m *Message) LevelReport {
+// recordPeerLevels stores the levels in a peer's message and returns them.
+func (t *featureLevelTable) recordPeerLevels(from NodeID, m *Message) LevelReport {
 	i := slices.IndexFunc(t.peers, func(r LevelReport) bool { return r.Node == from })
 	t.peers[i].Persisted, t.peers[i].Supported = levelOrBase(m.Level), levelOrBase(m.MaxLevel)
 	return t.peers[i]
 }
 
 // onPersisted notes that the writes up to token are durable. level is the one that was last written.
-func (t *levelTable) onPersisted(token uint64, level uint16) {
+func (t *featureLevelTable) onPersisted(token uint64, level uint16) {
 	if token >= t.levelPersistToken {
 		t.ownDurableLevel = max(t.ownDurableLevel, level)
 	}
 }
 
 // highestSupportedByAll returns the highest level that every node is known to support, given this node's.
-func (t *levelTable) highestSupportedByAll(own uint16) uint16 {
+func (t *featureLevelTable) highestSupportedByAll(own uint16) uint16 {
 	level := own
 	for _, p := range t.peers {
 		level = min(level, p.Supported)
@@ -48,7 +48,7 @@ func (t *levelTable) highestSupportedByAll(own uint16) uint16 {
 }
 
 // highestPersistedByAll returns the highest level that every node is known to have persisted.
-func (t *levelTable) highestPersistedByAll() uint16 {
+func (t *featureLevelTable) highestPersistedByAll() uint16 {
 	level := t.ownDurableLevel
 	for _, p := range t.peers {
 		level = min(level, p.Persisted)
@@ -72,7 +72,7 @@ func levelOrBase(level uint16) uint16 { return max(level, uint16(feature.Base)) 
 // acceptFeatureLevels records the levels in a message, adopts a higher persisted level, and reports whether the message
 // may be processed.
 func (n *Node) acceptFeatureLevels(p *peerState, m *Message) bool {
-	heard := n.featureLevels.record(p.id, m)
+	heard := n.featureLevels.recordPeerLevels(p.id, m)
 	if heard.Supported < n.state.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
 		return false
 	}

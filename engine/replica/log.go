@@ -21,10 +21,10 @@ type Log struct {
 	self     NodeID
 	majority int
 
-	runs    epochRuns
-	flushed Index // everything up to here is durable on this node
-	commit  Index
-	floor   Point // see SetFloor
+	epochRuns      epochRuns
+	flushedIndex   Index // everything up to here is durable on this node
+	commitIndex    Index
+	committedFloor Point // see SetFloor
 
 	fencedEpoch Epoch // requests of lower epochs are refused
 	epoch       Epoch // the epoch that is followed or led; 0 if idle
@@ -34,24 +34,24 @@ type Log struct {
 	unflushedWrites []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
-	leaderMatchIndex  Index // the log is known to equal the leader's up to here
-	leaderCommit      Index
-	awaitsCatchupBase bool // see Behind: nothing is accepted or acknowledged
-	suspended         bool // likewise, see Suspend
-	diverged          bool // a round that must not change conflicts with the leader's
-	complete          bool // see Progress.Complete
-	gapReported       bool // a gap was reported, and no round has matched since
+	leaderMatchIndex    Index // the log is known to equal the leader's up to here
+	leaderCommit        Index
+	awaitsCatchupBase   bool // see Behind: nothing is accepted or acknowledged
+	suspended           bool // likewise, see Suspend
+	diverged            bool // a round that must not change conflicts with the leader's
+	reachedLeaderCommit bool // see Progress.Complete
+	gapReported         bool // a gap was reported, and no round has matched since
 
 	// Leading.
-	openingIndex          Index // the first round of epoch
+	epochFirstIndex       Index // the first round of epoch
 	peers                 []logPeer
 	scratchFlushedIndexes []Index // scratch
 }
 
 // ticketRange maps consecutive tickets, from ticket up to the next range, to consecutive indexes from first.
 type ticketRange struct {
-	ticket uint64
-	first  Index
+	firstTicket uint64
+	firstIndex  Index
 }
 
 // logPeer is what a leader knows of a follower's log.
@@ -60,14 +60,14 @@ type logPeer struct {
 	instance            Instance
 	joined              bool // its end is known, and rounds are sent to it
 	voter               bool // its flushes count; only divergence revokes that within an instance and epoch
-	flushed             Index
+	flushedIndex        Index
 	matchIndex          Index // how far the logs were found to agree, whether or not it has flushed that
 	matchEpoch          Epoch // of the round at matchIndex; 0 if unknown
-	next                Index // the next round to send
+	nextIndexToSend     Index // the next round to send
 	awaitedCatchupIndex Index // the base that it must acknowledge to get rounds again, or 0; see Skip
 	resendingUpTo       Index // rounds up to here are being resent after a REJECT
 	needsProbe          bool  // nothing has been sent yet that shows it how far the logs agree
-	responded           bool  // it has responded since matchIndex was set
+	respondedSinceMatch bool  // it has responded since matchIndex was set
 	diverged            bool  // it has committed a round that this log does not have
 }
 
@@ -81,30 +81,30 @@ func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log
 			l.peers = append(l.peers, logPeer{node: n})
 		}
 	}
-	l.runs.last = committed.Index
+	l.epochRuns.last = committed.Index
 	if committed.Index > 0 {
-		l.runs.list = append(l.runs.list, epochRun{first: committed.Index, epoch: committed.Epoch})
+		l.epochRuns.list = append(l.epochRuns.list, epochRun{first: committed.Index, epoch: committed.Epoch})
 	}
 	for _, p := range pending {
-		if p.Index != l.runs.last+1 || p.Epoch < l.runs.lastEpoch() {
+		if p.Index != l.epochRuns.last+1 || p.Epoch < l.epochRuns.lastEpoch() {
 			return nil, fmt.Errorf("%w: round %s cannot follow %s", ErrLogState, p, l.Last())
 		}
-		l.runs.append(p.Epoch)
+		l.epochRuns.append(p.Epoch)
 	}
-	l.commit, l.flushed, l.fencedEpoch = committed.Index, l.runs.last, l.runs.lastEpoch()
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: 1, first: l.runs.last + 1})
+	l.commitIndex, l.flushedIndex, l.fencedEpoch = committed.Index, l.epochRuns.last, l.epochRuns.lastEpoch()
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: 1, firstIndex: l.epochRuns.last + 1})
 	return l, nil
 }
 
 // Last returns the newest round, flushed or not.
-func (l *Log) Last() Point { return Point{Epoch: l.runs.lastEpoch(), Index: l.runs.last} }
+func (l *Log) Last() Point { return Point{Epoch: l.epochRuns.lastEpoch(), Index: l.epochRuns.last} }
 
 // Commit returns the highest index that is committed as far as this node knows. A leader's may be ahead of its own disk
 // (End().Last): only rounds that are flushed here too may go to the store.
-func (l *Log) Commit() Index { return l.commit }
+func (l *Log) Commit() Index { return l.commitIndex }
 
 // FlushedIndex returns the index up to which everything is durable on this node.
-func (l *Log) FlushedIndex() Index { return l.flushed }
+func (l *Log) FlushedIndex() Index { return l.flushedIndex }
 
 // Epoch returns the epoch that is followed or led, 0 if the log is idle.
 func (l *Log) Epoch() Epoch { return l.epoch }
@@ -114,11 +114,11 @@ func (l *Log) Leading() bool { return l.leading }
 
 // End returns where the log ends on this node's disk.
 func (l *Log) End() End {
-	e, _ := l.runs.epochAt(l.flushed)
-	c, _ := l.runs.epochAt(l.commit)
-	end := End{Last: Point{Epoch: e, Index: l.flushed}, Commit: l.commit, Floor: Point{Epoch: c, Index: l.commit}}
-	if end.Floor.Less(l.floor) {
-		end.Floor = l.floor
+	e, _ := l.epochRuns.epochAt(l.flushedIndex)
+	c, _ := l.epochRuns.epochAt(l.commitIndex)
+	end := End{Last: Point{Epoch: e, Index: l.flushedIndex}, Commit: l.commitIndex, Floor: Point{Epoch: c, Index: l.commitIndex}}
+	if end.Floor.Less(l.committedFloor) {
+		end.Floor = l.committedFloor
 	}
 	return end
 }
@@ -127,18 +127,18 @@ func (l *Log) End() End {
 // round that a catch-up discards must be at or below p. The host persists p before it discards anything, and sets it
 // again after a restart.
 func (l *Log) SetFloor(p Point) {
-	if l.floor.Less(p) {
-		l.floor = p
+	if l.committedFloor.Less(p) {
+		l.committedFloor = p
 	}
 }
 
 // EpochAt returns the epoch of the round at i, or false if i is beyond the end or its epoch has been forgotten.
-func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.runs.epochAt(i) }
+func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.epochRuns.epochAt(i) }
 
 // Has reports whether the log holds that round, or has committed beyond it and forgotten its epoch.
 func (l *Log) Has(p Point) bool {
-	e, known := l.runs.epochAt(p.Index)
-	return (known && e == p.Epoch) || (!known && p.Index <= l.commit)
+	e, known := l.epochRuns.epochAt(p.Index)
+	return (known && e == p.Epoch) || (!known && p.Index <= l.commitIndex)
 }
 
 // Fence makes the log refuse everything from epochs below epoch, with immediate effect. A leader of a lower epoch stops
@@ -171,7 +171,7 @@ func (l *Log) Follow(epoch Epoch) error {
 	}
 	l.fencedEpoch, l.epoch, l.leading = epoch, epoch, false
 	// Every later leader has the committed rounds. The rest must be matched against this leader's before they count.
-	l.leaderMatchIndex, l.leaderCommit, l.gapReported = l.commit, 0, false
+	l.leaderMatchIndex, l.leaderCommit, l.gapReported = l.commitIndex, 0, false
 	return nil
 }
 
@@ -180,27 +180,27 @@ func (l *Log) recordWrite(e Epoch) uint64 {
 	if e > l.fencedEpoch {
 		invariant.Fail("replica.round_epoch_promised", "epoch", e, "fenced", l.fencedEpoch)
 	}
-	l.runs.append(e)
+	l.epochRuns.append(e)
 	l.lastWriteTicket++
 	return l.lastWriteTicket
 }
 
 // truncateFrom forgets the rounds at and after from. The next round written gets that index.
 func (l *Log) truncateFrom(from Index) {
-	if from <= l.commit {
-		invariant.Fail("replica.committed_never_truncated", "from", from, "commit", l.commit)
+	if from <= l.commitIndex {
+		invariant.Fail("replica.committed_never_truncated", "from", from, "commit", l.commitIndex)
 	}
 	if l.leading {
 		invariant.Fail("replica.leader_never_truncates", "from", from, "epoch", l.epoch)
 	}
-	l.runs.truncateFrom(from)
+	l.epochRuns.truncateFrom(from)
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
-	l.flushed = min(l.flushed, from-1)
+	l.flushedIndex = min(l.flushedIndex, from-1)
 	// Drop a range in which nothing has been written.
-	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].ticket == l.lastWriteTicket+1 {
+	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].firstTicket == l.lastWriteTicket+1 {
 		l.unflushedWrites = l.unflushedWrites[:n-1]
 	}
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: l.lastWriteTicket + 1, first: from})
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: l.lastWriteTicket + 1, firstIndex: from})
 }
 
 // Flushed reports that the write with this ticket and all earlier ones are durable on this node.
@@ -210,7 +210,7 @@ func (l *Log) Flushed(ticket uint64) {
 	}
 	at := -1
 	for k := range l.unflushedWrites {
-		if l.unflushedWrites[k].ticket <= ticket {
+		if l.unflushedWrites[k].firstTicket <= ticket {
 			at = k
 		}
 	}
@@ -219,15 +219,15 @@ func (l *Log) Flushed(ticket uint64) {
 		return
 	}
 	l.unflushedWrites = append(l.unflushedWrites[:0], l.unflushedWrites[at:]...)
-	index := l.unflushedWrites[0].first + Index(ticket-l.unflushedWrites[0].ticket)
+	index := l.unflushedWrites[0].firstIndex + Index(ticket-l.unflushedWrites[0].firstTicket)
 	for _, later := range l.unflushedWrites[1:] {
 		if mutant.Is("replaced-flush-counts") {
 			break
 		}
 		// The rounds from later.first on were replaced after this write, and their replacements are not durable yet.
-		index = min(index, later.first-1)
+		index = min(index, later.firstIndex-1)
 	}
-	l.flushed = max(l.flushed, min(index, l.runs.last))
+	l.flushedIndex = max(l.flushedIndex, min(index, l.epochRuns.last))
 	l.advanceCommit()
 }
 
@@ -240,19 +240,19 @@ func (l *Log) advanceCommit() {
 	default:
 		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
 		// the same indexes, and beyond flushed it could lose them in a crash.
-		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushed))
-		l.complete = l.complete || (l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.awaitsCatchupBase && !l.suspended)
+		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushedIndex))
+		l.reachedLeaderCommit = l.reachedLeaderCommit || (l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.awaitsCatchupBase && !l.suspended)
 	}
 }
 
 // advanceLeaderCommit commits up to the highest round of this epoch that a majority of all nodes has flushed.
 func (l *Log) advanceLeaderCommit() {
 	// The leader counts only for what it has flushed itself, like any other node.
-	votes := append(l.scratchFlushedIndexes[:0], l.flushed)
+	votes := append(l.scratchFlushedIndexes[:0], l.flushedIndex)
 	for i := range l.peers {
 		// An election does not rely on a suspect's or learner's end, so a commit must not rely on its copy.
 		if p := &l.peers[i]; p.voter || mutant.Is("learner-votes") {
-			votes = append(votes, p.flushed)
+			votes = append(votes, p.flushedIndex)
 		}
 	}
 	need := l.majority
@@ -267,8 +267,8 @@ func (l *Log) advanceLeaderCommit() {
 	// A round of an earlier epoch is not safe just because a majority has it: a log that lacks it but ends in a higher
 	// epoch could still be chosen by an election. Once a majority has a round of this epoch after it, no such log can
 	// have the highest end (figure 8 of the Raft paper).
-	if n := votes[need-1]; n >= l.openingIndex || mutant.Is("commit-old-epoch-by-count") {
-		if e, known := l.runs.epochAt(n); n > l.commit && known && e != l.epoch {
+	if n := votes[need-1]; n >= l.epochFirstIndex || mutant.Is("commit-old-epoch-by-count") {
+		if e, known := l.epochRuns.epochAt(n); n > l.commitIndex && known && e != l.epoch {
 			invariant.Fail("replica.commit_in_own_epoch", "round", Point{Epoch: e, Index: n}, "epoch", l.epoch)
 		}
 		l.setCommit(n)
@@ -276,12 +276,12 @@ func (l *Log) advanceLeaderCommit() {
 }
 
 func (l *Log) setCommit(i Index) {
-	if i > l.runs.last {
-		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.runs.last)
+	if i > l.epochRuns.last {
+		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.epochRuns.last)
 	}
 	// A new leader or a late message may report a lower index, but a commit is never undone.
-	if i > l.commit {
-		l.commit = i
-		l.runs.trim(i)
+	if i > l.commitIndex {
+		l.commitIndex = i
+		l.epochRuns.dropOldCommittedRuns(i)
 	}
 }

@@ -110,28 +110,28 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 // valid whoever sent it, because a log that has prev agrees with the sealing leader's up to there. It returns false and
 // does nothing if this log lacks prev, leads or is suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
-	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch()))
-	if !matches || prev.Index > l.runs.last || l.leading || l.suspended {
+	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()))
+	if !matches || prev.Index > l.epochRuns.last || l.leading || l.suspended {
 		return false
 	}
 	// The logs are known to agree only up to prev, and a follower commits only what it has flushed.
-	l.setCommit(min(commit, prev.Index, l.flushed))
+	l.setCommit(min(commit, prev.Index, l.flushedIndex))
 	return true
 }
 
 // matchRound implements log matching. It accepts a round only if this log has its predecessor, in which case all
 // earlier rounds agree too.
 func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
-	if prev.Index > l.runs.last {
+	if prev.Index > l.epochRuns.last {
 		return Verdict{Kind: Gap}
 	}
 	// prev.Epoch is 0 if the sender has forgotten it. That matches only where this log is known to agree: up to the
 	// commit index, or up to what this leader has already matched.
-	if e, known := l.runs.epochAt(prev.Index); known && e != prev.Epoch &&
-		(prev.Epoch != 0 || prev.Index > max(l.commit, l.matchedInEpoch())) {
+	if e, known := l.epochRuns.epochAt(prev.Index); known && e != prev.Epoch &&
+		(prev.Epoch != 0 || prev.Index > max(l.commitIndex, l.currentLeaderMatchIndex())) {
 		// A conflict at an uncommitted round is normal, and the leader retries from an earlier one. A conflict at a
 		// committed round means that one of the two logs is wrong.
-		if prev.Index <= l.commit {
+		if prev.Index <= l.commitIndex {
 			return Verdict{Kind: Divergent}
 		}
 		return Verdict{Kind: Gap}
@@ -139,15 +139,15 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	if probe {
 		return Verdict{Kind: Matched}
 	}
-	if point.Index > l.runs.last {
+	if point.Index > l.epochRuns.last {
 		return Verdict{Kind: Accept, Ticket: l.recordWrite(point.Epoch)}
 	}
-	e, known := l.runs.epochAt(point.Index)
+	e, known := l.epochRuns.epochAt(point.Index)
 	switch {
 	case known && e == point.Epoch, !known, mutant.Is("no-truncation"):
 		// Keep the later rounds, which may have been acknowledged already. Only committed rounds have forgotten epochs.
 		return Verdict{Kind: Duplicate}
-	case point.Index <= max(l.commit, l.matchedInEpoch()):
+	case point.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()):
 		// The local round is committed, or was matched with this same leader, whose log only grows.
 		return Verdict{Kind: Divergent}
 	}
@@ -157,8 +157,8 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	return Verdict{Kind: Replace, From: point.Index, Ticket: l.recordWrite(point.Epoch)}
 }
 
-// matchedInEpoch returns how far the log is known to equal its current leader's, or 0 if it follows none.
-func (l *Log) matchedInEpoch() Index {
+// currentLeaderMatchIndex returns how far the log is known to equal its current leader's, or 0 if it follows none.
+func (l *Log) currentLeaderMatchIndex() Index {
 	if l.epoch == 0 || l.leading {
 		return 0
 	}
@@ -178,7 +178,7 @@ func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
 
 // Doubt reports that this follower may have missed commits, as after a silence or while its disk is full. It clears
 // Progress.Complete until the log is next found to have reached the leader's commit index.
-func (l *Log) Doubt() { l.complete = false }
+func (l *Log) Doubt() { l.reachedLeaderCommit = false }
 
 // Behind reports whether this log lacks base, the round before the oldest one that the leader of epoch has in memory.
 // If so, the leader cannot continue the log, and the host must call Node.Behind. The log then accepts and acknowledges
@@ -195,7 +195,7 @@ func (l *Log) Behind(epoch Epoch, base Point) bool {
 	// Check the log itself, because the notice may be late. Discarding a log that has reached base since then would
 	// drop rounds that the leader has counted.
 	l.awaitsCatchupBase = !l.Has(base) || l.suspended
-	l.complete = l.complete && !l.awaitsCatchupBase
+	l.reachedLeaderCommit = l.reachedLeaderCommit && !l.awaitsCatchupBase
 	if mutant.Is("old-notice-believed") {
 		return true
 	}
@@ -209,7 +209,7 @@ func (l *Log) Behind(epoch Epoch, base Point) bool {
 
 // Suspend makes a follower's log accept and acknowledge nothing until Resume, whatever the leader has. It is for a log
 // that discarded rounds before a restart and has not got them back.
-func (l *Log) Suspend() { l.suspended, l.complete = true, false }
+func (l *Log) Suspend() { l.suspended, l.reachedLeaderCommit = true, false }
 
 // Resume undoes Suspend and Behind. After Behind, the host may call it only if it has discarded nothing from the log
 // and will discard nothing for that leader.
@@ -226,12 +226,12 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	if l.epoch != l.fencedEpoch {
 		invariant.Fail("replica.ack_in_promised_epoch", "epoch", l.epoch, "fenced", l.fencedEpoch)
 	}
-	if l.flushed > l.runs.last {
-		invariant.Fail("replica.flushed_within_log", "flushed", l.flushed, "last", l.runs.last)
+	if l.flushedIndex > l.epochRuns.last {
+		invariant.Fail("replica.flushed_within_log", "flushed", l.flushedIndex, "last", l.epochRuns.last)
 	}
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.leaderMatchIndex
 	}
 	// The leader may commit on this, so the rounds must be its own and must survive a crash.
-	return l.epoch, min(l.leaderMatchIndex, l.flushed)
+	return l.epoch, min(l.leaderMatchIndex, l.flushedIndex)
 }

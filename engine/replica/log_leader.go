@@ -31,12 +31,12 @@ type Send struct {
 // chose. The caller seals the opening round next. A follower gets rounds after Join.
 func (l *Log) Lead(epoch Epoch) error {
 	// Sealing rounds in an epoch that already has some could give two different rounds the same Point.
-	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.runs.lastEpoch() {
+	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.epochRuns.lastEpoch() {
 		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch,
 			l.fencedEpoch, l.epoch, l.Last())
 	}
 	l.fencedEpoch, l.epoch, l.leading, l.awaitsCatchupBase = epoch, epoch, true, false
-	l.openingIndex = l.runs.last + 1
+	l.epochFirstIndex = l.epochRuns.last + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
 		l.peers[i] = logPeer{node: l.peers[i].node}
@@ -45,7 +45,7 @@ func (l *Log) Lead(epoch Epoch) error {
 }
 
 // Opening returns the index of the leader's opening round. Clients must not be served while Commit is below it.
-func (l *Log) Opening() Index { return l.openingIndex }
+func (l *Log) Opening() Index { return l.epochFirstIndex }
 
 // Seal numbers the round that the leader writes next.
 func (l *Log) Seal() (Stamp, error) {
@@ -57,7 +57,7 @@ func (l *Log) Seal() (Stamp, error) {
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)
-	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commit, Opening: l.runs.last == l.openingIndex,
+	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRuns.last == l.epochFirstIndex,
 		Ticket: ticket}, nil
 }
 
@@ -83,15 +83,15 @@ func (l *Log) Join(peer NodeID, epoch Epoch, instance Instance, voter bool, end 
 	}
 	// A node is demoted only with a new instance, so a non-voting report after a voting one is just late.
 	p.voter, p.resendingUpTo = p.voter || voter, 0
-	if err := l.findAgreement(p, end); err != nil {
+	if err := l.findMatchIndex(p, end); err != nil {
 		return err
 	}
 	l.advanceCommit()
 	return nil
 }
 
-// findAgreement finds a round up to which a follower's log equals this one, and resumes sending after it.
-func (l *Log) findAgreement(p *logPeer, end End) error {
+// findMatchIndex finds a round up to which a follower's log equals this one, and resumes sending after it.
+func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	p.joined, p.diverged = false, false
 	last, commit := end.Last, min(end.Commit, end.Last.Index)
 	// If the follower has had a later leader, this one is out of date, and a difference is not divergence.
@@ -100,7 +100,7 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 	}
 	// A leader has every round committed up to its epoch, so a conflict with the follower's committed rounds, here or
 	// below, means that one of the logs is wrong.
-	if commit > l.runs.last {
+	if commit > l.epochRuns.last {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %d, this log ends at %s", ErrDivergent, commit, l.Last())
 	}
@@ -108,41 +108,41 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 	if last.Index == commit {
 		committed = last
 	}
-	if e, known := l.runs.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 &&
+	if e, known := l.epochRuns.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 &&
 		committed.Epoch != e {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %s, this log has %s", ErrDivergent, committed, Point{Epoch: e, Index: commit})
 	}
 	// The logs agree at least up to the follower's commit index.
 	agree, epoch := commit, Epoch(0)
-	switch e, known := l.runs.epochAt(last.Index); {
+	switch e, known := l.epochRuns.epochAt(last.Index); {
 	case known && e == last.Epoch:
 		// This log has the follower's last flushed round, so the follower's log is a durable prefix of it.
 		agree = last.Index
-		p.flushed = max(p.flushed, agree)
+		p.flushedIndex = max(p.flushedIndex, agree)
 	default:
 		// Rounds of one epoch come from one leader. If both logs have some, they agree as far as both have them.
-		if i, found := l.runs.lastIndexOf(last.Epoch); found {
+		if i, found := l.epochRuns.lastIndexOf(last.Epoch); found {
 			if i = min(i, last.Index); i > agree {
 				agree, epoch = i, last.Epoch
 			}
 		}
 	}
-	if agree < p.flushed {
+	if agree < p.flushedIndex {
 		// This end is older than an acknowledgment from the same instance, which still stands.
-		agree, epoch = p.flushed, 0
+		agree, epoch = p.flushedIndex, 0
 	}
 	p.matchEpoch, p.awaitedCatchupIndex = epoch, 0
-	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, agree, agree+1, true, false
+	p.joined, p.matchIndex, p.nextIndexToSend, p.needsProbe, p.respondedSinceMatch = true, agree, agree+1, true, false
 	return nil
 }
 
 // markDiverged stops counting a follower whose committed rounds up to index conflict with this log. It is sent only a
 // probe at index, once this log is that long, so that it discovers the divergence itself.
 func (p *logPeer) markDiverged(index Index) {
-	p.diverged, p.flushed, p.voter = true, 0, false
+	p.diverged, p.flushedIndex, p.voter = true, 0, false
 	p.matchEpoch, p.awaitedCatchupIndex = 0, 0
-	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, index, index+1, true, false
+	p.joined, p.matchIndex, p.nextIndexToSend, p.needsProbe, p.respondedSinceMatch = true, index, index+1, true, false
 }
 
 // Rejected tells a leader that a follower whose log ends at end has refused a round or probe with verdict. While rounds
@@ -157,15 +157,15 @@ func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict Verd
 		p.markDiverged(min(end.Commit, end.Last.Index))
 	}
 	if p.diverged {
-		p.needsProbe, p.responded = false, true // the follower has seen the conflict, so stop probing
+		p.needsProbe, p.respondedSinceMatch = false, true // the follower has seen the conflict, so stop probing
 		return nil
 	}
 	// This refusal may be of a round that was in flight before the resend began.
-	if p.flushed < p.resendingUpTo {
+	if p.flushedIndex < p.resendingUpTo {
 		return nil
 	}
-	p.resendingUpTo = p.next - 1
-	return l.findAgreement(p, end)
+	p.resendingUpTo = p.nextIndexToSend - 1
+	return l.findMatchIndex(p, end)
 }
 
 // Left tells a leader that a follower is unreachable. Its flushes still count, and sending resumes after Join.
@@ -190,20 +190,20 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	if p == nil || !l.leading || !p.joined {
 		return Send{}, false
 	}
-	if p.diverged && p.matchIndex > l.runs.last {
+	if p.diverged && p.matchIndex > l.epochRuns.last {
 		return Send{}, false
 	}
-	e, known := l.runs.epochAt(p.next - 1)
+	e, known := l.epochRuns.epochAt(p.nextIndexToSend - 1)
 	switch {
 	case known:
-	case p.next-1 == p.matchIndex:
+	case p.nextIndexToSend-1 == p.matchIndex:
 		e = p.matchEpoch
 	default:
 		e = 0 // forgotten; the follower knows the round as committed, or has it from this leader
 	}
-	s := Send{Epoch: l.epoch, Prev: Point{Epoch: e, Index: p.next - 1}, Commit: l.commit}
-	if p.next <= l.runs.last && !p.diverged {
-		s.Index = p.next
+	s := Send{Epoch: l.epoch, Prev: Point{Epoch: e, Index: p.nextIndexToSend - 1}, Commit: l.commitIndex}
+	if p.nextIndexToSend <= l.epochRuns.last && !p.diverged {
+		s.Index = p.nextIndexToSend
 		return s, true
 	}
 	return s, p.needsProbe
@@ -212,12 +212,12 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 // Sent reports that the result of Next was handed to the transport.
 func (l *Log) Sent(peer NodeID, s Send) {
 	p := l.peer(peer)
-	if p == nil || s.Epoch != l.epoch || !p.joined || s.Prev.Index+1 != p.next {
+	if p == nil || s.Epoch != l.epoch || !p.joined || s.Prev.Index+1 != p.nextIndexToSend {
 		return
 	}
 	p.needsProbe = false
 	if s.Index > 0 {
-		p.next = s.Index + 1
+		p.nextIndexToSend = s.Index + 1
 	}
 }
 
@@ -225,14 +225,14 @@ func (l *Log) Sent(peer NodeID, s Send) {
 // calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.joined && (!p.responded || (!p.diverged && max(p.flushed, p.matchIndex)+1 < p.next))
+	return p != nil && l.leading && p.joined && (!p.respondedSinceMatch || (!p.diverged && max(p.flushedIndex, p.matchIndex)+1 < p.nextIndexToSend))
 }
 
 // Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,
 // or a follower that has been silent for too long.
 func (l *Log) Resend(peer NodeID) {
 	if p := l.peer(peer); p != nil && p.joined {
-		p.next, p.needsProbe, p.resendingUpTo = min(p.next, max(p.flushed, p.matchIndex)+1), true, 0
+		p.nextIndexToSend, p.needsProbe, p.resendingUpTo = min(p.nextIndexToSend, max(p.flushedIndex, p.matchIndex)+1), true, 0
 	}
 }
 
@@ -241,29 +241,29 @@ func (l *Log) Resend(peer NodeID) {
 func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter bool, index Index) bool {
 	p := l.peer(peer)
 	// In another epoch the index may name a different round, and another instance's rounds may since have been lost.
-	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.runs.last ||
+	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRuns.last ||
 		p.diverged {
 		return false
 	}
 	// The follower says so only once its promotion is durable, so its flushes can count at once.
 	p.voter = p.voter || voter
-	p.responded = true
+	p.respondedSinceMatch = true
 	// FLUSHED frames may arrive out of order, and each covers all earlier rounds.
-	p.flushed = max(p.flushed, index)
-	p.next = max(p.next, p.flushed+1)
-	if p.awaitedCatchupIndex > 0 && p.flushed >= p.awaitedCatchupIndex {
+	p.flushedIndex = max(p.flushedIndex, index)
+	p.nextIndexToSend = max(p.nextIndexToSend, p.flushedIndex+1)
+	if p.awaitedCatchupIndex > 0 && p.flushedIndex >= p.awaitedCatchupIndex {
 		p.joined, p.awaitedCatchupIndex = true, 0
 	}
-	before := l.commit
+	before := l.commitIndex
 	l.advanceCommit()
-	return l.commit > before
+	return l.commitIndex > before
 }
 
 // PeerWindow returns how far a follower is known to have this log's rounds, and the next round to send to it. The host
 // limits the bytes between the two.
 func (l *Log) PeerWindow(peer NodeID) (has, next Index) {
 	if p := l.peer(peer); p != nil {
-		return max(p.flushed, p.matchIndex), p.next
+		return max(p.flushedIndex, p.matchIndex), p.nextIndexToSend
 	}
 	return 0, 0
 }

@@ -622,7 +622,7 @@ func TestLog_RemembersABoundedNumberOfOldEpochs(t *testing.T) {
 		l.Flushed(l.Append(e, last, p, p.Index).Ticket)
 		last = p
 	}
-	if n := len(l.runs.list); n > maxCommittedEpochRuns+1 {
+	if n := len(l.epochRuns.list); n > maxCommittedEpochRuns+1 {
 		t.Errorf("%d runs are remembered", n)
 	}
 	if l.Commit() != last.Index || l.End().Floor != last || len(l.unflushedWrites) != 1 {

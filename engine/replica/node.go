@@ -30,10 +30,10 @@ var roleNames = [...]string{"follower", "asking", "candidate", "elected", "leade
 // time must be read after it was received, or the lease that it grants would end too early. Otherwise a stale time does
 // no harm.
 type Node struct {
-	cfg      Config
-	now      time.Duration
-	out      []Output
-	instance Instance
+	cfg            Config
+	now            time.Duration
+	pendingOutputs []Output
+	instance       Instance
 
 	state               Persistent // the newest state, which may not be durable yet
 	lastPersistToken    uint64     // of the newest Persist
@@ -44,20 +44,20 @@ type Node struct {
 	leader NodeID // in epoch state.Promised; 0 if unknown
 
 	// The newest promise, and the responses that wait until it is durable and the logs are fenced.
-	promiseToken          uint64
-	fencedEpoch           Epoch
-	endsAtFence           []End  // the ends first reported at fencedEpoch, which promises carry
-	latestEnds            []End  // the ends reported by the most recent fence
-	promiseReplyPending   bool   // a promise is due to state.Candidate
-	claimedLeader         NodeID // the sender of heartbeats or INSTALL in the promised epoch
-	installAckPending     bool   // a response to INSTALL is due to claimedLeader
-	installSession        uint64 // of that INSTALL
-	installAckAwaitsFence bool   // that response waits for fresh ends
+	promisePersistToken     uint64
+	fencedEpoch             Epoch
+	endsAtFence             []End  // the ends first reported at fencedEpoch, which promises carry
+	latestEnds              []End  // the ends reported by the most recent fence
+	promiseReplyPending     bool   // a promise is due to state.Candidate
+	claimedLeader           NodeID // the sender of heartbeats or INSTALL in the promised epoch
+	installAckPending       bool   // a response to INSTALL is due to claimedLeader
+	pendingInstallSessionID uint64 // of that INSTALL
+	installAckAwaitsFence   bool   // that response waits for fresh ends
 
 	leaseUntil          time.Duration // until then this node votes for nobody but leaseHolder
 	leaseHolder         NodeID
 	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
-	failedAttempts      int
+	failedCampaigns     int
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
 	nextDataLostEventAt time.Duration // the earliest time for the next EventDataLost
 	// failedFetchPeer is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it
@@ -69,21 +69,21 @@ type Node struct {
 	leadership    leadership
 	formation     formation
 	promotion     voterPromotion
-	featureLevels levelTable
+	featureLevels featureLevelTable
 
 	fitness fitness
 
 	diskStalled, diskFailed, resigned bool
 	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
 	lacksMetadata bool
-	// Until yieldUntil, this node's votes tell other candidates not to defer to it. It is set after a failed fetch and
-	// by a last-resort campaign.
-	yieldUntil time.Duration
+	// Until yieldToCandidatesUntil, this node's votes tell other candidates not to defer to it. It is set after a
+	// failed fetch and by a last-resort campaign.
+	yieldToCandidatesUntil time.Duration
 	// A leader whose commits stalled withdraws: it steps down and stays out of elections until outOfElectionsUntil, and
-	// does not step down for that reason again before nextWithdrawalAt.
-	outOfElectionsUntil, nextWithdrawalAt time.Duration
-	// withdrawalBackoff is the least time between two withdrawals. A commit resets it.
-	withdrawalBackoff time.Duration
+	// does not step down for that reason again before nextStallStepDownAt.
+	outOfElectionsUntil, nextStallStepDownAt time.Duration
+	// stallStepDownBackoff is the least time between two withdrawals. A commit resets it.
+	stallStepDownBackoff time.Duration
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
@@ -104,8 +104,8 @@ type Node struct {
 
 	nominatedUntil time.Duration // see Nominated
 
-	quorumReported bool
-	reportedQuorum SetQuorum
+	quorumStateReported bool
+	reportedQuorumState SetQuorum
 }
 
 // peerState is what this node knows of another one.
@@ -115,18 +115,18 @@ type peerState struct {
 	connected bool
 
 	// Used while this node campaigns.
-	responded, granted bool
-	promise            promise
+	respondedToCampaign, voteGranted bool
+	promise                          promise
 
 	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
 	installSessionID  uint64
-	joined            bool          // the peer has responded to this session's INSTALL
-	joinedAt          time.Duration // when it did
-	leftAt            time.Duration // when its previous session ended, if there was one
+	installAcked      bool          // the peer has responded to this session's INSTALL
+	installAckedAt    time.Duration // when it did
+	sessionEndedAt    time.Duration // when its previous session ended, if there was one
 	instance          Instance
 	standing          Standing
-	renewedAt         time.Duration // when the newest heartbeat that it acknowledged was sent
-	hasRenewed        bool
+	leaseRenewedAt    time.Duration // when the newest heartbeat that it acknowledged was sent
+	hasRenewedLease   bool
 	heardAt           time.Duration
 	promotionTarget   []End // see Node.preparePromotion; nil until it is chosen
 	promotionTargetAt time.Duration
@@ -138,9 +138,9 @@ type peerState struct {
 
 // promise is what a node reports with its vote. A pre-vote has no ends.
 type promise struct {
-	standing Standing
-	abstains bool // the node cannot campaign itself
-	ends     []End
+	standing       Standing
+	cannotCampaign bool // the node cannot campaign itself
+	ends           []End
 }
 
 // New returns a node. state is the last one persisted, or zero for a node that has no cluster and no data. The host
@@ -161,7 +161,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 			n.featureLevels.peers = append(n.featureLevels.peers, LevelReport{Node: id})
 		}
 	}
-	n.formation.reports = make([]formationReport, len(n.peers))
+	n.formation.peerReports = make([]formationReport, len(n.peers))
 	n.standing = Learner
 	if n.stage() == Formed {
 		n.standing = standingOf(state)
@@ -200,12 +200,12 @@ func standingOf(s Persistent) Standing {
 
 // Take returns the outputs since the last call, oldest first. The caller owns them.
 func (n *Node) Take() []Output {
-	out := n.out
-	n.out = nil
+	out := n.pendingOutputs
+	n.pendingOutputs = nil
 	return out
 }
 
-func (n *Node) emit(o Output) { n.out = append(n.out, o) }
+func (n *Node) emit(o Output) { n.pendingOutputs = append(n.pendingOutputs, o) }
 
 func (n *Node) send(to NodeID, m Message) {
 	m.Level, m.MaxLevel = n.featureLevels.ownDurableLevel, n.cfg.MaxLevel
@@ -233,7 +233,7 @@ func (n *Node) stage() Stage {
 }
 
 // formed reports whether this node belongs to a formed cluster, durably.
-func (n *Node) formed() bool { return n.stage() == Formed && n.formation.persistToken == 0 }
+func (n *Node) formed() bool { return n.stage() == Formed && n.formation.stagePersistToken == 0 }
 
 func (n *Node) peer(id NodeID) *peerState {
 	for i := range n.peers {
@@ -301,9 +301,9 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	n.endsAtFence = nil
 	n.resetPromotion()
 	if mutant.Is("promise-not-persisted") {
-		n.promiseToken = n.durablePersistToken
+		n.promisePersistToken = n.durablePersistToken
 	} else {
-		n.promiseToken = n.persist()
+		n.promisePersistToken = n.persist()
 	}
 	// After the fence, this node's flushes cannot help an old leader to commit beyond the ends that it reports.
 	n.emit(FenceLogs{Epoch: e})
@@ -312,7 +312,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 // promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
 // epoch.
 func (n *Node) promiseInForce() bool {
-	return n.durablePersistToken >= max(n.promiseToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.state.Promised &&
+	return n.durablePersistToken >= max(n.promisePersistToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.state.Promised &&
 		n.endsAtFence != nil
 }
 
@@ -344,7 +344,7 @@ func (n *Node) waitForCandidate(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.leaseUntil {
 		n.leaseUntil, n.leaseHolder = until, to
 	}
-	n.nextPreVoteAt = max(n.nextPreVoteAt, n.leaseUntil+n.cfg.electionDelay(n.failedAttempts))
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.leaseUntil+n.cfg.electionDelay(n.failedCampaigns))
 }
 
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
@@ -463,7 +463,7 @@ func (n *Node) Deadline() time.Duration {
 	case n.role == follower:
 		return max(n.nextPreVoteAt, n.leaseUntil)
 	case n.role == preCandidate, n.role == candidate:
-		return min(n.election.deadline, n.election.resendAt)
+		return min(n.election.deadline, n.election.resendRequestsAt)
 	}
 	d := n.leadership.heartbeatAt
 	if end := n.LeaseEnd(); end > n.now {
@@ -535,14 +535,14 @@ func (n *Node) peersInSync(except *peerState) bool {
 // peerInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
 func (n *Node) peerInSync(p *peerState) bool {
 	return p.standing == Voter && p.keepsUp(n.now, &n.cfg) &&
-		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp })
+		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUpUnderThisLeader })
 }
 
 // Connected reports that a peer is reachable again. A leader asks where the peer's logs end.
 func (n *Node) Connected(now time.Duration, id NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(id); p != nil && n.role == leader {
-		n.resetSession(p)
+		n.resetInstallSession(p)
 		n.sendInstall(p)
 	}
 	n.maybeHandOverAndEmitState()
@@ -554,7 +554,7 @@ func (n *Node) Disconnected(now time.Duration, id NodeID) {
 	if p := n.peer(id); p != nil {
 		p.connected = false
 		if n.role == leader {
-			n.resetSession(p)
+			n.resetInstallSession(p)
 		}
 	}
 	n.maybeHandOverAndEmitState()

@@ -551,7 +551,7 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 			s.advanceTime(50 * time.Millisecond)
 		}
 	}
-	const patience = stalledCommitTimeouts * DefaultQuorumTimeout
+	const patience = stepDownAfterQuorumTimeouts * DefaultQuorumTimeout
 	join(2)
 	keep(2*patience, 2)
 	join(3)
@@ -576,7 +576,7 @@ func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 			}
 		}
 	}
-	state := func() SetQuorum { return s.n.reportedQuorum }
+	state := func() SetQuorum { return s.n.reportedQuorumState }
 	peers := func(flushed2, flushed3 Index, lag3 uint64) []PeerProgress {
 		return []PeerProgress{{Node: 2, Flushed: flushed2}, {Node: 3, Flushed: flushed3, LagBytes: lag3}}
 	}

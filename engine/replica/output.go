@@ -166,13 +166,19 @@ type SetRoom struct {
 	Full []NodeID
 }
 
-// StartCatchup asks a follower's host to catch up a log from Leader and then call Node.CaughtUp. Before it discards any
-// round of that log, the host calls Node.GivesUp, persists a floor and passes it to Log.SetFloor. The floor is a round
-// that the leader reported as committed, at or after the leader's base. The host sets it again after each restart until
-// the log has passed it. It discards nothing from other logs, and nothing before the leader has sent data.
+// StartCatchup asks a follower's host to copy one log's state from Leader, and to call Node.CaughtUp when it is done.
 //
-// A catch-up that has discarded rounds restarts under the next leader, with another StartCatchup. Any other ends with
-// FenceLogs of a higher epoch. The host then calls Log.Resume, and the next leader reports it if the log still lags.
+// The copy may replace rounds that this node has acknowledged. The host discards rounds only from this log, and only
+// after these steps:
+//
+//  1. Wait for the leader's first data.
+//  2. Call Node.GivesUp. From then on the catch-up cannot be cancelled.
+//  3. Persist a floor: a round that the leader reported as committed, at or after the base passed to Log.Behind.
+//  4. Pass the floor to Log.SetFloor, so that this node cannot help elect a leader that lacks the discarded committed
+//     rounds. Repeat this step after each restart until the log has passed the floor.
+//
+// If the epoch changes after step 2, another StartCatchup names the new leader. If it changes earlier, the FenceLogs of
+// the new epoch cancels the catch-up: the host calls Log.Resume, and the new leader reports whether the log still lags.
 type StartCatchup struct {
 	Leader NodeID
 	Epoch  Epoch

@@ -13,41 +13,41 @@ import (
 // as non-voting (see Node.preparePromotion). Once the node has flushed every log up to the target, it persists that it
 // is a voter, and only then says so in its messages.
 type voterPromotion struct {
-	catchingUp             []bool // per log: a catch-up is running or due
+	logsCatchingUp         []bool // per log: a catch-up is running or due
 	catchupDiscardedRounds []bool // per log: the catch-up has discarded rounds; see GivesUp
 	catchupStarted         []bool // per log: StartCatchup was emitted in this epoch
 	suspectPersistToken    uint64 // of the Persist that marks this node as suspect
 
-	target            []End   // the ends to reach; nil until the leader has sent them
-	acked             []Index // per log: flushed and matching the leader of the promised epoch
-	persisting        bool    // the promotion is being persisted
-	voterPersistToken uint64  // of that Persist
+	targetEnds              []End   // the ends to reach; nil until the leader has sent them
+	ackedIndexes            []Index // per log: flushed and matching the leader of the promised epoch
+	persistingVoterStanding bool    // the promotion is being persisted
+	voterPersistToken       uint64  // of that Persist
 }
 
 // resetPromotion forgets the target and the progress toward it, which are valid for one epoch only.
 func (n *Node) resetPromotion() {
-	n.promotion.target = nil
-	n.promotion.acked = make([]Index, n.logCount())
+	n.promotion.targetEnds = nil
+	n.promotion.ackedIndexes = make([]Index, n.logCount())
 	n.promotion.catchupStarted = make([]bool, n.logCount())
-	if len(n.promotion.catchingUp) != n.logCount() {
-		n.promotion.catchingUp, n.promotion.catchupDiscardedRounds = make([]bool, n.logCount()), make([]bool, n.logCount())
+	if len(n.promotion.logsCatchingUp) != n.logCount() {
+		n.promotion.logsCatchingUp, n.promotion.catchupDiscardedRounds = make([]bool, n.logCount()), make([]bool, n.logCount())
 	}
 	// A catch-up that has discarded rounds must finish. Any other is dropped, because the next leader may be able to
 	// continue that log from memory.
-	copy(n.promotion.catchingUp, n.promotion.catchupDiscardedRounds)
+	copy(n.promotion.logsCatchingUp, n.promotion.catchupDiscardedRounds)
 }
 
 // setPromotionTarget keeps the first target of this epoch and instance. Any one is enough, and a target that kept
 // moving might never be reached.
 func (n *Node) setPromotionTarget(ends []End) {
-	if n.standing != Voter && n.promotion.target == nil && !n.promotion.persisting {
-		n.promotion.target = slices.Clone(ends)
+	if n.standing != Voter && n.promotion.targetEnds == nil && !n.promotion.persistingVoterStanding {
+		n.promotion.targetEnds = slices.Clone(ends)
 		n.maybePromote()
 	}
 }
 
 // Unannounced reports whether this node is non-voting and its leader has not yet confirmed that it knows.
-func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.target == nil }
+func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.targetEnds == nil }
 
 // Repairs reports whether this node leads, id is suspect, and both followers are reachable and not learners. Their
 // copies may then complete each other.
@@ -63,7 +63,7 @@ func (n *Node) Repairs(id NodeID) bool {
 
 // onFollowerProgress records how far a log is flushed and matches the leader's.
 func (n *Node) onFollowerProgress(log int, p *Progress) {
-	n.promotion.acked[log] = p.Acked
+	n.promotion.ackedIndexes[log] = p.Acked
 	n.maybePromote()
 }
 
@@ -71,28 +71,28 @@ func (n *Node) onFollowerProgress(log int, p *Progress) {
 func (n *Node) maybePromote() {
 	// A diverged node never votes again. A log that is catching up may still discard rounds, and progress means
 	// something only while this node follows the leader that set the target.
-	if n.diverged || n.promotion.target == nil || n.promotion.persisting ||
-		slices.Contains(n.promotion.catchingUp, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
+	if n.diverged || n.promotion.targetEnds == nil || n.promotion.persistingVoterStanding ||
+		slices.Contains(n.promotion.logsCatchingUp, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
 		return
 	}
-	for k, t := range n.promotion.target {
+	for k, t := range n.promotion.targetEnds {
 		// A round up to the target may have been committed with a copy that this node has since lost. As a voter
 		// without it, this node could form a quorum with a peer that never had it.
-		if n.promotion.acked[k] < t.Last.Index && !mutant.Is("learner-cured-early") {
+		if n.promotion.ackedIndexes[k] < t.Last.Index && !mutant.Is("learner-cured-early") {
 			return
 		}
 	}
 	// n.standing changes only once this is durable. Otherwise a commit could rely on a node that restarts as
 	// non-voting.
 	n.state.Learner, n.state.Suspect = false, false
-	n.promotion.persisting, n.promotion.voterPersistToken = true, n.persist()
+	n.promotion.persistingVoterStanding, n.promotion.voterPersistToken = true, n.persist()
 }
 
 // onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting for the
 // suspect mark to be durable.
 func (n *Node) onStandingPersisted() {
-	if c := &n.promotion; c.persisting && n.durablePersistToken >= c.voterPersistToken {
-		c.persisting, c.target = false, nil
+	if c := &n.promotion; c.persistingVoterStanding && n.durablePersistToken >= c.voterPersistToken {
+		c.persistingVoterStanding, c.targetEnds = false, nil
 		n.standing = Voter
 		n.emitEvent(EventVoter, n.cfg.Self, 0)
 		if n.leader != 0 && n.role == follower {
@@ -111,7 +111,7 @@ func (n *Node) startCatchup() {
 	if n.leader == 0 || n.role != follower || n.durablePersistToken < c.suspectPersistToken {
 		return
 	}
-	for k, catching := range c.catchingUp {
+	for k, catching := range c.logsCatchingUp {
 		if catching && !c.catchupStarted[k] {
 			c.catchupStarted[k] = true
 			n.emit(StartCatchup{Leader: n.leader, Epoch: n.state.Promised, Log: k})
@@ -123,8 +123,8 @@ func (n *Node) startCatchup() {
 // again. A promotion target of the old instance no longer applies.
 func (n *Node) startNewInstance() {
 	n.instance = newInstance(n.cfg.Rand)
-	n.promotion.target = nil
-	clear(n.promotion.acked)
+	n.promotion.targetEnds = nil
+	clear(n.promotion.ackedIndexes)
 	if n.leader != 0 && n.role == follower {
 		n.emitFollow()
 	}
@@ -135,9 +135,9 @@ func (n *Node) startNewInstance() {
 // unless GivesUp was called.
 func (n *Node) Behind(now time.Duration, log int) {
 	n.advanceClock(now)
-	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.catchingUp) &&
-		!n.promotion.catchingUp[log] {
-		n.promotion.catchingUp[log], n.promotion.catchupStarted[log] = true, false
+	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.logsCatchingUp) &&
+		!n.promotion.logsCatchingUp[log] {
+		n.promotion.logsCatchingUp[log], n.promotion.catchupStarted[log] = true, false
 		n.startCatchup()
 	}
 	n.maybeHandOverAndEmitState()
@@ -154,13 +154,13 @@ func (n *Node) GivesUp(log int) {
 // CallOff cancels a catch-up that has discarded nothing. If the log still lags, the leader will say so again.
 func (n *Node) CallOff(log int) {
 	if n.Catching(log) && !n.promotion.catchupDiscardedRounds[log] {
-		n.promotion.catchingUp[log] = false
+		n.promotion.logsCatchingUp[log] = false
 	}
 }
 
 // Catching reports whether a log's catch-up is running or due, and so whether a delayed StartCatchup is still wanted.
 func (n *Node) Catching(log int) bool {
-	return log >= 0 && log < len(n.promotion.catchingUp) && n.promotion.catchingUp[log]
+	return log >= 0 && log < len(n.promotion.logsCatchingUp) && n.promotion.logsCatchingUp[log]
 }
 
 // CaughtUp reports that a log's catch-up is complete. The host may have reopened the log, so FenceLogs and, if there is
@@ -168,7 +168,7 @@ func (n *Node) Catching(log int) bool {
 func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.advanceClock(now)
 	if n.Catching(log) {
-		n.promotion.catchingUp[log], n.promotion.catchupDiscardedRounds[log] = false, false
+		n.promotion.logsCatchingUp[log], n.promotion.catchupDiscardedRounds[log] = false, false
 		// The metadata arrives with log 0.
 		n.lacksMetadata = n.lacksMetadata && log != 0
 		n.installAckAwaitsFence = n.leader != 0
@@ -178,8 +178,8 @@ func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.maybeHandOverAndEmitState()
 }
 
-// dataLostInterval is the least time between two EventDataLost.
-const dataLostInterval = 10 * time.Minute
+// dataLostEventInterval is the least time between two EventDataLost.
+const dataLostEventInterval = 10 * time.Minute
 
 // reportIfPeersLostData emits EventDataLost if no peer is a voter and at least one is a learner. The cluster cannot
 // recover from that by itself: promotion needs a leader, and a learner does not help to elect one. standing returns a
@@ -201,7 +201,7 @@ func (n *Node) reportIfPeersLostData(standing func(*peerState) (Standing, bool))
 
 func (n *Node) reportDataLost() {
 	if n.now >= n.nextDataLostEventAt {
-		n.nextDataLostEventAt = n.now + dataLostInterval
+		n.nextDataLostEventAt = n.now + dataLostEventInterval
 		n.emitEvent(EventDataLost, 0, 0)
 	}
 }
@@ -224,7 +224,7 @@ func (n *Node) Damaged(now time.Duration) {
 	n.state.Suspect = true
 	// Unlike a promotion, a demotion takes effect before it is durable. It also cancels a pending promotion.
 	n.standing = standingOf(n.state)
-	n.promotion.persisting = false
+	n.promotion.persistingVoterStanding = false
 	n.promotion.suspectPersistToken = n.persist()
 	n.endsAtFence = nil // the logs may end earlier now
 	n.emit(FenceLogs{Epoch: n.state.Promised})

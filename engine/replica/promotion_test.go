@@ -194,7 +194,7 @@ func TestNode_ReportsThatPeersLostTheirData(t *testing.T) {
 	} {
 		s := newNodeRig(t, formed(4))
 		told := 0
-		for end := s.now + dataLostInterval + time.Minute; s.now < end; {
+		for end := s.now + dataLostEventInterval + time.Minute; s.now < end; {
 			s.clear()
 			s.advanceTime(100 * time.Millisecond)
 			for _, m := range s.sent(KindPreVote) {
@@ -206,7 +206,7 @@ func TestNode_ReportsThatPeersLostTheirData(t *testing.T) {
 			}
 		}
 		if want := map[bool]int{true: 2}[c.tells]; told != want {
-			t.Errorf("%v: told %d times in %v, want %d", c.others, told, dataLostInterval+time.Minute, want)
+			t.Errorf("%v: told %d times in %v, want %d", c.others, told, dataLostEventInterval+time.Minute, want)
 		}
 	}
 }

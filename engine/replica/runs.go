@@ -69,8 +69,9 @@ func (r *epochRuns) truncateFrom(from Index) {
 	}
 }
 
-// trim forgets the oldest committed runs beyond maxCommittedEpochRuns. It always keeps the run that holds commit.
-func (r *epochRuns) trim(commit Index) {
+// dropOldCommittedRuns forgets the oldest committed runs beyond maxCommittedEpochRuns. It always keeps the run that
+// holds commit.
+func (r *epochRuns) dropOldCommittedRuns(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].first <= commit {
 		old++

@@ -79,7 +79,7 @@ func (w *world) healthy() (string, bool) {
 	if lead == nil {
 		return "nobody serves", false
 	}
-	if lead.node.reportedQuorum.State != Healthy {
+	if lead.node.reportedQuorumState.State != Healthy {
 		return "the quorum state is not healthy", false
 	}
 	for k := range w.committed {
@@ -132,7 +132,7 @@ func (w *world) converge() {
 		for _, h := range w.hosts {
 			w.logf("%d: alive %t role %v leader %d standing %v state %+v", h.id, h.alive, h.node.Role(), h.node.leader, h.node.standing, h.node.state)
 			for _, l := range h.logs {
-				w.logf("   log %d: last %v flushed %d commit %d applied %d epoch %d leading %t peers %+v", l.k, l.log.Last(), l.log.flushed, l.log.commit, l.applied, l.log.epoch, l.log.leading, l.log.peers)
+				w.logf("   log %d: last %v flushed %d commit %d applied %d epoch %d leading %t peers %+v", l.k, l.log.Last(), l.log.flushedIndex, l.log.commitIndex, l.applied, l.log.epoch, l.log.leading, l.log.peers)
 			}
 		}
 	}

@@ -45,11 +45,11 @@ func (n *Node) recordSpace(p *peerState, s Space) {
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
 func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
-	if !p.joined || now-p.heardAt > cfg.Lease {
+	if !p.installAcked || now-p.heardAt > cfg.Lease {
 		return false
 	}
 	for k := range p.logs {
-		if l := &p.logs[k]; l.behind && now-l.lagSampledAt > cfg.QuorumTimeout {
+		if l := &p.logs[k]; l.lastRoundUnflushed && now-l.lagSampledAt > cfg.QuorumTimeout {
 			return false
 		}
 	}
@@ -68,7 +68,7 @@ func (n *Node) updateQuorumSpace() {
 		return // the followers may not have joined yet
 	}
 	l, withSpace := &n.leadership, 1 // the host checks this node's own disk
-	full := l.scratchNodes[:0]
+	full := l.scratchFullDiskNodes[:0]
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
 		case p.diskFull():
@@ -77,13 +77,13 @@ func (n *Node) updateQuorumSpace() {
 			withSpace++
 		}
 	}
-	l.scratchNodes = full
+	l.scratchFullDiskNodes = full
 	room := len(full) == 0 || withSpace >= majority(len(n.cfg.Nodes))
-	if l.spaceReported && room == l.quorumHasSpace && slices.Equal(full, l.fullNodes) {
+	if l.quorumSpaceReported && room == l.quorumHasSpace && slices.Equal(full, l.fullDiskNodes) {
 		return
 	}
-	l.spaceReported, l.quorumHasSpace, l.fullNodes = true, room, slices.Clone(full)
-	n.emit(SetRoom{Room: room, Full: l.fullNodes})
+	l.quorumSpaceReported, l.quorumHasSpace, l.fullDiskNodes = true, room, slices.Clone(full)
+	n.emit(SetRoom{Room: room, Full: l.fullDiskNodes})
 }
 
 // handOverIfFull makes a leader with a full disk hand over to the fit follower with the most free space, provided that
@@ -91,7 +91,7 @@ func (n *Node) updateQuorumSpace() {
 // leadership does not circulate among nearly full disks.
 func (n *Node) handOverIfFull() {
 	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullDiskHandoverDelay ||
-		(n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < handoverInterval) {
+		(n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < minHandoverInterval) {
 		return
 	}
 	var to *peerState
@@ -130,18 +130,18 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
-		case p.joined && n.now-p.heardAt <= n.cfg.Lease:
+		case p.installAcked && n.now-p.heardAt <= n.cfg.Lease:
 			lacking = true
 		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.heardAt: // already handed over once in this absence
-		case n.now-max(p.absentSince(), n.leadership.since) > absenceTimeout:
+		case n.now-max(p.absentSince(), n.leadership.electedAt) > peerAbsenceTimeout:
 			lacking = true
 		default:
 			pending = true
 		}
 	}
-	soon = n.role == leader && to != nil && (lacking || pending) && n.nextDamageHandoverAt-n.now < absenceTimeout
+	soon = n.role == leader && to != nil && (lacking || pending) && n.nextDamageHandoverAt-n.now < peerAbsenceTimeout
 	if soon && n.leadership.serving && n.now >= n.nextDamageHandoverAt && lacking {
-		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.Lease), 10*handoverInterval)
+		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.Lease), 10*minHandoverInterval)
 		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
 		n.handOver(to, EventGivesWay, 0)
 	}
@@ -158,7 +158,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	if p := n.peer(fastest); p != nil && n.role == leader && n.leadership.serving && n.peersInSync(nil) &&
 		!p.diskSpace.Full &&
 		p.unfit == 0 && p.diskSpace.Room >= n.cfg.MinRoom &&
-		!(n.sawResignation && n.now-n.resignationAt < handoverInterval) {
+		!(n.sawResignation && n.now-n.resignationAt < minHandoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}
 	n.maybeHandOverAndEmitState()
@@ -166,10 +166,10 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 
 // absentSince returns when an absent follower was last heard from, or when its session ended.
 func (p *peerState) absentSince() time.Duration {
-	if p.joined {
+	if p.installAcked {
 		return p.heardAt
 	}
-	return p.leftAt
+	return p.sessionEndedAt
 }
 
 // handOver steps down and sends RESIGN to one follower only. The third node still honors the lease, but this node votes
@@ -191,8 +191,8 @@ const (
 	// fullDiskHandoverDelay is how long a leader's disk must be full before it hands over, because a burst may just be
 	// moving from the journal to the segments.
 	fullDiskHandoverDelay = 2 * time.Second
-	// absenceTimeout is how long a node must be silent to count as away. It is longer than a restart takes.
-	absenceTimeout = 15 * time.Second
-	// handoverInterval is the least time between a leader's handovers while its disk stays full or slow.
-	handoverInterval = time.Minute
+	// peerAbsenceTimeout is how long a node must be silent to count as away. It is longer than a restart takes.
+	peerAbsenceTimeout = 15 * time.Second
+	// minHandoverInterval is the least time between a leader's handovers while its disk stays full or slow.
+	minHandoverInterval = time.Minute
 )

@@ -146,7 +146,7 @@ func TestSpace_AFullLeaderStaysWhereTheOthersHaveNoRoom(t *testing.T) {
 				s.join(id, space)
 			}
 			s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-			s.runHeartbeats(2*handoverInterval, spaces)
+			s.runHeartbeats(2*minHandoverInterval, spaces)
 			if s.n.role != leader || !s.n.Serving(s.now) {
 				t.Errorf("it is %s", s.n.Role())
 			}
@@ -194,11 +194,11 @@ func TestSpace_AFullLeaderHandsOverOnceInAWhile(t *testing.T) {
 	}
 	s.clear()
 	lead()
-	s.runHeartbeats(handoverInterval/2, spaces)
+	s.runHeartbeats(minHandoverInterval/2, spaces)
 	if s.n.role != leader {
 		t.Error("it hands over again, half a minute later")
 	}
-	s.runHeartbeats(handoverInterval, spaces)
+	s.runHeartbeats(minHandoverInterval, spaces)
 	if s.n.role != follower {
 		t.Error("it never hands over again")
 	}
@@ -237,9 +237,9 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 		{"the third has lost its data", ptr(Learner), false, 0, true, true},
 		{"the third is damaged, too", ptr(Suspect), false, 0, true, true},
 		{"the third catches up", ptr(Voter), true, 0, true, true},
-		{"the third restarts", nil, false, absenceTimeout, false, true},
-		{"the third stays away", nil, false, absenceTimeout + 1, true, true},
-		{"the third stays away, and another damaged leader has stepped down for this one", nil, false, 2 * absenceTimeout, false, false},
+		{"the third restarts", nil, false, peerAbsenceTimeout, false, true},
+		{"the third stays away", nil, false, peerAbsenceTimeout + 1, true, true},
+		{"the third stays away, and another damaged leader has stepped down for this one", nil, false, 2 * peerAbsenceTimeout, false, false},
 		{"all count", ptr(Voter), false, 0, false, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -255,10 +255,10 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 				})
 			}
 			if l := &s.n.peer(3).logs[0]; tt.lags {
-				l.behind, l.lagSampledAt = true, s.now-DefaultQuorumTimeout-1
+				l.lastRoundUnflushed, l.lagSampledAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
-				s.n.peer(3).heardAt, s.n.peer(3).leftAt, s.n.leadership.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
+				s.n.peer(3).heardAt, s.n.peer(3).sessionEndedAt, s.n.leadership.electedAt = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
 			}
 			if !tt.soon {
 				s.n.replacedDamagedLeader, s.n.replacedDamagedLeaderAt = true, s.now-1
@@ -358,7 +358,7 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 				t.Fatalf("it is %s", s.n.Role())
 			}
 			if c.handed {
-				if s.runHeartbeats(handoverInterval, map[NodeID]Space{2: roomy, 3: roomy}); !outpaced() {
+				if s.runHeartbeats(minHandoverInterval, map[NodeID]Space{2: roomy, 3: roomy}); !outpaced() {
 					t.Errorf("it is %s a minute later", s.n.Role())
 				}
 			}

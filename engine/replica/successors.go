@@ -26,13 +26,13 @@ func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 
 // qualifies reports whether p is fit and caught up, and would have a majority.
 func (s *successorChooser) qualifies(p *peerState) bool {
-	if p.unfit != 0 || !s.canCommit(p) || p.unflushedBytes() > MaxTransferLag {
+	if p.unfit != 0 || !s.isLiveVoterWithSpace(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
 	// last report qualifies, however old that report is.
 	lags := func(l peerLog) bool {
-		return !l.caughtUp || (l.behind && !l.flushedAllCommitted && s.now-l.lagSampledAt > s.cfg.QuorumTimeout)
+		return !l.caughtUpUnderThisLeader || (l.lastRoundUnflushed && !l.flushedAllCommitted && s.now-l.lagSampledAt > s.cfg.QuorumTimeout)
 	}
 	if s.followerProgressKnown && slices.ContainsFunc(p.logs, lags) {
 		return false
@@ -42,14 +42,14 @@ func (s *successorChooser) qualifies(p *peerState) bool {
 	}
 	// The leader cannot follow before its loop returns, so the others must be a majority without it.
 	for i := range s.peers {
-		if !s.canCommit(&s.peers[i]) {
+		if !s.isLiveVoterWithSpace(&s.peers[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// canCommit reports whether p is a connected voter with free space.
-func (s *successorChooser) canCommit(p *peerState) bool {
-	return p.joined && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.diskSpace.Full
+// isLiveVoterWithSpace reports whether p is a connected voter with free space.
+func (s *successorChooser) isLiveVoterWithSpace(p *peerState) bool {
+	return p.installAcked && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.diskSpace.Full
 }

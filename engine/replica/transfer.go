@@ -50,13 +50,13 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
 	p := n.peer(n.leadership.nominee.to)
 	switch {
-	case n.role != leader || p == nil || !p.joined || n.now-p.heardAt > n.cfg.Lease:
+	case n.role != leader || p == nil || !p.installAcked || n.now-p.heardAt > n.cfg.Lease:
 		return false, ErrNomineeDown
 	case p.standing == Learner:
 		return false, ErrNomineeLearner
 	case p.standing == Suspect:
 		return false, ErrNomineeSuspect
-	case !p.hasRenewed || p.renewedAt < n.leadership.nominee.since:
+	case !p.hasRenewedLease || p.leaseRenewedAt < n.leadership.nominee.since:
 		return false, ErrNomineeDown
 	case p.unfit != 0:
 		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfit)
@@ -67,7 +67,7 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	case n.leadership.nominee.declined:
 		return false, ErrNomineeDeclines
 	}
-	return !slices.ContainsFunc(p.logs, func(l peerLog) bool { return l.behind }), nil
+	return !slices.ContainsFunc(p.logs, func(l peerLog) bool { return l.lastRoundUnflushed }), nil
 }
 
 // Transfer makes the leader step down in favour of its nominee, unless NomineeReady returns an error.
@@ -89,13 +89,13 @@ func (n *Node) onNomination(nominated bool) Reason {
 	if !nominated {
 		return 0
 	}
-	if n.fitness.reasons != 0 {
+	if n.fitness.unfitReasons != 0 {
 		return NoVote
 	}
 	if !n.canCampaign() {
 		// The known ends date from the last fence, and the live stream may have completed the logs since.
 		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
-			!slices.Contains(n.promotion.catchingUp, true) {
+			!slices.Contains(n.promotion.logsCatchingUp, true) {
 			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}
 		return NoVote

@@ -76,10 +76,10 @@ func FuzzRequirementOf(f *testing.F) {
 	f.Fuzz(func(t *testing.T, op byte, payload []byte) {
 		payload = bytes.Clone(payload)
 		r, err := requirementOf(protocol.Op(op), payload)
-		if err != nil || r.topic.field == nil {
+		if err != nil || r.topic.idBytesInPayload == nil {
 			return
 		}
-		r.topic.invalidate()
+		r.topic.zeroIDInPayload()
 		if again, err := requirementOf(protocol.Op(op), payload); err != nil || again.Need != r.Need || again.topic.id != 0 {
 			t.Errorf("invalidated, %+v becomes %+v, %v", r, again, err)
 		}

@@ -17,9 +17,9 @@ type responseObserver func(response []byte) []byte
 
 // responseObservers holds a connection's observers by request. Any goroutine.
 type responseObservers struct {
-	count atomic.Int32 // so that other responses need no lock
-	mu    sync.Mutex
-	byReq map[uint64]responseObserver
+	observerCount atomic.Int32 // so that other responses need no lock
+	mu            sync.Mutex
+	byReq         map[uint64]responseObserver
 }
 
 func (o *responseObservers) add(req uint64, f responseObserver) {
@@ -33,18 +33,18 @@ func (o *responseObservers) add(req uint64, f responseObserver) {
 		f = func(response []byte) []byte { return second(first(response)) }
 	}
 	o.byReq[req] = f
-	o.count.Store(int32(len(o.byReq)))
+	o.observerCount.Store(int32(len(o.byReq)))
 }
 
-// apply passes a response through its observer, if it has one.
-func (o *responseObservers) apply(req uint64, response []byte) []byte {
-	if o.count.Load() == 0 {
+// observeResponse passes a response through its observer, if it has one.
+func (o *responseObservers) observeResponse(req uint64, response []byte) []byte {
+	if o.observerCount.Load() == 0 {
 		return response
 	}
 	o.mu.Lock()
 	f := o.byReq[req]
 	delete(o.byReq, req)
-	o.count.Store(int32(len(o.byReq)))
+	o.observerCount.Store(int32(len(o.byReq)))
 	o.mu.Unlock()
 	if f == nil {
 		return response
@@ -57,7 +57,7 @@ func (o *responseObservers) notifyClosed() {
 	o.mu.Lock()
 	left := o.byReq
 	o.byReq = nil
-	o.count.Store(0)
+	o.observerCount.Store(0)
 	o.mu.Unlock()
 	for _, f := range left {
 		f(nil)
@@ -86,7 +86,7 @@ func (c *conn) auditDeclare(req uint64, payload []byte) {
 	if c.grants == nil {
 		c.claimTemporaryGroup(req, protocol.OpDeclare, need) // full rights have no limit, so it succeeds
 	}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		if response != nil && errorCode(response) == 0 {
 			c.forgetDeletedGroups(op, need)
 		}
@@ -142,7 +142,7 @@ func describeDeclare(m *protocol.Declare, op string) string {
 		words = append(words, "force")
 	}
 	if op == resetGroup {
-		words = append(words, "to="+describeTarget(m.Reset))
+		words = append(words, "to="+describeResetTarget(m.Reset))
 		if m.Reset.Partition != protocol.AnyPartition {
 			words = append(words, fmt.Sprintf("partition=%d", m.Reset.Partition))
 		}
@@ -159,7 +159,7 @@ func describeDeclare(m *protocol.Declare, op string) string {
 	return strings.Join(words, " ")
 }
 
-func describeTarget(r protocol.Reset) string {
+func describeResetTarget(r protocol.Reset) string {
 	switch r.To {
 	case protocol.ResetEarliest:
 		return "earliest"

@@ -14,7 +14,7 @@ func (c *conn) auditTransfer(req uint64, payload []byte) {
 		return
 	}
 	change := access.Change{Op: "leader.transfer", Detail: fmt.Sprintf("to=%d", m.NodeID)}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		var ok protocol.OKFrame
 		var result protocol.TransferResult
 		if response == nil {

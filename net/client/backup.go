@@ -32,7 +32,7 @@ func (c *conn) admitBackup(req uint64, payload []byte) bool {
 		return true
 	}
 	change := access.Change{Op: auditedBackups[m.Action]}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"

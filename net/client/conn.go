@@ -36,7 +36,7 @@ type conn struct {
 	// wsSocket is the TCP socket of a WebSocket client; fd is then one end of the relay's socket pair. It is nil on
 	// other connections.
 	wsSocket *net.TCPConn
-	tls      *recordLayer // nil if fd carries plaintext
+	tls      *tlsRecordLayer // nil if fd carries plaintext
 	srv      *Server
 	loop     *loop
 	gnetConn gnet.Conn // nil once gnet has closed it
@@ -51,64 +51,64 @@ type conn struct {
 	loginErr      error // why CONNECT is refused, in phaseDenied
 
 	// Owned by the event loop.
-	eof                bool // the client has half-closed, as seen by readLargeFrame or decrypt
-	ownsFD             bool // fd is a duplicate, and gnet has closed the original
-	phase              connPhase
-	knownToEngine      bool   // the engine has seen a request, so it must be notified of the close
-	inWritePoller      bool   // fd is registered with the writePoller
-	hasPulled          bool   // lastPull is valid
-	nextRequest        uint64 // number of the next request
-	lastPull           uint64 // number of the last PULL
-	interruptedPullEnd uint64 // 1 + number of the last PULL that was interrupted
-	v2                 bool   // CONNECT has succeeded with protocol version 2
-	partialFrame       partialFrame
-	held               heldQueue
-	timerEntry         wheelEntry
-	kernelUnsent       int // bytes in the kernel's send buffer at lastSampledAt
+	clientHalfClosed         bool // the client has half-closed, as seen by readLargeFrame or decrypt
+	ownsDuplicateFD          bool // fd is a duplicate, and gnet has closed the original
+	phase                    connPhase
+	knownToEngine            bool   // the engine has seen a request, so it must be notified of the close
+	inWritePoller            bool   // fd is registered with the writePoller
+	hasPulled                bool   // lastPullRequest is valid
+	nextRequestNumber        uint64 // number of the next request
+	lastPullRequest          uint64 // number of the last PULL
+	interruptedPullsBefore   uint64 // 1 + number of the last PULL that was interrupted
+	usesProtocolV2           bool   // CONNECT has succeeded with protocol version 2
+	partialFrame             partialFrame
+	heldRequests             heldRequestQueue
+	timerEntry               wheelEntry
+	sampledKernelUnsentBytes int // bytes in the kernel's send buffer at kernelUnsentSampledAt
 
 	// Times on the server's clock.
-	openedAt          time.Duration
-	lastFrameAt       time.Duration // end of the last complete frame
-	partialFrameSince time.Duration // arrival of the first bytes of the incomplete frame
-	lastProgressAt    time.Duration // when the client last read output, or the queue was last empty
-	lastSampledAt     time.Duration // when kernelUnsent was measured, while the socket is full
-	copyBorrowedAt    time.Duration // when copyBorrowed next runs, while the socket is full; 0 if not scheduled
-	pinnedOutputEnd   uint64        // end of the queue at the last checkPinnedOutput, in terms of outQueue.consumedBytes
-	phaseDeadline     time.Duration // end of phaseDenied, phaseClosing, phaseLinger
+	openedAt                time.Duration
+	lastFrameAt             time.Duration // end of the last complete frame
+	partialFrameSince       time.Duration // arrival of the first bytes of the incomplete frame
+	lastOutputProgressAt    time.Duration // when the client last read output, or the queue was last empty
+	kernelUnsentSampledAt   time.Duration // when sampledKernelUnsentBytes was measured, while the socket is full
+	nextBorrowedCopyAt      time.Duration // when copyBorrowedOutput next runs, while the socket is full; 0 if not scheduled
+	outputEndAtLastPinCheck uint64        // end of the queue at the last checkPinnedOutput, in terms of outQueue.consumedBytes
+	phaseDeadline           time.Duration // end of phaseDenied, phaseClosing, phaseLinger
 
 	// Safe for any goroutine.
-	postedToLoop      atomic.Bool   // in loop.posted, or being served
-	socketWritable    atomic.Bool   // set by the poller
-	responseHead      atomic.Uint64 // copy of responses.head, for the loop
-	queuedOutputBytes atomic.Int64  // bytes of queued output, see queuedBytes
-	waitingPulls      atomic.Int32
-	publishesOrReads  atomic.Bool // see Mixed
-	statsInProgress   atomic.Bool // a STATS request is in progress
-	evicted           atomic.Bool // the loop must close it at once, see loopCloser
-	hasFinalError     atomic.Bool // finalError is set, so the loop must stop reading requests
-	login             atomic.Pointer[loginInfo]
-	bytesIn           atomic.Uint64
-	bytesOut          atomic.Uint64
-	observers         responseObservers
-	usedTopics        topicUses
-	lastPublish       lastPublishMarker
+	postedToLoop        atomic.Bool   // in loop.postedConns, or being served
+	socketWritable      atomic.Bool   // set by the poller
+	nextRequestToAnswer atomic.Uint64 // copy of responses.nextRequestToAnswer, for the loop
+	queuedOutputBytes   atomic.Int64  // bytes of queued output, see queuedBytes
+	waitingPulls        atomic.Int32
+	hasPublishedOrRead  atomic.Bool // see Mixed
+	statsInProgress     atomic.Bool // a STATS request is in progress
+	evicted             atomic.Bool // the loop must close it at once, see evictionCloser
+	hasFinalError       atomic.Bool // finalError is set, so the loop must stop reading requests
+	login               atomic.Pointer[loginInfo]
+	bytesIn             atomic.Uint64
+	bytesOut            atomic.Uint64
+	responseObservers   responseObservers
+	usedTopics          usedTopicSet
+	lastPublish         lastPublishMarker
 
-	// directWritesAllowed is set in phaseOpen, when any goroutine that flushes may write to the socket; see tryWrite.
-	// writeMu is held while bytes are removed from the queue, and is locked before mu. It also guards socketFull, which
-	// only the loop changes and which stays set until the poller reports the socket writable.
+	// directWritesAllowed is set in phaseOpen, when any goroutine that flushes may write to the socket; see
+	// tryDirectWrite. writeMu is held while bytes are removed from the queue, and is locked before mu. It also guards
+	// socketFull, which only the loop changes and which stays set until the poller reports the socket writable.
 	directWritesAllowed atomic.Bool
 	writeMu             sync.Mutex
 	socketFull          bool
 	sendBatchMembership sendBatchMembership
 
-	mu              sync.Mutex
-	closed          bool
-	outputEnded     bool // the last frame is queued; later output is dropped
-	abovePauseLimit bool // queuedOutputBytes exceeded coord.OutboundPause, so ClientWritable is due when it falls
+	mu                    sync.Mutex
+	closed                bool
+	lastFrameQueued       bool // the last frame is queued; later output is dropped
+	outputAbovePauseLimit bool // queuedOutputBytes exceeded coord.OutboundPause, so ClientWritable is due when it falls
 	// finalError is the ERR that ends the connection. It is the response to request finalErrorReq.
 	finalError           []byte
 	finalErrorReq        uint64
-	countedOutboundBytes int // this connection's part of Server.outboundBytes
+	bytesInOutboundTotal int // this connection's part of Server.outboundBytes
 	responses            responseRing
 	out                  outQueue
 	pendingSubs          []pendingSubscription // subscriptions whose SUB response is not queued yet
@@ -131,15 +131,15 @@ func (c *conn) Pulls() *atomic.Int32 { return &c.waitingPulls }
 
 // Mixed reports whether the connection has published or read. Delivery loops do not delay the commit of such a
 // connection's ACKs, because its other responses would have to wait for theirs.
-func (c *conn) Mixed() bool { return c.publishesOrReads.Load() }
+func (c *conn) Mixed() bool { return c.hasPublishedOrRead.Load() }
 
 // notePublishOrRead makes Mixed return true from now on if op publishes or reads.
 func (c *conn) notePublishOrRead(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
 		protocol.OpPrefetched, protocol.OpQuery:
-		if !c.publishesOrReads.Load() {
-			c.publishesOrReads.Store(true)
+		if !c.hasPublishedOrRead.Load() {
+			c.hasPublishedOrRead.Store(true)
 		}
 	default:
 	}
@@ -157,13 +157,13 @@ func (c *conn) Outstanding() int {
 
 // Complete implements coord.Client.
 func (c *conn) Complete(req uint64, frame []byte) {
-	frame = c.observers.apply(req, frame)
+	frame = c.responseObservers.observeResponse(req, frame)
 	c.mu.Lock()
-	if c.closed || c.outputEnded {
+	if c.closed || c.lastFrameQueued {
 		c.mu.Unlock()
 		return
 	}
-	c.completeLocked(req, frame)
+	c.completeRequestLocked(req, frame)
 	c.mu.Unlock()
 }
 
@@ -171,44 +171,44 @@ func (c *conn) Complete(req uint64, frame []byte) {
 func (c *conn) CompleteRun(req uint64, frames []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if req != c.responses.head || c.finalError != nil || c.closed || c.outputEnded {
-		for ; len(frames) > 0 && !c.closed && !c.outputEnded; req++ {
-			c.completeLocked(req, frames[:size])
+	if req != c.responses.nextRequestToAnswer || c.finalError != nil || c.closed || c.lastFrameQueued {
+		for ; len(frames) > 0 && !c.closed && !c.lastFrameQueued; req++ {
+			c.completeRequestLocked(req, frames[:size])
 			frames = frames[size:]
 		}
 		return
 	}
-	c.responses.skip(len(frames) / size)
+	c.responses.skipRequests(len(frames) / size)
 	c.out.copyIn(frames)
 	c.queueReadyResponses()
 }
 
 // CompleteLast implements coord.Client.
 func (c *conn) CompleteLast(req uint64, frame []byte) {
-	frame = c.observers.apply(req, frame)
+	frame = c.responseObservers.observeResponse(req, frame)
 	c.mu.Lock()
-	if !c.closed && !c.outputEnded {
+	if !c.closed && !c.lastFrameQueued {
 		if c.finalError == nil || req < c.finalErrorReq {
 			c.finalError, c.finalErrorReq = bytes.Clone(frame), req
 		}
 		c.hasFinalError.Store(true)
 		c.directWritesAllowed.Store(false) // the loop must see the error and start closing
-		c.completeLocked(req, frame)
+		c.completeRequestLocked(req, frame)
 	}
 	c.mu.Unlock()
 }
 
-// completeLocked is Complete under the mutex.
-func (c *conn) completeLocked(req uint64, frame []byte) {
+// completeRequestLocked is Complete under the mutex.
+func (c *conn) completeRequestLocked(req uint64, frame []byte) {
 	r := &c.responses
-	if req != r.head {
+	if req != r.nextRequestToAnswer {
 		r.put(req, frame)
 		c.trackPendingSub(req, frame)
 		return
 	}
 	r.slotOf(req).assertWaiting(req)
 	c.out.copyIn(frame)
-	r.head++
+	r.nextRequestToAnswer++
 	c.queueReadyResponses()
 }
 
@@ -216,29 +216,29 @@ func (c *conn) completeLocked(req uint64, frame []byte) {
 // error.
 func (c *conn) queueReadyResponses() {
 	for !c.finalErrorQueued() && c.responses.pop(&c.out, c.srv.pubBackpressureFrame) {
-		c.releasePendingSub(c.responses.head - 1)
+		c.releasePendingSub(c.responses.nextRequestToAnswer - 1)
 	}
-	c.outputEnded = c.finalErrorQueued()
-	c.responseHead.Store(c.responses.head)
-	c.accountOutput()
+	c.lastFrameQueued = c.finalErrorQueued()
+	c.nextRequestToAnswer.Store(c.responses.nextRequestToAnswer)
+	c.updateAndLimitOutput()
 }
 
 // finalErrorQueued reports whether the response that ends the connection is in the output queue.
 func (c *conn) finalErrorQueued() bool {
-	return c.finalError != nil && c.responses.head > c.finalErrorReq
+	return c.finalError != nil && c.responses.nextRequestToAnswer > c.finalErrorReq
 }
 
-// accountOutput updates the counters of queued output, and ends the connection as a slow consumer if the output exceeds
-// the limits. It runs under mu after every append.
-func (c *conn) accountOutput() {
+// updateAndLimitOutput updates the counters of queued output, and ends the connection as a slow consumer if the output
+// exceeds the limits. It runs under mu after every append.
+func (c *conn) updateAndLimitOutput() {
 	bytes, copied := c.queuedBytes()
 	c.queuedOutputBytes.Store(int64(bytes))
 	if bytes > coord.OutboundPause {
-		c.abovePauseLimit = true
+		c.outputAbovePauseLimit = true
 	}
 	c.updateOutboundTotal(outboundCountStepBytes)
 	// One response, to BACKUP or STATS, may exceed MaxOutbound by itself: that does not make its client slow.
-	if copied-c.out.largestFrame > c.srv.opts.MaxOutbound || (copied > minOutboundShare && c.srv.exceedsOutboundShare(copied)) {
+	if copied-c.out.largestCopiedFrameBytes > c.srv.opts.MaxOutbound || (copied > minConnOutboundBytes && c.srv.exceedsFreeOutboundBytes(copied)) {
 		c.srv.slowConsumersClosed.Add(1)
 		// Log on another goroutine, because mu is held and the logger may block.
 		go c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
@@ -250,16 +250,17 @@ func (c *conn) accountOutput() {
 // minChange bytes. It runs under mu.
 func (c *conn) updateOutboundTotal(minChange int) {
 	_, copied := c.queuedBytes()
-	if d := copied - c.countedOutboundBytes; d >= minChange || -d >= minChange {
-		c.countedOutboundBytes += d
+	if d := copied - c.bytesInOutboundTotal; d >= minChange || -d >= minChange {
+		c.bytesInOutboundTotal += d
 		c.srv.outboundBytes.Add(int64(d))
 	}
 }
 
-// exceedsOutboundShare reports whether one connection's copied bytes exceed the unused part of Options.OutboundBytes.
-// That threshold falls as memory fills, so the total stays below the limit in whatever order the queues grow ("Dynamic
-// queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with alpha 1).
-func (s *Server) exceedsOutboundShare(copied int) bool {
+// exceedsFreeOutboundBytes reports whether one connection's copied bytes exceed the unused part of
+// Options.OutboundBytes. That threshold falls as memory fills, so the total stays below the limit in whatever order the
+// queues grow ("Dynamic queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with
+// alpha 1).
+func (s *Server) exceedsFreeOutboundBytes(copied int) bool {
 	return int64(copied) > s.opts.OutboundBytes-s.outboundBytes.Load()
 }
 
@@ -267,9 +268,9 @@ func (s *Server) exceedsOutboundShare(copied int) bool {
 func (c *conn) Push(frames []byte) {
 	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
-	if !c.closed && !c.outputEnded {
+	if !c.closed && !c.lastFrameQueued {
 		c.queueForPush(frames).copyIn(frames)
-		c.accountOutput()
+		c.updateAndLimitOutput()
 	}
 	c.mu.Unlock()
 }
@@ -278,10 +279,10 @@ func (c *conn) Push(frames []byte) {
 func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
-	gone := c.closed || c.outputEnded
+	gone := c.closed || c.lastFrameQueued
 	if !gone {
 		c.queueForPush(frames).appendBorrowed(frames, owner)
-		c.accountOutput()
+		c.updateAndLimitOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -293,12 +294,12 @@ func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 	c.chargeConsumeQuota(len(head) + len(value))
 	c.mu.Lock()
-	gone := c.closed || c.outputEnded
+	gone := c.closed || c.lastFrameQueued
 	if !gone {
 		q := c.queueForPush(head)
 		q.copyIn(head)
 		q.appendBorrowed(value, owner)
-		c.accountOutput()
+		c.updateAndLimitOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -309,7 +310,7 @@ func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 // Flush implements coord.Client.
 func (c *conn) Flush() {
 	// A posted connection needs no flush: the loop clears postedToLoop before it writes, so it will see this output.
-	if c.postedToLoop.Load() || c.sendBatchMembership.postponeFlush() || c.tryWrite() {
+	if c.postedToLoop.Load() || c.sendBatchMembership.postponeFlush() || c.tryDirectWrite() {
 		return
 	}
 	c.postToLoop()
@@ -325,7 +326,7 @@ func (c *conn) postToLoop() {
 // Shut implements coord.Client. Responses that are not ready are never sent.
 func (c *conn) Shut(code protocol.ErrorCode, op protocol.Op, text string) {
 	c.mu.Lock()
-	if !c.closed && !c.outputEnded {
+	if !c.closed && !c.lastFrameQueued {
 		c.queueLastError(code, op, text)
 	}
 	c.mu.Unlock()
@@ -338,29 +339,29 @@ func (c *conn) queueLastError(code protocol.ErrorCode, op protocol.Op, text stri
 }
 
 func (c *conn) queueLastFrame(frame []byte) {
-	c.outputEnded = true
+	c.lastFrameQueued = true
 	c.out.copyIn(frame)
-	c.queuedOutputBytes.Store(int64(c.out.bytes))
+	c.queuedOutputBytes.Store(int64(c.out.unsentBytes))
 }
 
 // The rest of this file runs on the loop.
 
 // newRequestNumber numbers the next request and makes sure that it has a response slot.
 func (c *conn) newRequestNumber() uint64 {
-	if c.nextRequest-c.responseHead.Load() >= uint64(len(c.responses.slots)) { // the slice itself changes on the loop only
+	if c.nextRequestNumber-c.nextRequestToAnswer.Load() >= uint64(len(c.responses.slots)) { // the slice itself changes on the loop only
 		c.mu.Lock()
-		if c.nextRequest-c.responses.head >= uint64(len(c.responses.slots)) {
+		if c.nextRequestNumber-c.responses.nextRequestToAnswer >= uint64(len(c.responses.slots)) {
 			c.responses.grow()
 		}
 		c.mu.Unlock()
 	}
-	req := c.nextRequest
-	c.nextRequest++
+	req := c.nextRequestNumber
+	c.nextRequestNumber++
 	return req
 }
 
 // requestsInFlight returns the number of requests whose responses are not queued yet.
-func (c *conn) requestsInFlight() int { return int(c.nextRequest - c.responseHead.Load()) }
+func (c *conn) requestsInFlight() int { return int(c.nextRequestNumber - c.nextRequestToAnswer.Load()) }
 
 // acceptsFrames reports whether input is still processed.
 func (c *conn) acceptsFrames() bool { return c.phase == phaseConnecting || c.phase == phaseOpen }
@@ -407,28 +408,28 @@ func (c *conn) writeAndAdvanceClose() bool {
 		c.phase = phaseLinger
 		c.phaseDeadline = c.loop.now + c.srv.opts.Linger
 		// Closing while the client still sends would cause a TCP reset, which discards what the client has not read,
-		// including the error. So shut down only the write side, and discard input until the client closes. If ownsFD
-		// is set, the client has already closed its side.
-		return !c.ownsFD && shutdownWrite(c.fd)
+		// including the error. So shut down only the write side, and discard input until the client closes. If
+		// ownsDuplicateFD is set, the client has already closed its side.
+		return !c.ownsDuplicateFD && shutdownWrite(c.fd)
 	}
 	return true
 }
 
 // writeQueued writes until the queue is empty, the socket is full or maxConnBytesPerTurn are written. writeMu is held.
-// ok is false if the socket is broken, and outputEnded reports that nothing more will be queued.
+// ok is false if the socket is broken, and lastFrameQueued reports that nothing more will be queued.
 func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 	l := c.loop
 	left := maxConnBytesPerTurn
 	for {
 		var n int
 		c.mu.Lock()
-		l.iov, n = c.out.gather(l.iov, left)
-		beforeFile := c.out.fileAt(n)
-		empty = c.out.bytes == 0
-		if empty && c.nextRequest == c.responses.head && c.phase == phaseClosing {
-			c.outputEnded = true // the write side is about to be shut down, so drop later pushes
+		l.iov, n = c.out.gatherIovecs(l.iov, left)
+		beforeFile := c.out.fileRangeStartsAt(n)
+		empty = c.out.unsentBytes == 0
+		if empty && c.nextRequestNumber == c.responses.nextRequestToAnswer && c.phase == phaseClosing {
+			c.lastFrameQueued = true // the write side is about to be shut down, so drop later pushes
 		}
-		outputEnded = c.outputEnded
+		outputEnded = c.lastFrameQueued
 		c.mu.Unlock()
 		if empty && c.tls != nil {
 			if outputEnded {
@@ -437,7 +438,7 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 			empty = !c.tls.session.Unsent()
 		}
 		if empty {
-			c.lastProgressAt, c.copyBorrowedAt = l.now, 0
+			c.lastOutputProgressAt, c.nextBorrowedCopyAt = l.now, 0
 			return true, true, outputEnded
 		}
 		if c.socketFull {
@@ -449,7 +450,7 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 		}
 		var sent int
 		var err error
-		uncopied := &c.srv.sent.borrowed
+		uncopied := &c.srv.sentBytes.borrowed
 		if n > 0 || c.tls != nil {
 			if beforeFile {
 				sent, err = writevMore(c.fd, l.iov)
@@ -457,9 +458,9 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 				sent, err = c.writev(l.iov)
 			}
 			clear(l.iov)
-			l.bytesSincePoll += sent
+			l.bytesWrittenSincePoll += sent
 		} else {
-			uncopied = &c.srv.sent.file
+			uncopied = &c.srv.sentBytes.file
 			if n, sent, err = c.sendFile(left); n == 0 {
 				return true, false, outputEnded // the worker posts the connection again
 			}
@@ -468,13 +469,13 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 			return false, false, outputEnded
 		}
 		if left -= sent; sent > 0 {
-			c.lastProgressAt = l.now
-			l.sentOwners = c.consumeSent(sent, uncopied, l.sentOwners[:0])
+			c.lastOutputProgressAt = l.now
+			l.releaserScratch = c.dequeueSentBytes(sent, uncopied, l.releaserScratch[:0])
 		}
 		if sent < n || err != nil { // the socket is full
 			c.socketFull = true
-			c.lastProgressAt, c.lastSampledAt, c.kernelUnsent = l.now, l.now, c.kernelUnsentBytes()
-			if c.copyBorrowedAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
+			c.lastOutputProgressAt, c.kernelUnsentSampledAt, c.sampledKernelUnsentBytes = l.now, l.now, c.kernelUnsentBytes()
+			if c.nextBorrowedCopyAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
 				c.checkPinnedOutput()
 			}
 			c.srv.poller.arm(c)
@@ -485,27 +486,27 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 // writev writes iov, the front of the queue, and returns the number of its bytes that were sent. writeMu is held.
 func (c *conn) writev(iov []unix.Iovec) (int, error) {
 	if c.tls != nil {
-		return c.tls.write(c.writeRecords, iov)
+		return c.tls.write(c.writeTLSRecords, iov)
 	}
 	return writev(c.fd, iov)
 }
 
-// checkPinnedOutput records the current end of the queue and schedules the next copyBorrowed. It reports whether bytes
-// that were queued at the previous call are still unsent.
+// checkPinnedOutput records the current end of the queue and schedules the next copyBorrowedOutput. It reports whether
+// bytes that were queued at the previous call are still unsent.
 func (c *conn) checkPinnedOutput() (stillUnsent bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	stillUnsent = c.out.consumedBytes < c.pinnedOutputEnd
-	c.copyBorrowedAt, c.pinnedOutputEnd = c.loop.now+c.srv.opts.unpinAfter, c.out.consumedBytes+uint64(c.out.bytes)
+	stillUnsent = c.out.consumedBytes < c.outputEndAtLastPinCheck
+	c.nextBorrowedCopyAt, c.outputEndAtLastPinCheck = c.loop.now+c.srv.opts.maxBorrowedOutputWait, c.out.consumedBytes+uint64(c.out.unsentBytes)
 	return stillUnsent
 }
 
-// copyBorrowed replaces borrowed output with copies and releases its owners, if output has been waiting for unpinAfter.
-// A 16 KiB value can keep alive an engine buffer a hundred times its size, and a slow reader could hold one such buffer
-// for each value. Values that no longer fit in half of MaxOutbound stay borrowed; they are about as large as their
-// buffers. File ranges are copied too, because each holds a scarce descriptor and can keep the disk space of a removed
-// segment in use.
-func (c *conn) copyBorrowed() {
+// copyBorrowedOutput replaces borrowed output with copies and releases its owners, if output has been waiting for
+// maxBorrowedOutputWait. A 16 KiB value can keep alive an engine buffer a hundred times its size, and a slow reader
+// could hold one such buffer for each value. Values that no longer fit in half of MaxOutbound stay borrowed; they are
+// about as large as their buffers. File ranges are copied too, because each holds a scarce descriptor and can keep the
+// disk space of a removed segment in use.
+func (c *conn) copyBorrowedOutput() {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
 	if !c.checkPinnedOutput() {
@@ -516,14 +517,14 @@ func (c *conn) copyBorrowed() {
 	c.mu.Unlock()
 	copies := list[:0]
 	for _, s := range list { // safe without mu: bytes leave the queue only under writeMu
-		if s.clone() {
+		if s.tryCopyBytes() {
 			copies = append(copies, s)
 		}
 	}
 	c.mu.Lock()
 	done := c.out.replaceWithCopies(copies, nil)
-	if !c.closed && !c.outputEnded {
-		c.accountOutput()
+	if !c.closed && !c.lastFrameQueued {
+		c.updateAndLimitOutput()
 	}
 	c.mu.Unlock()
 	for _, owner := range done {
@@ -531,20 +532,20 @@ func (c *conn) copyBorrowed() {
 	}
 }
 
-// release frees the buffers, requests and output of a closed connection.
-func (c *conn) release() {
+// releaseResources frees the buffers, requests and output of a closed connection.
+func (c *conn) releaseResources() {
 	c.partialFrame.drop()
-	c.held.drop()
-	c.observers.notifyClosed()
+	c.heldRequests.drop()
+	c.responseObservers.notifyClosed()
 	c.writeMu.Lock() // no write may be in progress when the descriptor is closed and reused
 	defer c.writeMu.Unlock()
 	if c.tls != nil {
 		c.tls.queueCloseNotify()
-		_ = c.tls.flush(c.writeRecords) // best effort
+		_ = c.tls.flush(c.writeTLSRecords) // best effort
 	}
 	c.mu.Lock()
 	c.closed = true
-	c.responses = responseRing{head: c.responses.head}
+	c.responses = responseRing{nextRequestToAnswer: c.responses.nextRequestToAnswer}
 	c.mu.Unlock()
 	c.discardOutput()
 }
@@ -552,7 +553,7 @@ func (c *conn) release() {
 // discardOutput empties the queue permanently. writeMu is held.
 func (c *conn) discardOutput() {
 	c.mu.Lock()
-	c.outputEnded = true
+	c.lastFrameQueued = true
 	done := c.dropPendingSubs(c.out.drop(nil))
 	c.updateOutboundTotal(1)
 	c.out.segs = nil
@@ -566,10 +567,10 @@ func (c *conn) discardOutput() {
 // shrinkIdleBuffers frees the memory that a burst left behind, if the connection is now idle.
 func (c *conn) shrinkIdleBuffers() {
 	c.mu.Lock()
-	if c.nextRequest == c.responses.head && len(c.responses.slots) > minResponseSlots {
-		c.responses = responseRing{head: c.responses.head}
+	if c.nextRequestNumber == c.responses.nextRequestToAnswer && len(c.responses.slots) > minResponseSlots {
+		c.responses = responseRing{nextRequestToAnswer: c.responses.nextRequestToAnswer}
 	}
-	if c.out.bytes == 0 && cap(c.out.segs) > maxIovecs {
+	if c.out.unsentBytes == 0 && cap(c.out.segs) > maxIovecs {
 		c.out.segs = nil
 	}
 	c.mu.Unlock()

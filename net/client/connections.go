@@ -46,9 +46,9 @@ type Connection struct {
 
 // loginInfo describes a client, as established by CONNECT and IDENTIFY.
 type loginInfo struct {
-	user    string
-	client  string
-	version uint8
+	user            string
+	clientName      string
+	protocolVersion uint8
 }
 
 // connRegistry is the set of connections that the loops serve. Any goroutine.
@@ -87,7 +87,7 @@ func (s *Server) Connections() []Connection {
 	for i, c := range conns {
 		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.openedAt, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}
 		if l := c.login.Load(); l != nil {
-			list[i].User, list[i].Client, list[i].Version = l.user, l.client, l.version
+			list[i].User, list[i].Client, list[i].Version = l.user, l.clientName, l.protocolVersion
 		}
 	}
 	slices.SortFunc(list, func(a, b Connection) int { return cmp.Compare(a.ID, b.ID) })
@@ -137,12 +137,12 @@ func (s *Server) dialLocal(c *conn) (net.Conn, error) {
 	}
 	if !s.admitConnection() {
 		return nil, &protocol.Error{
-			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.refusalText(),
+			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.connLimit.refusalText(),
 		}
 	}
 	ours, theirs, err := socketPair()
 	if err != nil {
-		s.freeSlot()
+		s.freeConnLimitSlot()
 		return nil, err
 	}
 	if s.enrollInLoop(theirs, c); c.loop == nil {

@@ -34,7 +34,7 @@ func grantNeededForDefinition(m *protocol.Definition) access.Need {
 
 var _ coord.GroupCreator = (*conn)(nil)
 
-// CreatedGroup implements coord.GroupCreator; see grants.claimInitialReset.
+// CreatedGroup implements coord.GroupCreator; see grants.claimNewGroupReset.
 func (c *conn) CreatedGroup(topic, group string) {
 	if c.grants != nil {
 		c.grants.lastCreatedGroup.Store(&access.Need{Action: access.CreateGroup, Topic: topic, Group: group})
@@ -48,7 +48,7 @@ func (c *conn) auditDefinition(req uint64, payload []byte) {
 		return
 	}
 	change := access.Change{Op: auditActionSetDefinition, Topic: m.Topic, Group: m.Group}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		var ok protocol.OKFrame
 		var result definition.Result
 		switch code := errorCode(response); {

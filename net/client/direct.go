@@ -24,8 +24,8 @@ func (c *conn) beginDirectWrite(iov []unix.Iovec) (_ []unix.Iovec, n int, ok boo
 	}
 	if !c.socketFull && (c.tls == nil || !c.tls.session.Unsent()) {
 		c.mu.Lock()
-		iov, n = c.out.gather(iov, maxDirectWriteBytes)
-		ok = !c.closed && !c.outputEnded && n == c.out.bytes && n <= maxDirectWriteBytes
+		iov, n = c.out.gatherIovecs(iov, maxDirectWriteBytes)
+		ok = !c.closed && !c.lastFrameQueued && n == c.out.unsentBytes && n <= maxDirectWriteBytes
 		c.mu.Unlock()
 	}
 	if !ok {
@@ -34,8 +34,8 @@ func (c *conn) beginDirectWrite(iov []unix.Iovec) (_ []unix.Iovec, n int, ok boo
 	return iov, n, ok
 }
 
-// tryWrite writes what is queued and reports whether nothing is left for the loop to do. Any goroutine.
-func (c *conn) tryWrite() bool {
+// tryDirectWrite writes what is queued and reports whether nothing is left for the loop to do. Any goroutine.
+func (c *conn) tryDirectWrite() bool {
 	var iovs [maxDirectWriteIovecs]unix.Iovec
 	iov, n, ok := c.beginDirectWrite(iovs[:0])
 	if !ok {
@@ -48,28 +48,28 @@ func (c *conn) tryWrite() bool {
 	sent, _ := c.writev(iov) // the loop gets any error again on its own write, and handles it
 	if sent > 0 {
 		var owners [maxDirectWriteIovecs]coord.Releaser
-		c.consumeSent(sent, &c.srv.sent.borrowed, owners[:0])
+		c.dequeueSentBytes(sent, &c.srv.sentBytes.borrowed, owners[:0])
 	}
 	return sent == n
 }
 
-// consumeSent removes sent bytes from the queue and releases their owners, with done as scratch space. Bytes that were
-// not copied into the queue are added to uncopied. writeMu is held.
-func (c *conn) consumeSent(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
+// dequeueSentBytes removes sent bytes from the queue and releases their owners, with done as scratch space. Bytes that
+// were not copied into the queue are added to uncopied. writeMu is held.
+func (c *conn) dequeueSentBytes(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
 	writable := false
 	c.mu.Lock()
-	copied := c.out.copied
+	copied := c.out.unsentCopiedBytes
 	done = c.out.consume(sent, done)
-	copied -= c.out.copied
+	copied -= c.out.unsentCopiedBytes
 	c.updateOutboundTotal(outboundCountStepBytes)
 	left, _ := c.queuedBytes()
 	c.queuedOutputBytes.Store(int64(left))
-	if c.abovePauseLimit && left <= coord.OutboundPause/2 {
-		c.abovePauseLimit, writable = false, true
+	if c.outputAbovePauseLimit && left <= coord.OutboundPause/2 {
+		c.outputAbovePauseLimit, writable = false, true
 	}
 	c.mu.Unlock()
 	c.bytesOut.Add(uint64(sent))
-	c.srv.sent.copied.Add(uint64(copied))
+	c.srv.sentBytes.copied.Add(uint64(copied))
 	if sent > copied {
 		uncopied.Add(uint64(sent - copied))
 	}

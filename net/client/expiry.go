@@ -22,10 +22,10 @@ const (
 
 // tokenExpiry tracks when a connection's token expires. It belongs to the loop, except where noted.
 type tokenExpiry struct {
-	deadline     time.Duration // when the token expires or, once suspended, when the grace period ends
-	nextReauth   time.Duration
-	clientRenews bool        // the client has sent REAUTH
-	suspended    atomic.Bool // any goroutine
+	deadline            time.Duration // when the token expires or, once suspended, when the grace period ends
+	nextReauthAllowedAt time.Duration
+	clientSentReauth    bool        // the client has sent REAUTH
+	suspended           atomic.Bool // any goroutine
 }
 
 // enforceTokenExpiry suspends or closes the connection if its token or its grace period has expired.
@@ -40,9 +40,9 @@ func (c *conn) suspendOrCloseExpired() {
 	case c.phase != phaseOpen:
 	case e.suspended.Swap(true):
 		c.failAndClose(protocol.CodeTokenExpired, 0, "")
-	case e.clientRenews:
+	case e.clientSentReauth:
 		c.session.LogExpired()
-		e.deadline += c.srv.opts.renewalGrace
+		e.deadline += c.srv.opts.tokenRenewalGrace
 	default:
 		c.session.LogExpired()
 		c.failAndClose(protocol.CodeAuthFailed, 0, protocol.ExpiredTokenText)
@@ -83,14 +83,14 @@ func (c *conn) renewToken(token []byte) (code protocol.ErrorCode, text string) {
 		return protocol.CodeFeatureNotEnabled, "this connection's login does not expire, so it needs no REAUTH"
 	}
 	e, now := &c.grants.expiry, c.loop.now
-	e.clientRenews = true
+	e.clientSentReauth = true
 	if len(token) == 0 {
 		return 0, ""
 	}
-	if now < e.nextReauth {
+	if now < e.nextReauthAllowedAt {
 		return protocol.CodeRateLimited, "too many REAUTH requests: wait 100 ms between them"
 	}
-	e.nextReauth = now + reauthInterval
+	e.nextReauthAllowedAt = now + reauthInterval
 	renewed, err := c.srv.access.LoginJWT(token, c.origin())
 	if err == nil {
 		err = c.session.Renew(renewed)

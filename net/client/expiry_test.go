@@ -30,7 +30,7 @@ func newExpiryRig(t *testing.T, grace time.Duration) *expiryRig {
 		t.Fatal(err)
 	}
 	r.accessRig = newAccessRig(t, nil, false, func(o *Options) {
-		o.renewalGrace, o.Access = grace, access.New(access.Options{
+		o.tokenRenewalGrace, o.Access = grace, access.New(access.Options{
 			Rules: rules, Logger: slog.New(slog.DiscardHandler),
 			Now: func() time.Time { return end.Add(-time.Millisecond) },
 		})

@@ -11,7 +11,7 @@ import (
 // frameBufferSizeClasses are the capacities of the buffers in which incomplete frames are assembled. The third holds
 // any CONNECT and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest
 // class its capacity is at most about four times what has arrived. A declared length alone allocates nothing.
-var frameBufferSizeClasses = [...]int{4 << 10, 16 << 10, maxConnectFrame, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
+var frameBufferSizeClasses = [...]int{4 << 10, 16 << 10, maxConnectFrameBytes, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
 
 // framePool allocates frame buffers. Unauthenticated connections have a small separate budget, so that they cannot
 // exhaust that of the others.
@@ -19,22 +19,22 @@ type framePool struct {
 	partialFrameBudget    memoryBudget // incomplete frames of authenticated connections
 	unauthenticatedBudget memoryBudget // incomplete frames before CONNECT
 	engineOwnedBudget     memoryBudget // large frames and full read blocks not yet released, and held requests
-	classes               [len(frameBufferSizeClasses)]sync.Pool
+	poolsBySizeClass      [len(frameBufferSizeClasses)]sync.Pool
 }
 
 // memoryBudget counts memory that is in use, in bytes of capacity.
 type memoryBudget struct {
-	limit int64
-	used  atomic.Int64
+	limitBytes int64
+	usedBytes  atomic.Int64
 }
 
 // tryReserve adds size to the bytes in use, unless that would exceed the limit, and reports whether it did.
-func (b *memoryBudget) tryReserve(size int64) bool { return b.tryReserveWithin(size, b.limit) }
+func (b *memoryBudget) tryReserve(size int64) bool { return b.tryReserveWithin(size, b.limitBytes) }
 
 // tryReserveWithin is tryReserve with a lower limit.
 func (b *memoryBudget) tryReserveWithin(size, limit int64) bool {
-	if b.used.Add(size) > limit {
-		b.used.Add(-size)
+	if b.usedBytes.Add(size) > limit {
+		b.usedBytes.Add(-size)
 		return false
 	}
 	return true
@@ -42,10 +42,10 @@ func (b *memoryBudget) tryReserveWithin(size, limit int64) bool {
 
 // frameBuf holds the first bytes of a frame, from its length field on.
 type frameBuf struct {
-	b      []byte // the bytes that have arrived
-	class  int
-	pool   *framePool
-	budget *memoryBudget // the one that the buffer is charged to
+	b         []byte // the bytes that have arrived
+	sizeClass int
+	pool      *framePool
+	budget    *memoryBudget // the one that the buffer is charged to
 }
 
 // get returns an empty buffer of at least n bytes, n <= protocol.MaxFrameSize, or nil if the budget is exhausted.
@@ -57,9 +57,9 @@ func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
 	if !from.tryReserve(int64(frameBufferSizeClasses[class])) {
 		return nil
 	}
-	f, _ := p.classes[class].Get().(*frameBuf)
+	f, _ := p.poolsBySizeClass[class].Get().(*frameBuf)
 	if f == nil {
-		f = &frameBuf{b: make([]byte, 0, frameBufferSizeClasses[class]), class: class, pool: p}
+		f = &frameBuf{b: make([]byte, 0, frameBufferSizeClasses[class]), sizeClass: class, pool: p}
 	}
 	f.budget = from
 	return f
@@ -82,28 +82,28 @@ func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
 	if !f.pool.engineOwnedBudget.tryReserve(size) {
 		return nil, false
 	}
-	f.budget.used.Add(-size)
+	f.budget.usedBytes.Add(-size)
 	f.budget = &f.pool.engineOwnedBudget
 	return f, true
 }
 
 // Release gives the buffer back; it must not be used afterwards. It implements coord.Releaser.
 func (f *frameBuf) Release() {
-	f.budget.used.Add(-int64(cap(f.b)))
+	f.budget.usedBytes.Add(-int64(cap(f.b)))
 	f.b = f.b[:0]
-	f.pool.classes[f.class].Put(f)
+	f.pool.poolsBySizeClass[f.sizeClass].Put(f)
 }
 
 // partialFrame is a frame that has not arrived completely. Its header is collected in head, so that a buffer is
 // allocated only once the length and op are known to be allowed.
 type partialFrame struct {
-	head     [protocol.HeaderSize]byte
-	headLen  int // bytes in head, while buf is nil
-	frameLen int // size of the whole frame, once its header is complete
-	buf      *frameBuf
+	header              [protocol.HeaderSize]byte
+	headerBytesReceived int // bytes in header, while buf is nil
+	frameLen            int // size of the whole frame, once its header is complete
+	buf                 *frameBuf
 }
 
-func (p *partialFrame) active() bool { return p.headLen > 0 || p.buf != nil }
+func (p *partialFrame) inProgress() bool { return p.headerBytesReceived > 0 || p.buf != nil }
 
 // hasLargeRemainder reports whether enough of the frame is missing to read it straight into its buffer.
 func (p *partialFrame) hasLargeRemainder() bool {
@@ -113,7 +113,7 @@ func (p *partialFrame) hasLargeRemainder() bool {
 // reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It
 // returns 0 if the budget is exhausted.
 func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int) int {
-	have := p.headLen
+	have := p.headerBytesReceived
 	if p.buf != nil {
 		have = len(p.buf.b)
 	}
@@ -129,8 +129,8 @@ func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int
 		next.b = append(next.b, p.buf.b...)
 		p.buf.Release()
 	} else {
-		next.b = append(next.b, p.head[:p.headLen]...)
-		p.headLen = 0
+		next.b = append(next.b, p.header[:p.headerBytesReceived]...)
+		p.headerBytesReceived = 0
 	}
 	p.buf = next
 	return take

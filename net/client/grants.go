@@ -22,25 +22,25 @@ const (
 	// publishCacheSize is the number of topics whose publish grant a connection remembers. A miss costs a pass over the
 	// user's patterns.
 	publishCacheSize = 32
-	// maxStandingRequests bounds grants.standingRequests. If a connection exceeds it, any reload of the access rules
+	// maxLongLivedGrants bounds grants.longLivedGrants. If a connection exceeds it, any reload of the access rules
 	// closes the connection.
-	maxStandingRequests = 4096
+	maxLongLivedGrants = 4096
 )
 
 // grants applies the auth file to one connection. It belongs to the loop, except where noted. A connection with
 // unconditional full rights has no grants value.
 type grants struct {
-	session    *access.Session // any goroutine
-	generation uint64          // of the access rules that publishableTopicCache and standingRequests were checked against
+	session         *access.Session // any goroutine
+	rulesGeneration uint64          // of the access rules that publishableTopicCache and longLivedGrants were checked against
 	// publishableTopicCache holds topics that the user may publish to, indexed by id modulo the size.
 	publishableTopicCache [publishCacheSize]*coord.Topic
-	// standingRequests holds the grants that the connection's subscriptions and long polls depend on. Entries stay
+	// longLivedGrants holds the grants that the connection's subscriptions and long polls depend on. Entries stay
 	// until the connection closes.
-	standingRequests        map[access.Need]protocol.Op
-	tooManyStandingRequests bool
-	expiry                  tokenExpiry
+	longLivedGrants        map[access.Need]protocol.Op
+	tooManyLongLivedGrants bool
+	expiry                 tokenExpiry
 
-	// lastCreatedGroup is the group that the connection last created; see claimInitialReset. Any goroutine.
+	// lastCreatedGroup is the group that the connection last created; see claimNewGroupReset. Any goroutine.
 	lastCreatedGroup atomic.Pointer[access.Need]
 	// deliveriesPaused says that the engine has stopped sending; see mayDeliver. Any goroutine.
 	deliveriesPaused atomic.Bool
@@ -59,7 +59,7 @@ func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
 }
 
 // mayPublish checks the grant and the quota of a PUB or PUB_BATCH, and responds to the request if it returns false. If
-// known is false, the caller must pass the request on with an invalid topic id, as topicRef.invalidate explains.
+// known is false, the caller must pass the request on with an invalid topic id, as topicRef.zeroIDInPayload explains.
 func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uint64, size int) (ok, known bool) {
 	if c.refuseIfSuspended(req, op) {
 		return false, true
@@ -92,10 +92,10 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		return true
 	case c.refuseIfSuspended(req, op):
 		return false
-	case r.topic.field != nil:
+	case r.topic.idBytesInPayload != nil:
 		t := c.srv.topicOf(r.topic.id, r.topic.incarnation)
 		if t == nil {
-			r.topic.invalidate()
+			r.topic.zeroIDInPayload()
 			return true
 		}
 		r.Topic = t.Name
@@ -109,7 +109,7 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 			g.hideTraceErrors(payload, r.Topic)
 		}
 		if r.isLongLived {
-			g.addStandingRequest(r.Need, op)
+			g.addLongLivedGrant(r.Need, op)
 		}
 		if r.usesConsumeQuota {
 			return c.withinConsumeQuota(req, op)
@@ -143,14 +143,14 @@ func (c *conn) mayDeclareWithoutGrant(req uint64, payload []byte) bool {
 	case change == createTopic && g.session.Allowed(access.Need{Action: access.Describe, Topic: need.Topic}):
 		// Applications declare their topics at startup. That works without "admin" as long as the topic exists.
 		binary.BigEndian.PutUint16(payload[2+len(m.Topic)+2:], m.Flags|protocol.DeclareFlagLookup)
-		c.observers.add(req, func(response []byte) []byte {
+		c.responseObservers.add(req, func(response []byte) []byte {
 			if errorCode(response) == protocol.CodeUnknownTopic {
 				return deny()
 			}
 			return response
 		})
 		return true
-	case change == resetGroup && g.claimInitialReset(need):
+	case change == resetGroup && g.claimNewGroupReset(need):
 		return true
 	default:
 		c.Complete(req, deny())
@@ -158,9 +158,9 @@ func (c *conn) mayDeclareWithoutGrant(req uint64, payload []byte) bool {
 	}
 }
 
-// claimInitialReset reports whether need refers to the group that the connection has just created. The creator may
+// claimNewGroupReset reports whether need refers to the group that the connection has just created. The creator may
 // reset that group once, to choose where it starts. Any call uses up that right.
-func (g *grants) claimInitialReset(need access.Need) bool {
+func (g *grants) claimNewGroupReset(need access.Need) bool {
 	created := g.lastCreatedGroup.Swap(nil)
 	return created != nil && created.Topic == need.Topic && created.Group == need.Group && g.session.Allowed(*created)
 }
@@ -169,15 +169,15 @@ func deniedFrame(op protocol.Op, err error) []byte {
 	return protocol.AppendErr(nil, protocol.CodeAccessDenied, op, err.Error())
 }
 
-func (g *grants) addStandingRequest(need access.Need, op protocol.Op) {
-	switch _, known := g.standingRequests[need]; {
+func (g *grants) addLongLivedGrant(need access.Need, op protocol.Op) {
+	switch _, known := g.longLivedGrants[need]; {
 	case known:
-	case len(g.standingRequests) == maxStandingRequests:
-		g.tooManyStandingRequests = true
-	case g.standingRequests == nil:
-		g.standingRequests = map[access.Need]protocol.Op{need: op}
+	case len(g.longLivedGrants) == maxLongLivedGrants:
+		g.tooManyLongLivedGrants = true
+	case g.longLivedGrants == nil:
+		g.longLivedGrants = map[access.Need]protocol.Op{need: op}
 	default:
-		g.standingRequests[need] = op
+		g.longLivedGrants[need] = op
 	}
 }
 
@@ -189,12 +189,12 @@ func (c *conn) enforceReloadedRules() (closed bool) {
 		return false
 	}
 	generation := c.srv.access.Generation()
-	if generation == g.generation {
+	if generation == g.rulesGeneration {
 		return false
 	}
-	g.generation = generation
+	g.rulesGeneration = generation
 	clear(g.publishableTopicCache[:])
-	code, op, text := g.recheck()
+	code, op, text := g.recheckAgainstRules()
 	if code == 0 {
 		return false
 	}
@@ -203,18 +203,18 @@ func (c *conn) enforceReloadedRules() (closed bool) {
 	return true
 }
 
-// recheck checks the session and its standing requests against the current rules. It returns the error that must end
-// the connection, or code 0 if there is none.
-func (g *grants) recheck() (code protocol.ErrorCode, op protocol.Op, text string) {
+// recheckAgainstRules checks the session and its standing requests against the current rules. It returns the error that
+// must end the connection, or code 0 if there is none.
+func (g *grants) recheckAgainstRules() (code protocol.ErrorCode, op protocol.Op, text string) {
 	if g.session.Revoked() {
 		return protocol.CodeAuthFailed, 0, "the token was revoked: use a current one"
 	}
-	for need, op := range g.standingRequests {
+	for need, op := range g.longLivedGrants {
 		if err := g.session.Check(op.String(), need); err != nil {
 			return protocol.CodeAccessDenied, op, "a grant was withdrawn: " + err.Error()
 		}
 	}
-	if g.tooManyStandingRequests {
+	if g.tooManyLongLivedGrants {
 		return protocol.CodeBackpressure, 0, "the access rules changed and this connection has used too many subscriptions to recheck: reconnect"
 	}
 	return 0, 0, ""

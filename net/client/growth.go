@@ -14,49 +14,50 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxTopicUses bounds the topics that a connection remembers. Beyond it, the connection counts as using every topic.
-const maxTopicUses = 4096
+// maxTrackedTopics bounds the topics that a connection remembers. Beyond it, the connection counts as using every
+// topic.
+const maxTrackedTopics = 4096
 
 var topicNameHashSeed = maphash.MakeSeed()
 
-// topicUses records the topics that a connection has used, as long as its client may assume that partition counts never
-// change. Adding partitions would break such a client, so the engine first calls Server.FixedCountUser. The loop adds
-// topics, and any goroutine may read them.
-type topicUses struct {
+// usedTopicSet records the topics that a connection has used, as long as its client may assume that partition counts
+// never change. Adding partitions would break such a client, so the engine first calls Server.FixedCountUser. The loop
+// adds topics, and any goroutine may read them.
+type usedTopicSet struct {
 	// followsPartitionGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
 	followsPartitionGrowth atomic.Bool
-	// recentIDs caches ids that are in keys, indexed by their low bits, so that a publish takes no lock. It belongs to
-	// the loop.
+	// recentIDs caches ids that are in idsAndNameHashes, indexed by their low bits, so that a publish takes no lock. It
+	// belongs to the loop.
 	recentIDs [8]uint16
 
-	mu   sync.Mutex
-	keys map[uint64]struct{} // topic ids, and hashes of topic names
+	mu               sync.Mutex
+	idsAndNameHashes map[uint64]struct{} // topic ids, and hashes of topic names
 }
 
-func (u *topicUses) addID(id uint16) {
+func (u *usedTopicSet) addID(id uint16) {
 	if slot := &u.recentIDs[int(id)%len(u.recentIDs)]; *slot != id {
 		*slot = id
 		u.add(uint64(id))
 	}
 }
 
-func (u *topicUses) add(key uint64) {
+func (u *usedTopicSet) add(key uint64) {
 	if u.followsPartitionGrowth.Load() {
 		return
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.keys == nil {
-		u.keys = map[uint64]struct{}{}
+	if u.idsAndNameHashes == nil {
+		u.idsAndNameHashes = map[uint64]struct{}{}
 	}
-	if len(u.keys) < maxTopicUses {
-		u.keys[key] = struct{}{}
+	if len(u.idsAndNameHashes) < maxTrackedTopics {
+		u.idsAndNameHashes[key] = struct{}{}
 	}
 }
 
-// addRequest records the topic of a request other than a publish. A lookup counts, because it is all that an idle
-// producer has sent on its connection.
-func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
+// addTopicOfRequest records the topic of a request other than a publish. A lookup counts, because it is all that an
+// idle producer has sent on its connection.
+func (u *usedTopicSet) addTopicOfRequest(op protocol.Op, payload []byte) {
 	if u.followsPartitionGrowth.Load() {
 		return
 	}
@@ -79,15 +80,15 @@ func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
 	}
 }
 
-func (u *topicUses) has(id uint16, name string) bool {
+func (u *usedTopicSet) has(id uint16, name string) bool {
 	if u.followsPartitionGrowth.Load() {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	_, byID := u.keys[uint64(id)]
-	_, byName := u.keys[maphash.String(topicNameHashSeed, name)]
-	return byID || byName || len(u.keys) == maxTopicUses
+	_, byID := u.idsAndNameHashes[uint64(id)]
+	_, byName := u.idsAndNameHashes[maphash.String(topicNameHashSeed, name)]
+	return byID || byName || len(u.idsAndNameHashes) == maxTrackedTopics
 }
 
 var _ coord.FixedCountClient = (*conn)(nil)

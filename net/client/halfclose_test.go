@@ -15,7 +15,7 @@ func awaitHalfClose(t *testing.T, c *conn) {
 	await.True(t, "the server keeps the socket", func() bool {
 		c.writeMu.Lock()
 		defer c.writeMu.Unlock()
-		return c.ownsFD
+		return c.ownsDuplicateFD
 	})
 }
 

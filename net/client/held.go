@@ -18,53 +18,53 @@ const (
 	// maxValidatingBatches bounds one connection's batches at the validators, so that a deep pipeline cannot starve
 	// other connections.
 	maxValidatingBatches = 8
-	// heldRequestOverhead is what a held request counts against Options.OwnedBytes besides its payload.
-	heldRequestOverhead = 128
+	// heldRequestOverheadBytes is what a held request counts against Options.OwnedBytes besides its payload.
+	heldRequestOverheadBytes = 128
 )
 
-// heldQueue keeps a connection's requests in order while workers validate its batches. Such a batch and the requests
-// after it wait here, and reach the engine in the order of their arrival. The queue belongs to the loop.
-type heldQueue struct {
-	first, last    *heldRequest
-	nextToValidate *heldRequest // the first request that startValidation has not examined
-	validating     int
+// heldRequestQueue keeps a connection's requests in order while workers validate its batches. Such a batch and the
+// requests after it wait here, and reach the engine in the order of their arrival. The queue belongs to the loop.
+type heldRequestQueue struct {
+	first, last         *heldRequest
+	nextToValidate      *heldRequest // the first request that startBatchValidation has not examined
+	validationsInFlight int
 }
 
-func (q *heldQueue) active() bool { return q.first != nil }
+func (q *heldRequestQueue) hasRequests() bool { return q.first != nil }
 
-// backdater is an Ingress that adds the time for which a publish was held to its recorded latency.
-type backdater interface{ Backdate(waited time.Duration) }
+// latencyBackdater is an Ingress that adds the time for which a publish was held to its recorded latency.
+type latencyBackdater interface{ Backdate(waited time.Duration) }
 
 // heldRequest is a request that has its number but has not reached the engine.
 type heldRequest struct {
-	next            *heldRequest
-	conn            *conn
-	req             uint64
-	op              protocol.Op
-	arrivedAt       time.Duration // on the server's clock
-	needsValidation bool          // it is a batch that a worker must validate
-	interruptPulls  bool          // the connection's PULLs are to be interrupted after this request
+	next                 *heldRequest
+	conn                 *conn
+	req                  uint64
+	op                   protocol.Op
+	arrivedAt            time.Duration // on the server's clock
+	needsValidation      bool          // it is a batch that a worker must validate
+	interruptsPullsAfter bool          // the connection's PULLs are to be interrupted after this request
 
-	// payload points into memory that frame owns if that was handed over, and otherwise into payloadCopy.
-	payload     []byte
-	frame       coord.Releaser
-	payloadCopy *bytebufferpool.ByteBuffer
+	// payload points into memory that payloadOwner owns if that was handed over, and otherwise into payloadCopy.
+	payload      []byte
+	payloadOwner coord.Releaser
+	payloadCopy  *bytebufferpool.ByteBuffer
 
 	// refs counts one reference for the queue, which may pass to the engine, and one for a validator. The validator
-	// sets err before validated.
-	refs      atomic.Int32
-	err       error
-	validated atomic.Bool
+	// sets validationErr before validated.
+	refs          atomic.Int32
+	validationErr error
+	validated     atomic.Bool
 }
 
 var (
-	heldRequests = sync.Pool{New: func() any { return new(heldRequest) }}
+	heldRequestPool = sync.Pool{New: func() any { return new(heldRequest) }}
 	// Small requests have their own pool, or each might pin a buffer that was sized for a batch.
 	smallPayloadCopyPool, largePayloadCopyPool bytebufferpool.Pool
 )
 
 func payloadCopyPool(size int) *bytebufferpool.Pool {
-	if size <= smallBlock {
+	if size <= smallOutBlockBytes {
 		return &smallPayloadCopyPool
 	}
 	return &largePayloadCopyPool
@@ -78,32 +78,32 @@ func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coo
 	if frame == nil {
 		clone = payloadCopyPool(len(payload)).Get()
 		clone.Set(payload)
-		if payload = clone.B; !c.srv.frames.engineOwnedBudget.tryReserve(int64(cap(payload)) + heldRequestOverhead) {
+		if payload = clone.B; !c.srv.framePool.engineOwnedBudget.tryReserve(int64(cap(payload)) + heldRequestOverheadBytes) {
 			payloadCopyPool(len(payload)).Put(clone)
 			c.refuseWithBackpressure(req, op)
 			return
 		}
 	}
-	h := heldRequests.Get().(*heldRequest)
-	h.conn, h.req, h.op, h.needsValidation, h.payload, h.frame, h.payloadCopy = c, req, op, needsValidation, payload, frame, clone
+	h := heldRequestPool.Get().(*heldRequest)
+	h.conn, h.req, h.op, h.needsValidation, h.payload, h.payloadOwner, h.payloadCopy = c, req, op, needsValidation, payload, frame, clone
 	h.arrivedAt = c.loop.now
 	h.refs.Store(1)
-	q := &c.held
-	if q.active() {
+	q := &c.heldRequests
+	if q.hasRequests() {
 		q.last.next = h
 	} else {
 		q.first = h
 	}
 	q.last, q.nextToValidate = h, cmp.Or(q.nextToValidate, h)
-	c.startValidation()
+	c.startBatchValidation()
 }
 
-func (c *conn) startValidation() {
-	for q := &c.held; q.nextToValidate != nil && q.validating < maxValidatingBatches; q.nextToValidate = q.nextToValidate.next {
+func (c *conn) startBatchValidation() {
+	for q := &c.heldRequests; q.nextToValidate != nil && q.validationsInFlight < maxValidatingBatches; q.nextToValidate = q.nextToValidate.next {
 		if h := q.nextToValidate; h.needsValidation {
-			q.validating++
+			q.validationsInFlight++
 			h.refs.Add(1)
-			c.srv.validators.submit(h)
+			c.srv.batchValidators.submit(h)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func (c *conn) startValidation() {
 // run implements task.
 func (h *heldRequest) run() {
 	if h.refs.Load() > 1 { // otherwise the connection has closed
-		h.err = validateBatch(h.payload)
+		h.validationErr = validateBatch(h.payload)
 		h.validated.Store(true)
 		h.conn.postToLoop()
 	}
@@ -123,28 +123,28 @@ func (h *heldRequest) Release() {
 	if h.refs.Add(-1) > 0 {
 		return
 	}
-	if h.frame != nil {
-		h.frame.Release()
+	if h.payloadOwner != nil {
+		h.payloadOwner.Release()
 	} else {
-		h.conn.srv.frames.engineOwnedBudget.used.Add(-int64(cap(h.payload)) - heldRequestOverhead)
+		h.conn.srv.framePool.engineOwnedBudget.usedBytes.Add(-int64(cap(h.payload)) - heldRequestOverheadBytes)
 		payloadCopyPool(len(h.payload)).Put(h.payloadCopy)
 	}
 	*h = heldRequest{}
-	heldRequests.Put(h)
+	heldRequestPool.Put(h)
 }
 
-// submitHeld hands the engine every request before the first batch that is still being validated.
-func (c *conn) submitHeld() {
-	q := &c.held
+// submitHeldRequests hands the engine every request before the first batch that is still being validated.
+func (c *conn) submitHeldRequests() {
+	q := &c.heldRequests
 	for h := q.first; h != nil && (!h.needsValidation || h.validated.Load()); h = q.first {
 		q.first = h.next
 		if h.needsValidation {
-			q.validating--
-			c.startValidation()
+			q.validationsInFlight--
+			c.startBatchValidation()
 		}
-		interrupt := h.interruptPulls
+		interrupt := h.interruptsPullsAfter
 		c.markKnownToEngine()
-		c.loop.needsFlush = true
+		c.loop.ingressNeedsFlush = true
 		if !h.submit() {
 			h.Release()
 		}
@@ -159,21 +159,21 @@ func (c *conn) submitHeld() {
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
 	var own coord.Releaser
-	if h.frame != nil || len(h.payload) >= minHandOverFrameBytes {
+	if h.payloadOwner != nil || len(h.payload) >= minHandOverFrameBytes {
 		own = h
 	}
-	if in, ok := l.ingress.(backdater); ok && h.err == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {
+	if in, ok := l.ingress.(latencyBackdater); ok && h.validationErr == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {
 		in.Backdate(c.srv.now() - h.arrivedAt)
 	}
 	switch {
-	case h.err != nil:
-		c.rejectBatch(h.req, h.err)
+	case h.validationErr != nil:
+		c.rejectBatch(h.req, h.validationErr)
 		return false
 	case h.op == protocol.OpPubBatch:
-		_ = l.pubBatch.Decode(h.payload)
-		l.batchIngress.PublishBatch(c, h.req, &l.pubBatch, own)
+		_ = l.currentPubBatch.Decode(h.payload)
+		l.batchIngress.PublishBatch(c, h.req, &l.currentPubBatch, own)
 	case h.op == protocol.OpPub:
-		_ = l.pub.Decode(h.payload)
+		_ = l.currentPub.Decode(h.payload)
 		c.submitPub(h.req, own)
 	default:
 		l.ingress.Request(c, h.req, h.op, h.payload)
@@ -183,10 +183,10 @@ func (h *heldRequest) submit() (kept bool) {
 }
 
 // drop discards the requests of a closed connection.
-func (q *heldQueue) drop() {
+func (q *heldRequestQueue) drop() {
 	for h := q.first; h != nil; h = q.first {
 		q.first = h.next
 		h.Release()
 	}
-	*q = heldQueue{}
+	*q = heldRequestQueue{}
 }

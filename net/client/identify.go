@@ -13,7 +13,7 @@ func (c *conn) handleIdentify(payload []byte) {
 		return
 	}
 	named := *c.login.Load()
-	named.client = protocol.CleanClientName(m.Name)
+	named.clientName = protocol.CleanClientName(m.Name)
 	c.login.Store(&named)
 }
 
@@ -22,7 +22,7 @@ var _ coord.NamedClient = (*conn)(nil)
 // Names implements coord.NamedClient.
 func (c *conn) Names() (client, user string) {
 	if l := c.login.Load(); l != nil {
-		return l.client, l.user
+		return l.clientName, l.user
 	}
 	return "", ""
 }

@@ -19,7 +19,7 @@ func (c *conn) receive(b []byte) bool {
 	// rest of a large plaintext frame, which readLargeFrame reads straight into that frame's buffer.
 	var stream []byte
 	if len(b) == eventReadBytes && (c.tls != nil || !c.partialFrame.hasLargeRemainder()) {
-		stream = c.loop.blocks.beginEvent(c.fd, b)
+		stream = c.loop.blockReader.readEventIntoBlock(c.fd, b)
 	}
 	switch {
 	case c.tls != nil && stream != nil:
@@ -50,7 +50,7 @@ func (c *conn) parseFrames(b []byte) {
 // parseBlockFrames is like parseFrames for bytes in the loop's readBlock. Large publishes go to the engine without a
 // copy.
 func (c *conn) parseBlockFrames(b []byte) {
-	blocks := &c.loop.blocks
+	blocks := &c.loop.blockReader
 	c.countReceivedBytes(len(b))
 	tail := c.handleWholeFrames(b, blocks)
 	if len(b) == maxBlockReadBytes && len(tail) >= protocol.HeaderSize {
@@ -68,7 +68,7 @@ func (c *conn) parseBlockFrames(b []byte) {
 // owner owns the memory of b. If it is nil, b is valid only during the call.
 func (c *conn) handleWholeFrames(b []byte, owner frameOwner) (tail []byte) {
 	for len(b) > 0 && c.acceptsFrames() {
-		if c.partialFrame.active() {
+		if c.partialFrame.inProgress() {
 			b = c.continuePartialFrame(b)
 			continue
 		}
@@ -112,7 +112,7 @@ func (c *conn) beginPartialFrame(b []byte) {
 	p := &c.partialFrame
 	c.partialFrameSince = c.loop.now
 	if len(b) < protocol.HeaderSize {
-		p.headLen = copy(p.head[:], b)
+		p.headerBytesReceived = copy(p.header[:], b)
 		return
 	}
 	p.frameLen, _, _ = protocol.FrameLen(b)
@@ -126,23 +126,23 @@ func (c *conn) beginPartialFrame(b []byte) {
 func (c *conn) continuePartialFrame(b []byte) []byte {
 	p := &c.partialFrame
 	if p.buf == nil {
-		n := copy(p.head[p.headLen:], b)
-		p.headLen += n
+		n := copy(p.header[p.headerBytesReceived:], b)
+		p.headerBytesReceived += n
 		b = b[n:]
-		op, _, n, err := c.parseFrame(p.head[:p.headLen])
+		op, _, n, err := c.parseFrame(p.header[:p.headerBytesReceived])
 		switch {
 		case err != nil:
-			c.refuseFrame(p.head[:p.headLen], err)
+			c.refuseFrame(p.header[:p.headerBytesReceived], err)
 			return nil
 		case n > 0: // the smallest frame is a header
-			p.headLen = 0
+			p.headerBytesReceived = 0
 			c.handleFrame(op, nil, nil)
 			return b
-		case p.headLen < protocol.HeaderSize:
+		case p.headerBytesReceived < protocol.HeaderSize:
 			return b
 		}
-		p.frameLen, _, _ = protocol.FrameLen(p.head[:])
-		if !c.enforcePreConnectLimits(protocol.Op(p.head[protocol.LengthSize]), p.frameLen) {
+		p.frameLen, _, _ = protocol.FrameLen(p.header[:])
+		if !c.enforcePreConnectLimits(protocol.Op(p.header[protocol.LengthSize]), p.frameLen) {
 			return nil
 		}
 		if len(b) == 0 {
@@ -168,13 +168,13 @@ func (c *conn) appendToPartialFrame(b []byte) []byte {
 // reserveFrameSpace calls partialFrame.reserve with the connection's budget. If that is exhausted, it starts closing
 // the connection and returns 0.
 func (c *conn) reserveFrameSpace(arriving int) int {
-	from := &c.srv.frames.partialFrameBudget
+	from := &c.srv.framePool.partialFrameBudget
 	if c.phase == phaseConnecting {
-		from = &c.srv.frames.unauthenticatedBudget
+		from = &c.srv.framePool.unauthenticatedBudget
 	}
-	n := c.partialFrame.reserve(&c.srv.frames, from, arriving)
+	n := c.partialFrame.reserve(&c.srv.framePool, from, arriving)
 	if n == 0 {
-		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limit))
+		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limitBytes))
 		c.failAndClose(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
 	}
 	return n
@@ -207,7 +207,7 @@ func (c *conn) readLargeFrame() bool {
 		case errors.Is(err, unix.EINTR):
 			continue
 		case err != nil || n == 0:
-			c.eof = err == nil
+			c.clientHalfClosed = err == nil
 			return false
 		}
 		left -= n
@@ -216,7 +216,7 @@ func (c *conn) readLargeFrame() bool {
 	return true
 }
 
-// extendPartialFrame adds the n bytes that were read into partial.freeSpace to the incomplete frame.
+// extendPartialFrame adds the n bytes that were read into partialFrame.freeSpace to the incomplete frame.
 func (c *conn) extendPartialFrame(n int) {
 	buf := c.partialFrame.buf
 	buf.b = buf.b[:len(buf.b)+n]
@@ -233,9 +233,9 @@ func (c *conn) enforcePreConnectLimits(op protocol.Op, size int) bool {
 	case op != protocol.OpConnect && op != protocol.OpPing && op != protocol.OpErr:
 		c.failAndClose(protocol.CodeNotAuthenticated, op, "")
 		return false
-	case size > maxConnectFrame:
+	case size > maxConnectFrameBytes:
 		c.failAndClose(protocol.CodeMalformedPayload, op,
-			fmt.Sprintf("a frame of %d bytes exceeds the limit of %d before CONNECT: fix the client", size, maxConnectFrame))
+			fmt.Sprintf("a frame of %d bytes exceeds the limit of %d before CONNECT: fix the client", size, maxConnectFrameBytes))
 		return false
 	default:
 		return true
@@ -296,7 +296,7 @@ var (
 // handlePub checks a PUB and passes it to the engine, or responds with an error.
 func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 	l := c.loop
-	if err := l.pub.Decode(payload); err != nil {
+	if err := l.currentPub.Decode(payload); err != nil {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpPub, errorText(err, protocol.CodeMalformedPayload))
 		return false
 	}
@@ -306,26 +306,26 @@ func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 	}
 	req := c.newRequestNumber()
 	if c.grants != nil {
-		ok, known := c.mayPublish(req, protocol.OpPub, uint32(l.pub.TopicID), protocol.UnknownIncarnation, len(payload))
+		ok, known := c.mayPublish(req, protocol.OpPub, uint32(l.currentPub.TopicID), protocol.UnknownIncarnation, len(payload))
 		if !ok {
 			return false
 		}
 		if !known {
-			topicRef{field: payload[:2]}.invalidate()
-			_ = l.pub.Decode(payload)
+			topicRef{idBytesInPayload: payload[:2]}.zeroIDInPayload()
+			_ = l.currentPub.Decode(payload)
 		}
 	}
-	c.usedTopics.addID(l.pub.TopicID)
+	c.usedTopics.addID(l.currentPub.TopicID)
 	c.lastPublish.record(req)
 	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
 		c.refusePubWithBackpressure(req)
-	case c.held.active():
+	case c.heldRequests.hasRequests():
 		c.holdRequest(req, protocol.OpPub, payload, own, false)
 	default:
 		c.markKnownToEngine()
-		l.needsFlush = true
+		l.ingressNeedsFlush = true
 		c.submitPub(req, own)
 	}
 	return own != nil
@@ -344,9 +344,9 @@ func (c *conn) admitPublish(payload []byte, owner frameOwner) (own coord.Release
 // submitPub gives the engine the PUB that the loop has decoded.
 func (c *conn) submitPub(req uint64, own coord.Releaser) {
 	if l := c.loop; own != nil {
-		l.ingress.PublishOwned(c, req, &l.pub, own)
+		l.ingress.PublishOwned(c, req, &l.currentPub, own)
 	} else {
-		l.ingress.Publish(c, req, &l.pub)
+		l.ingress.Publish(c, req, &l.currentPub)
 	}
 }
 
@@ -362,7 +362,7 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 	if c.grants != nil && !c.mayRequest(req, op, payload) {
 		return
 	}
-	c.usedTopics.addRequest(op, payload)
+	c.usedTopics.addTopicOfRequest(op, payload)
 	if op == protocol.OpBackup && !c.admitBackup(req, payload) {
 		return
 	}
@@ -386,18 +386,19 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 		c.lastPublish.record(req)
 	}
 	if op == protocol.OpPull {
-		c.hasPulled, c.lastPull = true, req
+		c.hasPulled, c.lastPullRequest = true, req
 	}
-	if c.held.active() {
+	if c.heldRequests.hasRequests() {
 		c.holdRequest(req, op, payload, nil, false)
 		return
 	}
 	c.markKnownToEngine()
-	c.loop.needsFlush = true
+	c.loop.ingressNeedsFlush = true
 	c.loop.ingress.Request(c, req, op, payload)
 }
 
-// markKnownToEngine sets knownToEngine. It writes only once, because other goroutines read the field in consumeSent.
+// markKnownToEngine sets knownToEngine. It writes only once, because other goroutines read the field in
+// dequeueSentBytes.
 func (c *conn) markKnownToEngine() {
 	if !c.knownToEngine {
 		c.knownToEngine = true
@@ -407,15 +408,15 @@ func (c *conn) markKnownToEngine() {
 // interruptPulls ends the unanswered PULLs, at most once each, because a later request has arrived. It does not check
 // whether they are waiting yet, since a PULL may still be on its way to its delivery loop.
 func (c *conn) interruptPulls() {
-	if !c.hasPulled || c.interruptedPullEnd == c.lastPull+1 || c.responseHead.Load() > c.lastPull {
+	if !c.hasPulled || c.interruptedPullsBefore == c.lastPullRequest+1 || c.nextRequestToAnswer.Load() > c.lastPullRequest {
 		return
 	}
-	c.interruptedPullEnd = c.lastPull + 1
-	if c.held.active() {
-		c.held.last.interruptPulls = true
+	c.interruptedPullsBefore = c.lastPullRequest + 1
+	if c.heldRequests.hasRequests() {
+		c.heldRequests.last.interruptsPullsAfter = true
 		return
 	}
-	c.loop.needsFlush = true
+	c.loop.ingressNeedsFlush = true
 	c.loop.ingress.Interrupt(c)
 }
 
@@ -432,9 +433,9 @@ func (c *conn) enforceInFlightLimit(op protocol.Op) bool {
 
 // refusePubWithBackpressure responds to a PUB with the backpressure error (0x4001), in order and without allocating.
 func (c *conn) refusePubWithBackpressure(req uint64) {
-	c.srv.backpressured.Add(1)
+	c.srv.backpressuredRequests.Add(1)
 	c.mu.Lock()
-	if !c.outputEnded {
+	if !c.lastFrameQueued {
 		c.responses.putBackpressure(req)
 		c.queueReadyResponses()
 	}
@@ -462,7 +463,7 @@ func (c *conn) handleConnect(payload []byte) {
 		c.phaseDeadline = c.loop.now + c.srv.opts.AuthDelay
 		return
 	}
-	c.phase, c.v2 = phaseOpen, m.Version == protocol.WireVersion2
+	c.phase, c.usesProtocolV2 = phaseOpen, m.Version == protocol.WireVersion2
 	c.followsRoutes = m.Flags&protocol.ConnectFlagRoutes != 0
 	c.directWritesAllowed.Store(true)
 	c.Complete(c.newRequestNumber(), c.connectOKFrame())

@@ -34,11 +34,11 @@ func TestConn_OnlyOneLargeFrameIsExemptFromTheOutputLimit(t *testing.T) {
 	var q outQueue
 	q.copyIn(make([]byte, 1<<20))
 	q.copyIn(make([]byte, 1<<20))
-	if counted := q.copied - q.largestFrame; counted != 1<<20 {
+	if counted := q.unsentCopiedBytes - q.largestCopiedFrameBytes; counted != 1<<20 {
 		t.Errorf("%d bytes of two frames count, want one frame", counted)
 	}
 	q.drop(nil)
-	if q.largestFrame != 0 {
-		t.Errorf("%d bytes are still exempt in an empty queue", q.largestFrame)
+	if q.largestCopiedFrameBytes != 0 {
+		t.Errorf("%d bytes are still exempt in an empty queue", q.largestCopiedFrameBytes)
 	}
 }

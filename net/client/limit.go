@@ -16,38 +16,40 @@ import (
 // Sending the connection-limit error takes a descriptor, a goroutine and perhaps a TLS handshake, when the broker can
 // least afford them.
 const (
-	// maxRefusals is how many connections over the limit may stay open to receive the error. Further ones are closed at
-	// once.
-	maxRefusals = 16
-	// refusalCooldown is how long a refusal's slot stays taken after its connection has closed. It caps handshakes at
-	// 160 a second.
-	refusalCooldown = 100 * time.Millisecond
+	// maxConcurrentRefusals is how many connections over the limit may stay open to receive the error. Further ones are
+	// closed at once.
+	maxConcurrentRefusals = 16
+	// refusalSlotCooldown is how long a refusal's slot stays taken after its connection has closed. It caps handshakes
+	// at 160 a second.
+	refusalSlotCooldown = 100 * time.Millisecond
 )
 
 // connLimit holds the connection limit, and counts the connections that are being refused. Any goroutine.
 type connLimit struct {
-	max      atomic.Int64
-	refusals atomic.Int32
+	maxConns           atomic.Int64
+	refusalsInProgress atomic.Int32
 	// localConns counts the connections of LocalDialer, whose second end is a descriptor of this process too.
-	localConns      atomic.Int64
-	unauthenticated connlimit.Evictable
-	slotFreed       chan struct{} // signaled when a connection has closed
+	localConns           atomic.Int64
+	unauthenticatedConns connlimit.Evictable
+	slotFreed            chan struct{} // signaled when a connection has closed
 }
 
-// beginRefusal takes one of the maxRefusals slots. If it returns true, the caller must call endRefusal.
+// beginRefusal takes one of the maxConcurrentRefusals slots. If it returns true, the caller must call endRefusal.
 func (l *connLimit) beginRefusal() bool {
-	if l.refusals.Add(1) > maxRefusals {
-		l.refusals.Add(-1)
+	if l.refusalsInProgress.Add(1) > maxConcurrentRefusals {
+		l.refusalsInProgress.Add(-1)
 		return false
 	}
 	return true
 }
 
-func (l *connLimit) endRefusal() { time.AfterFunc(refusalCooldown, func() { l.refusals.Add(-1) }) }
+func (l *connLimit) endRefusal() {
+	time.AfterFunc(refusalSlotCooldown, func() { l.refusalsInProgress.Add(-1) })
+}
 
 // refusalText is the error text for a refused client. It must fit the 123 bytes of a WebSocket close reason.
 func (l *connLimit) refusalText() string {
-	return fmt.Sprintf("connection limit reached (%d connections): close unused clients, raise the broker's open-file limit, or retry later", l.max.Load())
+	return fmt.Sprintf("connection limit reached (%d connections): close unused clients, raise the broker's open-file limit, or retry later", l.maxConns.Load())
 }
 
 // maxDescriptorBudget bounds SetDescriptorBudget, for processes without a limit on open files.
@@ -58,13 +60,13 @@ const maxDescriptorBudget = 1 << 22
 // connections that it is refusing, 4 for each event loop (5 with RingSends) and 2 for full sockets. Any goroutine,
 // before or after Start.
 func (s *Server) SetDescriptorBudget(n int) int {
-	n = s.opts.connectionsFor(min(n, maxDescriptorBudget))
-	s.limit.max.Store(int64(n))
+	n = s.opts.maxConnsForDescriptors(min(n, maxDescriptorBudget))
+	s.connLimit.maxConns.Store(int64(n))
 	return n
 }
 
-// connectionsFor returns how many connections fit into a number of file descriptors, at least 1.
-func (o *Options) connectionsFor(descriptors int) int {
+// maxConnsForDescriptors returns how many connections fit into a number of file descriptors, at least 1.
+func (o *Options) maxConnsForDescriptors(descriptors int) int {
 	if o.usesRelays() {
 		descriptors /= relayDescriptors
 	}
@@ -77,33 +79,33 @@ func (o *Options) usesRelays() bool { return o.WSAddr != "" }
 // admitConnection takes a slot for a new connection, evicting an unauthenticated one if necessary. It returns false if
 // the limit is reached.
 func (s *Server) admitConnection() bool {
-	if !s.takeSlot() && !s.evictUnauthenticated() {
-		limit := s.limit.max.Load()
-		s.rejected.Add(1)
+	if !s.tryTakeConnSlot() && !s.evictUnauthenticated() {
+		limit := s.connLimit.maxConns.Load()
+		s.rejectedConns.Add(1)
 		s.warnRateLimited(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
 		return false
 	}
-	s.accepted.Add(1)
+	s.acceptedConns.Add(1)
 	return true
 }
 
-// takeSlot counts a connection unless that would exceed the limit. freeSlot undoes it.
-func (s *Server) takeSlot() bool {
-	limit := s.limit.max.Load()
+// tryTakeConnSlot counts a connection unless that would exceed the limit. freeConnLimitSlot undoes it.
+func (s *Server) tryTakeConnSlot() bool {
+	limit := s.connLimit.maxConns.Load()
 	if !s.opts.usesRelays() { // otherwise every connection is budgeted with enough descriptors
-		limit -= s.limit.localConns.Load()
+		limit -= s.connLimit.localConns.Load()
 	}
-	if s.connections.Add(1) > limit {
-		s.connections.Add(-1)
+	if s.openConnCount.Add(1) > limit {
+		s.openConnCount.Add(-1)
 		return false
 	}
 	return true
 }
 
-func (s *Server) freeSlot() {
-	s.connections.Add(-1)
+func (s *Server) freeConnLimitSlot() {
+	s.openConnCount.Add(-1)
 	select {
-	case s.limit.slotFreed <- struct{}{}:
+	case s.connLimit.slotFreed <- struct{}{}:
 	default:
 	}
 }
@@ -111,24 +113,24 @@ func (s *Server) freeSlot() {
 // refuseOverLimit responds to the CONNECT of a connection over the limit with a retriable error, and closes it. It does
 // not block.
 func (s *Server) refuseOverLimit(nc *net.TCPConn) {
-	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.limit.refusalText())
+	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.connLimit.refusalText())
 	deadline := time.Now().Add(s.opts.AuthTimeout)
 	_ = nc.SetDeadline(deadline)
 	if s.opts.TLS == nil {
 		_, _ = nc.Write(frame) // fits the empty socket buffer, so it needs no slot
 	}
 	v := &offLoopConn{nc: nc}
-	if !s.limit.beginRefusal() || !s.offLoopConns.add(v) { // add fails only during shutdown, when slots no longer matter
+	if !s.connLimit.beginRefusal() || !s.offLoopConns.add(v) { // add fails only during shutdown, when slots no longer matter
 		_ = nc.Close()
 		return
 	}
 	go func() {
 		defer s.offLoopConns.remove(v)
-		defer s.limit.endRefusal()
+		defer s.connLimit.endRefusal()
 		if s.opts.TLS != nil {
 			var out net.Conn = nc
 			if first, _ := peekFirstByte(nc); first == tlsHandshakeByte {
-				gated := s.handshakes.Begin(nc, deadline, nil)
+				gated := s.tlsHandshakes.Begin(nc, deadline, nil)
 				secured := tls.Server(gated, s.opts.TLS)
 				_ = secured.Handshake() // if it fails, so does the write
 				gated.Finish()

@@ -34,7 +34,7 @@ func TestLimit_EveryTransportNamesTheCause(t *testing.T) {
 		if websocket.CloseStatus(err) != websocket.StatusTryAgainLater || !strings.Contains(err.Error(), cause) {
 			t.Errorf("WebSocket port: %v", err)
 		}
-		await.Equal(t, "the slots are free again", 0, s.limit.refusals.Load)
+		await.Equal(t, "the slots are free again", 0, s.connLimit.refusalsInProgress.Load)
 		if st := s.Stats(); st.Connections != 1 || st.Rejected != 2 {
 			t.Errorf("%+v", st)
 		}
@@ -48,7 +48,7 @@ func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 	t.Parallel()
 	s, secure := serveTLS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 1, time.Hour })
 	connectTLS(t, s, secure)
-	for range maxRefusals {
+	for range maxConcurrentRefusals {
 		dial(t, s) // never begins its handshake
 	}
 	dial(t, s).expectEOF()
@@ -60,7 +60,7 @@ func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 
 func TestLimit_TheReasonFitsAWebSocketCloseFrame(t *testing.T) {
 	var l connLimit
-	l.max.Store(maxDescriptorBudget)
+	l.maxConns.Store(maxDescriptorBudget)
 	if n := len(l.refusalText()); n > 123 {
 		t.Errorf("%d bytes", n)
 	}

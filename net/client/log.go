@@ -20,8 +20,8 @@ func (s *Server) debug(c *conn, msg string, attrs ...slog.Attr) {
 
 // warnRateLimited logs a warning that clients can cause, at most once a second and with the number of those suppressed.
 func (s *Server) warnRateLimited(event logevent.ID, msg string, attrs ...slog.Attr) {
-	now, last := int64(s.now())+1, s.lastWarn.Load()
-	if (last != 0 && now-last < int64(time.Second)) || !s.lastWarn.CompareAndSwap(last, now) {
+	now, last := int64(s.now())+1, s.lastWarningAtNanos.Load()
+	if (last != 0 && now-last < int64(time.Second)) || !s.lastWarningAtNanos.CompareAndSwap(last, now) {
 		s.suppressedWarnings.Add(1)
 		return
 	}

@@ -12,8 +12,8 @@ import (
 
 // transportCredentials holds the credentials of a client other than its token.
 type transportCredentials struct {
-	session     *access.Session // from KafkaDialer
-	certificate []string        // from access.CertificateNames
+	session          *access.Session // from KafkaDialer
+	certificateNames []string        // from access.CertificateNames
 }
 
 // webSocketCredentials returns the credentials from a WebSocket client's TLS certificate. It ignores the certificate if
@@ -25,7 +25,7 @@ func (s *Server) webSocketCredentials(outer net.Conn, origin string) transportCr
 	if !ok || (origin != "" && !OriginAllowed(named, origin)) {
 		return transportCredentials{}
 	}
-	return transportCredentials{certificate: access.CertificateNames(secure.ConnectionState())}
+	return transportCredentials{certificateNames: access.CertificateNames(secure.ConnectionState())}
 }
 
 func (p transportCredentials) login(users *access.Controller, token []byte, from access.Origin) (*access.Session, error) {
@@ -35,7 +35,7 @@ func (p transportCredentials) login(users *access.Controller, token []byte, from
 	case p.session != nil:
 		return p.session, nil
 	case len(token) == 0:
-		return users.LoginCertificate(p.certificate, from)
+		return users.LoginCertificate(p.certificateNames, from)
 	}
 	return users.Login(token, from)
 }
@@ -49,10 +49,10 @@ func (c *conn) authenticate(token []byte, version uint8) bool {
 	if c.loginErr != nil {
 		return false
 	}
-	c.srv.limit.unauthenticated.Remove(c.evictionHandle())
-	c.login.Store(&loginInfo{user: c.session.User(), version: version})
+	c.srv.connLimit.unauthenticatedConns.Remove(c.evictionHandle())
+	c.login.Store(&loginInfo{user: c.session.User(), protocolVersion: version})
 	if !c.session.Fixed() {
-		c.grants = &grants{session: c.session, generation: generation, expiry: tokenExpiry{deadline: never}}
+		c.grants = &grants{session: c.session, rulesGeneration: generation, expiry: tokenExpiry{deadline: never}}
 		if left, expires := c.session.Lifetime(); expires && c.credentials.session == nil {
 			c.grants.expiry.deadline = c.loop.now + left
 		}

@@ -25,35 +25,35 @@ type loop struct {
 	wakeSocket *wakeSocket
 
 	// Owned by the event loop.
-	ingress          Ingress
-	batchIngress     BatchIngress // ingress, if it supports batches
-	needsFlush       bool         // ingress has requests that are not flushed
-	now              time.Duration
-	wheel            timerWheel
-	lastTickAt       time.Duration // time of the last tick
-	skippedTimers    bool          // the last tick followed a stall and ran no timers
-	connCount        int
-	bytesSincePoll   int               // bytes written since gnet last polled
-	pub              protocol.Pub      // the PUB being handled
-	pubBatch         protocol.PubBatch // the PUB_BATCH being handled
-	iov              []unix.Iovec      // scratch space for writev
-	sentOwners       []coord.Releaser  // scratch space for consumeSent
-	plaintext        []byte            // scratch space for decrypt
-	blocks           blockReader
-	sparePostedConns []*conn
-	stopping         bool
-	rulesGeneration  uint64 // of the access rules that all connections were last checked against
+	ingress               Ingress
+	batchIngress          BatchIngress // ingress, if it supports batches
+	ingressNeedsFlush     bool         // ingress has requests that are not flushed
+	now                   time.Duration
+	wheel                 timerWheel
+	lastTickAt            time.Duration // time of the last tick
+	lastTickSkippedTimers bool          // the last tick followed a stall and ran no timers
+	connCount             int
+	bytesWrittenSincePoll int               // bytes written since gnet last polled
+	currentPub            protocol.Pub      // the PUB being handled
+	currentPubBatch       protocol.PubBatch // the PUB_BATCH being handled
+	iov                   []unix.Iovec      // scratch space for writev
+	releaserScratch       []coord.Releaser  // scratch space for dequeueSentBytes
+	plaintextScratch      []byte            // scratch space for decrypt
+	blockReader           blockReader
+	sparePostedList       []*conn
+	stopping              bool
+	rulesGeneration       uint64 // of the access rules that all connections were last checked against
 
 	// Safe for any goroutine; mu guards the fields after it.
-	pulse        loopwatch.Pulse
-	wakeCalls    atomic.Int32 // calls of gnet's Execute in progress
-	mu           sync.Mutex
-	posted       []*conn // connections that are waiting to be served
-	tickDue      bool
-	stopDue      bool
-	inlineRunDue bool // Ingress.Lend must be called
-	wakePending  bool // the loop has been woken and has not yet taken the posted work
-	detached     bool // gnet is stopping, so the loop must not be woken
+	pulse               loopwatch.Pulse
+	wakeCallsInProgress atomic.Int32 // calls of gnet's Execute in progress
+	mu                  sync.Mutex
+	postedConns         []*conn // connections that are waiting to be served
+	tickDue             bool
+	stopDue             bool
+	ingressLendDue      bool // Ingress.Lend must be called
+	wakePending         bool // the loop has been woken and has not yet taken the posted work
+	wakeupsDisabled     bool // gnet is stopping, so the loop must not be woken
 }
 
 func newLoop(s *Server, gl gnet.EventLoop) *loop {
@@ -63,33 +63,33 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
-	l.blocks.budget = &s.frames.engineOwnedBudget
+	l.blockReader.budget = &s.framePool.engineOwnedBudget
 	l.batchIngress, _ = l.ingress.(BatchIngress)
 	if s.opts.TLS != nil {
-		l.plaintext = make([]byte, plaintextBytes)
+		l.plaintextScratch = make([]byte, decryptChunkBytes)
 	}
-	l.wheel.tick = s.tick
-	l.wheel.current, l.lastTickAt = int64(l.now/s.tick), l.now
+	l.wheel.tickInterval = s.timerTickInterval
+	l.wheel.lastServedTick, l.lastTickAt = int64(l.now/s.timerTickInterval), l.now
 	return l
 }
 
 // post asks the loop to serve c. Any goroutine.
 func (l *loop) post(c *conn) {
 	l.mu.Lock()
-	l.posted = append(l.posted, c)
+	l.postedConns = append(l.postedConns, c)
 	l.wakeLocked()
 }
 
 // requeueAtFront puts connections that have not had their turn back at the front of the posted list.
 func (l *loop) requeueAtFront(conns []*conn) {
 	l.mu.Lock()
-	l.posted = slices.Insert(l.posted, 0, conns...)
+	l.postedConns = slices.Insert(l.postedConns, 0, conns...)
 	l.wakeLocked()
 }
 
-// resume schedules Run again after Run has signaled the wakeSocket. Run is queued as a gnet task, so it follows the
-// other events of the current poll.
-func (l *loop) resume() {
+// rescheduleRun schedules Run again after Run has signaled the wakeSocket. Run is queued as a gnet task, so it follows
+// the other events of the current poll.
+func (l *loop) rescheduleRun() {
 	l.mu.Lock()
 	l.wakePending = false
 	l.wakeLocked()
@@ -111,26 +111,26 @@ func (l *loop) postStop() {
 
 // wakeLocked unlocks l.mu and wakes the loop, unless a wake-up is already pending or the loop is detached.
 func (l *loop) wakeLocked() {
-	wake := !l.wakePending && !l.detached
+	wake := !l.wakePending && !l.wakeupsDisabled
 	if wake {
 		l.wakePending = true
-		l.wakeCalls.Add(1)
+		l.wakeCallsInProgress.Add(1)
 	}
 	l.mu.Unlock()
 	if wake {
 		// Execute fails only if gnet is shutting down, and then there is no loop to wake.
 		_ = l.gnetLoop.Execute(context.Background(), l)
-		l.wakeCalls.Add(-1)
+		l.wakeCallsInProgress.Add(-1)
 	}
 }
 
-// detach stops wake-ups and waits for those in progress. It must precede gnet's close of the descriptor that they write
-// to, whose number may be reused.
-func (l *loop) detach() {
+// disableWakeups stops wake-ups and waits for those in progress. It must precede gnet's close of the descriptor that
+// they write to, whose number may be reused.
+func (l *loop) disableWakeups() {
 	l.mu.Lock()
-	l.detached = true
+	l.wakeupsDisabled = true
 	l.mu.Unlock()
-	for l.wakeCalls.Load() != 0 {
+	for l.wakeCallsInProgress.Load() != 0 {
 		runtime.Gosched()
 	}
 }
@@ -139,31 +139,31 @@ func (l *loop) detach() {
 // maxConnBytesPerTurn of writes it lets gnet poll before it continues.
 func (l *loop) Run(context.Context) error {
 	l.pulse.Beat()
-	if l.bytesSincePoll >= maxConnBytesPerTurn {
-		l.bytesSincePoll = 0
+	if l.bytesWrittenSincePoll >= maxConnBytesPerTurn {
+		l.bytesWrittenSincePoll = 0
 		if l.wakeSocket.signal() {
-			return nil // wakePending stays set, so no task is queued until resume
+			return nil // wakePending stays set, so no task is queued until rescheduleRun
 		}
 	}
 	l.now = l.srv.now()
 	l.mu.Lock()
-	list, tick, stop, runInline := l.posted, l.tickDue, l.stopDue, l.inlineRunDue
-	l.posted = l.sparePostedConns[:0]
-	l.tickDue, l.stopDue, l.inlineRunDue, l.wakePending = false, false, false, false
+	list, tick, stop, runInline := l.postedConns, l.tickDue, l.stopDue, l.ingressLendDue
+	l.postedConns = l.sparePostedList[:0]
+	l.tickDue, l.stopDue, l.ingressLendDue, l.wakePending = false, false, false, false
 	l.mu.Unlock()
 
 	for i, c := range list {
-		if l.bytesSincePoll >= maxConnBytesPerTurn {
+		if l.bytesWrittenSincePoll >= maxConnBytesPerTurn {
 			l.requeueAtFront(list[i:])
 			break
 		}
 		c.postedToLoop.Store(false) // first, so that output queued from now on posts c again
-		if c.gnetConn != nil || c.ownsFD {
+		if c.gnetConn != nil || c.ownsDuplicateFD {
 			l.serviceOrClose(c)
 		}
 	}
 	clear(list)
-	l.sparePostedConns = list[:0]
+	l.sparePostedList = list[:0]
 	if stop && !l.stopping {
 		l.stopping = true
 		l.wheel.each(l.beginStop)
@@ -171,7 +171,7 @@ func (l *loop) Run(context.Context) error {
 	if tick {
 		l.tick()
 	}
-	if l.needsFlush {
+	if l.ingressNeedsFlush {
 		l.flushIngress()
 	}
 	if runInline {
@@ -187,10 +187,10 @@ const missedTicksForStall = 20
 // tick runs the timers that are due. After a stall it skips them once, so that gnet first reads what the clients have
 // sent meanwhile and they do not time out.
 func (l *loop) tick() {
-	l.skippedTimers = !l.skippedTimers && l.now-l.lastTickAt > missedTicksForStall*l.wheel.tick
+	l.lastTickSkippedTimers = !l.lastTickSkippedTimers && l.now-l.lastTickAt > missedTicksForStall*l.wheel.tickInterval
 	l.lastTickAt = l.now
 	l.enforceReloadedRules()
-	if !l.skippedTimers {
+	if !l.lastTickSkippedTimers {
 		l.wheel.advance(l.now, l.handleTimer)
 	}
 }
@@ -198,13 +198,13 @@ func (l *loop) tick() {
 // flushIngress passes the buffered requests to the engine. If the engine asks to run inline on this thread, that waits
 // until the other readable connections have been served, so that their requests join the same write.
 func (l *loop) flushIngress() {
-	l.needsFlush = false
+	l.ingressNeedsFlush = false
 	switch runInline := l.ingress.Flush(); {
 	case runInline && l.connCount == 1:
 		l.ingress.Lend()
 	case runInline:
 		l.mu.Lock()
-		l.inlineRunDue = true
+		l.ingressLendDue = true
 		l.wakeLocked()
 	}
 }
@@ -215,13 +215,13 @@ func (l *loop) addConn(c *conn) {
 	l.now = l.srv.now()
 	l.connCount++
 	l.srv.connsOnLoops.Add(1)
-	c.openedAt, c.lastFrameAt, c.lastProgressAt = l.now, l.now, l.now
+	c.openedAt, c.lastFrameAt, c.lastOutputProgressAt = l.now, l.now, l.now
 	l.srv.registry.add(c)
 	switch c.transport {
 	case transportTCP, transportTLS:
-		l.srv.limit.unauthenticated.Add(c.evictionHandle(), c.addr)
+		l.srv.connLimit.unauthenticatedConns.Add(c.evictionHandle(), c.addr)
 	case transportHTTP, transportRocketMQ, transportKafka:
-		l.srv.limit.localConns.Add(1)
+		l.srv.connLimit.localConns.Add(1)
 	}
 	l.wheel.schedule(c, c.nextDeadline())
 	if l.stopping {
@@ -237,13 +237,13 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 	c.enforceReloadedRules()
 	c.enforceTokenExpiry()
 	alive := c.receive(b)
-	c.lastPublish.makeVisible()
-	if l.needsFlush {
+	c.lastPublish.shareWithGoroutines()
+	if l.ingressNeedsFlush {
 		l.flushIngress()
 	}
 	c.postedToLoop.Store(wasPosted) // a second entry in the list would be a second turn
 	alive = alive && l.serviceConn(c)
-	l.bytesSincePoll = 0
+	l.bytesWrittenSincePoll = 0
 	if !alive {
 		return gnet.Close
 	}
@@ -253,8 +253,8 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 // serviceConn submits c's validated requests, writes its output and schedules its timer. It returns false if c must be
 // destroyed.
 func (l *loop) serviceConn(c *conn) bool {
-	if c.held.active() {
-		if c.submitHeld(); l.needsFlush {
+	if c.heldRequests.hasRequests() {
+		if c.submitHeldRequests(); l.ingressNeedsFlush {
 			l.flushIngress()
 		}
 	}
@@ -267,13 +267,13 @@ func (l *loop) serviceConn(c *conn) bool {
 
 func (l *loop) serviceOrClose(c *conn) {
 	if !l.serviceConn(c) {
-		l.destroy(c)
+		l.destroyConn(c)
 	}
 }
 
-// destroy closes c's socket at once. Errors from closing a socket are not actionable, and are ignored.
-func (l *loop) destroy(c *conn) {
-	if !c.ownsFD {
+// destroyConn closes c's socket at once. Errors from closing a socket are not actionable, and are ignored.
+func (l *loop) destroyConn(c *conn) {
+	if !c.ownsDuplicateFD {
 		_ = l.gnetLoop.Close(c.gnetConn)
 		return
 	}
@@ -287,7 +287,7 @@ func (l *loop) destroy(c *conn) {
 // are none, or if they cannot be sent.
 func (l *loop) adoptHalfClosed(c *conn) bool {
 	c.mu.Lock()
-	outputPending := c.nextRequest != c.responses.head || c.out.bytes > 0
+	outputPending := c.nextRequestNumber != c.responses.nextRequestToAnswer || c.out.unsentBytes > 0
 	c.mu.Unlock()
 	if !outputPending || (c.phase != phaseOpen && c.phase != phaseClosing) {
 		return false
@@ -301,11 +301,11 @@ func (l *loop) adoptHalfClosed(c *conn) bool {
 	l.srv.poller.forget(c)
 	c.writeMu.Lock()
 	c.mu.Lock()
-	c.fd, c.gnetConn, c.ownsFD, c.inWritePoller, c.socketFull = fd, nil, true, false, false
+	c.fd, c.gnetConn, c.ownsDuplicateFD, c.inWritePoller, c.socketFull = fd, nil, true, false, false
 	c.mu.Unlock()
 	c.writeMu.Unlock()
 	c.interruptPulls()
-	if l.needsFlush {
+	if l.ingressNeedsFlush {
 		l.flushIngress()
 	}
 	c.beginClosing(l.now + l.srv.opts.AnswerGrace)
@@ -316,8 +316,8 @@ func (l *loop) adoptHalfClosed(c *conn) bool {
 // destroyHalfClosedConns closes the connections that adoptHalfClosed has taken over from gnet.
 func (l *loop) destroyHalfClosedConns() {
 	l.wheel.each(func(c *conn) {
-		if c.ownsFD {
-			l.destroy(c)
+		if c.ownsDuplicateFD {
+			l.destroyConn(c)
 		}
 	})
 }
@@ -327,14 +327,14 @@ func (l *loop) removeConn(c *conn) {
 	l.connCount--
 	l.srv.connsOnLoops.Add(-1)
 	l.srv.registry.remove(c)
-	l.srv.limit.unauthenticated.Remove(c.evictionHandle())
+	l.srv.connLimit.unauthenticatedConns.Remove(c.evictionHandle())
 	if c.transport == transportHTTP || c.transport == transportRocketMQ || c.transport == transportKafka {
-		l.srv.limit.localConns.Add(-1)
+		l.srv.connLimit.localConns.Add(-1)
 	}
 	l.wheel.remove(c)
 	l.srv.poller.forget(c)
-	c.release()
-	c.gnetConn, c.ownsFD = nil, false
+	c.releaseResources()
+	c.gnetConn, c.ownsDuplicateFD = nil, false
 	if c.knownToEngine {
 		l.srv.opts.Handler.ClientClosed(c)
 	}
@@ -349,7 +349,7 @@ func (l *loop) handleTimer(c *conn) {
 	if c.handleDeadlines() {
 		l.serviceOrClose(c)
 	} else {
-		l.destroy(c)
+		l.destroyConn(c)
 	}
 }
 

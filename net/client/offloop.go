@@ -8,7 +8,7 @@ import (
 // offLoopConn is a connection whose socket no event loop owns: one in its handshake, one being refused, or a WebSocket.
 type offLoopConn struct {
 	nc           *net.TCPConn
-	relayEnd     *net.UnixConn // the relay's end of the socket pair; nil without a relay
+	relaySocket  *net.UnixConn // the relay's end of the socket pair; nil without a relay
 	servedByLoop bool          // an event loop has taken it, directly or through a relay
 }
 
@@ -50,7 +50,7 @@ func (g *offLoopConns) markServed(v *offLoopConn, local *net.UnixConn) bool {
 	if g.stopped {
 		return false
 	}
-	v.servedByLoop, v.relayEnd = true, local
+	v.servedByLoop, v.relaySocket = true, local
 	return true
 }
 
@@ -70,8 +70,8 @@ func (g *offLoopConns) stop() {
 func (g *offLoopConns) close() {
 	g.mu.Lock()
 	for v := range g.all {
-		if v.relayEnd != nil {
-			_, _ = v.relayEnd.Close(), v.nc.Close()
+		if v.relaySocket != nil {
+			_, _ = v.relaySocket.Close(), v.nc.Close()
 		}
 	}
 	g.mu.Unlock()

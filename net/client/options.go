@@ -119,10 +119,10 @@ type Options struct {
 	// Handler is the engine; required.
 	Handler Handler
 
-	// unpinAfter lets tests override the constant of that name.
-	unpinAfter time.Duration
-	// renewalGrace lets tests override access.RenewalGrace.
-	renewalGrace time.Duration
+	// maxBorrowedOutputWait lets tests override the constant of that name.
+	maxBorrowedOutputWait time.Duration
+	// tokenRenewalGrace lets tests override access.RenewalGrace.
+	tokenRenewalGrace time.Duration
 }
 
 // Bounds of the server that are not options.
@@ -130,11 +130,11 @@ const (
 	// eventReadBytes is the most that gnet reads for a readable event. It is small because gnet's buffer cannot be
 	// handed over to the engine. A blockReader reads the rest.
 	eventReadBytes = 16 << 10
-	// plaintextBytes is how much of a TLS connection is decrypted at a time.
-	plaintextBytes = 128 << 10
-	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes).
-	// It limits every frame until CONNECT has succeeded.
-	maxConnectFrame = protocol.HeaderSize + 1 + 2 + 2 + math.MaxUint16 + 4
+	// decryptChunkBytes is how much of a TLS connection is decrypted at a time.
+	decryptChunkBytes = 128 << 10
+	// maxConnectFrameBytes is the size of the largest CONNECT (version, flags, a token with its length, the reserved
+	// bytes). It limits every frame until CONNECT has succeeded.
+	maxConnectFrameBytes = protocol.HeaderSize + 1 + 2 + 2 + math.MaxUint16 + 4
 	// unauthenticatedFrameBytes bounds the memory for incomplete frames of all connections before CONNECT: 8,192 of the
 	// smallest buffers, or about 512 of the largest. A CONNECT that arrives in one piece needs none.
 	unauthenticatedFrameBytes = 32 << 20
@@ -146,15 +146,15 @@ const (
 	// maxConnBytesPerTurn is how much one connection may write, or read of large frames, before the loop turns to the
 	// next.
 	maxConnBytesPerTurn = 512 << 10
-	// unpinAfter is how long borrowed memory may wait on a full socket before it is copied and released.
-	unpinAfter = time.Second
+	// maxBorrowedOutputWait is how long borrowed memory may wait on a full socket before it is copied and released.
+	maxBorrowedOutputWait = time.Second
 	// outboundCountStepBytes is the smallest change in a connection's copied bytes that updates Server.outboundBytes.
-	// minOutboundShare is what a connection may queue even when that budget is exhausted.
+	// minConnOutboundBytes is what a connection may queue even when that budget is exhausted.
 	outboundCountStepBytes = 16 << 10
-	minOutboundShare       = 64 << 10
-	// maxTick and minTick bound the resolution of the timers.
-	maxTick = 50 * time.Millisecond
-	minTick = time.Millisecond
+	minConnOutboundBytes   = 64 << 10
+	// maxTickInterval and minTickInterval bound the resolution of the timers.
+	maxTickInterval = 50 * time.Millisecond
+	minTickInterval = time.Millisecond
 	// minPartialFrameBudget is the memory that one largest frame takes while it moves to its last buffer.
 	minPartialFrameBudget = protocol.MaxFrameSize + 4<<20
 	// maxLoops bounds Options.Loops.
@@ -169,8 +169,8 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.AuthTimeout, 5*time.Second)
 	setDefault(&o.AuthDelay, 100*time.Millisecond)
 	setDefault(&o.SlowConsumer, 30*time.Second)
-	setDefault(&o.unpinAfter, unpinAfter)
-	setDefault(&o.renewalGrace, access.RenewalGrace)
+	setDefault(&o.maxBorrowedOutputWait, maxBorrowedOutputWait)
+	setDefault(&o.tokenRenewalGrace, access.RenewalGrace)
 	setDefault(&o.Linger, time.Second)
 	setDefault(&o.AnswerGrace, 5*time.Second)
 	setDefault(&o.MaxPending, 64<<10)
@@ -179,7 +179,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.PartialBytes, 512<<20)
 	setDefault(&o.OwnedBytes, 512<<20)
 	if o.MaxConnections == 0 {
-		o.MaxConnections = o.connectionsFor(defaultMaxConnections())
+		o.MaxConnections = o.maxConnsForDescriptors(defaultMaxConnections())
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -223,10 +223,10 @@ func (o *Options) validate() error {
 	return errors.Join(errs...)
 }
 
-// tick returns the resolution of the timers, which is an eighth of the shortest timeout, within bounds. AuthDelay is
-// multiplied by four first, because it may harmlessly last 50% longer and would otherwise wake an idle broker 80 times
-// a second.
-func (o *Options) tick() time.Duration {
+// timerTickInterval returns the resolution of the timers, which is an eighth of the shortest timeout, within bounds.
+// AuthDelay is multiplied by four first, because it may harmlessly last 50% longer and would otherwise wake an idle
+// broker 80 times a second.
+func (o *Options) timerTickInterval() time.Duration {
 	shortest := min(o.Keepalive, o.HalfFrame, o.AuthTimeout, 4*o.AuthDelay, o.SlowConsumer, o.Linger, o.AnswerGrace)
-	return min(max(shortest/8, minTick), maxTick)
+	return min(max(shortest/8, minTickInterval), maxTickInterval)
 }

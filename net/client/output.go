@@ -12,8 +12,8 @@ import (
 // Blocks hold output that was copied. A connection with little to send uses small blocks, so that thousands of slow
 // readers cost little. Under load, large blocks keep the number of iovecs low.
 const (
-	smallBlock = 4 << 10
-	largeBlock = 64 << 10
+	smallOutBlockBytes = 4 << 10
+	largeOutBlockBytes = 64 << 10
 	// maxIovecs bounds one writev.
 	maxIovecs = 64
 )
@@ -21,17 +21,17 @@ const (
 type outBlock struct{ b []byte }
 
 var (
-	smallBlocks = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, smallBlock)} }}
-	largeBlocks = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, largeBlock)} }}
+	smallOutBlockPool = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, smallOutBlockBytes)} }}
+	largeOutBlockPool = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, largeOutBlockBytes)} }}
 )
 
 func (b *outBlock) free() {
 	switch cap(b.b) {
-	case smallBlock:
-		smallBlocks.Put(b)
-	case largeBlock:
-		largeBlocks.Put(b)
-	default: // an exact-size copy from copyBorrowed, which is not pooled
+	case smallOutBlockBytes:
+		smallOutBlockPool.Put(b)
+	case largeOutBlockBytes:
+		largeOutBlockPool.Put(b)
+	default: // an exact-size copy from copyBorrowedOutput, which is not pooled
 	}
 }
 
@@ -43,23 +43,24 @@ type outSegment struct {
 	fileBytes int // what is left of a file range; b is then empty and owner a *fileSend
 }
 
-// outQueue is a connection's unsent output, in order. conn.mu guards it, but the bytes that gather returns may be read
-// without the lock, because they do not move until consume.
+// outQueue is a connection's unsent output, in order. conn.mu guards it, but the bytes that gatherIovecs returns may be
+// read without the lock, because they do not move until consume.
 type outQueue struct {
-	segs          []outSegment
-	head          int    // first segment in use
-	bytes         int    // total unsent bytes
-	copied        int    // the part of bytes that is in blocks
-	consumedBytes uint64 // total bytes ever removed
-	// largestFrame is at most the size of the largest frame copied in since the queue last held no copied bytes.
-	largestFrame int
+	segs              []outSegment
+	head              int    // first segment in use
+	unsentBytes       int    // total unsent bytes
+	unsentCopiedBytes int    // the part of unsentBytes that is in blocks
+	consumedBytes     uint64 // total bytes ever removed
+	// largestCopiedFrameBytes is at most the size of the largest frame copied in since the queue last held no copied
+	// bytes.
+	largestCopiedFrameBytes int
 }
 
 // copyIn appends a copy of frame.
 func (q *outQueue) copyIn(frame []byte) {
-	q.bytes += len(frame)
-	q.copied += len(frame)
-	q.largestFrame = max(q.largestFrame, len(frame))
+	q.unsentBytes += len(frame)
+	q.unsentCopiedBytes += len(frame)
+	q.largestCopiedFrameBytes = max(q.largestCopiedFrameBytes, len(frame))
 	for len(frame) > 0 {
 		var s *outSegment
 		if n := len(q.segs); n > q.head && q.segs[n-1].block != nil && cap(q.segs[n-1].b) > len(q.segs[n-1].b) {
@@ -79,21 +80,21 @@ func (q *outQueue) copyIn(frame []byte) {
 // or ends in a segment that is not copied.
 func (q *outQueue) newBlock(n int) *outBlock {
 	afterBorrowed := len(q.segs) > q.head && q.segs[len(q.segs)-1].block == nil
-	if n <= smallBlock && (afterBorrowed || q.copied <= smallBlock) {
-		return smallBlocks.Get().(*outBlock)
+	if n <= smallOutBlockBytes && (afterBorrowed || q.unsentCopiedBytes <= smallOutBlockBytes) {
+		return smallOutBlockPool.Get().(*outBlock)
 	}
-	return largeBlocks.Get().(*outBlock)
+	return largeOutBlockPool.Get().(*outBlock)
 }
 
 // appendBorrowed appends b without copying it.
 func (q *outQueue) appendBorrowed(b []byte, owner coord.Releaser) {
-	q.bytes += len(b)
+	q.unsentBytes += len(b)
 	q.push(outSegment{b: b, owner: owner})
 }
 
 // appendFile appends n bytes that f sends.
 func (q *outQueue) appendFile(f *fileSend, n int) {
-	q.bytes += n
+	q.unsentBytes += n
 	q.push(outSegment{owner: f, fileBytes: n})
 }
 
@@ -106,8 +107,8 @@ func (q *outQueue) frontFile() (*fileSend, int) {
 	return q.segs[i].owner.(*fileSend), q.segs[i].fileBytes
 }
 
-// fileAt reports whether a file range begins after the first n bytes.
-func (q *outQueue) fileAt(n int) bool {
+// fileRangeStartsAt reports whether a file range begins after the first n bytes.
+func (q *outQueue) fileRangeStartsAt(n int) bool {
 	i := q.head
 	for ; i < len(q.segs) && q.segs[i].fileBytes == 0 && n >= len(q.segs[i].b); i++ {
 		n -= len(q.segs[i].b)
@@ -124,9 +125,9 @@ func (q *outQueue) push(s outSegment) {
 	q.segs = append(q.segs, s)
 }
 
-// gather fills iov with the first segments of the queue and returns it with its size in bytes. It stops after the
+// gatherIovecs fills iov with the first segments of the queue and returns it with its size in bytes. It stops after the
 // segment that reaches limit, or before a file range.
-func (q *outQueue) gather(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
+func (q *outQueue) gatherIovecs(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
 	iov = iov[:0]
 	total := 0
 	for i := q.head; i < len(q.segs) && len(iov) < cap(iov) && total < limit && q.segs[i].fileBytes == 0; i++ {
@@ -145,7 +146,7 @@ func (q *outQueue) gather(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
 // consume removes the first n bytes. It appends the owners of finished segments to done, for the caller to release
 // after unlocking conn.mu.
 func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
-	q.bytes -= n
+	q.unsentBytes -= n
 	q.consumedBytes += uint64(n)
 	for q.head < len(q.segs) {
 		s := &q.segs[q.head]
@@ -156,13 +157,13 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 		if n < len(s.b) {
 			s.b = s.b[n:]
 			if s.block != nil {
-				q.copied -= n
+				q.unsentCopiedBytes -= n
 			}
 			break
 		}
 		n -= len(s.b) + s.fileBytes
 		if s.block != nil {
-			q.copied -= len(s.b)
+			q.unsentCopiedBytes -= len(s.b)
 			s.block.free()
 		} else {
 			done = append(done, s.owner)
@@ -170,7 +171,7 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 		*s = outSegment{}
 		q.head++
 	}
-	q.largestFrame = min(q.largestFrame, q.copied)
+	q.largestCopiedFrameBytes = min(q.largestCopiedFrameBytes, q.unsentCopiedBytes)
 	if q.head == len(q.segs) {
 		q.segs, q.head = q.segs[:0], 0
 	}
@@ -180,14 +181,14 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 // borrowedSegment is a segment in an owner's memory or in a file. index is its position from the head of the queue,
 // which only consume changes.
 type borrowedSegment struct {
-	b         []byte
-	file      *fileSend // if set, the segment is the last fileBytes bytes of its range
-	fileBytes int
-	index     int
+	b          []byte
+	file       *fileSend // if set, the segment is the last fileBytes bytes of its range
+	fileBytes  int
+	queueIndex int
 }
 
-// clone copies the segment's bytes. It reports false if they are in a file and not available at once.
-func (s *borrowedSegment) clone() bool {
+// tryCopyBytes copies the segment's bytes. It reports false if they are in a file and not available at once.
+func (s *borrowedSegment) tryCopyBytes() bool {
 	if s.file == nil {
 		s.b = append(make([]byte, 0, len(s.b)), s.b...)
 		return true
@@ -199,7 +200,7 @@ func (s *borrowedSegment) clone() bool {
 // borrowedUpTo appends the first borrowed segments and file ranges to list, as many as can be copied without the
 // queue's copied bytes exceeding limit.
 func (q *outQueue) borrowedUpTo(limit int, list []borrowedSegment) []borrowedSegment {
-	remaining := limit - q.copied
+	remaining := limit - q.unsentCopiedBytes
 	for i := q.head; i < len(q.segs); i++ {
 		s := &q.segs[i]
 		if s.owner == nil {
@@ -218,10 +219,10 @@ func (q *outQueue) borrowedUpTo(limit int, list []borrowedSegment) []borrowedSeg
 // consume must not have been called in between.
 func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []coord.Releaser) []coord.Releaser {
 	for _, c := range copies {
-		s := &q.segs[q.head+c.index]
+		s := &q.segs[q.head+c.queueIndex]
 		done = append(done, s.owner)
 		*s = outSegment{b: c.b, block: &outBlock{c.b[:0]}}
-		q.copied += len(c.b)
+		q.unsentCopiedBytes += len(c.b)
 	}
 	return done
 }
@@ -231,14 +232,14 @@ func (q *outQueue) moveFrom(o *outQueue) {
 	for _, s := range o.segs[o.head:] {
 		q.push(s)
 	}
-	q.bytes += o.bytes
-	q.copied += o.copied
+	q.unsentBytes += o.unsentBytes
+	q.unsentCopiedBytes += o.unsentCopiedBytes
 	*o = outQueue{consumedBytes: o.consumedBytes}
 }
 
 // drop empties the queue, and appends the owners to done as consume does.
 func (q *outQueue) drop(done []coord.Releaser) []coord.Releaser {
-	return q.consume(q.bytes, done)
+	return q.consume(q.unsentBytes, done)
 }
 
 // writev writes iov to a non-blocking socket and returns the bytes written, or 0 and unix.EAGAIN if it is full.

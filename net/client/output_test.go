@@ -294,14 +294,14 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 	c.checkPinnedOutput()
 	take(100 << 10)
 	add(5)
-	c.copyBorrowed()
-	if n := releases.Load(); n != 15 || c.out.bytes != 140<<10 {
-		t.Fatalf("%d of 15 owners are released, %d bytes are queued", n, c.out.bytes)
+	c.copyBorrowedOutput()
+	if n := releases.Load(); n != 15 || c.out.unsentBytes != 140<<10 {
+		t.Fatalf("%d of 15 owners are released, %d bytes are queued", n, c.out.unsentBytes)
 	}
 	// A reader that has consumed all earlier output needs no copies.
 	take(140 << 10)
 	add(5)
-	c.copyBorrowed()
+	c.copyBorrowedOutput()
 	if n := releases.Load(); n != 15 {
 		t.Fatalf("%d values were copied for a reader that keeps up", n-15)
 	}
@@ -310,15 +310,15 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 func TestLoop_ReadsSocketsBeforeTimersAfterAStall(t *testing.T) {
 	t.Parallel()
 	l := &loop{lastTickAt: time.Second, srv: &Server{access: access.New(access.Options{})}}
-	l.wheel.tick, l.wheel.current = 50*time.Millisecond, 20
+	l.wheel.tickInterval, l.wheel.lastServedTick = 50*time.Millisecond, 20
 	for _, at := range []struct {
 		now  time.Duration
 		want int64 // the last tick that was served
 	}{{1050 * time.Millisecond, 21}, {10 * time.Second, 21}, {10050 * time.Millisecond, 201}, {20 * time.Second, 201}, {30 * time.Second, 600}} {
 		l.now = at.now
 		l.tick()
-		if l.wheel.current != at.want {
-			t.Errorf("at %v tick %d was served last, want %d", at.now, l.wheel.current, at.want)
+		if l.wheel.lastServedTick != at.want {
+			t.Errorf("at %v tick %d was served last, want %d", at.now, l.wheel.lastServedTick, at.want)
 		}
 	}
 }
@@ -332,7 +332,7 @@ func TestPush_BlockedReaderIsNotClosedForAValueLargerThanMaxOutbound(t *testing.
 	var releases atomic.Int64
 	c.PushOwned(bytes.Clone(frame), &testOwner{total: &releases})
 	c.Flush()
-	time.Sleep(unpinAfter + 10*maxTick) // if this is not long enough the test proves less
+	time.Sleep(maxBorrowedOutputWait + 10*maxTickInterval) // if this is not long enough the test proves less
 	if releases.Load() != 0 {
 		t.Error("the value was copied")
 	}
@@ -380,7 +380,7 @@ func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 			c.Push(value)
 		}
 		c.Flush()
-		if sum := s.outboundBytes.Load(); sum > s.opts.OutboundBytes+readers*(minOutboundShare+outboundCountStepBytes)+int64(len(value)) {
+		if sum := s.outboundBytes.Load(); sum > s.opts.OutboundBytes+readers*(minConnOutboundBytes+outboundCountStepBytes)+int64(len(value)) {
 			t.Fatalf("%d bytes are queued, the bound is %d", sum, s.opts.OutboundBytes)
 		}
 	}
@@ -439,7 +439,7 @@ func TestAnswerRing_RestoresTheOrder(t *testing.T) {
 		next := uint64(0)
 		for range 500 {
 			if rnd.IntN(2) == 0 || len(open) == 0 {
-				for next-r.head >= uint64(len(r.slots)) {
+				for next-r.nextRequestToAnswer >= uint64(len(r.slots)) {
 					r.grow()
 				}
 				open = append(open, next)
@@ -525,12 +525,12 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 			case 3:
 				limit := rnd.IntN(50_000)
 				list := q.borrowedUpTo(limit, nil)
-				after := q.copied
+				after := q.unsentCopiedBytes
 				for i := range list {
 					list[i].b = bytes.Clone(list[i].b)
 					after += len(list[i].b)
 				}
-				if after > max(limit, q.copied) {
+				if after > max(limit, q.unsentCopiedBytes) {
 					t.Fatalf("seed %d, step %d: %d bytes would be copied ones, %d may be", seed, i, after, limit)
 				}
 				if rnd.IntN(2) == 0 { // appended meanwhile
@@ -545,7 +545,7 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 				owned++
 				model = append(model, frame...)
 			case 2:
-				iov, n := q.gather(make([]unix.Iovec, 0, maxIovecs), 1+rnd.IntN(100_000))
+				iov, n := q.gatherIovecs(make([]unix.Iovec, 0, maxIovecs), 1+rnd.IntN(100_000))
 				if len(iov) == 0 && len(model) > 0 {
 					t.Fatal("nothing gathered")
 				}
@@ -557,22 +557,22 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 				}
 				model = model[n:]
 			}
-			if q.bytes != len(model) || !queueEquals(&q, model) {
-				t.Fatalf("seed %d, step %d: %d bytes instead of %d", seed, i, q.bytes, len(model))
+			if q.unsentBytes != len(model) || !queueEquals(&q, model) {
+				t.Fatalf("seed %d, step %d: %d bytes instead of %d", seed, i, q.unsentBytes, len(model))
 			}
 		}
 		for _, o := range q.drop(nil) {
 			o.Release()
 		}
-		if q.bytes != 0 || q.copied != 0 || len(q.segs) != 0 || releases.Load() != owned {
-			t.Fatalf("seed %d: left %d bytes, %d copied; %d of %d released", seed, q.bytes, q.copied, releases.Load(), owned)
+		if q.unsentBytes != 0 || q.unsentCopiedBytes != 0 || len(q.segs) != 0 || releases.Load() != owned {
+			t.Fatalf("seed %d: left %d bytes, %d copied; %d of %d released", seed, q.unsentBytes, q.unsentCopiedBytes, releases.Load(), owned)
 		}
 	}
 }
 
 func TestWheel_LooksAtEachConnectionNoLaterThanDue(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(5, 5))
-	w := timerWheel{tick: time.Millisecond}
+	w := timerWheel{tickInterval: time.Millisecond}
 	due := map[*conn]time.Duration{}
 	conns := make([]*conn, 300)
 	for i := range conns {
@@ -605,7 +605,7 @@ func TestWheel_LooksAtEachConnectionNoLaterThanDue(t *testing.T) {
 			w.schedule(c, d)
 		})
 		for c, d := range due {
-			if now >= d+w.tick {
+			if now >= d+w.tickInterval {
 				t.Fatalf("%v: a connection due at %v was not looked at (its tick is %d)", now, d, c.timerEntry.dueTick)
 			}
 		}

@@ -54,10 +54,10 @@ func (c *conn) queueForPush(frames []byte) *outQueue {
 
 // queuedBytes returns the size of all output, including held messages, and how much of it was copied.
 func (c *conn) queuedBytes() (bytes, copied int) {
-	bytes, copied = c.out.bytes, c.out.copied
+	bytes, copied = c.out.unsentBytes, c.out.unsentCopiedBytes
 	for i := range c.pendingSubs {
-		bytes += c.pendingSubs[i].messages.bytes
-		copied += c.pendingSubs[i].messages.copied
+		bytes += c.pendingSubs[i].messages.unsentBytes
+		copied += c.pendingSubs[i].messages.unsentCopiedBytes
 	}
 	return bytes, copied
 }

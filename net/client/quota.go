@@ -25,7 +25,7 @@ func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeQuotaExceeded, op, "the user's consume_bytes_per_second quota is used up: retry later"))
 		return false
 	}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		c.chargeConsumeQuota(len(response))
 		return response
 	})

@@ -34,72 +34,73 @@ type readBlock struct {
 	budget *memoryBudget
 }
 
-var readBlocks = sync.Pool{New: func() any { return &readBlock{mem: make([]byte, readBlockBytes)} }}
+var readBlockPool = sync.Pool{New: func() any { return &readBlock{mem: make([]byte, readBlockBytes)} }}
 
 // Release implements coord.Releaser.
 func (b *readBlock) Release() {
 	if b.refs.Add(-1) == 0 {
-		b.budget.used.Add(-readBlockBytes)
-		readBlocks.Put(b)
+		b.budget.usedBytes.Add(-readBlockBytes)
+		readBlockPool.Put(b)
 	}
 }
 
 // blockReader reads from sockets into blocks. It belongs to one loop, and serves one readable event at a time.
 type blockReader struct {
 	budget *memoryBudget
-	block  *readBlock // nil until the first call of beginEvent
-	// These are offsets in block. The bytes before pinned may still be in use and must not be overwritten. The current
-	// event has read up to end.
-	pinned, end int
+	block  *readBlock // nil until the first call of readEventIntoBlock
+	// These are offsets in block. The bytes before pinnedEndOffset may still be in use and must not be overwritten. The
+	// current event has read up to readEndOffset.
+	pinnedEndOffset, readEndOffset int
 }
 
-// beginEvent copies head, the bytes that gnet has read, into the block, appends more from the socket and returns both.
-// It returns nil if the block is full and the budget allows no other. The caller then has only gnet's small reads.
-func (r *blockReader) beginEvent(fd int, head []byte) []byte {
+// readEventIntoBlock copies head, the bytes that gnet has read, into the block, appends more from the socket and
+// returns both. It returns nil if the block is full and the budget allows no other. The caller then has only gnet's
+// small reads.
+func (r *blockReader) readEventIntoBlock(fd int, head []byte) []byte {
 	if !r.ensureSpace() {
 		return nil
 	}
-	start := r.pinned
-	r.end = start + copy(r.block.mem[start:], head)
+	start := r.pinnedEndOffset
+	r.readEndOffset = start + copy(r.block.mem[start:], head)
 	r.read(fd, maxBlockReadBytes-len(head))
-	return r.block.mem[start:r.end]
+	return r.block.mem[start:r.readEndOffset]
 }
 
 // readRestOfFrame tries to read the rest of a frame of frameLen bytes, unless more than maxBlockOverrunBytes are
 // missing. tail is the start of that frame, and must be the last bytes read. The result is tail, extended by the new
 // bytes.
 func (r *blockReader) readRestOfFrame(fd int, tail []byte, frameLen int) []byte {
-	start := r.end - len(tail)
+	start := r.readEndOffset - len(tail)
 	if missing := frameLen - len(tail); missing <= maxBlockOverrunBytes {
 		r.read(fd, missing)
 	}
-	return r.block.mem[start:r.end]
+	return r.block.mem[start:r.readEndOffset]
 }
 
 // read appends up to limit bytes from the socket. It ignores errors and EOF, because gnet's next read also finds that
 // the connection has ended.
 func (r *blockReader) read(fd, limit int) {
-	if n, err := unix.Read(fd, r.block.mem[r.end:r.end+limit]); err == nil {
-		r.end += n
+	if n, err := unix.Read(fd, r.block.mem[r.readEndOffset:r.readEndOffset+limit]); err == nil {
+		r.readEndOffset += n
 	}
 }
 
-// ensureSpace makes space for one event after pinned, reusing or replacing the block if necessary. It returns false if
-// the budget does not allow that.
+// ensureSpace makes space for one event after pinnedEndOffset, reusing or replacing the block if necessary. It returns
+// false if the budget does not allow that.
 func (r *blockReader) ensureSpace() bool {
 	switch {
 	case r.block == nil:
 	case r.block.refs.Load() == 1:
-		r.pinned = 0 // the engine has released everything, and this memory is still in the CPU's cache
+		r.pinnedEndOffset = 0 // the engine has released everything, and this memory is still in the CPU's cache
 		return true
-	case r.pinned+maxBlockReadBytes+maxBlockOverrunBytes <= readBlockBytes:
+	case r.pinnedEndOffset+maxBlockReadBytes+maxBlockOverrunBytes <= readBlockBytes:
 		return true
-	case r.budget.tryReserveWithin(readBlockBytes, r.budget.limit/blockBudgetDivisor):
+	case r.budget.tryReserveWithin(readBlockBytes, r.budget.limitBytes/blockBudgetDivisor):
 		r.block.Release() // the last release, which may be this one, returns the charge
 	default:
 		return false
 	}
-	r.block, r.pinned = readBlocks.Get().(*readBlock), 0
+	r.block, r.pinnedEndOffset = readBlockPool.Get().(*readBlock), 0
 	r.block.budget = r.budget
 	r.block.refs.Store(1)
 	return true
@@ -111,6 +112,6 @@ func (r *blockReader) handOver(payload []byte) (own coord.Releaser, ok bool) {
 		return nil, true
 	}
 	r.block.refs.Add(1)
-	r.pinned = r.end
+	r.pinnedEndOffset = r.readEndOffset
 	return r.block, true
 }

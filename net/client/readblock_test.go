@@ -25,19 +25,19 @@ func emptySocket(t *testing.T) int {
 
 func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 	const blocks = 3
-	budget := &memoryBudget{limit: blocks * readBlockBytes * blockBudgetDivisor}
+	budget := &memoryBudget{limitBytes: blocks * readBlockBytes * blockBudgetDivisor}
 	r, fd := blockReader{budget: budget}, emptySocket(t)
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, eventReadBytes) }
 	var frames [][]byte
 	var owners []coord.Releaser
-	for frame := r.beginEvent(fd, content(0)); frame != nil; frame = r.beginEvent(fd, content(len(frames))) {
+	for frame := r.readEventIntoBlock(fd, content(0)); frame != nil; frame = r.readEventIntoBlock(fd, content(len(frames))) {
 		own, _ := r.handOver(frame)
 		frames, owners = append(frames, frame), append(owners, own)
 		if len(frames)*eventReadBytes > (blocks+1)*readBlockBytes {
 			t.Fatal("the reader has exceeded its budget and its current block")
 		}
 	}
-	if used := budget.used.Load(); used != blocks*readBlockBytes {
+	if used := budget.usedBytes.Load(); used != blocks*readBlockBytes {
 		t.Errorf("the reader stopped at %d bytes, want %d blocks", used, blocks)
 	}
 	for i, frame := range frames {
@@ -46,19 +46,19 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 		}
 		owners[i].Release()
 	}
-	if used := budget.used.Load(); used != 0 {
+	if used := budget.usedBytes.Load(); used != 0 {
 		t.Errorf("%d bytes are still charged", used)
 	}
-	if r.beginEvent(fd, content(0)) == nil || r.pinned != 0 {
+	if r.readEventIntoBlock(fd, content(0)) == nil || r.pinnedEndOffset != 0 {
 		t.Error("the current block is not reused from its start")
 	}
 }
 
 func TestBlockReader_ASmallFramePinsNothing(t *testing.T) {
-	r := blockReader{budget: &memoryBudget{limit: protocol.MaxFrameSize}}
-	stream := r.beginEvent(emptySocket(t), make([]byte, eventReadBytes))
-	if own, ok := r.handOver(stream[:minInBlockPayloadBytes-1]); own != nil || !ok || r.pinned != 0 {
-		t.Errorf("the frame has the owner %v and pins %d bytes; accepted: %v", own, r.pinned, ok)
+	r := blockReader{budget: &memoryBudget{limitBytes: protocol.MaxFrameSize}}
+	stream := r.readEventIntoBlock(emptySocket(t), make([]byte, eventReadBytes))
+	if own, ok := r.handOver(stream[:minInBlockPayloadBytes-1]); own != nil || !ok || r.pinnedEndOffset != 0 {
+		t.Errorf("the frame has the owner %v and pins %d bytes; accepted: %v", own, r.pinnedEndOffset, ok)
 	}
 }
 

@@ -11,19 +11,19 @@ import (
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
-// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and the goroutine that holds
+// tlsRecordLayer is the TLS state of a connection on an event loop. The loop decrypts, and the goroutine that holds
 // conn.writeMu encrypts.
-type recordLayer struct {
+type tlsRecordLayer struct {
 	session *tlsio.Session
-	// encryptedBytes counts the bytes at the front of the output queue that are already encrypted. They stay queued
-	// until their records are sent, so the limits and timers for slow readers apply as they do without TLS.
-	encryptedBytes int
-	failed         bool // the stream is broken: input is discarded, and the alert is the last output
+	// encryptedUnsentBytes counts the bytes at the front of the output queue that are already encrypted. They stay
+	// queued until their records are sent, so the limits and timers for slow readers apply as they do without TLS.
+	encryptedUnsentBytes int
+	failed               bool // the stream is broken: input is discarded, and the alert is the last output
 }
 
 // write sends unsent records and then iov, the front of the output queue. It returns the bytes of iov that were sent,
 // even with an error, which is EAGAIN if the socket is full.
-func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sent int, err error) {
+func (r *tlsRecordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sent int, err error) {
 	var few [maxDirectWriteIovecs][]byte
 	pieces, total := few[:0], 0
 	if len(iov) > len(few) {
@@ -31,7 +31,7 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 	}
 	for _, v := range iov {
 		b := unsafe.Slice(v.Base, v.Len)
-		if skip := max(r.encryptedBytes-total, 0); skip < len(b) {
+		if skip := max(r.encryptedUnsentBytes-total, 0); skip < len(b) {
 			pieces = append(pieces, b[skip:])
 		}
 		total += len(b)
@@ -40,21 +40,21 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 		if err = r.flush(to); err != nil {
 			break
 		}
-		flushed := min(r.encryptedBytes, total-sent) // an earlier call may have seen more of the queue
-		sent, r.encryptedBytes = sent+flushed, r.encryptedBytes-flushed
+		flushed := min(r.encryptedUnsentBytes, total-sent) // an earlier call may have seen more of the queue
+		sent, r.encryptedUnsentBytes = sent+flushed, r.encryptedUnsentBytes-flushed
 		if sent == total {
 			break
 		}
 		var n int
 		if n, pieces, err = r.session.Seal(pieces); err == nil {
-			r.encryptedBytes = n
+			r.encryptedUnsentBytes = n
 		}
 	}
 	return sent, err
 }
 
 // flush sends the unsent records. It returns EAGAIN if some remain.
-func (r *recordLayer) flush(to func([]byte) (int, error)) error {
+func (r *tlsRecordLayer) flush(to func([]byte) (int, error)) error {
 	done, err := r.session.Flush(to)
 	if !done && err == nil {
 		return unix.EAGAIN
@@ -62,22 +62,22 @@ func (r *recordLayer) flush(to func([]byte) (int, error)) error {
 	return err
 }
 
-// undoWrite corrects the state after write has reported n bytes as sent, but the socket did not take rest, the end of
-// their records.
-func (r *recordLayer) undoWrite(rest []byte, n int) {
+// takeBackUnsent corrects the state after write has reported n bytes as sent, but the socket did not take rest, the end
+// of their records.
+func (r *tlsRecordLayer) takeBackUnsent(rest []byte, n int) {
 	r.session.TakeBack(rest)
-	r.encryptedBytes += n
+	r.encryptedUnsentBytes += n
 }
 
-// writeRecords writes to the socket. writeMu is held.
-func (c *conn) writeRecords(b []byte) (int, error) {
+// writeTLSRecords writes to the socket. writeMu is held.
+func (c *conn) writeTLSRecords(b []byte) (int, error) {
 	iov := [1]unix.Iovec{{Base: &b[0]}}
 	iov[0].SetLen(len(b))
 	return writev(c.fd, iov[:])
 }
 
 // queueCloseNotify adds close_notify to the unsent records.
-func (r *recordLayer) queueCloseNotify() {
+func (r *tlsRecordLayer) queueCloseNotify() {
 	if !r.failed {
 		r.session.SealClose()
 	}
@@ -95,7 +95,7 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 		into := c.partialFrame.freeSpace()
 		inFrame := len(into) >= tlsio.RecordBytes
 		if !inFrame {
-			into = c.loop.plaintext
+			into = c.loop.plaintextScratch
 		}
 		n, err := session.Open(into)
 		if inFrame {
@@ -105,7 +105,7 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 		}
 		switch {
 		case errors.Is(err, io.EOF):
-			c.eof = true
+			c.clientHalfClosed = true
 			return false
 		case err != nil:
 			c.failTLS(err)
@@ -122,6 +122,6 @@ func (c *conn) failTLS(err error) {
 	c.beginClosing(c.loop.now + c.srv.opts.Linger)
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
-	c.tls.failed, c.tls.encryptedBytes = true, 0
+	c.tls.failed, c.tls.encryptedUnsentBytes = true, 0
 	c.discardOutput()
 }

@@ -133,7 +133,7 @@ func feedLoop(t *testing.T, c *conn, pieces ...[]byte) {
 		defer close(done)
 		for _, piece := range pieces {
 			if c.gnetConn != nil && c.loop.handleReadable(c, piece) == gnet.Close {
-				c.loop.destroy(c)
+				c.loop.destroyConn(c)
 			}
 			clear(piece) // gnet reuses its buffer
 		}
@@ -328,7 +328,7 @@ type sharedMemory struct{}
 func (sharedMemory) Release() {}
 
 func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
-	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.unpinAfter = time.Hour })
+	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.maxBorrowedOutputWait = time.Hour })
 	connectTLS(t, s, config)
 	const n = 32
 	backlog, large := make([]byte, 16<<20), pubFrame(nil, 1, make([]byte, 200_000))
@@ -352,7 +352,7 @@ func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
 		for content := range slices.Chunk(large, tlsio.RecordBytes) {
 			p.write(p.record(recordData, content))
 		}
-		await.Equal(t, "the publish has its response", 2, conns[i].responseHead.Load)
+		await.Equal(t, "the publish has its response", 2, conns[i].nextRequestToAnswer.Load)
 	}
 	check("after a large publish", 128<<10)
 	for _, c := range conns {

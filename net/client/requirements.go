@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// requirement describes the grant that a request needs, as read from its payload. The zero value needs full rights.
-type requirement struct {
+// accessRequirement describes the grant that a request needs, as read from its payload. The zero value needs full
+// rights.
+type accessRequirement struct {
 	access.Need
 	// needsNoGrant is set if every authenticated user may make the request.
 	needsNoGrant bool
@@ -25,9 +26,9 @@ type requirement struct {
 
 // topicRef is a topic id within a payload.
 type topicRef struct {
-	field       []byte // 2 or 4 bytes
-	id          uint32
-	incarnation uint64
+	idBytesInPayload []byte // 2 or 4 bytes
+	id               uint32
+	incarnation      uint64
 }
 
 // leaderProbeTopic is the topic that clients look up to learn whether a node leads. It cannot exist.
@@ -36,98 +37,98 @@ const leaderProbeTopic = "$none"
 // requirementOf returns the access rule of any request except PUB and PUB_BATCH, which conn.mayPublish checks. To add
 // an operation, add a case here and a row to the table in access_table_test.go. An error means that the payload is
 // malformed.
-func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
+func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 	switch op {
 	case protocol.OpAck, protocol.OpAckRanges, protocol.OpNack, protocol.OpPull, protocol.OpCredit, protocol.OpHeartbeat, protocol.OpControlAck,
 		protocol.OpPrefetched:
-		return requirement{needsNoGrant: true}, nil // they act only on this connection's subscriptions, which SUB has checked
+		return accessRequirement{needsNoGrant: true}, nil // they act only on this connection's subscriptions, which SUB has checked
 	case protocol.OpDeclare:
 		var m protocol.Declare
 		err := m.Decode(payload)
 		need, _ := classifyDeclare(&m)
-		return requirement{Need: need, needsNoGrant: m.Flags == protocol.DeclareFlagLookup && need.Topic == leaderProbeTopic}, err
+		return accessRequirement{Need: need, needsNoGrant: m.Flags == protocol.DeclareFlagLookup && need.Topic == leaderProbeTopic}, err
 	case protocol.OpSub:
 		var m protocol.Sub
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		topic := topicRef{field: payload[2+len(m.Group):][:2], id: uint32(m.TopicID), incarnation: protocol.UnknownIncarnation}
-		return requirement{Need: access.Need{Action: access.Join, Group: string(m.Group)}, topic: topic, isLongLived: true}, nil
+		topic := topicRef{idBytesInPayload: payload[2+len(m.Group):][:2], id: uint32(m.TopicID), incarnation: protocol.UnknownIncarnation}
+		return accessRequirement{Need: access.Need{Action: access.Join, Group: string(m.Group)}, topic: topic, isLongLived: true}, nil
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
+		return accessRequirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
 	case protocol.OpQuery:
 		var m protocol.Query
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), usesConsumeQuota: true}, nil
+		return accessRequirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), usesConsumeQuota: true}, nil
 	case protocol.OpTrace:
 		var m protocol.Trace
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
+		return accessRequirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), usesPublishQuota: true}, nil
+		return accessRequirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), usesPublishQuota: true}, nil
 	case protocol.OpTxEnd:
 		var m protocol.TxEnd
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
+		return accessRequirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpBackup:
-		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
+		return accessRequirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	case protocol.OpTxListen:
 		var m protocol.TxListen
 		if err := m.Decode(payload); err != nil {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
+		return accessRequirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
 	case protocol.OpTxList:
 		var m protocol.TxList
 		if err := m.Decode(payload); err != nil || m.TopicID == protocol.AllTopics {
-			return requirement{}, err
+			return accessRequirement{}, err
 		}
-		topic := topicRef{field: payload[:4], id: m.TopicID, incarnation: protocol.UnknownIncarnation}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: topic}, nil
+		topic := topicRef{idBytesInPayload: payload[:4], id: m.TopicID, incarnation: protocol.UnknownIncarnation}
+		return accessRequirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: topic}, nil
 	case protocol.OpRoute:
 		var m protocol.RouteQuery
 		if err := m.Decode(payload); err != nil || m.List {
-			return requirement{Need: access.Need{Action: access.ManageCluster}}, err
+			return accessRequirement{Need: access.Need{Action: access.ManageCluster}}, err
 		}
-		return requirement{Need: access.Need{Action: access.Describe, Topic: m.Topic}}, nil
+		return accessRequirement{Need: access.Need{Action: access.Describe, Topic: m.Topic}}, nil
 	case protocol.OpSetRoute: // ManageTopic is not enough: a route tells clients where to send their tokens
-		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
+		return accessRequirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	case protocol.OpDefinition:
 		var m protocol.Definition
 		err := m.Decode(payload)
-		return requirement{Need: grantNeededForDefinition(&m)}, err
+		return accessRequirement{Need: grantNeededForDefinition(&m)}, err
 	case protocol.OpStats:
-		return requirement{needsNoGrant: true}, nil // its result has only what the user may describe
+		return accessRequirement{needsNoGrant: true}, nil // its result has only what the user may describe
 	case protocol.OpTransfer:
-		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
+		return accessRequirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	default:
-		return requirement{}, nil
+		return accessRequirement{}, nil
 	}
 }
 
 // parseTopicRefPrefix reads the topic_id and incarnation that version 2 requests start with.
 func parseTopicRefPrefix(payload []byte) topicRef {
-	return topicRef{field: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
+	return topicRef{idBytesInPayload: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
 }
 
-// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic is still passed on, because
-// the engine knows which error applies on this node. With its original id, it could reach a topic that is created in
-// the meantime without a check of the grants.
-func (t topicRef) invalidate() { clear(t.field) }
+// zeroIDInPayload overwrites the id with 0, which no topic has. A request for an unknown topic is still passed on,
+// because the engine knows which error applies on this node. With its original id, it could reach a topic that is
+// created in the meantime without a check of the grants.
+func (t topicRef) zeroIDInPayload() { clear(t.idBytesInPayload) }
 
 // The audit log's names for what a DECLARE changes.
 const (

@@ -12,25 +12,25 @@ type slotState uint8
 
 const (
 	slotWaiting      slotState = iota // no response yet
-	slotInline                        // the response is in responseSlot.inline
-	slotOverflow                      // the response is in responseSlot.overflow
+	slotInline                        // the response is in responseSlot.inlineResponse
+	slotOverflow                      // the response is in responseSlot.largeResponse
 	slotBackpressure                  // the response is Server.pubBackpressureFrame
 )
 
 // responseSlot holds the response to one request until all earlier responses are queued.
 type responseSlot struct {
-	overflow  []byte
-	state     slotState
-	inlineLen uint8
-	inline    [inlineResponseBytes]byte
+	largeResponse  []byte
+	state          slotState
+	inlineLen      uint8
+	inlineResponse [inlineResponseBytes]byte
 }
 
-// responseRing restores request order among responses. Requests are numbered from 0. head is the oldest request whose
-// response is not queued yet, and requests head..head+len(slots)-1 each have a slot. conn.mu guards it.
+// responseRing restores request order among responses. Requests are numbered from 0. nextRequestToAnswer is the oldest
+// request whose response is not queued yet, and the len(slots) requests from it on each have a slot. conn.mu guards it.
 type responseRing struct {
-	slots       []responseSlot // the length is 0 or a power of two
-	head        uint64
-	freeBuffers [][]byte // reusable buffers for responseSlot.overflow
+	slots               []responseSlot // the length is 0 or a power of two
+	nextRequestToAnswer uint64
+	freeBuffers         [][]byte // reusable buffers for responseSlot.largeResponse
 }
 
 // maxFreeBuffers bounds responseRing.freeBuffers.
@@ -38,18 +38,18 @@ const maxFreeBuffers = 64
 
 // slotOf returns the slot of req.
 func (r *responseRing) slotOf(req uint64) *responseSlot {
-	if req-r.head >= uint64(len(r.slots)) {
+	if req-r.nextRequestToAnswer >= uint64(len(r.slots)) {
 		panic(fmt.Sprintf("net/client: answer to request %d, but only %d..%d are open: answered twice, or never asked",
-			req, r.head, r.head+uint64(len(r.slots))))
+			req, r.nextRequestToAnswer, r.nextRequestToAnswer+uint64(len(r.slots))))
 	}
 	return &r.slots[req&uint64(len(r.slots)-1)]
 }
 
-// skip advances head past n requests whose responses the caller queues directly.
-func (r *responseRing) skip(n int) {
+// skipRequests advances nextRequestToAnswer past n requests whose responses the caller queues directly.
+func (r *responseRing) skipRequests(n int) {
 	for range n {
-		r.slotOf(r.head).assertWaiting(r.head)
-		r.head++
+		r.slotOf(r.nextRequestToAnswer).assertWaiting(r.nextRequestToAnswer)
+		r.nextRequestToAnswer++
 	}
 }
 
@@ -57,7 +57,7 @@ func (r *responseRing) skip(n int) {
 func (r *responseRing) grow() {
 	next := make([]responseSlot, max(minResponseSlots, 2*len(r.slots)))
 	for i := range r.slots {
-		req := r.head + uint64(i)
+		req := r.nextRequestToAnswer + uint64(i)
 		next[req&uint64(len(next)-1)] = r.slots[req&uint64(len(r.slots)-1)]
 	}
 	r.slots = next
@@ -68,15 +68,15 @@ func (r *responseRing) put(req uint64, frame []byte) {
 	s := r.slotOf(req)
 	s.assertWaiting(req)
 	if len(frame) <= inlineResponseBytes {
-		s.inlineLen = uint8(copy(s.inline[:], frame))
+		s.inlineLen = uint8(copy(s.inlineResponse[:], frame))
 		s.state = slotInline
 		return
 	}
 	if n := len(r.freeBuffers); n > 0 {
-		s.overflow = r.freeBuffers[n-1]
+		s.largeResponse = r.freeBuffers[n-1]
 		r.freeBuffers = r.freeBuffers[:n-1]
 	}
-	s.overflow = append(s.overflow[:0], frame...)
+	s.largeResponse = append(s.largeResponse[:0], frame...)
 	s.state = slotOverflow
 }
 
@@ -98,22 +98,22 @@ func (r *responseRing) pop(out *outQueue, busy []byte) bool {
 	if len(r.slots) == 0 {
 		return false
 	}
-	s := &r.slots[r.head&uint64(len(r.slots)-1)]
+	s := &r.slots[r.nextRequestToAnswer&uint64(len(r.slots)-1)]
 	switch s.state {
 	case slotWaiting:
 		return false
 	case slotInline:
-		out.copyIn(s.inline[:s.inlineLen])
+		out.copyIn(s.inlineResponse[:s.inlineLen])
 	case slotOverflow:
-		out.copyIn(s.overflow)
-		if len(r.freeBuffers) < maxFreeBuffers && cap(s.overflow) <= 1024 {
-			r.freeBuffers = append(r.freeBuffers, s.overflow)
+		out.copyIn(s.largeResponse)
+		if len(r.freeBuffers) < maxFreeBuffers && cap(s.largeResponse) <= 1024 {
+			r.freeBuffers = append(r.freeBuffers, s.largeResponse)
 		}
-		s.overflow = nil
+		s.largeResponse = nil
 	case slotBackpressure:
 		out.copyIn(busy)
 	}
 	s.state = slotWaiting
-	r.head++
+	r.nextRequestToAnswer++
 	return true
 }

@@ -24,7 +24,7 @@ func (c *conn) auditSetRoute(req uint64, payload []byte) {
 		return
 	}
 	change := access.Change{Op: auditActionSetRoute, Topic: m.Route.Topic, Detail: describeRoute(&m.Route)}
-	c.observers.add(req, func(response []byte) []byte {
+	c.responseObservers.add(req, func(response []byte) []byte {
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"

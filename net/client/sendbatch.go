@@ -36,16 +36,16 @@ type ringSender interface {
 	Close()
 }
 
-// sendBatches is a pool of batches for the threads that flush. A thread that gets none writes to each socket
+// sendBatchPool is a pool of batches for the threads that flush. A thread that gets none writes to each socket
 // separately.
-type sendBatches struct {
-	idle  chan *sendBatch
-	count int
+type sendBatchPool struct {
+	idle       chan *sendBatch
+	batchCount int
 }
 
 // open creates n batches, or as many as the system allows.
-func (p *sendBatches) open(n int, log *slog.Logger) {
-	for p.idle = make(chan *sendBatch, n); p.count < n; p.count++ {
+func (p *sendBatchPool) open(n int, log *slog.Logger) {
+	for p.idle = make(chan *sendBatch, n); p.batchCount < n; p.batchCount++ {
 		ring, err := sendring.New()
 		if err != nil {
 			log.Debug("sending to clients without io_uring", "error", err)
@@ -56,7 +56,7 @@ func (p *sendBatches) open(n int, log *slog.Logger) {
 }
 
 // get returns a batch, which the caller must put back into idle, or nil if no usable one is idle.
-func (p *sendBatches) get() *sendBatch {
+func (p *sendBatchPool) get() *sendBatch {
 	select {
 	case b := <-p.idle:
 		if b.err == nil {
@@ -69,8 +69,8 @@ func (p *sendBatches) get() *sendBatch {
 }
 
 // close waits for the batches that are in use, and closes all rings.
-func (p *sendBatches) close() {
-	for range p.count {
+func (p *sendBatchPool) close() {
+	for range p.batchCount {
 		(<-p.idle).ring.Close()
 	}
 }
@@ -85,8 +85,8 @@ type sendBatch struct {
 }
 
 type batchMember struct {
-	conn  *conn
-	bytes int // bytes of its output queue that are in the batch
+	conn         *conn
+	batchedBytes int // bytes of its output queue that are in the batch
 }
 
 // add is like conn.Flush, but defers the direct write until send.
@@ -110,7 +110,7 @@ func (b *sendBatch) add(c *conn) {
 		for _, v := range iov {
 			b.data = append(b.data, unsafe.Slice(v.Base, v.Len)...)
 		}
-	} else if sealed, err := c.tls.write(b.collect, iov); err != nil {
+	} else if sealed, err := c.tls.write(b.appendTLSRecords, iov); err != nil {
 		n = sealed
 		c.sendBatchMembership.postponeFlush() // the next write gets the error again
 	}
@@ -121,7 +121,7 @@ func (b *sendBatch) add(c *conn) {
 	}
 }
 
-func (b *sendBatch) collect(records []byte) (int, error) {
+func (b *sendBatch) appendTLSRecords(records []byte) (int, error) {
 	b.data = append(b.data, records...)
 	return len(records), nil
 }
@@ -134,14 +134,14 @@ func (b *sendBatch) send() {
 	b.err = b.ring.Send(b.sends)
 	var owners [maxDirectWriteIovecs]coord.Releaser
 	for i, s := range b.sends {
-		c, sentBytes, rest := b.members[i].conn, b.members[i].bytes, s.Data[s.Sent:]
+		c, sentBytes, rest := b.members[i].conn, b.members[i].batchedBytes, s.Data[s.Sent:]
 		if c.tls == nil {
 			sentBytes = s.Sent
 		} else if len(rest) > 0 {
-			c.tls.undoWrite(rest, sentBytes)
+			c.tls.takeBackUnsent(rest, sentBytes)
 			sentBytes = 0
 		}
-		c.consumeSent(sentBytes, &c.srv.sent.borrowed, owners[:0])
+		c.dequeueSentBytes(sentBytes, &c.srv.sentBytes.borrowed, owners[:0])
 		postponed := c.sendBatchMembership.leave()
 		c.writeMu.Unlock()
 		if len(rest) > 0 {

@@ -38,7 +38,7 @@ func newClientSet(t *testing.T, n int, ring sendFunc) (a clientSet) {
 		o.TLSOptional, o.RingSends = true, ring == nil
 	})
 	if ring != nil {
-		s.sendBatches = sendBatches{idle: make(chan *sendBatch, 1), count: 1}
+		s.sendBatches = sendBatchPool{idle: make(chan *sendBatch, 1), batchCount: 1}
 		s.sendBatches.idle <- &sendBatch{ring: ring}
 	}
 	for range n / 2 {
@@ -132,7 +132,7 @@ func TestSendBatch_TheLoopDoesNotWaitAndLosesNoFlush(t *testing.T) {
 	}
 	for i, p := range a.peers {
 		p.send(bareFrame(protocol.OpPing))
-		await.Equal(t, "the loop responds", 3, a.clients[i].(*conn).responseHead.Load)
+		await.Equal(t, "the loop responds", 3, a.clients[i].(*conn).nextRequestToAnswer.Load)
 	}
 	a.clients[3].Shut(protocol.CodeSlowConsumer, 0, "")
 	a.awaitIdleLoop(t)

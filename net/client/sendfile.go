@@ -24,18 +24,18 @@ const (
 // sends only bytes that it has just found in the cache. A worker sends the rest in turns of at most
 // maxSendfileBytesPerTurn, and the loop accounts for each turn as it does for a writev.
 type fileSend struct {
-	conn  *conn
-	fd    int
-	end   int64 // offset after the range
-	owner coord.Releaser
+	conn      *conn
+	fd        int
+	endOffset int64 // offset after the range
+	owner     coord.Releaser
 	// refs counts the queue and a turn in progress. The connection may close during a turn, and fd must outlive that.
 	refs atomic.Int32
 
-	// The loop sets offset and turnSize to start a turn. The worker sets sent and err, then finished.
-	offset         int64
-	turnSize, sent int
-	err            error
-	finished       atomic.Bool
+	// The loop sets offset and turnBytes to start a turn. The worker sets turnSentBytes and err, then turnFinished.
+	offset                   int64
+	turnBytes, turnSentBytes int
+	err                      error
+	turnFinished             atomic.Bool
 }
 
 // SendsFiles reports whether PushFile saves a copy: TLS and WebSocket need the bytes in user space.
@@ -50,15 +50,15 @@ func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser)
 		panic("net/client: PushFile would bypass TLS: ask SendsFiles first")
 	}
 	c.chargeConsumeQuota(len(head) + int(n))
-	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
+	f := &fileSend{conn: c, fd: fd, endOffset: off + n, owner: owner}
 	f.refs.Store(1)
 	c.mu.Lock()
-	gone := c.closed || c.outputEnded
+	gone := c.closed || c.lastFrameQueued
 	if !gone {
 		q := c.queueForPush(head)
 		q.copyIn(head)
 		q.appendFile(f, int(n))
-		c.accountOutput()
+		c.updateAndLimitOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -81,19 +81,19 @@ func (c *conn) sendFile(limit int) (attempted, sent int, err error) {
 	f, left := c.out.frontFile()
 	c.mu.Unlock()
 	switch {
-	case f.turnSize == 0:
-		f.offset, attempted = f.end-int64(left), min(left, limit)
+	case f.turnBytes == 0:
+		f.offset, attempted = f.endOffset-int64(left), min(left, limit)
 		if inPageCache(f.fd, f.offset, attempted) {
 			sent, err = f.send(c.fd, attempted)
-			c.loop.bytesSincePoll += sent
+			c.loop.bytesWrittenSincePoll += sent
 			return attempted, sent, err
 		}
-		f.turnSize = min(left, maxSendfileBytesPerTurn)
+		f.turnBytes = min(left, maxSendfileBytesPerTurn)
 		f.refs.Add(1)
 		c.srv.fileSenders.submit(f)
-	case f.finished.Swap(false):
-		attempted, f.turnSize = f.turnSize, 0
-		return attempted, f.sent, f.err
+	case f.turnFinished.Swap(false):
+		attempted, f.turnBytes = f.turnBytes, 0
+		return attempted, f.turnSentBytes, f.err
 	}
 	return 0, 0, nil
 }
@@ -118,10 +118,10 @@ func inPageCache(fd int, off int64, n int) bool {
 // read would wait for the disk. In that case the kernel begins to load the data, so a later call succeeds. It runs on
 // the loop.
 func (f *fileSend) readRemainingRange(b []byte) bool {
-	if f.turnSize > 0 {
+	if f.turnBytes > 0 {
 		return false
 	}
-	off := f.end - int64(len(b))
+	off := f.endOffset - int64(len(b))
 	n, err := unix.Preadv2(f.fd, [][]byte{b}, off, unix.RWF_NOWAIT)
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) { // the range was cached when it was queued
 		n, err = unix.Pread(f.fd, b, off)
@@ -131,8 +131,8 @@ func (f *fileSend) readRemainingRange(b []byte) bool {
 
 // run implements task.
 func (f *fileSend) run() {
-	f.sent, f.err = f.sendTurn()
-	f.finished.Store(true)
+	f.turnSentBytes, f.err = f.sendTurn()
+	f.turnFinished.Store(true)
 	f.conn.postToLoop()
 	f.Release()
 }
@@ -144,7 +144,7 @@ func (f *fileSend) sendTurn() (int, error) {
 		return 0, err
 	}
 	defer unix.Close(socket) //nolint:errcheck // the connection's own descriptor reports its errors
-	return f.send(socket, f.turnSize)
+	return f.send(socket, f.turnBytes)
 }
 
 // send writes up to n bytes to a socket that does not block.

@@ -52,7 +52,7 @@ func (r *fileRig) push(off, n int) {
 
 func TestSendfile_RangesArriveInOrderAmongOtherFrames(t *testing.T) {
 	t.Parallel()
-	r := newFileRig(t, 10<<20, func(o *Options) { o.unpinAfter = time.Hour }) // never fall back to copying
+	r := newFileRig(t, 10<<20, func(o *Options) { o.maxBorrowedOutputWait = time.Hour }) // never fall back to copying
 	between := msgFrame(1, 100)
 	sizes := []int{1, 9 << 20, 0, 70_000} // the second fills the socket and takes several turns
 	for off, n := range sizes {

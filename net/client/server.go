@@ -26,22 +26,22 @@ type Server struct {
 	gnet.BuiltinEventEngine
 
 	opts                 Options
-	tick                 time.Duration
+	timerTickInterval    time.Duration
 	startedAt            time.Time
 	pubBackpressureFrame []byte // the ERR 0x4001 for a PUB, encoded once
-	frames               framePool
+	framePool            framePool
 
-	access        *access.Controller
-	topics        TopicResolver // the handler, if it is one
-	registry      connRegistry
-	statsRequests atomic.Int32 // in progress
-	localDialMu   sync.RWMutex // read-locked while LocalDialer adds a connection
-	enrollMu      sync.Mutex   // see Server.handToLoop
+	access                *access.Controller
+	topics                TopicResolver // the handler, if it is one
+	registry              connRegistry
+	statsRequestsInFlight atomic.Int32 // in progress
+	localDialMu           sync.RWMutex // read-locked while LocalDialer adds a connection
+	loopEnrollMu          sync.Mutex   // see Server.handToLoop
 
-	handshakes, wsHandshakes *handshake.Queue
+	tlsHandshakes, wsHandshakes *handshake.Queue
 
 	offLoopConns offLoopConns
-	limit        connLimit
+	connLimit    connLimit
 	listener     net.Listener
 	ws           *wsPort // nil without a WebSocket listener
 	gnetEngine   *gnet.Client
@@ -54,27 +54,27 @@ type Server struct {
 	stopOnce     sync.Once
 	stopErr      error
 
-	validators, fileSenders workerPool
-	sendBatches             sendBatches
-	noSendfile              atomic.Bool
+	batchValidators, fileSenders workerPool
+	sendBatches                  sendBatchPool
+	noSendfile                   atomic.Bool
 
 	mu    sync.Mutex
 	loops []*loop
 
-	connections         atomic.Int64 // counted until all their descriptors are closed
-	connsOnLoops        atomic.Int64 // connections that an event loop serves
-	accepted            atomic.Uint64
-	rejected            atomic.Uint64
-	authFailures        atomic.Uint64
-	tlsFailures         atomic.Uint64
-	slowConsumersClosed atomic.Uint64
-	backpressured       atomic.Uint64
-	badBatches          atomic.Uint64
-	bytesIn             atomic.Uint64
-	sent                struct{ copied, borrowed, file atomic.Uint64 } // bytes
-	outboundBytes       atomic.Int64                                   // unsent copied bytes of all connections
+	openConnCount         atomic.Int64 // counted until all their descriptors are closed
+	connsOnLoops          atomic.Int64 // connections that an event loop serves
+	acceptedConns         atomic.Uint64
+	rejectedConns         atomic.Uint64
+	authFailures          atomic.Uint64
+	tlsFailures           atomic.Uint64
+	slowConsumersClosed   atomic.Uint64
+	backpressuredRequests atomic.Uint64
+	badBatches            atomic.Uint64
+	bytesIn               atomic.Uint64
+	sentBytes             struct{ copied, borrowed, file atomic.Uint64 } // bytes
+	outboundBytes         atomic.Int64                                   // unsent copied bytes of all connections
 
-	lastWarn           atomic.Int64 // time of the last warning about a client, on the server's clock
+	lastWarningAtNanos atomic.Int64 // time of the last warning about a client, on the server's clock
 	suppressedWarnings atomic.Uint64
 }
 
@@ -109,7 +109,7 @@ func New(opts Options) (*Server, error) {
 	}
 	s := &Server{
 		opts:                 opts,
-		tick:                 opts.tick(),
+		timerTickInterval:    opts.timerTickInterval(),
 		startedAt:            time.Now(),
 		pubBackpressureFrame: protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "too many publishes in flight: wait for responses, then retry"),
 		wakeSockets:          wakeSockets{},
@@ -121,10 +121,10 @@ func New(opts Options) (*Server, error) {
 	}
 	s.topics, _ = opts.Handler.(TopicResolver)
 	s.noSendfile.Store(opts.NoSendfile)
-	s.limit.max.Store(int64(opts.MaxConnections))
-	s.handshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
-	s.limit.slotFreed = make(chan struct{}, 1)
-	s.frames.partialFrameBudget.limit, s.frames.unauthenticatedBudget.limit, s.frames.engineOwnedBudget.limit = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
+	s.connLimit.maxConns.Store(int64(opts.MaxConnections))
+	s.tlsHandshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
+	s.connLimit.slotFreed = make(chan struct{}, 1)
+	s.framePool.partialFrameBudget.limitBytes, s.framePool.unauthenticatedBudget.limitBytes, s.framePool.engineOwnedBudget.limitBytes = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
 	return s, nil
 }
 
@@ -164,9 +164,9 @@ func (s *Server) Start(ctx context.Context) error {
 		s.sendBatches.close()
 		return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
 	}
-	s.validators.start(validatorsPerLoop*s.opts.Loops, "validate")
+	s.batchValidators.start(validatorsPerLoop*s.opts.Loops, "validate")
 	s.fileSenders.start(fileSendersPerLoop*s.opts.Loops, "sendfile")
-	if h, ok := s.opts.Handler.(stuckReporter); ok {
+	if h, ok := s.opts.Handler.(stuckRequestNotifier); ok {
 		h.OnRequestsStuck(func() { go s.disconnectPublishers() })
 	}
 	s.acceptDone.Add(1)
@@ -181,19 +181,19 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
 // Stats returns the current counters. Any goroutine.
 func (s *Server) Stats() Stats {
-	copied, borrowed, file := s.sent.copied.Load(), s.sent.borrowed.Load(), s.sent.file.Load()
+	copied, borrowed, file := s.sentBytes.copied.Load(), s.sentBytes.borrowed.Load(), s.sentBytes.file.Load()
 	return Stats{
-		Connections:  s.connections.Load(),
-		Accepted:     s.accepted.Load(),
-		Rejected:     s.rejected.Load(),
+		Connections:  s.openConnCount.Load(),
+		Accepted:     s.acceptedConns.Load(),
+		Rejected:     s.rejectedConns.Load(),
 		AuthFailures: s.authFailures.Load(),
 		TLSFailures:  s.tlsFailures.Load(),
 		SlowClosed:   s.slowConsumersClosed.Load(),
-		Busy:         s.backpressured.Load(),
+		Busy:         s.backpressuredRequests.Load(),
 		BytesIn:      s.bytesIn.Load(),
 		BytesOut:     copied + borrowed + file,
-		PartialBytes: s.frames.partialFrameBudget.used.Load() + s.frames.unauthenticatedBudget.used.Load(),
-		OwnedBytes:   s.frames.engineOwnedBudget.used.Load(),
+		PartialBytes: s.framePool.partialFrameBudget.usedBytes.Load() + s.framePool.unauthenticatedBudget.usedBytes.Load(),
+		OwnedBytes:   s.framePool.engineOwnedBudget.usedBytes.Load(),
 
 		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
 		Access: s.access.Stats(),
@@ -219,24 +219,24 @@ func (s *Server) shutdown(ctx context.Context) error {
 		errs = append(errs, s.ws.stop())
 	}
 	s.eachLoop((*loop).postStop)
-	poll := time.NewTicker(s.tick)
+	poll := time.NewTicker(s.timerTickInterval)
 	defer poll.Stop()
-	for s.connections.Load() > 0 && ctx.Err() == nil {
+	for s.openConnCount.Load() > 0 && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-poll.C:
 		}
 	}
-	if n := s.connections.Load(); n > 0 {
+	if n := s.openConnCount.Load(); n > 0 {
 		errs = append(errs, fmt.Errorf("client port: %d connections were closed before all their responses were sent: %w", n, ctx.Err()))
 	}
 	s.offLoopConns.close()
 	close(s.stopTick)
 	s.tickerDone.Wait()
-	s.eachLoop((*loop).detach)
+	s.eachLoop((*loop).disableWakeups)
 	errs = append(errs, s.gnetEngine.Stop())
 	s.eachLoop((*loop).destroyHalfClosedConns) // the loops have ended
-	s.validators.stop()
+	s.batchValidators.stop()
 	s.fileSenders.stop()
 	s.sendBatches.close()
 	s.wakeSockets.close()
@@ -266,7 +266,7 @@ func (s *Server) eachLoop(f func(*loop)) {
 // runTicks drives the timers of all loops.
 func (s *Server) runTicks() {
 	defer s.tickerDone.Done()
-	ticker := time.NewTicker(s.tick)
+	ticker := time.NewTicker(s.timerTickInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -326,7 +326,7 @@ func (s *Server) enrollInLoop(nc net.Conn, c *conn) {
 // socket is closed.
 func (s *Server) releaseConnSlot(c *conn) {
 	if c.wsSocket == nil {
-		s.freeSlot()
+		s.freeConnLimitSlot()
 	}
 }
 
@@ -366,7 +366,7 @@ func (s *Server) OnTraffic(g gnet.Conn) gnet.Action {
 	b, _ := g.Next(-1) // all of it: gnet would copy any remainder at each event
 	c, ok := g.Context().(*conn)
 	if !ok { // a wakeSocket
-		s.loopOf(g.EventLoop()).resume()
+		s.loopOf(g.EventLoop()).rescheduleRun()
 		return gnet.None
 	}
 	return c.loop.handleReadable(c, b)
@@ -378,7 +378,7 @@ func (s *Server) OnClose(g gnet.Conn, err error) gnet.Action {
 	if !ok { // a wakeSocket
 		return gnet.None
 	}
-	if (errors.Is(err, io.EOF) || c.eof) && c.loop.adoptHalfClosed(c) {
+	if (errors.Is(err, io.EOF) || c.clientHalfClosed) && c.loop.adoptHalfClosed(c) {
 		return gnet.None
 	}
 	c.loop.removeConn(c)

@@ -490,14 +490,14 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 func TestServer_UnauthenticatedClientsHaveASeparateFrameBudget(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
-	strange := &s.frames.unauthenticatedBudget
-	const left = 4*maxConnectFrame + 20<<10 // the last one moves up from the smaller classes
-	strange.used.Add(strange.limit - left)
-	t.Cleanup(func() { strange.used.Add(left - strange.limit) })
+	strange := &s.framePool.unauthenticatedBudget
+	const left = 4*maxConnectFrameBytes + 20<<10 // the last one moves up from the smaller classes
+	strange.usedBytes.Add(strange.limitBytes - left)
+	t.Cleanup(func() { strange.usedBytes.Add(left - strange.limitBytes) })
 	p := connect(t, s)
 	long := connectFrame(strings.Repeat("x", 65535))
-	if len(long) != maxConnectFrame {
-		t.Fatalf("the largest CONNECT has %d bytes, not %d", len(long), maxConnectFrame)
+	if len(long) != maxConnectFrameBytes {
+		t.Fatalf("the largest CONNECT has %d bytes, not %d", len(long), maxConnectFrameBytes)
 	}
 	received := s.Stats().BytesIn
 	strangers := make([]*peer, 4)
@@ -525,9 +525,9 @@ func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
-	owned := &s.frames.engineOwnedBudget
-	owned.used.Add(owned.limit) // as if the engine held that much
-	t.Cleanup(func() { owned.used.Add(-owned.limit) })
+	owned := &s.framePool.engineOwnedBudget
+	owned.usedBytes.Add(owned.limitBytes) // as if the engine held that much
+	t.Cleanup(func() { owned.usedBytes.Add(-owned.limitBytes) })
 	p := connect(t, s)
 	out := pubFrame(nil, 1, make([]byte, 300<<10))
 	go func() { _, _ = p.conn.Write(pubFrame(out, 2, nil)) }()

@@ -16,10 +16,10 @@ import (
 type StatsFunc func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error)
 
 const (
-	// maxStatsRequests bounds the STATS requests in progress, of which a connection may have one. Each has a goroutine,
-	// and its response can be as large as a frame.
-	maxStatsRequests = 8
-	statsTimeout     = 5 * time.Second
+	// maxConcurrentStats bounds the STATS requests in progress, of which a connection may have one. Each has a
+	// goroutine, and its response can be as large as a frame.
+	maxConcurrentStats = 8
+	statsTimeout       = 5 * time.Second
 )
 
 // handleStats serves a STATS request without blocking the event loop.
@@ -35,7 +35,7 @@ func (c *conn) handleStats(req uint64, payload []byte) {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeFeatureNotEnabled, protocol.OpStats, "this broker does not report statistics on the client port"))
 		return
 	}
-	if c.statsInProgress.Load() || c.requestsInFlight() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
+	if c.statsInProgress.Load() || c.requestsInFlight() > maxConcurrentStats || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequestsInFlight.Load() >= maxConcurrentStats {
 		c.refuseWithBackpressure(req, protocol.OpStats)
 		return
 	}
@@ -47,9 +47,9 @@ func (c *conn) handleStats(req uint64, payload []byte) {
 	}
 	c.markKnownToEngine()
 	c.statsInProgress.Store(true)
-	srv.statsRequests.Add(1)
+	srv.statsRequestsInFlight.Add(1)
 	go func() {
-		defer srv.statsRequests.Add(-1)
+		defer srv.statsRequestsInFlight.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 		defer cancel()
 		response := statsResponse(srv.opts.Stats(ctx, q, visible))

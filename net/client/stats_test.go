@@ -22,15 +22,15 @@ func TestStats_OneConnectionCannotTakeEverySlot(t *testing.T) {
 		}
 	})
 	greedy, other := r.login(transportTCP, ""), r.login(transportTCP, "")
-	greedy.send(slices.Repeat((&protocol.Stats{Topic: "slow"}).AppendFrame(nil), maxStatsRequests))
-	awaitStats(t, r.srv, "all but one are refused", func(st Stats) bool { return st.Busy == maxStatsRequests-1 })
+	greedy.send(slices.Repeat((&protocol.Stats{Topic: "slow"}).AppendFrame(nil), maxConcurrentStats))
+	awaitStats(t, r.srv, "all but one are refused", func(st Stats) bool { return st.Busy == maxConcurrentStats-1 })
 	quick := (&protocol.Stats{}).AppendFrame(nil)
 	other.send(quick)
 	other.expect(protocol.AppendStatsOK(nil, []byte("{}")))
 
 	close(release)
 	greedy.expect(protocol.AppendStatsOK(nil, []byte("{}")))
-	for range maxStatsRequests - 1 {
+	for range maxConcurrentStats - 1 {
 		greedy.expectErr(protocol.CodeBackpressure, protocol.OpStats)
 	}
 	greedy.send(quick)

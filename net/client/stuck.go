@@ -6,30 +6,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stuckReporter is a Handler that calls f when it cannot respond to the requests that it holds, because it has stopped
-// serving while a shard hangs in a write. f must not block.
-type stuckReporter interface{ OnRequestsStuck(f func()) }
+// stuckRequestNotifier is a Handler that calls f when it cannot respond to the requests that it holds, because it has
+// stopped serving while a shard hangs in a write. f must not block.
+type stuckRequestNotifier interface{ OnRequestsStuck(f func()) }
 
 // lastPublishMarker lets other goroutines see whether a connection waits for the response to a publish.
 type lastPublishMarker struct {
-	end        uint64 // 1 + the request number of the latest publish; owned by the loop
-	visibleEnd atomic.Uint64
+	requestAfterPublish       uint64 // 1 + the request number of the latest publish; owned by the loop
+	sharedRequestAfterPublish atomic.Uint64
 }
 
-func (m *lastPublishMarker) record(req uint64) { m.end = req + 1 }
+func (m *lastPublishMarker) record(req uint64) { m.requestAfterPublish = req + 1 }
 
-// makeVisible makes end visible to other goroutines. It is called once for each read, before the loop runs a disk write
-// inline that may hang.
-func (m *lastPublishMarker) makeVisible() { m.visibleEnd.Store(m.end) }
+// shareWithGoroutines makes requestAfterPublish visible to other goroutines. It is called once for each read, before
+// the loop runs a disk write inline that may hang.
+func (m *lastPublishMarker) shareWithGoroutines() {
+	m.sharedRequestAfterPublish.Store(m.requestAfterPublish)
+}
 
 // awaitsResponse reports whether a publish is among the requests from head on.
-func (m *lastPublishMarker) awaitsResponse(head uint64) bool { return head < m.visibleEnd.Load() }
+func (m *lastPublishMarker) awaitsResponse(head uint64) bool {
+	return head < m.sharedRequestAfterPublish.Load()
+}
 
 // disconnectPublishers ends the connections that wait for a publish, so that their clients retry on the next leader.
 // They get no error response, because the outcome is unknown and the engine still completes the requests if its write
 // returns.
 func (s *Server) disconnectPublishers() {
-	s.disconnect(func(c *conn) bool { return c.lastPublish.awaitsResponse(c.responses.head) })
+	s.disconnect(func(c *conn) bool { return c.lastPublish.awaitsResponse(c.responses.nextRequestToAnswer) })
 }
 
 // DisconnectAll ends every connection without a response, so that the clients of a stalled node look for another one.
@@ -47,7 +51,7 @@ func (s *Server) disconnect(match func(c *conn) bool) {
 		}
 		c.mu.Unlock()
 		if ends {
-			_ = loopCloser{c}.Close()
+			_ = evictionCloser{c}.Close()
 		}
 	}
 }

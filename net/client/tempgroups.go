@@ -17,7 +17,7 @@ func (c *conn) claimTemporaryGroup(req uint64, op protocol.Op, need access.Need)
 		return false
 	}
 	if settle != nil {
-		c.observers.add(req, func(response []byte) []byte {
+		c.responseObservers.add(req, func(response []byte) []byte {
 			code := errorCode(response)
 			settle(code == 0 || mayHaveCommitted(createGroup, code))
 			return response

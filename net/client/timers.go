@@ -12,8 +12,8 @@ import (
 // Shutdown usually ends it earlier.
 const maxShutdownWait = time.Hour
 
-// slowConsumerSamples is how often a full socket's progress is measured within Options.SlowConsumer.
-const slowConsumerSamples = 8
+// progressSamplesPerTimeout is how often a full socket's progress is measured within Options.SlowConsumer.
+const progressSamplesPerTimeout = 8
 
 // nextDeadline returns the earliest time at which handleDeadlines may have work to do.
 func (c *conn) nextDeadline() time.Duration {
@@ -30,14 +30,14 @@ func (c *conn) nextDeadline() time.Duration {
 	case phaseDenied, phaseClosing, phaseLinger:
 		due = c.phaseDeadline
 	}
-	if c.partialFrame.active() {
+	if c.partialFrame.inProgress() {
 		due = min(due, c.partialFrameSince+o.HalfFrame)
 	}
 	if c.socketFull && c.phase < phaseClosing {
-		due = min(due, c.lastSampledAt+o.SlowConsumer/slowConsumerSamples)
+		due = min(due, c.kernelUnsentSampledAt+o.SlowConsumer/progressSamplesPerTimeout)
 	}
 	if c.socketFull {
-		due = min(due, c.copyBorrowedAt)
+		due = min(due, c.nextBorrowedCopyAt)
 	}
 	if c.deliveriesPaused() {
 		due = min(due, c.loop.now)
@@ -45,13 +45,13 @@ func (c *conn) nextDeadline() time.Duration {
 	return due
 }
 
-// sampleProgress records whether the client has read anything since the last sample. Waiting for the socket to become
-// writable is not enough, because that needs a third of the kernel's buffer to be free, which can take a slow reader
-// minutes.
-func (c *conn) sampleProgress() {
-	c.lastSampledAt = c.loop.now
-	if n := c.kernelUnsentBytes(); n != c.kernelUnsent {
-		c.kernelUnsent, c.lastProgressAt = n, c.loop.now
+// sampleOutputProgress records whether the client has read anything since the last sample. Waiting for the socket to
+// become writable is not enough, because that needs a third of the kernel's buffer to be free, which can take a slow
+// reader minutes.
+func (c *conn) sampleOutputProgress() {
+	c.kernelUnsentSampledAt = c.loop.now
+	if n := c.kernelUnsentBytes(); n != c.sampledKernelUnsentBytes {
+		c.sampledKernelUnsentBytes, c.lastOutputProgressAt = n, c.loop.now
 	}
 }
 
@@ -74,20 +74,20 @@ func (c *conn) handleDeadlines() bool {
 	c.resumeDeliveries()
 	stuck := c.socketFull && c.phase < phaseClosing
 	if stuck {
-		c.sampleProgress()
+		c.sampleOutputProgress()
 	}
-	if c.socketFull && now >= c.copyBorrowedAt {
-		c.copyBorrowed()
+	if c.socketFull && now >= c.nextBorrowedCopyAt {
+		c.copyBorrowedOutput()
 	}
-	if stuck && now-c.lastProgressAt >= o.SlowConsumer {
+	if stuck && now-c.lastOutputProgressAt >= o.SlowConsumer {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowConsumersClosed.Add(1)
-		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastProgressAt))
+		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastOutputProgressAt))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.beginClosing(now + o.Linger)
 		return true
 	}
-	if c.partialFrame.active() && now-c.partialFrameSince >= o.HalfFrame {
+	if c.partialFrame.inProgress() && now-c.partialFrameSince >= o.HalfFrame {
 		c.srv.debug(c, "closed: a frame stayed incomplete")
 		return false
 	}
@@ -122,7 +122,7 @@ func (c *conn) handleDeadlines() bool {
 func (c *conn) abandonResponses() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.outputEnded || c.finalError == nil {
+	if c.lastFrameQueued || c.finalError == nil {
 		return false
 	}
 	c.queueLastFrame(c.finalError)

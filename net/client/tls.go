@@ -24,15 +24,15 @@ func (s *Server) dispatchAccepted(nc *net.TCPConn) {
 	v := &offLoopConn{nc: nc}
 	if !s.offLoopConns.add(v) {
 		_ = nc.Close()
-		s.freeSlot()
+		s.freeConnLimitSlot()
 		return
 	}
-	s.limit.unauthenticated.Add(nc, nc.RemoteAddr().String())
+	s.connLimit.unauthenticatedConns.Add(nc, nc.RemoteAddr().String())
 	go func() {
 		defer s.offLoopConns.remove(v)
-		defer s.limit.unauthenticated.Remove(nc)
+		defer s.connLimit.unauthenticatedConns.Remove(nc)
 		if !s.detectTLSAndServe(v) {
-			s.freeSlot()
+			s.freeConnLimitSlot()
 		}
 	}()
 }
@@ -59,8 +59,8 @@ func (s *Server) detectTLSAndServe(v *offLoopConn) bool {
 // handToLoop passes v to an event loop as c. If the server is stopping, it closes v and returns false.
 func (s *Server) handToLoop(v *offLoopConn, c *conn) bool {
 	// Enroll one connection at a time, because each has a second descriptor until its loop has taken it.
-	s.enrollMu.Lock()
-	defer s.enrollMu.Unlock()
+	s.loopEnrollMu.Lock()
+	defer s.loopEnrollMu.Unlock()
 	if !s.offLoopConns.markServed(v, nil) {
 		_ = v.nc.Close()
 		return false
@@ -102,7 +102,7 @@ func (s *Server) refusePlaintext(nc *net.TCPConn) {
 func (s *Server) lingerAndClose(nc *net.TCPConn) {
 	_ = nc.CloseWrite()
 	_ = nc.SetReadDeadline(time.Now().Add(s.opts.Linger))
-	_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxConnectFrame))
+	_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxConnectFrameBytes))
 	_ = nc.Close()
 }
 
@@ -113,7 +113,7 @@ func (s *Server) handshakeFailed(addr string, err error) {
 
 // serveTLS performs the handshake, which is too slow for an event loop. Its result is that of detectTLSAndServe.
 func (s *Server) serveTLS(v *offLoopConn, deadline time.Time) bool {
-	gated := s.handshakes.Begin(v.nc, deadline, func(waiting bool) { s.limit.unauthenticated.SetWaiting(v.nc, waiting) })
+	gated := s.tlsHandshakes.Begin(v.nc, deadline, func(waiting bool) { s.connLimit.unauthenticatedConns.SetWaiting(v.nc, waiting) })
 	session, err := tlsio.Accept(gated, s.opts.TLS)
 	gated.Finish()
 	if err != nil {
@@ -121,6 +121,6 @@ func (s *Server) serveTLS(v *offLoopConn, deadline time.Time) bool {
 		s.lingerAndClose(v.nc)
 		return false
 	}
-	credentials := transportCredentials{certificate: access.CertificateNames(session.ConnectionState())}
-	return s.handToLoop(v, &conn{transport: transportTLS, tls: &recordLayer{session: session}, credentials: credentials})
+	credentials := transportCredentials{certificateNames: access.CertificateNames(session.ConnectionState())}
+	return s.handToLoop(v, &conn{transport: transportTLS, tls: &tlsRecordLayer{session: session}, credentials: credentials})
 }

@@ -37,7 +37,7 @@ func (s *Server) supportsVersion(version uint8) bool {
 
 // connectOKFrame returns the response to a successful CONNECT.
 func (c *conn) connectOKFrame() []byte {
-	if !c.v2 {
+	if !c.usesProtocolV2 {
 		return connectResponse
 	}
 	result := c.srv.opts.Handler.(Handshaker).Handshake()
@@ -48,7 +48,7 @@ func (c *conn) connectOKFrame() []byte {
 }
 
 func (c *conn) parseFrame(b []byte) (op protocol.Op, payload []byte, n int, err error) {
-	if c.v2 {
+	if c.usesProtocolV2 {
 		return protocol.ParseFrameV2(b)
 	}
 	return protocol.ParseFrame(b)
@@ -58,7 +58,7 @@ func (c *conn) parseFrame(b []byte) (op protocol.Op, payload []byte, n int, err 
 // other error in it.
 func (c *conn) handleSub(payload []byte) {
 	var sub protocol.Sub
-	if !c.v2 && sub.Decode(payload) == nil && sub.Flags&protocol.SubFlagBatches != 0 {
+	if !c.usesProtocolV2 && sub.Decode(payload) == nil && sub.Flags&protocol.SubFlagBatches != 0 {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpSub, "SUB flags: BATCHES requires a CONNECT with version 2")
 		return
 	}
@@ -70,7 +70,7 @@ func (c *conn) handleSub(payload []byte) {
 func (c *conn) handlePubBatch(payload []byte, owner frameOwner) (kept bool) {
 	const op = protocol.OpPubBatch
 	l := c.loop
-	if err := l.pubBatch.Decode(payload); err != nil {
+	if err := l.currentPubBatch.Decode(payload); err != nil {
 		c.failAndClose(protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload))
 		return false
 	}
@@ -84,36 +84,36 @@ func (c *conn) handlePubBatch(payload []byte, owner frameOwner) (kept bool) {
 		return false
 	}
 	if c.grants != nil {
-		ok, known := c.mayPublish(req, op, l.pubBatch.TopicID, l.pubBatch.Incarnation, len(payload))
-		if !ok || !c.mayRedrive(req, &l.pubBatch) {
+		ok, known := c.mayPublish(req, op, l.currentPubBatch.TopicID, l.currentPubBatch.Incarnation, len(payload))
+		if !ok || !c.mayRedrive(req, &l.currentPubBatch) {
 			return false
 		}
 		if !known {
-			parseTopicRefPrefix(payload).invalidate()
-			_ = l.pubBatch.Decode(payload)
+			parseTopicRefPrefix(payload).zeroIDInPayload()
+			_ = l.currentPubBatch.Decode(payload)
 		}
 	}
-	header, err := batch.ParseHeader(l.pubBatch.Batch)
-	inline := header.Codec == batch.None && len(l.pubBatch.Batch) <= maxLoopValidatedBatchBytes
+	header, err := batch.ParseHeader(l.currentPubBatch.Batch)
+	inline := header.Codec == batch.None && len(l.currentPubBatch.Batch) <= maxLoopValidatedBatchBytes
 	if err == nil && inline {
-		_, err = batch.Validate(l.pubBatch.Batch, nil)
+		_, err = batch.Validate(l.currentPubBatch.Batch, nil)
 	}
 	if err != nil {
 		c.rejectBatch(req, err)
 		return false
 	}
-	c.usedTopics.addID(uint16(l.pubBatch.TopicID))
+	c.usedTopics.addID(uint16(l.currentPubBatch.TopicID))
 	c.lastPublish.record(req)
 	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
 		c.refuseWithBackpressure(req, op)
-	case !inline || c.held.active():
+	case !inline || c.heldRequests.hasRequests():
 		c.holdRequest(req, op, payload, own, !inline)
 	default:
 		c.markKnownToEngine()
-		l.needsFlush = true
-		l.batchIngress.PublishBatch(c, req, &l.pubBatch, own)
+		l.ingressNeedsFlush = true
+		l.batchIngress.PublishBatch(c, req, &l.currentPubBatch, own)
 	}
 	return own != nil
 }
@@ -138,6 +138,6 @@ func (c *conn) rejectBatch(req uint64, err error) {
 // refuseWithBackpressure responds to a request of any kind with the backpressure error. Unlike
 // refusePubWithBackpressure, it allocates.
 func (c *conn) refuseWithBackpressure(req uint64, op protocol.Op) {
-	c.srv.backpressured.Add(1)
+	c.srv.backpressuredRequests.Add(1)
 	c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, op, "too many requests in flight: wait for responses, then retry"))
 }

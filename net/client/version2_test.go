@@ -124,7 +124,7 @@ func TestVersion2_RequestsKeepTheirOrderAroundValidation(t *testing.T) {
 		}
 		responses = append(responses, response)
 	}
-	resume := occupy(t, &s.validators, validatorsPerLoop)
+	resume := occupy(t, &s.batchValidators, validatorsPerLoop)
 	p.send(frames[:len(frames)/2])
 	resume()
 	p.send(frames[len(frames)/2:])
@@ -155,7 +155,7 @@ func TestVersion2_HeldMemoryIsBoundedAndFreedOnClose(t *testing.T) {
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) { o.Handler, o.OwnedBytes = engineV2{e, t}, protocol.MaxFrameSize })
 	p := connectV2(t, s)
-	resume := occupy(t, &s.validators, validatorsPerLoop)
+	resume := occupy(t, &s.batchValidators, validatorsPerLoop)
 	p.send(batchFrame(nil, 1, 1000, batch.Zstd))
 	p.send(bytes.Repeat(batchFrame(nil, 2, 32<<10, batch.None), 600))
 	awaitStats(t, s, "batches beyond the budget are refused", func(st Stats) bool { return st.Busy > 0 })

@@ -18,8 +18,8 @@ type wakeSocket struct {
 // wakeByte is what a wakeSocket sends; its value is irrelevant.
 var wakeByte = []byte{0}
 
-// signal makes the socket readable, and reports whether loop.resume will be called. It never blocks, because a loop
-// signals once and then waits.
+// signal makes the socket readable, and reports whether loop.rescheduleRun will be called. It never blocks, because a
+// loop signals once and then waits.
 func (d *wakeSocket) signal() bool {
 	_, err := d.writeEnd.Write(wakeByte)
 	return err == nil

@@ -31,18 +31,18 @@ import (
 // wsProtocol is the subprotocol that clients may name.
 const wsProtocol = "mortarmq"
 
-// maxWSHeader bounds the request that opens a WebSocket.
-const maxWSHeader = 16 << 10
+// maxWSHeaderBytes bounds the request that opens a WebSocket.
+const maxWSHeaderBytes = 16 << 10
 
 // wsPort is the listener and HTTP server for WebSocket connections.
 type wsPort struct {
-	listener net.Listener
-	http     *http.Server
-	ended    chan struct{}
+	listener  net.Listener
+	http      *http.Server
+	serveDone chan struct{}
 }
 
-// socketKey is the context key of an HTTP request's connection.
-type socketKey struct{}
+// socketContextKey is the context key of an HTTP request's connection.
+type socketContextKey struct{}
 
 // listenWS starts the WebSocket port.
 func (s *Server) listenWS(ctx context.Context) error {
@@ -50,16 +50,18 @@ func (s *Server) listenWS(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("WebSocket port: listening on %q: %w", s.opts.WSAddr, err)
 	}
-	p := &wsPort{listener: listener, ended: make(chan struct{})}
+	p := &wsPort{listener: listener, serveDone: make(chan struct{})}
 	p.http = &http.Server{
-		Handler: http.HandlerFunc(s.upgrade), ReadTimeout: s.opts.AuthTimeout, WriteTimeout: s.opts.AuthTimeout, MaxHeaderBytes: maxWSHeader,
-		ErrorLog:    log.New(wsLog{s}, "", 0),
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, socketKey{}, c) },
+		Handler: http.HandlerFunc(s.upgradeToWebSocket), ReadTimeout: s.opts.AuthTimeout, WriteTimeout: s.opts.AuthTimeout, MaxHeaderBytes: maxWSHeaderBytes,
+		ErrorLog: log.New(wsLog{s}, "", 0),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, socketContextKey{}, c)
+		},
 	}
 	p.http.SetKeepAlivesEnabled(false) // one request becomes a WebSocket, or is refused
 	s.ws = p
 	go func() {
-		defer close(p.ended)
+		defer close(p.serveDone)
 		if err := p.http.Serve(wsListener{listener, s}); !errors.Is(err, http.ErrServerClosed) {
 			s.opts.Logger.Error("WebSocket listener failed; restart the broker", logevent.WebSocketListenerFailed.Attr(), "error", err)
 		}
@@ -78,7 +80,7 @@ func (s *Server) WSAddr() net.Addr {
 // stop closes the listener and the connections that have not been upgraded yet.
 func (p *wsPort) stop() error {
 	err := p.http.Close()
-	<-p.ended
+	<-p.serveDone
 	return ignoreClosed(err)
 }
 
@@ -95,32 +97,32 @@ func (l wsListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		c := &countedConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refused: !l.srv.admitConnection()}
-		if c.refused && !l.srv.limit.beginRefusal() {
+		c := &slotHoldingConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refusedOverLimit: !l.srv.admitConnection()}
+		if c.refusedOverLimit && !l.srv.connLimit.beginRefusal() {
 			_ = nc.Close()
 			continue
 		}
-		if !c.refused {
-			l.srv.limit.unauthenticated.Add(c.TCPConn, nc.RemoteAddr().String())
+		if !c.refusedOverLimit {
+			l.srv.connLimit.unauthenticatedConns.Add(c.TCPConn, nc.RemoteAddr().String())
 		}
 		if l.srv.opts.TLS == nil {
 			return c, nil
 		}
-		gated := l.srv.wsHandshakes.Begin(c, time.Now().Add(l.srv.opts.AuthTimeout), c.setWaiting)
-		return &securedConn{Conn: tls.Server(gated, l.srv.opts.TLS), handshakeConn: gated, socket: c}, nil
+		gated := l.srv.wsHandshakes.Begin(c, time.Now().Add(l.srv.opts.AuthTimeout), c.setEvictable)
+		return &wsTLSConn{Conn: tls.Server(gated, l.srv.opts.TLS), handshakeConn: gated, socket: c}, nil
 	}
 }
 
-type countedConn struct {
+type slotHoldingConn struct {
 	*net.TCPConn
-	srv          *Server
-	refused      bool // over the limit: it holds a refusal slot, not a place among the connections
-	once         sync.Once
-	receivedData atomic.Bool // at least one byte was read
+	srv              *Server
+	refusedOverLimit bool // over the limit: it holds a refusal slot, not a place among the connections
+	closeOnce        sync.Once
+	receivedData     atomic.Bool // at least one byte was read
 }
 
 // Read implements net.Conn.
-func (c *countedConn) Read(b []byte) (int, error) {
+func (c *slotHoldingConn) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
 	if n > 0 {
 		c.receivedData.Store(true)
@@ -128,34 +130,34 @@ func (c *countedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *countedConn) setWaiting(waiting bool) {
-	c.srv.limit.unauthenticated.SetWaiting(c.TCPConn, waiting)
+func (c *slotHoldingConn) setEvictable(waiting bool) {
+	c.srv.connLimit.unauthenticatedConns.SetWaiting(c.TCPConn, waiting)
 }
 
 // Close implements net.Conn.
-func (c *countedConn) Close() error {
-	c.once.Do(func() {
-		if c.refused {
-			c.srv.limit.endRefusal()
+func (c *slotHoldingConn) Close() error {
+	c.closeOnce.Do(func() {
+		if c.refusedOverLimit {
+			c.srv.connLimit.endRefusal()
 		} else {
-			c.srv.limit.unauthenticated.Remove(c.TCPConn)
-			c.srv.freeSlot()
+			c.srv.connLimit.unauthenticatedConns.Remove(c.TCPConn)
+			c.srv.freeConnLimitSlot()
 		}
 	})
 	return c.TCPConn.Close()
 }
 
-// securedConn performs its TLS handshake on the first read and logs a failure. Package http sees it as a plain
+// wsTLSConn performs its TLS handshake on the first read and logs a failure. Package http sees it as a plain
 // connection, and so does neither.
-type securedConn struct {
+type wsTLSConn struct {
 	*tls.Conn
 	handshakeConn *handshake.Conn
-	socket        *countedConn
+	socket        *slotHoldingConn
 	handshakeOnce sync.Once
 }
 
 // Read implements net.Conn.
-func (c *securedConn) Read(b []byte) (int, error) {
+func (c *wsTLSConn) Read(b []byte) (int, error) {
 	c.handshakeOnce.Do(func() {
 		err := c.Handshake()
 		c.handshakeConn.Finish()
@@ -174,8 +176,8 @@ func (l wsLog) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// upgrade turns an HTTP request into a WebSocket and serves it until it is closed.
-func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
+// upgradeToWebSocket turns an HTTP request into a WebSocket and serves it until it is closed.
+func (s *Server) upgradeToWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		w.Header().Set("Upgrade", "websocket")
 		http.Error(w, "this port serves WebSocket clients of the broker; health and metrics are on the admin port", http.StatusUpgradeRequired)
@@ -193,12 +195,12 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, text, http.StatusForbidden)
 		return
 	}
-	outer := r.Context().Value(socketKey{}).(net.Conn)
+	outer := r.Context().Value(socketContextKey{}).(net.Conn)
 	nc := outer
-	if t, ok := nc.(*securedConn); ok {
+	if t, ok := nc.(*wsTLSConn); ok {
 		nc = t.socket
 	}
-	socket := nc.(*countedConn)
+	socket := nc.(*slotHoldingConn)
 	v := &offLoopConn{nc: socket.TCPConn}
 	if !s.offLoopConns.add(v) {
 		http.Error(w, "the broker is shutting down: reconnect later", http.StatusServiceUnavailable)
@@ -206,7 +208,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	}
 	defer s.offLoopConns.remove(v)
 	var err error
-	stream := &wsStream{transportConn: outer, nc: nc, linger: s.opts.Linger}
+	stream := &wsStream{transportConn: outer, nc: nc, lingerTimeout: s.opts.Linger}
 	stream.ws, err = websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols: []string{wsProtocol}, InsecureSkipVerify: true, // the origin was checked above
 		OnPingReceived: func(_ context.Context, text []byte) bool {
@@ -220,9 +222,9 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	}
 	stream.ws.SetReadLimit(-1) // messages are read piece by piece, and frames have a limit of their own
 	defer nc.Close()
-	if socket.refused { // browsers show scripts a close reason, but not an HTTP status
+	if socket.refusedOverLimit { // browsers show scripts a close reason, but not an HTTP status
 		_ = nc.SetDeadline(time.Now().Add(s.opts.Linger))
-		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.limit.refusalText())
+		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.connLimit.refusalText())
 		return
 	}
 	transport := transportWS
@@ -234,42 +236,42 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 
 // wsStream is a WebSocket as a stream of bytes.
 type wsStream struct {
-	ws            *websocket.Conn
-	msg           io.Reader // the message that is being read; nil between two
-	nc            net.Conn  // the socket
-	transportConn net.Conn  // what the WebSocket writes to: the socket, or TLS on it
-	linger        time.Duration
+	ws             *websocket.Conn
+	currentMessage io.Reader // the message that is being read; nil between two
+	nc             net.Conn  // the socket
+	transportConn  net.Conn  // what the WebSocket writes to: the socket, or TLS on it
+	lingerTimeout  time.Duration
 
-	writeMu     sync.Mutex             // messages and pongs
-	pendingPing atomic.Pointer[[]byte] // payload of the newest unanswered ping
+	writeMu               sync.Mutex             // messages and pongs
+	unansweredPingPayload atomic.Pointer[[]byte] // payload of the newest unanswered ping
 }
 
 // pong responds to a ping in the background, after any write in progress. The library would also wait for that write,
 // but would stop reading meanwhile and close the connection after 5 s.
 func (w *wsStream) pong(text []byte) {
 	text = bytes.Clone(text)
-	if w.pendingPing.Swap(&text) != nil {
+	if w.unansweredPingPayload.Swap(&text) != nil {
 		return // the goroutine for the earlier ping will send this payload instead
 	}
 	go func() {
 		w.writeMu.Lock()
 		defer w.writeMu.Unlock()
-		text := *w.pendingPing.Swap(nil)
-		_, _ = w.transportConn.Write(append([]byte{pongFrame, byte(len(text))}, text...)) // a failure also fails the next write
+		text := *w.unansweredPingPayload.Swap(nil)
+		_, _ = w.transportConn.Write(append([]byte{wsPongFirstByte, byte(len(text))}, text...)) // a failure also fails the next write
 	}()
 }
 
-// pongFrame is the first byte of a pong (RFC 6455, section 5.2); the length of its text, at most 125, follows.
-const pongFrame = 0x8a
+// wsPongFirstByte is the first byte of a pong (RFC 6455, section 5.2); the length of its text, at most 125, follows.
+const wsPongFirstByte = 0x8a
 
 // SetReadDeadline sets the deadline of the underlying socket, because closing a WebSocket keeps reading to the end of
 // the current message.
 func (w *wsStream) SetReadDeadline(t time.Time) error { return w.nc.SetReadDeadline(t) }
 
-// CloseWrite ends the output. A WebSocket cannot be half-closed, so this waits up to linger for the client to close
-// too.
+// CloseWrite ends the output. A WebSocket cannot be half-closed, so this waits up to lingerTimeout for the client to
+// close too.
 func (w *wsStream) CloseWrite() error {
-	_ = w.SetReadDeadline(time.Now().Add(w.linger))
+	_ = w.SetReadDeadline(time.Now().Add(w.lingerTimeout))
 	return w.ws.Close(websocket.StatusNormalClosure, "")
 }
 
@@ -282,21 +284,21 @@ var errTextMessage = errors.New("text messages are not supported: send protocol 
 // Read implements io.Reader. It returns io.EOF for a close frame with any status.
 func (w *wsStream) Read(b []byte) (int, error) {
 	for {
-		if w.msg == nil {
+		if w.currentMessage == nil {
 			kind, msg, err := w.ws.Reader(context.Background())
 			if err == nil && kind != websocket.MessageBinary {
-				_ = w.SetReadDeadline(time.Now().Add(w.linger))
+				_ = w.SetReadDeadline(time.Now().Add(w.lingerTimeout))
 				_ = w.ws.Close(websocket.StatusUnsupportedData, errTextMessage.Error())
 				return 0, errTextMessage
 			}
 			if err != nil {
 				return 0, closeAsEOF(err)
 			}
-			w.msg = msg
+			w.currentMessage = msg
 		}
-		n, err := w.msg.Read(b)
+		n, err := w.currentMessage.Read(b)
 		if errors.Is(err, io.EOF) {
-			w.msg, err = nil, nil
+			w.currentMessage, err = nil, nil
 		}
 		if err != nil {
 			// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with
@@ -364,11 +366,11 @@ func OriginAllowed(list []string, origin string) bool {
 			return true
 		}
 		to, allowedErr := url.Parse(allowed)
-		if err == nil && allowedErr == nil && to.Port() == "" && isLocal(to.Hostname()) && to.Scheme == from.Scheme && strings.EqualFold(to.Hostname(), from.Hostname()) {
+		if err == nil && allowedErr == nil && to.Port() == "" && isLoopbackHost(to.Hostname()) && to.Scheme == from.Scheme && strings.EqualFold(to.Hostname(), from.Hostname()) {
 			return true
 		}
 	}
 	return false
 }
 
-func isLocal(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+func isLoopbackHost(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }

@@ -55,7 +55,7 @@ func dialWS(t *testing.T, s *Server, secure *tls.Config, origin string) *peer {
 		t.Fatal(err)
 	}
 	ws.SetReadLimit(-1)
-	conn := &wsStream{ws: ws, nc: nc, linger: await.Limit}
+	conn := &wsStream{ws: ws, nc: nc, lingerTimeout: await.Limit}
 	t.Cleanup(func() { _ = conn.Close() })
 	return &peer{t: t, conn: conn, r: bufio.NewReaderSize(conn, 64<<10)}
 }

@@ -15,14 +15,14 @@ type wheelEntry struct {
 // timerWheel has one timer for each connection, set to its earliest deadline. Extending a deadline, as every frame does
 // for the keepalive, costs nothing: the timer fires early once and is rescheduled.
 type timerWheel struct {
-	tick    time.Duration
-	current int64 // last tick that was served
-	buckets [wheelSize]*conn
+	tickInterval   time.Duration
+	lastServedTick int64 // last tick that was served
+	buckets        [wheelSize]*conn
 }
 
 // schedule makes sure that c's timer fires no later than the first tick after due.
 func (w *timerWheel) schedule(c *conn, due time.Duration) {
-	at := min(max(int64(due/w.tick)+1, w.current+1), w.current+wheelSize-1)
+	at := min(max(int64(due/w.tickInterval)+1, w.lastServedTick+1), w.lastServedTick+wheelSize-1)
 	e := &c.timerEntry
 	if e.dueTick != 0 {
 		if e.dueTick <= at {
@@ -57,9 +57,9 @@ func (w *timerWheel) remove(c *conn) {
 
 // advance removes each connection whose timer is due from the wheel, and calls onDue for it.
 func (w *timerWheel) advance(now time.Duration, onDue func(*conn)) {
-	for last := int64(now / w.tick); w.current < last; {
-		w.current++
-		bucket := &w.buckets[w.current%wheelSize]
+	for last := int64(now / w.tickInterval); w.lastServedTick < last; {
+		w.lastServedTick++
+		bucket := &w.buckets[w.lastServedTick%wheelSize]
 		for c := *bucket; c != nil; c = *bucket {
 			w.remove(c)
 			onDue(c)

@@ -28,4 +28,4 @@ func (t *Transport) SetAddrs(peers, clients map[replica.NodeID]string) error {
 }
 
 // addr returns where the link's peer listens.
-func (l *link) addr() string { return l.t.addrs.Load().peers[l.id] }
+func (l *link) addr() string { return l.t.addrs.Load().peers[l.peerID] }

@@ -19,7 +19,7 @@ func TestLink_FollowsANameToItsNewAddress(t *testing.T) {
 		t.Skipf("another process has the port: %v", err)
 	}
 	var moved atomic.Bool
-	d := dialer{timeout: 10 * time.Second, lookup: func(context.Context, string) ([]net.IPAddr, error) {
+	d := dialer{perAddressTimeout: 10 * time.Second, lookup: func(context.Context, string) ([]net.IPAddr, error) {
 		if moved.Load() {
 			return []net.IPAddr{{IP: net.IPv4(127, 0, 0, 4)}}, nil
 		}

@@ -48,7 +48,7 @@ func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte)
 		return nil, ErrDeclined
 	}
 	l.mu.Lock()
-	s := l.current
+	s := l.currentSession
 	l.mu.Unlock()
 	if s == nil {
 		return nil, ErrDeclined
@@ -113,16 +113,16 @@ func (s *session) serveCall(id uint64, request []byte) {
 func (q *sendQueue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
 	head := peerwire.AppendCall(nil, c)
 	q.mu.Lock()
-	if q.version < peerwire.CallVersion {
+	if q.protocolVersion < peerwire.CallVersion {
 		q.mu.Unlock()
 		return false
 	}
-	f := q.reserveLocked(int64(peerwire.HeaderLen + len(head) + len(message)))
+	f := q.reserveFrameLocked(int64(peerwire.HeaderLen + len(head) + len(message)))
 	if f == nil {
 		return false
 	}
 	copy(f.head[peerwire.HeaderLen:], head)
-	f.setHeaderAndBody(q.version, k, len(head), message, nil)
-	q.commit()
+	f.setHeaderAndBody(q.protocolVersion, k, len(head), message, nil)
+	q.sendReservedAndUnlock()
 	return true
 }

@@ -17,12 +17,12 @@ import (
 const clientAddrHeaderLen = 3
 
 // appendClientAddrs appends the client addresses to a HELLO. An address that could take the HELLO beyond
-// maxHandshakeBody, the limit of every version, is sent with length 0.
+// maxHandshakeBodyBytes, the limit of every version, is sent with length 0.
 func appendClientAddrs(b []byte, clients map[replica.NodeID]string) []byte {
 	if len(clients) == 0 {
 		return b
 	}
-	longest := min((maxHandshakeBody-helloLen-1)/len(clients)-clientAddrHeaderLen, math.MaxUint8)
+	longest := min((maxHandshakeBodyBytes-helloLen-1)/len(clients)-clientAddrHeaderLen, math.MaxUint8)
 	b = append(b, uint8(len(clients)))
 	for _, id := range slices.Sorted(maps.Keys(clients)) {
 		addr := clients[id]
@@ -69,13 +69,13 @@ func (l *link) warnOnClientAddrMismatch(theirs map[replica.NodeID]string) {
 		there, reported := theirs[id]
 		if here != there && (there != "" || !reported) {
 			differ = append(differ, fmt.Sprintf("client_addr of node %s is %s on node %s, %s on node %s",
-				l.t.nodeName(id), quoteOrMissing(here, known), l.t.nodeName(l.t.opt.Self), quoteOrMissing(there, reported), l.t.nodeName(l.id)))
+				l.t.nodeName(id), quoteOrMissing(here, known), l.t.nodeName(l.t.opt.Self), quoteOrMissing(there, reported), l.t.nodeName(l.peerID)))
 		}
 	}
 	text := strings.Join(differ, "; ")
 	if text != "" && text != l.loggedAddrMismatch {
 		l.t.log.Warn("two nodes have different peers, so clients may be sent to a wrong address: write the same peers on all nodes",
-			logevent.PeerConfigMismatch.Attr(), "peer", l.t.nodeName(l.id), "difference", text)
+			logevent.PeerConfigMismatch.Attr(), "peer", l.t.nodeName(l.peerID), "difference", text)
 	}
 	l.loggedAddrMismatch = text
 }

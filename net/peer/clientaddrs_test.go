@@ -56,18 +56,18 @@ func TestClientAddrs_FitIntoHello(t *testing.T) {
 		h := hello{minVersion: 1, maxVersion: 1, from: 1, to: 2, clientAddrs: clients}
 		h.encode()
 		var got hello
-		if err := got.decode(peerwire.KindHello, append(h.raw, "of a later version"...)); err != nil {
+		if err := got.decode(peerwire.KindHello, append(h.encoded, "of a later version"...)); err != nil {
 			t.Fatal(err)
 		}
-		if len(h.raw) > 512 || len(got.clientAddrs) != len(clients) {
-			t.Errorf("HELLO with the addresses of %d nodes has %d bytes and %d addresses", len(clients), len(h.raw), len(got.clientAddrs))
+		if len(h.encoded) > 512 || len(got.clientAddrs) != len(clients) {
+			t.Errorf("HELLO with the addresses of %d nodes has %d bytes and %d addresses", len(clients), len(h.encoded), len(got.clientAddrs))
 		}
 		if len(clients) == 3 && !maps.Equal(got.clientAddrs, clients) {
 			t.Errorf("%v were sent, %v arrived", clients, got.clientAddrs)
 		}
-		for cut := helloLen + 1; cut < len(h.raw); cut++ {
-			if err := got.decode(peerwire.KindHello, h.raw[:cut]); !errors.Is(err, peerwire.ErrBody) {
-				t.Fatalf("a HELLO that ends after %d of %d bytes: %v", cut, len(h.raw), err)
+		for cut := helloLen + 1; cut < len(h.encoded); cut++ {
+			if err := got.decode(peerwire.KindHello, h.encoded[:cut]); !errors.Is(err, peerwire.ErrBody) {
+				t.Fatalf("a HELLO that ends after %d of %d bytes: %v", cut, len(h.encoded), err)
 			}
 		}
 	}

@@ -21,7 +21,7 @@ func (t *Transport) Clock(to replica.NodeID, c peerwire.Clock) {
 func (s *session) receiveClock(body []byte) error {
 	c, err := peerwire.DecodeClock(body)
 	if h, ok := s.link.t.opt.Handler.(ClockHandler); ok && err == nil {
-		h.Clock(s.link.id, c)
+		h.Clock(s.link.peerID, c)
 	}
 	return err
 }

@@ -12,15 +12,15 @@ const (
 	// lookupTimeout bounds the lookup of a name. It is long because a resolver waits 5 s for the first server in
 	// resolv.conf before it asks the next one.
 	lookupTimeout = 15 * time.Second
-	// nextAddrDelay is how long an attempt runs before the next address is tried in parallel, as in RFC 8305.
-	nextAddrDelay = 250 * time.Millisecond
+	// parallelDialDelay is how long an attempt runs before the next address is tried in parallel, as in RFC 8305.
+	parallelDialDelay = 250 * time.Millisecond
 )
 
 // dialer connects to nodes with a separate timeout for each address of a name. With a net.Dialer and one deadline, a
 // dead address could use up the time on every attempt.
 type dialer struct {
-	timeout time.Duration // for one address
-	lookup  func(ctx context.Context, host string) ([]net.IPAddr, error)
+	perAddressTimeout time.Duration // for one address
+	lookup            func(ctx context.Context, host string) ([]net.IPAddr, error)
 }
 
 type dialResult struct {
@@ -42,14 +42,14 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	ctx, cancel = context.WithCancel(ctx)
 	defer cancel()
-	one := net.Dialer{Timeout: d.timeout}
+	one := net.Dialer{Timeout: d.perAddressTimeout}
 	results := make(chan dialResult, len(ips))
 	begun, ended := 0, 0
 	var errs []error
 	for ended < len(ips) {
 		var next <-chan time.Time
 		if begun < len(ips) {
-			next = time.After(nextAddrDelay)
+			next = time.After(parallelDialDelay)
 			if begun == ended { // nothing is under way
 				next = time.After(0)
 			}

@@ -49,7 +49,7 @@ func TestDial_TriesEveryAddressOfAName(t *testing.T) {
 		t.Skipf("somebody else has the port: %v", err)
 	}
 	defer l.Close()
-	d := dialer{timeout: time.Second, lookup: func(_ context.Context, host string) ([]net.IPAddr, error) {
+	d := dialer{perAddressTimeout: time.Second, lookup: func(_ context.Context, host string) ([]net.IPAddr, error) {
 		if host != "node" {
 			t.Errorf("looked up %q", host)
 		}

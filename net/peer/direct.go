@@ -16,17 +16,17 @@ const maxDirectWriteBytes = 16 << 10
 // directWriter lets the sender of a small frame write it without blocking, if nothing else is queued. Otherwise each
 // round would wait twice for a writer goroutine to wake: for the leader's APPEND and the follower's FLUSHED.
 type directWriter struct {
-	session *session
-	raw     syscall.RawConn
-	buf     []byte // the frame
+	session  *session
+	raw      syscall.RawConn
+	frameBuf []byte // the frame
 	// hasPartialWrite is set if the socket did not take the whole frame, so the writer must send unwritten next. With
 	// TLS, unwritten leaves out the bytes that are already encrypted, and may be empty: the connection keeps those
 	// records for its next write.
 	hasPartialWrite bool
 	unwritten       []byte
-	// bytesWritten and err are the results of tryWrite, a closure that is allocated only once.
+	// bytesWritten and writeErr are the results of tryWrite, a closure that is allocated only once.
 	bytesWritten int
-	err          error
+	writeErr     error
 	tryWrite     func(fd uintptr) bool
 }
 
@@ -40,9 +40,9 @@ func newDirectWriter(s *session) *directWriter {
 	if err != nil {
 		return nil
 	}
-	d := &directWriter{session: s, raw: raw, buf: make([]byte, 0, maxDirectWriteBytes+frameHeadBytes)}
+	d := &directWriter{session: s, raw: raw, frameBuf: make([]byte, 0, maxDirectWriteBytes+frameHeadBytes)}
 	d.tryWrite = func(fd uintptr) bool {
-		d.bytesWritten, d.err = unix.Write(int(fd), d.buf)
+		d.bytesWritten, d.writeErr = unix.Write(int(fd), d.frameBuf)
 		return true // never wait for the socket to become writable
 	}
 	return d
@@ -52,13 +52,13 @@ func newDirectWriter(s *session) *directWriter {
 // lock is still held and the frame is left to the writer. Otherwise it has unlocked q.mu, and the writer sends any
 // remainder.
 func (q *sendQueue) writeDirectly() bool {
-	d := q.direct
-	if d == nil || d.hasPartialWrite || q.writing || q.bytes > maxDirectWriteBytes ||
-		len(q.pending)+len(q.pendingFlushedAcks) != 1 || q.pingTime+q.pongTime > 0 {
+	d := q.directWriter
+	if d == nil || d.hasPartialWrite || q.writeInProgress || q.unsentBytes > maxDirectWriteBytes ||
+		len(q.pendingFrames)+len(q.pendingFlushedAcks) != 1 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 {
 		return false
 	}
-	q.writing = true
-	owner, taken := d.stage(q)
+	q.writeInProgress = true
+	owner, taken := d.stageOnlyFrame(q)
 	q.mu.Unlock()
 	if owner != nil {
 		owner.Release()
@@ -66,16 +66,16 @@ func (q *sendQueue) writeDirectly() bool {
 	n, done, err := d.write()
 
 	q.mu.Lock()
-	q.bytes -= taken
+	q.unsentBytes -= taken
 	wake := false
-	if q.direct == d { // otherwise the connection has ended, and the frame is lost with it
-		q.writing = false
-		d.unwritten, d.hasPartialWrite = d.buf[n:], !done
+	if q.directWriter == d { // otherwise the connection has ended, and the frame is lost with it
+		q.writeInProgress = false
+		d.unwritten, d.hasPartialWrite = d.frameBuf[n:], !done
 		wake = q.hasWork()
 	}
 	q.mu.Unlock()
 	if wake {
-		q.signal()
+		q.signalWriter()
 	}
 	if err != nil {
 		d.session.close(err)
@@ -83,38 +83,38 @@ func (q *sendQueue) writeDirectly() bool {
 	return true
 }
 
-// stage moves the queue's only frame into buf. It returns the owner to release, if any, and the bytes to subtract from
-// q.bytes.
-func (d *directWriter) stage(q *sendQueue) (owner peerwire.Releaser, taken int64) {
+// stageOnlyFrame moves the queue's only frame into frameBuf. It returns the owner to release, if any, and the bytes to
+// subtract from q.unsentBytes.
+func (d *directWriter) stageOnlyFrame(q *sendQueue) (owner peerwire.Releaser, taken int64) {
 	if len(q.pendingFlushedAcks) > 0 {
 		var f outFrame
-		f.setFlushed(q.version, &q.pendingFlushedAcks[0])
-		d.buf = append(d.buf[:0], f.head[:f.headLen]...)
+		f.setFlushedAck(q.protocolVersion, &q.pendingFlushedAcks[0])
+		d.frameBuf = append(d.frameBuf[:0], f.head[:f.headLen]...)
 		q.pendingFlushedAcks = q.pendingFlushedAcks[:0]
 		return nil, 0
 	}
-	f := &q.pending[0]
-	d.buf = append(append(d.buf[:0], f.head[:f.headLen]...), f.bodyTail...)
-	owner, taken = f.owner, f.bytes()
-	f.bodyTail, f.owner = nil, nil
-	q.pending = q.pending[:0]
+	f := &q.pendingFrames[0]
+	d.frameBuf = append(append(d.frameBuf[:0], f.head[:f.headLen]...), f.bodyTail...)
+	owner, taken = f.bodyTailOwner, f.sizeBytes()
+	f.bodyTail, f.bodyTailOwner = nil, nil
+	q.pendingFrames = q.pendingFrames[:0]
 	return owner, taken
 }
 
-// write adds the checksum to the frame in buf and makes one non-blocking write. The first n bytes must not be written
-// again. done reports whether the whole frame was sent.
+// write adds the checksum to the frame in frameBuf and makes one non-blocking write. The first n bytes must not be
+// written again. done reports whether the whole frame was sent.
 func (d *directWriter) write() (n int, done bool, err error) {
-	peerwire.PutSum(d.buf, d.session.checksums.out.Sum(d.buf, d.buf[peerwire.HeaderLen:], nil))
+	peerwire.PutSum(d.frameBuf, d.session.checksums.out.Sum(d.frameBuf, d.frameBuf[peerwire.HeaderLen:], nil))
 	if c, ok := d.session.conn.(*encryptedConn); ok {
-		n, done, err = c.TryWrite(d.buf)
+		n, done, err = c.TryWrite(d.frameBuf)
 	} else if err = d.raw.Write(d.tryWrite); err == nil {
-		n, done = max(d.bytesWritten, 0), d.bytesWritten == len(d.buf)
-		if !errors.Is(d.err, unix.EAGAIN) && !errors.Is(d.err, unix.EINTR) {
-			err = d.err
+		n, done = max(d.bytesWritten, 0), d.bytesWritten == len(d.frameBuf)
+		if !errors.Is(d.writeErr, unix.EAGAIN) && !errors.Is(d.writeErr, unix.EINTR) {
+			err = d.writeErr
 		}
 	}
 	st := &d.session.link.stats
-	st.sent.Add(uint64(n))
+	st.sentBytes.Add(uint64(n))
 	st.framesOut.Add(1)
 	return n, done, err
 }

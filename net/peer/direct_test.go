@@ -29,8 +29,8 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 			await.True(t, "a direct write has ended", func() bool {
 				q.mu.Lock()
 				defer q.mu.Unlock()
-				unfinished = q.direct != nil && q.direct.hasPartialWrite
-				return unfinished || (q.direct != nil && !q.writing && q.bytes == 0)
+				unfinished = q.directWriter != nil && q.directWriter.hasPartialWrite
+				return unfinished || (q.directWriter != nil && !q.writeInProgress && q.unsentBytes == 0)
 			})
 		}
 		b.rec.releaseHeld()

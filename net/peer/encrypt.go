@@ -33,7 +33,7 @@ const (
 // the two connections of a man in the middle.
 type encryptedConn struct {
 	*tlsio.Conn
-	secret []byte
+	channelBoundSecret []byte
 }
 
 // Close closes the socket without sending close_notify, which could block if the peer is not reading.
@@ -73,7 +73,7 @@ func (t *Transport) newEncryptedConn(conn *tlsio.Conn, err error) (*encryptedCon
 // secretFor returns the key for the handshake's proofs on conn.
 func (t *Transport) secretFor(conn net.Conn) []byte {
 	if c, ok := conn.(*encryptedConn); ok {
-		return c.secret
+		return c.channelBoundSecret
 	}
 	return t.opt.Secret
 }

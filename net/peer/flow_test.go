@@ -149,7 +149,7 @@ func everySize(t *testing.T, change func(o *Options)) {
 	waitConnected(t, nodes)
 	a, b := nodes[0], nodes[1]
 	all := randomBytes(17 << 20)
-	for i, size := range []int{0, 1, 100, 4 << 10, readBufferBytes - 48, readBufferBytes, initialBodyBytes, initialBodyBytes + 1, 5_000_000, len(all)} {
+	for i, size := range []int{0, 1, 100, 4 << 10, readBufferBytes - 48, readBufferBytes, maxInitialBodyAllocBytes, maxInitialBodyAllocBytes + 1, 5_000_000, len(all)} {
 		f := appendAt(i + 1)
 		if size == 0 {
 			f.Point = replica.Point{}

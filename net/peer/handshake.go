@@ -18,19 +18,19 @@ import (
 // The layout of the handshake, shown in the package comment, must never change. A later version may append fields to
 // HELLO and CHALLENGE; an older node ignores them but includes them in the proofs.
 const (
-	handshakeVersion = 0
-	nonceLen         = 32
-	proofLen         = sha256.Size
-	helloLen         = 60
-	refuseLen        = 4
-	maxHandshakeBody = 512
-	maxRefusalText   = 256
+	handshakeVersion      = 0
+	nonceLen              = 32
+	proofLen              = sha256.Size
+	helloLen              = 60
+	refuseHeaderLen       = 4
+	maxHandshakeBodyBytes = 512
+	maxRefusalTextBytes   = 256
 )
 
 // The reasons of a REFUSE.
 const (
 	refusedVersion   = 1 // there is no version that both speak
-	refusedNode      = 2 // the dialer or its intended target is not the expected node
+	refusedWrongNode = 2 // the dialer or its intended target is not the expected node
 	refusedSecret    = 3
 	refusedCluster   = 4
 	refusedLogCount  = 5
@@ -48,7 +48,7 @@ var (
 )
 
 var refusalErrors = map[uint16]error{
-	refusedVersion: ErrVersion, refusedNode: ErrNode, refusedSecret: ErrSecret, refusedCluster: ErrCluster, refusedLogCount: ErrLogs,
+	refusedVersion: ErrVersion, refusedWrongNode: ErrNode, refusedSecret: ErrSecret, refusedCluster: ErrCluster, refusedLogCount: ErrLogs,
 	refusedPlaintext: ErrPlain,
 }
 
@@ -78,28 +78,28 @@ type authenticatedConn struct {
 
 // hello is the body of a HELLO or CHALLENGE, in which a node describes itself. The proofs are computed over raw.
 type hello struct {
-	minVersion, maxVersion uint8 // of a CHALLENGE: the chosen version, twice
-	lane                   peerwire.Lane
-	from, to               replica.NodeID
-	logCount               uint16
-	level, maxLevel        uint8
-	cluster                replica.ClusterID
-	clientAddrs            map[replica.NodeID]string // HELLO only: the acceptor reveals as little as possible before the proof
-	raw                    []byte
+	minVersion, maxVersion        uint8 // of a CHALLENGE: the chosen version, twice
+	lane                          peerwire.Lane
+	from, to                      replica.NodeID
+	logCount                      uint16
+	featureLevel, maxFeatureLevel uint8
+	cluster                       replica.ClusterID
+	clientAddrs                   map[replica.NodeID]string // HELLO only: the acceptor reveals as little as possible before the proof
+	encoded                       []byte
 }
 
-// encode encodes h into raw, with a fresh nonce.
+// encode encodes h into h.encoded, with a fresh nonce.
 func (h *hello) encode() {
 	b := make([]byte, 0, helloLen)
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), 0)
 	b = binary.BigEndian.AppendUint16(b, uint16(h.from))
 	b = binary.BigEndian.AppendUint16(b, uint16(h.to))
 	b = binary.BigEndian.AppendUint16(b, h.logCount)
-	b = append(b, h.level, h.maxLevel)
+	b = append(b, h.featureLevel, h.maxFeatureLevel)
 	b = append(b, h.cluster[:]...)
 	var nonce [nonceLen]byte
 	_, _ = rand.Read(nonce[:]) // never fails
-	h.raw = appendClientAddrs(append(b, nonce[:]...), h.clientAddrs)
+	h.encoded = appendClientAddrs(append(b, nonce[:]...), h.clientAddrs)
 }
 
 // decode parses raw and keeps a reference to it.
@@ -112,9 +112,9 @@ func (h *hello) decode(k peerwire.Kind, raw []byte) error {
 		return fmt.Errorf("%v: %w", k, err)
 	}
 	*h = hello{
-		minVersion: raw[0], maxVersion: raw[1], lane: peerwire.Lane(raw[2]), level: raw[10], maxLevel: raw[11],
+		minVersion: raw[0], maxVersion: raw[1], lane: peerwire.Lane(raw[2]), featureLevel: raw[10], maxFeatureLevel: raw[11],
 		from: replica.NodeID(binary.BigEndian.Uint16(raw[4:])), to: replica.NodeID(binary.BigEndian.Uint16(raw[6:])),
-		logCount: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clientAddrs: clients, raw: raw,
+		logCount: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clientAddrs: clients, encoded: raw,
 	}
 	return nil
 }
@@ -150,10 +150,10 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	me, secret := t.opt.Identity(), t.secretFor(conn)
 	h := hello{
 		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
-		level: me.Level, maxLevel: me.MaxLevel, clientAddrs: t.addrs.Load().clients,
+		featureLevel: me.Level, maxFeatureLevel: me.MaxLevel, clientAddrs: t.addrs.Load().clients,
 	}
 	h.encode()
-	if err := writeHandshake(conn, peerwire.KindHello, h.raw); err != nil {
+	if err := writeHandshake(conn, peerwire.KindHello, h.encoded); err != nil {
 		return nil, err
 	}
 	raw, err := readHandshake(conn, peerwire.KindChallenge)
@@ -168,9 +168,9 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 		return nil, newRefusal(refusedVersion, "node %s chose version %d of the peer protocol, this one speaks %d to %d", t.nodeName(to), c.minVersion, h.minVersion, h.maxVersion)
 	}
 	if c.from != to {
-		return nil, newRefusal(refusedNode, "node %s answered where node %s was expected: check the peers' addresses", t.nodeName(c.from), t.nodeName(to))
+		return nil, newRefusal(refusedWrongNode, "node %s answered where node %s was expected: check the peers' addresses", t.nodeName(c.from), t.nodeName(to))
 	}
-	proof := computeProof(secret, labelDialerProof, h.raw, c.raw)
+	proof := computeProof(secret, labelDialerProof, h.encoded, c.encoded)
 	if err := writeHandshake(conn, peerwire.KindProof, proof[:]); err != nil {
 		return nil, err
 	}
@@ -178,21 +178,21 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	if err != nil {
 		return nil, err
 	}
-	if want := computeProof(secret, labelAcceptorProof, h.raw, c.raw); !hmac.Equal(welcome, want[:]) {
+	if want := computeProof(secret, labelAcceptorProof, h.encoded, c.encoded); !hmac.Equal(welcome, want[:]) {
 		return nil, newRefusal(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.nodeName(to))
 	}
 	if err := t.checkCompatible(me, &c); err != nil {
 		return nil, err
 	}
 	a := &authenticatedConn{conn: conn, from: to, lane: lane, peer: c.toPeer(conn, c.minVersion)}
-	a.checksumSeeds.out = checksumSeed(secret, labelDialerChecksums, h.raw, c.raw)
-	a.checksumSeeds.in = checksumSeed(secret, labelAcceptorChecksums, h.raw, c.raw)
+	a.checksumSeeds.out = checksumSeed(secret, labelDialerChecksums, h.encoded, c.encoded)
+	a.checksumSeeds.in = checksumSeed(secret, labelAcceptorChecksums, h.encoded, c.encoded)
 	return a, nil
 }
 
 func (h *hello) toPeer(conn net.Conn, version uint8) Peer {
 	_, withTLS := conn.(*encryptedConn)
-	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logCount, Level: h.level, MaxLevel: h.maxLevel}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
+	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logCount, Level: h.featureLevel, MaxLevel: h.maxFeatureLevel}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
 }
 
 // checkCompatible returns a refusal if the nodes' feature levels, cluster ids or numbers of logs conflict. A node
@@ -201,10 +201,10 @@ func (t *Transport) checkCompatible(me Identity, other *hello) error {
 	var none replica.ClusterID
 	const tooOld = "node %s does not support feature level %d, which the cluster has finalized: upgrade that node"
 	switch {
-	case me.Level > max(other.maxLevel, 1):
+	case me.Level > max(other.maxFeatureLevel, 1):
 		return newRefusal(refusedVersion, tooOld, t.nodeName(other.from), me.Level)
-	case other.level > max(me.MaxLevel, 1):
-		return newRefusal(refusedVersion, tooOld, t.nodeName(t.opt.Self), other.level)
+	case other.featureLevel > max(me.MaxLevel, 1):
+		return newRefusal(refusedVersion, tooOld, t.nodeName(t.opt.Self), other.featureLevel)
 	case me.Cluster == none || other.cluster == none:
 		return nil
 	case me.Cluster != other.cluster:
@@ -240,10 +240,10 @@ func (t *Transport) acceptHandshake(raw net.Conn) (*authenticatedConn, error) {
 	var r *refusalError
 	if errors.As(err, &r) {
 		if r.code == refusedSecret {
-			t.sleep(refusalDelay) // makes guessing slow
+			t.sleep(wrongSecretRefusalDelay) // makes guessing slow
 		}
 		body := binary.BigEndian.AppendUint16(nil, r.code)
-		text := r.text[:min(len(r.text), maxRefusalText)]
+		text := r.text[:min(len(r.text), maxRefusalTextBytes)]
 		body = binary.BigEndian.AppendUint16(body, uint16(len(text)))
 		_ = writeHandshake(conn, peerwire.KindRefuse, append(body, text...)) // best effort
 	}
@@ -266,11 +266,11 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 	}
 	switch _, known := t.opt.Peers[h.from]; {
 	case h.to != t.opt.Self:
-		return nil, newRefusal(refusedNode, "node %s was dialed, but this is node %s: check the peers' addresses", t.nodeName(h.to), t.nodeName(t.opt.Self))
+		return nil, newRefusal(refusedWrongNode, "node %s was dialed, but this is node %s: check the peers' addresses", t.nodeName(h.to), t.nodeName(t.opt.Self))
 	case !known:
-		return nil, newRefusal(refusedNode, "node %s connected, but the peers of node %s don't name it: give all nodes the same peers", t.nodeName(h.from), t.nodeName(t.opt.Self))
+		return nil, newRefusal(refusedWrongNode, "node %s connected, but the peers of node %s don't name it: give all nodes the same peers", t.nodeName(h.from), t.nodeName(t.opt.Self))
 	case h.from > t.opt.Self:
-		return nil, newRefusal(refusedNode, "node %s dialed node %s, but only the node with the lower id dials", t.nodeName(h.from), t.nodeName(t.opt.Self))
+		return nil, newRefusal(refusedWrongNode, "node %s dialed node %s, but only the node with the lower id dials", t.nodeName(h.from), t.nodeName(t.opt.Self))
 	case h.lane >= peerwire.Lanes:
 		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.nodeName(h.from), h.lane)
 	}
@@ -279,28 +279,28 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 			t.nodeName(h.from), t.nodeName(t.opt.Self), t.nodeName(h.from))
 	}
 	me, secret := t.opt.Identity(), t.secretFor(conn)
-	c := hello{minVersion: version, maxVersion: version, lane: h.lane, from: t.opt.Self, to: h.from, logCount: me.Logs, cluster: me.Cluster, level: me.Level, maxLevel: me.MaxLevel}
+	c := hello{minVersion: version, maxVersion: version, lane: h.lane, from: t.opt.Self, to: h.from, logCount: me.Logs, cluster: me.Cluster, featureLevel: me.Level, maxFeatureLevel: me.MaxLevel}
 	c.encode()
-	if err := writeHandshake(conn, peerwire.KindChallenge, c.raw); err != nil {
+	if err := writeHandshake(conn, peerwire.KindChallenge, c.encoded); err != nil {
 		return nil, err
 	}
 	proof, err := readHandshake(conn, peerwire.KindProof)
 	if err != nil {
 		return nil, err
 	}
-	if want := computeProof(secret, labelDialerProof, h.raw, c.raw); !hmac.Equal(proof, want[:]) {
+	if want := computeProof(secret, labelDialerProof, h.encoded, c.encoded); !hmac.Equal(proof, want[:]) {
 		return nil, newRefusal(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.nodeName(h.from))
 	}
 	if err := t.checkCompatible(me, &h); err != nil {
 		return nil, err
 	}
-	mine := computeProof(secret, labelAcceptorProof, h.raw, c.raw)
+	mine := computeProof(secret, labelAcceptorProof, h.encoded, c.encoded)
 	if err := writeHandshake(conn, peerwire.KindWelcome, mine[:]); err != nil {
 		return nil, err
 	}
 	a := &authenticatedConn{conn: conn, from: h.from, lane: h.lane, peer: h.toPeer(conn, version), clientAddrs: h.clientAddrs}
-	a.checksumSeeds.out = checksumSeed(secret, labelAcceptorChecksums, h.raw, c.raw)
-	a.checksumSeeds.in = checksumSeed(secret, labelDialerChecksums, h.raw, c.raw)
+	a.checksumSeeds.out = checksumSeed(secret, labelAcceptorChecksums, h.encoded, c.encoded)
+	a.checksumSeeds.in = checksumSeed(secret, labelDialerChecksums, h.encoded, c.encoded)
 	return a, nil
 }
 
@@ -327,7 +327,7 @@ func readHandshake(conn net.Conn, want peerwire.Kind) ([]byte, error) {
 		return nil, err
 	case h.Version != handshakeVersion || h.Flags != 0 || (h.Kind != want && h.Kind != peerwire.KindRefuse):
 		return nil, fmt.Errorf("%v of version %d came where %v was expected", h.Kind, h.Version, want)
-	case h.Len > maxHandshakeBody:
+	case h.Len > maxHandshakeBodyBytes:
 		return nil, fmt.Errorf("%v: %w: %d bytes", h.Kind, peerwire.ErrLen, h.Len)
 	}
 	body := make([]byte, h.Len)
@@ -346,8 +346,8 @@ func readHandshake(conn net.Conn, want peerwire.Kind) ([]byte, error) {
 
 // decodeRefuse returns the error that a REFUSE carries.
 func decodeRefuse(b []byte) error {
-	if len(b) < refuseLen || len(b) != refuseLen+int(binary.BigEndian.Uint16(b[2:])) || len(b) > refuseLen+maxRefusalText {
+	if len(b) < refuseHeaderLen || len(b) != refuseHeaderLen+int(binary.BigEndian.Uint16(b[2:])) || len(b) > refuseHeaderLen+maxRefusalTextBytes {
 		return fmt.Errorf("%w: %v", peerwire.ErrBody, peerwire.KindRefuse)
 	}
-	return &refusalError{binary.BigEndian.Uint16(b), fmt.Sprintf("the other node refuses: %q", b[refuseLen:])}
+	return &refusalError{binary.BigEndian.Uint16(b), fmt.Sprintf("the other node refuses: %q", b[refuseHeaderLen:])}
 }

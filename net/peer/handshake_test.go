@@ -217,7 +217,7 @@ func TestHandshake_ReflectedProofIsRefused(t *testing.T) {
 	}
 	h := hello{minVersion: 4, maxVersion: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
 	h.encode()
-	if err := writeHandshake(theirs, peerwire.KindChallenge, h.raw); err != nil {
+	if err := writeHandshake(theirs, peerwire.KindChallenge, h.encoded); err != nil {
 		t.Fatal(err)
 	}
 	proof, err := readHandshake(theirs, peerwire.KindProof)
@@ -247,10 +247,10 @@ func TestHandshake_InvalidClientsAreClosedWithoutHarm(t *testing.T) {
 		change(&h)
 		h.encode()
 		var b bytes.Buffer
-		_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.raw)
+		_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.encoded)
 		return b.Bytes()
 	}
-	long := make([]byte, maxHandshakeBody+1)
+	long := make([]byte, maxHandshakeBodyBytes+1)
 	var tooLong bytes.Buffer
 	_ = writeHandshake(&bufferConn{Buffer: &tooLong}, peerwire.KindHello, long)
 	good := say(func(*hello) {})
@@ -312,7 +312,7 @@ func TestHandshake_IdleConnectionsDoNotKeepPeersOut(t *testing.T) {
 	listeners := []net.Listener{listen(t), listen(t)}
 	addrs := map[replica.NodeID]string{1: listeners[0].Addr().String(), 2: listeners[1].Addr().String()}
 	called := startNode(t, 2, listeners[1], map[replica.NodeID]string{1: addrs[1]}, func(o *Options) { o.HandshakeTimeout = time.Hour })
-	for range 2 * maxHandshakes {
+	for range 2 * maxConcurrentHandshakes {
 		conn, err := net.Dial("tcp", addrs[2])
 		if err != nil {
 			t.Fatal(err)
@@ -321,13 +321,13 @@ func TestHandshake_IdleConnectionsDoNotKeepPeersOut(t *testing.T) {
 	}
 	await.True(t, "connections are refused", func() bool {
 		_, refused := called.Stats()
-		return refused >= maxHandshakes
+		return refused >= maxConcurrentHandshakes
 	})
 	caller := startNode(t, 1, listeners[0], map[replica.NodeID]string{2: addrs[2]}, shortTimeouts)
 	waitConnected(t, []*node{caller, called})
 	n := strings.Count(called.logs.String(), "was refused")
 	if most := 1 + int(time.Since(began)/refusalLogEvery); n > most {
-		t.Errorf("%d lines were logged for %d strangers", n, 2*maxHandshakes)
+		t.Errorf("%d lines were logged for %d strangers", n, 2*maxConcurrentHandshakes)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestHandshake_ConnectionFloodDoesNotEvictPeers(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	elsewhere := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	for range 3 * maxHandshakes {
+	for range 3 * maxConcurrentHandshakes {
 		stranger, err := elsewhere.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
@@ -351,7 +351,7 @@ func TestHandshake_ConnectionFloodDoesNotEvictPeers(t *testing.T) {
 	}
 	await.True(t, "connections are refused", func() bool {
 		_, refused := nodes[1].Stats()
-		return refused >= 2*maxHandshakes
+		return refused >= 2*maxConcurrentHandshakes
 	})
 	if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Bulk); err != nil {
 		t.Errorf("the peer was pushed out: %v", err)
@@ -425,14 +425,14 @@ func FuzzHandshake(f *testing.F) {
 	var b bytes.Buffer
 	h := hello{minVersion: 4, maxVersion: 4, from: 1, to: 2}
 	h.encode()
-	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.raw)
+	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.encoded)
 	f.Add(b.Bytes())
 	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindProof, make([]byte, proofLen))
 	f.Add(b.Bytes())
 	h.clientAddrs = map[replica.NodeID]string{1: "mq1:7188", 2: "mq2:7188"}
 	h.encode()
 	var longer bytes.Buffer
-	_ = writeHandshake(&bufferConn{Buffer: &longer}, peerwire.KindHello, h.raw)
+	_ = writeHandshake(&bufferConn{Buffer: &longer}, peerwire.KindHello, h.encoded)
 	f.Add(longer.Bytes())
 	f.Add([]byte{})
 	tr, err := New(Options{

@@ -25,44 +25,44 @@ import (
 // until it ends, and repeats.
 type link struct {
 	t              *Transport
-	id             replica.NodeID
+	peerID         replica.NodeID
 	lane           peerwire.Lane
 	queue          *sendQueue
-	budget         *receiveBudget
+	receiveBudget  *receiveBudget
 	stats          linkStats
 	connectedLanes *laneCounter // shared by all lanes to the peer
 
-	loggedAddrMismatch string // the difference that warnOnClientAddrMismatch last found
-	dialWithTLS        bool   // whether the next dial uses TLS
-	tlsHangUps         int    // consecutive dials that the peer ended during the TLS handshake
+	loggedAddrMismatch    string // the difference that warnOnClientAddrMismatch last found
+	dialWithTLS           bool   // whether the next dial uses TLS
+	consecutiveTLSHangUps int    // consecutive dials that the peer ended during the TLS handshake
 
-	// incoming holds the newest connection from the peer, if the peer is the dialer.
-	incoming chan *authenticatedConn
+	// incomingConns holds the newest connection from the peer, if the peer is the dialer.
+	incomingConns chan *authenticatedConn
 
-	mu          sync.Mutex
-	current     *session // nil without a connection
-	lastDialErr error    // why the last dial failed; nil once connected
+	mu             sync.Mutex
+	currentSession *session // nil without a connection
+	lastDialErr    error    // why the last dial failed; nil once connected
 }
 
 // linkStats are counted by the lane's goroutines and read by any.
 type linkStats struct {
-	sent, received      atomic.Uint64
-	framesOut, framesIn atomic.Uint64
-	refused, connects   atomic.Uint64
-	roundTrip           atomic.Int64
-	version             atomic.Uint32 // 0 without a connection
+	sentBytes, receivedBytes    atomic.Uint64
+	framesOut, framesIn         atomic.Uint64
+	refusedFrames, connectCount atomic.Uint64
+	roundTripNanos              atomic.Int64
+	protocolVersion             atomic.Uint32 // 0 without a connection
 }
 
 func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, h *laneCounter) *link {
 	limit := [peerwire.Lanes]int64{peerwire.Control: controlQueueBytes, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue}[lane]
 	return &link{
-		t: t, id: id, lane: lane, queue: newSendQueue(limit), budget: newReceiveBudget(t.opt.Unreleased),
-		incoming: make(chan *authenticatedConn, 1), connectedLanes: h, dialWithTLS: t.opt.TLS,
+		t: t, peerID: id, lane: lane, queue: newSendQueue(limit), receiveBudget: newReceiveBudget(t.opt.Unreleased),
+		incomingConns: make(chan *authenticatedConn, 1), connectedLanes: h, dialWithTLS: t.opt.TLS,
 	}
 }
 
 // isDialer reports whether this node dials the peer, which the one with the lower id does.
-func (l *link) isDialer() bool { return l.t.opt.Self < l.id }
+func (l *link) isDialer() bool { return l.t.opt.Self < l.peerID }
 
 // run keeps the lane connected until ctx ends.
 func (l *link) run(ctx context.Context) {
@@ -87,7 +87,7 @@ func (l *link) run(ctx context.Context) {
 			if text := errorWithoutAddrs(err); text != last && l.lane == peerwire.Control { // warn for one lane only
 				last, level = text, slog.LevelWarn
 			}
-			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.nodeName(l.id), "lane", l.lane.String(),
+			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(),
 				"addr", l.addr(), "error", err)
 			l.t.sleep(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
@@ -134,15 +134,15 @@ var errNoTLS = errors.New("the other node keeps closing the connection: check th
 	"a node of an older version does not speak TLS, which peer_tls requires")
 
 func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
-	hangUps := l.tlsHangUps
-	l.tlsHangUps = 0 // any other outcome ends the series
+	hangUps := l.consecutiveTLSHangUps
+	l.consecutiveTLSHangUps = 0 // any other outcome ends the series
 	conn, err := l.t.opt.Dial(ctx, l.addr())
 	if err != nil {
 		return nil, err
 	}
 	c, err := l.t.runHandshake(conn, func() (*authenticatedConn, error) {
 		if !l.dialWithTLS {
-			return l.t.dialHandshake(conn, l.id, l.lane)
+			return l.t.dialHandshake(conn, l.peerID, l.lane)
 		}
 		c, err := l.t.newEncryptedConn(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
@@ -150,13 +150,13 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
 				return nil, err
 			}
-			l.tlsHangUps = hangUps + 1
-			if l.tlsHangUps < tlsHangUpsBeforeHint {
+			l.consecutiveTLSHangUps = hangUps + 1
+			if l.consecutiveTLSHangUps < tlsHangUpsBeforeHint {
 				return nil, errPeerClosed
 			}
 			return nil, errNoTLS
 		}
-		return l.t.dialHandshake(c, l.id, l.lane)
+		return l.t.dialHandshake(c, l.peerID, l.lane)
 	})
 	if err != nil {
 		_ = conn.Close() // the handshake's error is the one to report
@@ -168,94 +168,94 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 // awaitIncoming waits for the peer to make a connection.
 func (l *link) awaitIncoming(ctx context.Context) (*authenticatedConn, error) {
 	select {
-	case c := <-l.incoming:
+	case c := <-l.incomingConns:
 		return c, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// errReplaced ends a connection that the peer has abandoned for a new one.
-var errReplaced = errors.New("the other node has made a new connection")
+// errConnReplaced ends a connection that the peer has abandoned for a new one.
+var errConnReplaced = errors.New("the other node has made a new connection")
 
 // offerIncoming passes a connection from the peer to the link, and closes any older one. Holding l.mu keeps the link
 // from making c current before the older one is closed.
 func (l *link) offerIncoming(c *authenticatedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.current != nil {
-		l.current.close(errReplaced)
+	if l.currentSession != nil {
+		l.currentSession.close(errConnReplaced)
 	}
 	select {
-	case old := <-l.incoming:
+	case old := <-l.incomingConns:
 		_ = old.conn.Close() // never served
 	default:
 	}
-	l.incoming <- c // cannot block: only this function sends, under l.mu
+	l.incomingConns <- c // cannot block: only this function sends, under l.mu
 }
 
 // serve makes c the link's current connection, and returns when it has ended.
 func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 	setSocketOptions(c.conn)
 	s := newSession(l, c)
-	l.budget.setClosed(false)
+	l.receiveBudget.setClosed(false)
 	l.mu.Lock()
-	l.current, l.lastDialErr = s, nil
+	l.currentSession, l.lastDialErr = s, nil
 	l.mu.Unlock()
 	stop := context.AfterFunc(ctx, func() { s.close(errClosed) })
 	defer stop()
 
-	l.stats.connects.Add(1)
-	l.stats.version.Store(uint32(c.peer.Version))
+	l.stats.connectCount.Add(1)
+	l.stats.protocolVersion.Store(uint32(c.peer.Version))
 	l.queue.start(c.peer.Version, newDirectWriter(s))
 	l.connectedLanes.laneUp(l, &c.peer)
 	if l.lane == peerwire.Control { // every lane carries the same addresses
 		l.warnOnClientAddrMismatch(c.clientAddrs)
 	}
 	h := l.t.opt.Handler
-	h.Connected(l.id, l.lane, c.peer)
+	h.Connected(l.peerID, l.lane, c.peer)
 	err := classifyConnError(s.run())
 	l.queue.stop()
-	l.stats.version.Store(0)
+	l.stats.protocolVersion.Store(0)
 	l.mu.Lock()
-	l.current = nil
+	l.currentSession = nil
 	l.mu.Unlock()
-	h.Disconnected(l.id, l.lane, err)
+	h.Disconnected(l.peerID, l.lane, err)
 	l.connectedLanes.laneDown(l, err)
 }
 
 // laneCounter counts a peer's connected lanes, so that its arrival and departure are logged once, not for each lane.
 type laneCounter struct {
-	mu        sync.Mutex
-	connected peerwire.Lane
+	mu                 sync.Mutex
+	connectedLaneCount peerwire.Lane
 }
 
 func (h *laneCounter) laneUp(l *link, p *Peer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.connected++
-	l.t.log.Debug("a lane is connected", "peer", l.t.nodeName(l.id), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
-	if h.connected == peerwire.Lanes {
-		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.nodeName(l.id), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
+	h.connectedLaneCount++
+	l.t.log.Debug("a lane is connected", "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
+	if h.connectedLaneCount == peerwire.Lanes {
+		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.nodeName(l.peerID), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
 	}
 }
 
 func (h *laneCounter) laneDown(l *link, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	l.t.log.Debug("a lane's connection ended", "peer", l.t.nodeName(l.id), "lane", l.lane.String(), "error", err)
-	if h.connected == peerwire.Lanes && !errors.Is(err, errClosed) {
-		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.nodeName(l.id), "addr", l.addr(), "error", err)
+	l.t.log.Debug("a lane's connection ended", "peer", l.t.nodeName(l.peerID), "lane", l.lane.String(), "error", err)
+	if h.connectedLaneCount == peerwire.Lanes && !errors.Is(err, errClosed) {
+		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.nodeName(l.peerID), "addr", l.addr(), "error", err)
 	}
-	h.connected--
+	h.connectedLaneCount--
 }
 
 // closeSession closes the current connection, if any. The link then reconnects.
 func (l *link) closeSession(reason error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.current != nil {
-		l.current.close(reason)
+	if l.currentSession != nil {
+		l.currentSession.close(reason)
 	}
 }
 

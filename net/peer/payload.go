@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	minPayloadShift = 12 // 4 KiB
-	maxPayloadShift = 25 // 32 MiB, more than a frame's body
-	payloadClasses  = maxPayloadShift - minPayloadShift + 1
+	minPayloadSizeLog2    = 12 // 4 KiB
+	maxPayloadSizeLog2    = 25 // 32 MiB, more than a frame's body
+	payloadSizeClassCount = maxPayloadSizeLog2 - minPayloadSizeLog2 + 1
 
 	// maxPooledBytes bounds the bytes of buffers that are kept for reuse.
 	maxPooledBytes = 32 << 20
@@ -40,19 +40,19 @@ func (p *Payload) Release() {
 type payloadPool struct {
 	mu          sync.Mutex
 	pooledBytes int64
-	free        [payloadClasses][]*Payload
+	free        [payloadSizeClassCount][]*Payload
 }
 
-func payloadClass(n int) int {
-	if n <= 1<<minPayloadShift {
+func payloadSizeClass(n int) int {
+	if n <= 1<<minPayloadSizeLog2 {
 		return 0
 	}
-	return bits.Len(uint(n-1)) - minPayloadShift
+	return bits.Len(uint(n-1)) - minPayloadSizeLog2
 }
 
 // get returns a payload with a buffer of n bytes or more; n is at most 32 MiB.
 func (pp *payloadPool) get(n int) *Payload {
-	class := payloadClass(n)
+	class := payloadSizeClass(n)
 	pp.mu.Lock()
 	if list := pp.free[class]; len(list) > 0 {
 		p := list[len(list)-1]
@@ -63,7 +63,7 @@ func (pp *payloadPool) get(n int) *Payload {
 		return p
 	}
 	pp.mu.Unlock()
-	return &Payload{pool: pp, buf: make([]byte, 1<<(minPayloadShift+class))}
+	return &Payload{pool: pp, buf: make([]byte, 1<<(minPayloadSizeLog2+class))}
 }
 
 // grow exchanges p, which is full, for a payload with a buffer of n bytes or more and the same content.
@@ -82,23 +82,23 @@ func (pp *payloadPool) put(p *Payload) {
 	if pp.pooledBytes+int64(len(p.buf)) > maxPooledBytes {
 		return
 	}
-	class := payloadClass(len(p.buf))
+	class := payloadSizeClass(len(p.buf))
 	pp.free[class] = append(pp.free[class], p)
 	pp.pooledBytes += int64(len(p.buf))
 }
 
 // receiveBudget bounds the bytes that a lane's handler has not released.
 type receiveBudget struct {
-	mu        sync.Mutex
-	wake      sync.Cond
-	limit     int64
-	usedBytes int64
-	closed    bool
+	mu         sync.Mutex
+	spaceFreed sync.Cond
+	limitBytes int64
+	usedBytes  int64
+	closed     bool
 }
 
 func newReceiveBudget(limit int64) *receiveBudget {
-	b := &receiveBudget{limit: limit}
-	b.wake.L = &b.mu
+	b := &receiveBudget{limitBytes: limit}
+	b.spaceFreed.L = &b.mu
 	return b
 }
 
@@ -107,8 +107,8 @@ func newReceiveBudget(limit int64) *receiveBudget {
 func (b *receiveBudget) acquire(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for !b.closed && b.usedBytes > 0 && b.usedBytes+n > b.limit {
-		b.wake.Wait()
+	for !b.closed && b.usedBytes > 0 && b.usedBytes+n > b.limitBytes {
+		b.spaceFreed.Wait()
 	}
 	if b.closed {
 		return false
@@ -128,7 +128,7 @@ func (b *receiveBudget) release(n int64) {
 	b.mu.Lock()
 	b.usedBytes -= n
 	b.mu.Unlock()
-	b.wake.Broadcast()
+	b.spaceFreed.Broadcast()
 }
 
 // setClosed closes or reopens the budget. Closing makes waiting calls of acquire fail. Charges remain either way.
@@ -136,5 +136,5 @@ func (b *receiveBudget) setClosed(closed bool) {
 	b.mu.Lock()
 	b.closed = closed
 	b.mu.Unlock()
-	b.wake.Broadcast()
+	b.spaceFreed.Broadcast()
 }

@@ -12,19 +12,19 @@ const frameHeadBytes = peerwire.HeaderLen + 48
 
 // outFrame is a frame on its way to a peer.
 type outFrame struct {
-	head     [frameHeadBytes]byte // the header and the start of the body
-	headLen  int
-	bodyTail []byte            // the rest of the body
-	owner    peerwire.Releaser // owner of bodyTail; nil if it needs no release
+	head          [frameHeadBytes]byte // the header and the start of the body
+	headLen       int
+	bodyTail      []byte            // the rest of the body
+	bodyTailOwner peerwire.Releaser // owner of bodyTail; nil if it needs no release
 }
 
-func (f *outFrame) bytes() int64 { return int64(f.headLen + len(f.bodyTail)) }
+func (f *outFrame) sizeBytes() int64 { return int64(f.headLen + len(f.bodyTail)) }
 
 func (f *outFrame) release() {
-	if f.owner != nil {
-		f.owner.Release()
+	if f.bodyTailOwner != nil {
+		f.bodyTailOwner.Release()
 	}
-	f.bodyTail, f.owner = nil, nil
+	f.bodyTail, f.bodyTailOwner = nil, nil
 }
 
 // kind returns the frame's kind.
@@ -34,38 +34,38 @@ func (f *outFrame) kind() peerwire.Kind { return peerwire.Kind(f.head[2]) }
 // fixed, must already be in head.
 func (f *outFrame) setHeaderAndBody(version uint8, k peerwire.Kind, fixed int, rest []byte, owner peerwire.Releaser) {
 	peerwire.PutHeader(f.head[:], &peerwire.Header{Version: version, Kind: k, Len: fixed + len(rest)})
-	f.headLen, f.bodyTail, f.owner = peerwire.HeaderLen+fixed, rest, owner
+	f.headLen, f.bodyTail, f.bodyTailOwner = peerwire.HeaderLen+fixed, rest, owner
 }
 
 // sendQueue holds the outgoing frames of one lane to a peer. Any goroutine may add frames. The session's writer sends
 // them, unless the sender writes a small one itself (direct.go). The queue refuses frames while there is no connection.
 type sendQueue struct {
-	wake  chan struct{} // signaled when the writer has work
-	limit int64
+	wakeWriter chan struct{} // signaled when the writer has work
+	limitBytes int64
 
-	mu      sync.Mutex
-	open    bool
-	version uint8
-	// writing gives one goroutine exclusive use of the connection for writing.
-	writing bool
-	direct  *directWriter // nil if the connection does not support direct writes
-	pending []outFrame
-	// bytes counts pending frames and those that are being written.
-	bytes            int64
+	mu              sync.Mutex
+	open            bool
+	protocolVersion uint8
+	// writeInProgress gives one goroutine exclusive use of the connection for writing.
+	writeInProgress bool
+	directWriter    *directWriter // nil if the connection does not support direct writes
+	pendingFrames   []outFrame
+	// unsentBytes counts pending frames and those that are being written.
+	unsentBytes      int64
 	hasRefusedFrames bool // a frame was refused, so Writable is due once the queue is half empty
 	// pendingFlushedAcks holds the newest FLUSHED of each log, which supersedes any older one.
 	pendingFlushedAcks []peerwire.Flushed
 	// The timestamps of the PING and PONG to send, or 0 for none.
-	pingTime, pongTime uint64
+	pendingPingTimestamp, pendingPongTimestamp uint64
 }
 
 func newSendQueue(limit int64) *sendQueue {
-	return &sendQueue{wake: make(chan struct{}, 1), limit: limit}
+	return &sendQueue{wakeWriter: make(chan struct{}, 1), limitBytes: limit}
 }
 
-func (q *sendQueue) signal() {
+func (q *sendQueue) signalWriter() {
 	select {
-	case q.wake <- struct{}{}:
+	case q.wakeWriter <- struct{}{}:
 	default:
 	}
 }
@@ -73,19 +73,19 @@ func (q *sendQueue) signal() {
 // start opens the queue for a connection that speaks version.
 func (q *sendQueue) start(version uint8, d *directWriter) {
 	q.mu.Lock()
-	q.open, q.version, q.direct, q.writing = true, version, d, false
+	q.open, q.protocolVersion, q.directWriter, q.writeInProgress = true, version, d, false
 	q.mu.Unlock()
 }
 
-// stop closes the queue and drops its pending frames. Frames that are being written stay in q.bytes until their writer
-// subtracts them.
+// stop closes the queue and drops its pending frames. Frames that are being written stay in q.unsentBytes until their
+// writer subtracts them.
 func (q *sendQueue) stop() {
 	q.mu.Lock()
-	dropped := q.pending
-	q.open, q.direct, q.hasRefusedFrames = false, nil, false
-	q.pending, q.pendingFlushedAcks, q.pingTime, q.pongTime = nil, q.pendingFlushedAcks[:0], 0, 0
+	dropped := q.pendingFrames
+	q.open, q.directWriter, q.hasRefusedFrames = false, nil, false
+	q.pendingFrames, q.pendingFlushedAcks, q.pendingPingTimestamp, q.pendingPongTimestamp = nil, q.pendingFlushedAcks[:0], 0, 0
 	for i := range dropped {
-		q.bytes -= dropped[i].bytes()
+		q.unsentBytes -= dropped[i].sizeBytes()
 	}
 	q.mu.Unlock()
 	for i := range dropped {
@@ -93,72 +93,72 @@ func (q *sendQueue) stop() {
 	}
 }
 
-// reserve appends a frame of n bytes and returns it with q.mu held; the caller fills it in and calls commit. If the
-// queue is closed or full, it returns nil with q.mu released.
-func (q *sendQueue) reserve(n int64) *outFrame {
+// lockAndReserveFrame appends a frame of n bytes and returns it with q.mu held; the caller fills it in and calls
+// sendReservedAndUnlock. If the queue is closed or full, it returns nil with q.mu released.
+func (q *sendQueue) lockAndReserveFrame(n int64) *outFrame {
 	q.mu.Lock()
-	return q.reserveLocked(n)
+	return q.reserveFrameLocked(n)
 }
 
-// reserveLocked is reserve for a caller that already holds the lock.
-func (q *sendQueue) reserveLocked(n int64) *outFrame {
-	if !q.open || len(q.pending) >= maxQueuedFrames || (q.bytes > 0 && q.bytes+n > q.limit) {
+// reserveFrameLocked is lockAndReserveFrame for a caller that already holds the lock.
+func (q *sendQueue) reserveFrameLocked(n int64) *outFrame {
+	if !q.open || len(q.pendingFrames) >= maxQueuedFrames || (q.unsentBytes > 0 && q.unsentBytes+n > q.limitBytes) {
 		q.hasRefusedFrames = q.open
 		q.mu.Unlock()
 		return nil
 	}
-	q.bytes += n
-	if len(q.pending) < cap(q.pending) {
-		q.pending = q.pending[:len(q.pending)+1]
+	q.unsentBytes += n
+	if len(q.pendingFrames) < cap(q.pendingFrames) {
+		q.pendingFrames = q.pendingFrames[:len(q.pendingFrames)+1]
 	} else {
-		q.pending = append(q.pending, outFrame{})
+		q.pendingFrames = append(q.pendingFrames, outFrame{})
 	}
-	return &q.pending[len(q.pending)-1]
+	return &q.pendingFrames[len(q.pendingFrames)-1]
 }
 
-// commit releases q.mu, and either writes the new frame directly or wakes the writer.
-func (q *sendQueue) commit() {
+// sendReservedAndUnlock releases q.mu, and either writes the new frame directly or wakes the writer.
+func (q *sendQueue) sendReservedAndUnlock() {
 	if !q.writeDirectly() {
 		q.mu.Unlock()
-		q.signal()
+		q.signalWriter()
 	}
 }
 
 // put queues a frame that consists of a copy of body, followed by rest.
 func (q *sendQueue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Releaser) bool {
-	f := q.reserve(int64(peerwire.HeaderLen + len(body) + len(rest)))
+	f := q.lockAndReserveFrame(int64(peerwire.HeaderLen + len(body) + len(rest)))
 	if f == nil {
 		return false
 	}
 	copy(f.head[peerwire.HeaderLen:], body)
-	f.setHeaderAndBody(q.version, k, len(body), rest, owner)
-	q.commit()
+	f.setHeaderAndBody(q.protocolVersion, k, len(body), rest, owner)
+	q.sendReservedAndUnlock()
 	return true
 }
 
 // putMessage queues a MESSAGE, encoded for the connection's version.
 func (q *sendQueue) putMessage(m *replica.Message) bool {
-	f := q.reserve(peerwire.HeaderLen)
+	f := q.lockAndReserveFrame(peerwire.HeaderLen)
 	if f == nil {
 		return false
 	}
-	body := peerwire.AppendMessage(nil, q.version, m)
-	q.bytes += int64(len(body))
-	f.setHeaderAndBody(q.version, peerwire.KindMessage, 0, body, nil)
-	q.commit()
+	body := peerwire.AppendMessage(nil, q.protocolVersion, m)
+	q.unsentBytes += int64(len(body))
+	f.setHeaderAndBody(q.protocolVersion, peerwire.KindMessage, 0, body, nil)
+	q.sendReservedAndUnlock()
 	return true
 }
 
 // putIfSupported queues a frame unless the connection's version is older than since. body must not change afterwards.
 func (q *sendQueue) putIfSupported(since uint8, k peerwire.Kind, body []byte) {
 	q.mu.Lock()
-	if q.version < since {
+	if q.protocolVersion < since {
 		q.mu.Unlock()
 		return
 	}
-	if f := q.reserveLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
-		f.setHeaderAndBody(q.version, k, 0, body, nil)
-		q.commit()
+	if f := q.reserveFrameLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
+		f.setHeaderAndBody(q.protocolVersion, k, 0, body, nil)
+		q.sendReservedAndUnlock()
 	}
 }
 
@@ -179,13 +179,13 @@ func (q *sendQueue) putFlushedAck(f *peerwire.Flushed) bool {
 	if !found {
 		q.pendingFlushedAcks = append(q.pendingFlushedAcks, *f)
 	}
-	q.commit()
+	q.sendReservedAndUnlock()
 	return true
 }
 
 // putPing and putPong queue those frames; neither value is ever 0.
-func (q *sendQueue) putPing(now uint64)  { q.putTimestamp(&q.pingTime, now) }
-func (q *sendQueue) putPong(sent uint64) { q.putTimestamp(&q.pongTime, sent) }
+func (q *sendQueue) putPing(now uint64)  { q.putTimestamp(&q.pendingPingTimestamp, now) }
+func (q *sendQueue) putPong(sent uint64) { q.putTimestamp(&q.pendingPongTimestamp, sent) }
 
 func (q *sendQueue) putTimestamp(field *uint64, v uint64) {
 	q.mu.Lock()
@@ -193,17 +193,17 @@ func (q *sendQueue) putTimestamp(field *uint64, v uint64) {
 		*field = v
 	}
 	q.mu.Unlock()
-	q.signal()
+	q.signalWriter()
 }
 
 // writeBatch holds the frames that the writer has taken from the queue.
 type writeBatch struct {
-	hasPartialWrite bool       // a frame was written in part; see directWriter
-	unwritten       []byte     // the remainder of that frame
-	controlFrames   []outFrame // PING, PONG and FLUSHED
-	frames          []outFrame // all other frames
-	// writable is set if the queue has space again after it refused frames.
-	writable bool
+	hasPartialWrite  bool       // a frame was written in part; see directWriter
+	partialFrameRest []byte     // the remainder of that frame
+	controlFrames    []outFrame // PING, PONG and FLUSHED
+	frames           []outFrame // all other frames
+	// queueWritableAgain is set if the queue has space again after it refused frames.
+	queueWritableAgain bool
 }
 
 func (b *writeBatch) empty() bool {
@@ -212,7 +212,7 @@ func (b *writeBatch) empty() bool {
 
 // hasWork reports whether the writer has something to do.
 func (q *sendQueue) hasWork() bool {
-	return len(q.pending)+len(q.pendingFlushedAcks) > 0 || q.pingTime+q.pongTime > 0 || q.hasRefusedFrames || (q.direct != nil && q.direct.hasPartialWrite)
+	return len(q.pendingFrames)+len(q.pendingFlushedAcks) > 0 || q.pendingPingTimestamp+q.pendingPongTimestamp > 0 || q.hasRefusedFrames || (q.directWriter != nil && q.directWriter.hasPartialWrite)
 }
 
 // takeBatch moves everything queued into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch
@@ -220,29 +220,29 @@ func (q *sendQueue) hasWork() bool {
 func (q *sendQueue) takeBatch(b *writeBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	b.hasPartialWrite, b.unwritten, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
-	b.writable = q.hasRefusedFrames && q.bytes <= q.limit/2
-	if b.writable {
+	b.hasPartialWrite, b.partialFrameRest, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
+	b.queueWritableAgain = q.hasRefusedFrames && q.unsentBytes <= q.limitBytes/2
+	if b.queueWritableAgain {
 		q.hasRefusedFrames = false
 	}
-	if q.writing {
+	if q.writeInProgress {
 		return // a direct write is in progress, and wakes the writer when it ends
 	}
-	if q.direct != nil {
-		b.hasPartialWrite, b.unwritten = q.direct.hasPartialWrite, q.direct.unwritten
+	if q.directWriter != nil {
+		b.hasPartialWrite, b.partialFrameRest = q.directWriter.hasPartialWrite, q.directWriter.unwritten
 	}
-	b.frames, q.pending = q.pending, b.frames
-	if q.pongTime > 0 {
-		setTimestampFrame(b.addControlFrame(), q.version, peerwire.KindPong, q.pongTime)
+	b.frames, q.pendingFrames = q.pendingFrames, b.frames
+	if q.pendingPongTimestamp > 0 {
+		setTimestampFrame(b.addControlFrame(), q.protocolVersion, peerwire.KindPong, q.pendingPongTimestamp)
 	}
-	if q.pingTime > 0 {
-		setTimestampFrame(b.addControlFrame(), q.version, peerwire.KindPing, q.pingTime)
+	if q.pendingPingTimestamp > 0 {
+		setTimestampFrame(b.addControlFrame(), q.protocolVersion, peerwire.KindPing, q.pendingPingTimestamp)
 	}
 	for i := range q.pendingFlushedAcks {
-		b.addControlFrame().setFlushed(q.version, &q.pendingFlushedAcks[i])
+		b.addControlFrame().setFlushedAck(q.protocolVersion, &q.pendingFlushedAcks[i])
 	}
-	q.pendingFlushedAcks, q.pingTime, q.pongTime = q.pendingFlushedAcks[:0], 0, 0
-	q.writing = !b.empty()
+	q.pendingFlushedAcks, q.pendingPingTimestamp, q.pendingPongTimestamp = q.pendingFlushedAcks[:0], 0, 0
+	q.writeInProgress = !b.empty()
 }
 
 func (b *writeBatch) addControlFrame() *outFrame {
@@ -250,7 +250,7 @@ func (b *writeBatch) addControlFrame() *outFrame {
 	return &b.controlFrames[len(b.controlFrames)-1]
 }
 
-func (f *outFrame) setFlushed(version uint8, flushed *peerwire.Flushed) {
+func (f *outFrame) setFlushedAck(version uint8, flushed *peerwire.Flushed) {
 	peerwire.PutFlushed(f.head[peerwire.HeaderLen:], flushed)
 	f.setHeaderAndBody(version, peerwire.KindFlushed, peerwire.FlushedLen, nil, nil)
 }
@@ -259,10 +259,10 @@ func (f *outFrame) setFlushed(version uint8, flushed *peerwire.Flushed) {
 func (q *sendQueue) finishBatch(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.bytes -= n
-	q.writing = false
-	if q.direct != nil {
-		q.direct.hasPartialWrite, q.direct.unwritten = false, nil
+	q.unsentBytes -= n
+	q.writeInProgress = false
+	if q.directWriter != nil {
+		q.directWriter.hasPartialWrite, q.directWriter.unwritten = false, nil
 	}
 }
 
@@ -270,5 +270,5 @@ func (q *sendQueue) finishBatch(n int64) {
 func (q *sendQueue) queuedBytes() int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.bytes
+	return q.unsentBytes
 }

@@ -19,8 +19,9 @@ const (
 	// readBufferBytes is the size of a connection's read buffer. Larger bodies are read directly into their own
 	// buffers.
 	readBufferBytes = 64 << 10
-	// initialBodyBytes bounds what is allocated for a body before it arrives. The buffer doubles each time it fills.
-	initialBodyBytes = 1 << 20
+	// maxInitialBodyAllocBytes bounds what is allocated for a body before it arrives. The buffer doubles each time it
+	// fills.
+	maxInitialBodyAllocBytes = 1 << 20
 	// minCompressBytes is the smallest body in bytes that the bulk lane tries to compress.
 	minCompressBytes = 4 << 10
 	pingLen          = 8
@@ -40,27 +41,27 @@ type session struct {
 	checksums struct{ out, in peerwire.Hasher }
 	done      chan struct{} // closed with the connection
 
-	status atomic.Pointer[peerwire.Status] // the peer's latest report
-	calls  callTable
+	peerStatus atomic.Pointer[peerwire.Status] // the peer's latest report
+	calls      callTable
 
 	closing     atomic.Bool
 	closeReason error // why it was closed; set before done is closed
 
 	// Owned by the reader.
-	buf                []byte
+	readBuf            []byte
 	readStart, readEnd int
-	append             peerwire.Append
-	flushed            peerwire.Flushed
-	reject             peerwire.Reject
+	decodedAppend      peerwire.Append
+	decodedFlushed     peerwire.Flushed
+	decodedReject      peerwire.Reject
 
 	// Owned by the writer.
-	batch                    writeBatch
-	iov, unwritten           net.Buffers
-	uncompressed, compressed []byte // a body before and after its compression
+	batch                            writeBatch
+	iov, unwrittenIov                net.Buffers
+	uncompressedBody, compressedBody []byte // a body before and after its compression
 }
 
 func newSession(l *link, c *authenticatedConn) *session {
-	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), buf: make([]byte, readBufferBytes)}
+	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), readBuf: make([]byte, readBufferBytes)}
 	s.checksums.out.Seed(c.checksumSeeds.out)
 	s.checksums.in.Seed(c.checksumSeeds.in)
 	return s
@@ -73,7 +74,7 @@ func (s *session) close(reason error) {
 	}
 	s.closeReason = reason
 	_ = s.conn.Close()
-	s.link.budget.setClosed(true)
+	s.link.receiveBudget.setClosed(true)
 	close(s.done) // last, because it lets the link's next connection begin
 }
 
@@ -96,11 +97,11 @@ func (s *session) fillReadBuffer(n int) error {
 		return nil
 	}
 	if s.readStart > 0 {
-		copy(s.buf, s.buf[s.readStart:s.readEnd])
+		copy(s.readBuf, s.readBuf[s.readStart:s.readEnd])
 		s.readStart, s.readEnd = 0, s.readEnd-s.readStart
 	}
 	for s.readEnd < n {
-		got, err := s.read(s.buf[s.readEnd:])
+		got, err := s.read(s.readBuf[s.readEnd:])
 		s.readEnd += got
 		if err != nil && s.readEnd < n {
 			return err
@@ -122,7 +123,7 @@ func (s *session) read(b []byte) (int, error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errIdle
 	}
-	s.link.stats.received.Add(uint64(n))
+	s.link.stats.receivedBytes.Add(uint64(n))
 	return n, err
 }
 
@@ -139,7 +140,7 @@ func (s *session) readLoop() error {
 		if err := s.fillReadBuffer(peerwire.HeaderLen); err != nil {
 			return err
 		}
-		head := s.buf[s.readStart : s.readStart+peerwire.HeaderLen]
+		head := s.readBuf[s.readStart : s.readStart+peerwire.HeaderLen]
 		h, err := peerwire.ParseHeader(head)
 		switch {
 		case err != nil:
@@ -151,7 +152,7 @@ func (s *session) readLoop() error {
 		case h.Flags&peerwire.FlagS2 != 0 && s.link.lane != peerwire.Bulk:
 			return fmt.Errorf("%v is compressed, which this lane does not allow", h.Kind)
 		}
-		if peerwire.HasPayload(h.Kind) || h.Flags&peerwire.FlagS2 != 0 || peerwire.HeaderLen+h.Len > len(s.buf) {
+		if peerwire.HasPayload(h.Kind) || h.Flags&peerwire.FlagS2 != 0 || peerwire.HeaderLen+h.Len > len(s.readBuf) {
 			err = s.readIntoPayload(&h)
 		} else {
 			err = s.readInPlace(&h)
@@ -169,7 +170,7 @@ func (s *session) readInPlace(h *peerwire.Header) error {
 	if err := s.fillReadBuffer(size); err != nil {
 		return err
 	}
-	frame := s.buf[s.readStart : s.readStart+size]
+	frame := s.readBuf[s.readStart : s.readStart+size]
 	s.readStart += size
 	if s.checksums.in.Sum(frame, frame[peerwire.HeaderLen:], nil) != h.Sum {
 		return fmt.Errorf("%v: %w", h.Kind, peerwire.ErrChecksum)
@@ -201,12 +202,12 @@ func (s *session) readIntoPayload(h *peerwire.Header) error {
 // allocPayload charges the budget for a body of n bytes, waiting if necessary, and returns a buffer for at least its
 // first min(n, first) bytes.
 func (s *session) allocPayload(n, first int) (*Payload, error) {
-	charge := max(int64(n), 1<<minPayloadShift) // at least the size of the smallest buffer
-	if !s.link.budget.acquire(charge) {
+	charge := max(int64(n), 1<<minPayloadSizeLog2) // at least the size of the smallest buffer
+	if !s.link.receiveBudget.acquire(charge) {
 		return nil, errClosed
 	}
-	p := s.link.t.payloads.get(min(n, first))
-	p.budget, p.chargedBytes = s.link.budget, charge
+	p := s.link.t.payloadPool.get(min(n, first))
+	p.budget, p.chargedBytes = s.link.receiveBudget, charge
 	return p, nil
 }
 
@@ -218,17 +219,17 @@ func (p *Payload) discard() {
 
 // readBody reads a body into a payload's buffer and checks it.
 func (s *session) readBody(h *peerwire.Header) (*Payload, error) {
-	head := [peerwire.HeaderLen]byte(s.buf[s.readStart:])
+	head := [peerwire.HeaderLen]byte(s.readBuf[s.readStart:])
 	s.readStart += peerwire.HeaderLen
-	p, err := s.allocPayload(h.Len, initialBodyBytes)
+	p, err := s.allocPayload(h.Len, maxInitialBodyAllocBytes)
 	if err != nil {
 		return nil, err
 	}
-	n := copy(p.buf[:min(h.Len, len(p.buf))], s.buf[s.readStart:s.readEnd])
+	n := copy(p.buf[:min(h.Len, len(p.buf))], s.readBuf[s.readStart:s.readEnd])
 	s.readStart += n
 	for n < h.Len {
 		if n == len(p.buf) {
-			p = s.link.t.payloads.grow(p, min(h.Len, 2*n))
+			p = s.link.t.payloadPool.grow(p, min(h.Len, 2*n))
 		}
 		got, err := s.read(p.buf[n:min(h.Len, len(p.buf))])
 		n += got
@@ -255,9 +256,9 @@ func (s *session) decompress(compressed *Payload, body []byte) (*Payload, []byte
 		return nil, nil, fmt.Errorf("a compressed frame: %w: %d bytes", peerwire.ErrLen, n)
 	}
 	// The compressed body is still charged, so waiting for the budget here could deadlock.
-	s.link.budget.forceAcquire(int64(n))
-	p := s.link.t.payloads.get(n)
-	p.budget, p.chargedBytes = s.link.budget, int64(n)
+	s.link.receiveBudget.forceAcquire(int64(n))
+	p := s.link.t.payloadPool.get(n)
+	p.budget, p.chargedBytes = s.link.receiveBudget, int64(n)
 	plain, err := s2.Decode(p.buf[:n], body)
 	if err != nil {
 		p.discard()
@@ -268,7 +269,7 @@ func (s *session) decompress(compressed *Payload, body []byte) (*Payload, []byte
 
 // dispatch decodes a frame and handles it, or passes it to the handler. If p is not nil, it owns body.
 func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
-	h, from := s.link.t.opt.Handler, s.link.id
+	h, from := s.link.t.opt.Handler, s.link.peerID
 	switch k {
 	case peerwire.KindPing, peerwire.KindPong:
 		if len(body) != pingLen {
@@ -286,29 +287,29 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 		if err != nil {
 			return err
 		}
-		s.status.Store(status)
+		s.peerStatus.Store(status)
 	case peerwire.KindClock:
 		return s.receiveClock(body)
 	case peerwire.KindCall, peerwire.KindReply:
 		return s.receiveCall(k, body)
 	case peerwire.KindAppend:
-		data, err := peerwire.DecodeAppend(body, &s.append)
+		data, err := peerwire.DecodeAppend(body, &s.decodedAppend)
 		if err != nil {
 			p.discard()
 			return err
 		}
 		p.data = data
-		h.Append(from, &s.append, p)
+		h.Append(from, &s.decodedAppend, p)
 	case peerwire.KindFlushed:
-		if err := peerwire.DecodeFlushed(body, &s.flushed); err != nil {
+		if err := peerwire.DecodeFlushed(body, &s.decodedFlushed); err != nil {
 			return err
 		}
-		h.Flushed(from, &s.flushed)
+		h.Flushed(from, &s.decodedFlushed)
 	case peerwire.KindReject:
-		if err := peerwire.DecodeReject(body, &s.reject); err != nil {
+		if err := peerwire.DecodeReject(body, &s.decodedReject); err != nil {
 			return err
 		}
-		h.Reject(from, &s.reject)
+		h.Reject(from, &s.decodedReject)
 	default:
 		f, data, err := peerwire.DecodeBulk(k, body)
 		if err != nil {
@@ -334,7 +335,7 @@ func (s *session) handlePingOrPong(k peerwire.Kind, sent uint64) {
 		return
 	}
 	if took := int64(s.link.t.uptime()) - int64(sent); took > 0 {
-		s.link.stats.roundTrip.Store(took)
+		s.link.stats.roundTripNanos.Store(took)
 	}
 }
 
@@ -345,17 +346,17 @@ func (s *session) writeLoop() error {
 	q := s.link.queue
 	for {
 		q.takeBatch(&s.batch)
-		if s.batch.writable {
-			s.link.t.opt.Handler.Writable(s.link.id, s.link.lane)
+		if s.batch.queueWritableAgain {
+			s.link.t.opt.Handler.Writable(s.link.peerID, s.link.lane)
 		}
 		if !s.batch.empty() {
-			if err := s.write(); err != nil {
+			if err := s.writeCurrentBatch(); err != nil {
 				return err
 			}
 			continue
 		}
 		select {
-		case <-q.wake:
+		case <-q.wakeWriter:
 		case <-s.done:
 			return nil
 		case <-ticker.C:
@@ -364,24 +365,24 @@ func (s *session) writeLoop() error {
 	}
 }
 
-// write writes the frames that were taken from the queue and releases them, whether or not it succeeds.
-func (s *session) write() error {
+// writeCurrentBatch writes the frames that were taken from the queue and releases them, whether or not it succeeds.
+func (s *session) writeCurrentBatch() error {
 	b := &s.batch
-	if len(b.unwritten) > 0 {
-		s.iov = append(s.iov, b.unwritten)
+	if len(b.partialFrameRest) > 0 {
+		s.iov = append(s.iov, b.partialFrameRest)
 	}
 	for i := range b.controlFrames {
-		s.encode(&b.controlFrames[i])
+		s.encodeIntoIov(&b.controlFrames[i])
 	}
 	var taken int64
 	err := error(nil)
 	for i := range b.frames {
 		f := &b.frames[i]
-		taken += f.bytes()
+		taken += f.sizeBytes()
 		if err != nil {
 			continue
 		}
-		s.encode(f)
+		s.encodeIntoIov(f)
 		if s.link.lane == peerwire.Bulk {
 			err = s.flush() // one at a time, because they share the compression buffer
 		}
@@ -397,24 +398,25 @@ func (s *session) write() error {
 	return err
 }
 
-// flush writes the frames that encode has added to iov.
+// flush writes the frames that encodeIntoIov has added to iov.
 func (s *session) flush() error {
 	var n int64
 	var err error
-	s.unwritten = s.iov // consumed by the write
+	s.unwrittenIov = s.iov // consumed by the write
 	if c, ok := s.conn.(*encryptedConn); ok {
-		n, err = c.WriteBuffers(&s.unwritten)
+		n, err = c.WriteBuffers(&s.unwrittenIov)
 	} else {
-		n, err = s.unwritten.WriteTo(s.conn)
+		n, err = s.unwrittenIov.WriteTo(s.conn)
 	}
-	s.link.stats.sent.Add(uint64(n))
+	s.link.stats.sentBytes.Add(uint64(n))
 	clear(s.iov)
 	s.iov = s.iov[:0]
 	return err
 }
 
-// encode computes a frame's checksum and adds the frame to iov. On the bulk lane it first tries to compress the frame.
-func (s *session) encode(f *outFrame) {
+// encodeIntoIov computes a frame's checksum and adds the frame to iov. On the bulk lane it first tries to compress the
+// frame.
+func (s *session) encodeIntoIov(f *outFrame) {
 	head, rest := f.head[:f.headLen], f.bodyTail
 	if s.link.lane == peerwire.Bulk && len(rest) >= minCompressBytes {
 		head, rest = s.compress(f)
@@ -428,12 +430,12 @@ func (s *session) encode(f *outFrame) {
 
 // compress returns the frame compressed if that saves at least an eighth, and otherwise unchanged.
 func (s *session) compress(f *outFrame) (head, rest []byte) {
-	s.uncompressed = append(append(s.uncompressed[:0], f.head[peerwire.HeaderLen:f.headLen]...), f.bodyTail...)
-	if n := s2.MaxEncodedLen(len(s.uncompressed)); cap(s.compressed) < n {
-		s.compressed = make([]byte, n)
+	s.uncompressedBody = append(append(s.uncompressedBody[:0], f.head[peerwire.HeaderLen:f.headLen]...), f.bodyTail...)
+	if n := s2.MaxEncodedLen(len(s.uncompressedBody)); cap(s.compressedBody) < n {
+		s.compressedBody = make([]byte, n)
 	}
-	packed := s2.Encode(s.compressed[:cap(s.compressed)], s.uncompressed)
-	if len(packed) > len(s.uncompressed)-len(s.uncompressed)/8 {
+	packed := s2.Encode(s.compressedBody[:cap(s.compressedBody)], s.uncompressedBody)
+	if len(packed) > len(s.uncompressedBody)-len(s.uncompressedBody)/8 {
 		return f.head[:f.headLen], f.bodyTail
 	}
 	peerwire.PutHeader(f.head[:], &peerwire.Header{

@@ -50,8 +50,8 @@ func readSession(t testing.TB, lane peerwire.Lane, said []byte) ([]event, error)
 	s := newSession(l, &authenticatedConn{conn: &replayConn{in: bytes.NewReader(said)}, peer: Peer{Version: 1}})
 	l.queue.start(1, nil)
 	err = s.readLoop()
-	if l.budget.usedBytes != 0 {
-		t.Errorf("%d bytes were never released", l.budget.usedBytes)
+	if l.receiveBudget.usedBytes != 0 {
+		t.Errorf("%d bytes were never released", l.receiveBudget.usedBytes)
 	}
 	return rec.events, err
 }
@@ -116,8 +116,8 @@ func TestSession_DeclaredLengthAllocatesLittle(t *testing.T) {
 	if err := s.readLoop(); !errors.Is(err, io.EOF) {
 		t.Errorf("it ends with %v", err)
 	}
-	if tr.payloads.pooledBytes > initialBodyBytes {
-		t.Errorf("%d bytes were allocated for a frame that never came", tr.payloads.pooledBytes)
+	if tr.payloadPool.pooledBytes > maxInitialBodyAllocBytes {
+		t.Errorf("%d bytes were allocated for a frame that never came", tr.payloadPool.pooledBytes)
 	}
 }
 

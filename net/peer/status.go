@@ -29,13 +29,13 @@ func (t *Transport) Neighbors() []Neighbor {
 		n := Neighbor{ID: id, Connected: true, Seen: true}
 		for _, l := range t.links[id] {
 			l.mu.Lock()
-			s := l.current
+			s := l.currentSession
 			l.mu.Unlock()
-			n.Seen = n.Seen && l.stats.connects.Load() > 0
+			n.Seen = n.Seen && l.stats.connectCount.Load() > 0
 			if s == nil {
 				n.Connected = false
 			} else if l.lane == peerwire.Control {
-				n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.status.Load()
+				n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.peerStatus.Load()
 			}
 		}
 		list = append(list, n)
@@ -43,14 +43,14 @@ func (t *Transport) Neighbors() []Neighbor {
 	return list
 }
 
-// unhealthyStatusRateFactor is how much more often an unhealthy node reports, so that its peers learn promptly of its
+// unhealthyReportsPerPing is how much more often an unhealthy node reports, so that its peers learn promptly of its
 // recovery.
-const unhealthyStatusRateFactor = 5
+const unhealthyReportsPerPing = 5
 
 // reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is
 // replaced by the next.
 func (t *Transport) reportStatus() {
-	tick := time.NewTicker(max(t.opt.PingInterval/unhealthyStatusRateFactor, 1))
+	tick := time.NewTicker(max(t.opt.PingInterval/unhealthyReportsPerPing, 1))
 	defer tick.Stop()
 	for {
 		select {
@@ -62,7 +62,7 @@ func (t *Transport) reportStatus() {
 		if status.Healthy {
 			tick.Reset(t.opt.PingInterval)
 		} else {
-			tick.Reset(max(t.opt.PingInterval/unhealthyStatusRateFactor, 1))
+			tick.Reset(max(t.opt.PingInterval/unhealthyReportsPerPing, 1))
 		}
 		for _, n := range t.Neighbors() {
 			if n.Connected {

@@ -21,10 +21,11 @@ import (
 )
 
 const (
-	// maxHandshakes bounds the incoming handshakes in progress. A further one evicts another; see addHandshake.
-	maxHandshakes = 64
-	// refusalDelay is how long a node with the wrong secret waits for its refusal.
-	refusalDelay = 100 * time.Millisecond
+	// maxConcurrentHandshakes bounds the incoming handshakes in progress. A further one evicts another; see
+	// addHandshake.
+	maxConcurrentHandshakes = 64
+	// wrongSecretRefusalDelay is how long a node with the wrong secret waits for its refusal.
+	wrongSecretRefusalDelay = 100 * time.Millisecond
 	// acceptRetryPause is the pause after a failure to accept, which is mostly a lack of descriptors.
 	acceptRetryPause = 100 * time.Millisecond
 	// refusalLogEvery is the shortest time between two log lines about refused connections.
@@ -33,27 +34,27 @@ const (
 
 // Transport keeps this node connected with the others. All methods may be called from any goroutine.
 type Transport struct {
-	opt       Options
-	tls       *tls.Config
-	log       *slog.Logger
-	listener  net.Listener
-	links     map[replica.NodeID]*[peerwire.Lanes]*link
-	addrs     atomic.Pointer[addresses]
-	payloads  payloadPool
-	createdAt time.Time
+	opt         Options
+	tls         *tls.Config
+	log         *slog.Logger
+	listener    net.Listener
+	links       map[replica.NodeID]*[peerwire.Lanes]*link
+	addrs       atomic.Pointer[addresses]
+	payloadPool payloadPool
+	createdAt   time.Time
 
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	handshakes struct {
+	pendingHandshakes struct {
 		mu    sync.Mutex
 		conns []net.Conn // connections in their handshake, oldest first
 	}
 	refusalLog struct {
-		mu         sync.Mutex
-		logged     time.Time
-		suppressed int
+		mu              sync.Mutex
+		lastLoggedAt    time.Time
+		suppressedCount int
 	}
 	refusedConns atomic.Uint64
 }
@@ -120,7 +121,7 @@ func (t *Transport) Close() error {
 	for _, lanes := range t.links {
 		for _, l := range lanes {
 			select {
-			case c := <-l.incoming:
+			case c := <-l.incomingConns:
 				_ = c.conn.Close() // never served
 			default:
 			}
@@ -185,15 +186,15 @@ func (t *Transport) accept() {
 	}
 }
 
-// addHandshake registers an incoming handshake. Beyond maxHandshakes it closes the oldest one from the source that has
-// the most. A real peer needs only milliseconds, so an attacker can lock it out neither by holding every slot nor by
-// connecting so fast that all handshakes are evicted.
+// addHandshake registers an incoming handshake. Beyond maxConcurrentHandshakes it closes the oldest one from the source
+// that has the most. A real peer needs only milliseconds, so an attacker can lock it out neither by holding every slot
+// nor by connecting so fast that all handshakes are evicted.
 func (t *Transport) addHandshake(conn net.Conn) {
-	h := &t.handshakes
+	h := &t.pendingHandshakes
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.conns = append(h.conns, conn)
-	if len(h.conns) <= maxHandshakes {
+	if len(h.conns) <= maxConcurrentHandshakes {
 		return
 	}
 	perSource := make(map[netip.Prefix]int)
@@ -223,7 +224,7 @@ func sourcePrefix(conn net.Conn) netip.Prefix {
 
 // removeHandshake unregisters conn. It returns false if conn was evicted.
 func (t *Transport) removeHandshake(conn net.Conn) bool {
-	h := &t.handshakes
+	h := &t.pendingHandshakes
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.Index(h.conns, conn)
@@ -270,12 +271,12 @@ func (t *Transport) recordRefusal(conn net.Conn, err error) {
 	r := &t.refusalLog
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := time.Now(); now.Sub(r.logged) >= refusalLogEvery {
+	if now := time.Now(); now.Sub(r.lastLoggedAt) >= refusalLogEvery {
 		t.log.Warn("a connection to the peer port was refused", logevent.PeerRefused.Attr(), "addr", conn.RemoteAddr().String(), "error", err,
-			"not_logged", r.suppressed)
-		r.logged, r.suppressed = now, 0
+			"not_logged", r.suppressedCount)
+		r.lastLoggedAt, r.suppressedCount = now, 0
 	} else {
-		r.suppressed++
+		r.suppressedCount++
 	}
 }
 
@@ -302,13 +303,13 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 	if l == nil {
 		return false
 	}
-	f := l.queue.reserve(int64(peerwire.HeaderLen + peerwire.AppendLen + len(payload)))
+	f := l.queue.lockAndReserveFrame(int64(peerwire.HeaderLen + peerwire.AppendLen + len(payload)))
 	if f == nil {
 		return l.countIfRefused(false)
 	}
 	peerwire.PutAppend(f.head[peerwire.HeaderLen:], a)
-	f.setHeaderAndBody(l.queue.version, peerwire.KindAppend, peerwire.AppendLen, payload, owner)
-	l.queue.commit()
+	f.setHeaderAndBody(l.queue.protocolVersion, peerwire.KindAppend, peerwire.AppendLen, payload, owner)
+	l.queue.sendReservedAndUnlock()
 	return true
 }
 
@@ -325,13 +326,13 @@ func (t *Transport) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	if l == nil {
 		return false
 	}
-	f := l.queue.reserve(peerwire.HeaderLen + peerwire.RejectLen)
+	f := l.queue.lockAndReserveFrame(peerwire.HeaderLen + peerwire.RejectLen)
 	if f == nil {
 		return l.countIfRefused(false)
 	}
 	peerwire.PutReject(f.head[peerwire.HeaderLen:], r)
-	f.setHeaderAndBody(l.queue.version, peerwire.KindReject, peerwire.RejectLen, nil, nil)
-	l.queue.commit()
+	f.setHeaderAndBody(l.queue.protocolVersion, peerwire.KindReject, peerwire.RejectLen, nil, nil)
+	l.queue.sendReservedAndUnlock()
 	return true
 }
 
@@ -352,7 +353,7 @@ func (t *Transport) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte
 // countIfRefused counts a frame that was not queued, and returns queued.
 func (l *link) countIfRefused(queued bool) bool {
 	if !queued {
-		l.stats.refused.Add(1)
+		l.stats.refusedFrames.Add(1)
 	}
 	return queued
 }
@@ -378,7 +379,7 @@ func (t *Transport) Missing() (list []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.links)) {
 		l := t.links[id][peerwire.Control]
 		l.mu.Lock()
-		connected, dialErr := l.current != nil, l.lastDialErr
+		connected, dialErr := l.currentSession != nil, l.lastDialErr
 		l.mu.Unlock()
 		switch {
 		case connected:
@@ -399,11 +400,11 @@ func (t *Transport) Stats() (lanes []LaneStats, refused uint64) {
 		for _, l := range t.links[id] {
 			s := &l.stats
 			lanes = append(lanes, LaneStats{
-				Peer: id, Lane: l.lane, Version: uint8(s.version.Load()),
-				SentBytes: s.sent.Load(), ReceivedBytes: s.received.Load(),
+				Peer: id, Lane: l.lane, Version: uint8(s.protocolVersion.Load()),
+				SentBytes: s.sentBytes.Load(), ReceivedBytes: s.receivedBytes.Load(),
 				SentFrames: s.framesOut.Load(), ReceivedFrames: s.framesIn.Load(),
-				Connects: s.connects.Load(), Refused: s.refused.Load(),
-				QueuedBytes: l.queue.queuedBytes(), RoundTrip: time.Duration(s.roundTrip.Load()),
+				Connects: s.connectCount.Load(), Refused: s.refusedFrames.Load(),
+				QueuedBytes: l.queue.queuedBytes(), RoundTrip: time.Duration(s.roundTripNanos.Load()),
 			})
 		}
 	}

@@ -60,11 +60,11 @@ func (d *Disk) nonDurableItems() []item {
 	for p, n := range d.durableNames {
 		paths[n] = p
 	}
-	for i := range d.dirOps {
-		o := &d.dirOps[i]
+	for i := range d.unsyncedDirOps {
+		o := &d.unsyncedDirOps[i]
 		paths[o.node] = o.path
 	}
-	for p, n := range d.names {
+	for p, n := range d.visibleNames {
 		paths[n] = p
 	}
 	nodes := slices.SortedFunc(maps.Keys(paths), func(a, b *inode) int { return cmp.Compare(a.id, b.id) })
@@ -72,10 +72,10 @@ func (d *Disk) nonDurableItems() []item {
 	for _, n := range nodes {
 		for _, index := range slices.Sorted(maps.Keys(n.dirty)) {
 			dirty := n.dirty[index]
-			for s := range (dirty.dirtySectors &^ dirty.knownNotOnDevice).all {
+			for s := range (dirty.dirtySectors &^ dirty.confirmedLostSectors).all {
 				list = append(list, item{
 					Item: Item{Kind: Sector, Path: paths[n], Offset: index*pageBytes + int64(s*d.opts.SectorBytes),
-						InFlight: dirty.inFlight>>s&1 == 1},
+						InFlight: dirty.sectorsBeingWritten>>s&1 == 1},
 					node: n, page: index, sector: s,
 				})
 			}
@@ -84,8 +84,8 @@ func (d *Disk) nonDurableItems() []item {
 			list = append(list, item{Item: Item{Kind: Size, Path: paths[n]}, node: n})
 		}
 	}
-	for i := range d.dirOps {
-		o := &d.dirOps[i]
+	for i := range d.unsyncedDirOps {
+		o := &d.unsyncedDirOps[i]
 		list = append(list, item{Item: Item{Kind: Name, Path: o.String()}, op: o})
 	}
 	return list
@@ -123,8 +123,8 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 	copies := map[*inode]*inode{}
 	survivor := func(n *inode) *inode {
 		if copies[n] == nil {
-			k := newInode(n.id, n.dir)
-			k.durable, k.durableSize, k.reservedUpTo = slices.Clone(n.durable), n.durableSize, n.reservedUpTo
+			k := newInode(n.id, n.isDir)
+			k.durablePages, k.durableSize, k.reservedUpTo = slices.Clone(n.durablePages), n.durableSize, n.reservedUpTo
 			copies[n] = k
 		}
 		return copies[n]
@@ -143,10 +143,10 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 				length /= 2
 			}
 			k := survivor(it.node)
-			p := k.durable.at(it.page).fullCopy()
+			p := k.durablePages.at(it.page).fullCopy()
 			to := p[from : from+length]
 			clear(to[copy(to, it.node.pages.at(it.page).part(from, from+length)):])
-			k.durable.set(it.page, p)
+			k.durablePages.set(it.page, p)
 		case Size:
 			survivor(it.node).durableSize = it.node.size
 		case Name:
@@ -155,7 +155,7 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 			o.applyTo(c.durableNames)
 		}
 	}
-	c.exposeDurable()
+	c.resetToDurableState()
 	return c
 }
 
@@ -164,10 +164,10 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 func (d *Disk) emptyClone() *Disk {
 	opts := d.opts
 	if opts.Seed != 0 {
-		opts.Seed = max(rand.New(rand.NewPCG(opts.Seed, d.seq)).Uint64(), 1)
+		opts.Seed = max(rand.New(rand.NewPCG(opts.Seed, d.lastSeq)).Uint64(), 1)
 	}
 	c := New(opts)
-	c.inodes, c.seq = d.inodes, d.seq
+	c.lastInodeID, c.lastSeq = d.lastInodeID, d.lastSeq
 	return c
 }
 
@@ -187,12 +187,13 @@ func RandomFates(rng *rand.Rand) func(i int, it Item) Fate {
 	}
 }
 
-// exposeDurable resets the visible names and contents to the durable ones, without the files whose directory was lost.
-func (d *Disk) exposeDurable() {
+// resetToDurableState resets the visible names and contents to the durable ones, without the files whose directory was
+// lost.
+func (d *Disk) resetToDurableState() {
 	for {
 		orphans := 0
 		for p := range d.durableNames {
-			if dir := path.Dir(p); dir != "/" && dir != "." && (d.durableNames[dir] == nil || !d.durableNames[dir].dir) {
+			if dir := path.Dir(p); dir != "/" && dir != "." && (d.durableNames[dir] == nil || !d.durableNames[dir].isDir) {
 				delete(d.durableNames, p)
 				orphans++
 			}
@@ -201,21 +202,21 @@ func (d *Disk) exposeDurable() {
 			break
 		}
 	}
-	d.names = maps.Clone(d.durableNames)
+	d.visibleNames = maps.Clone(d.durableNames)
 	for _, n := range d.durableNames {
-		n.links++
+		n.linkCount++
 		n.size = n.durableSize
-		if pages := (n.size + pageBytes - 1) / pageBytes; pages < int64(len(n.durable)) {
-			n.durable = n.durable[:pages:pages]
+		if pages := (n.size + pageBytes - 1) / pageBytes; pages < int64(len(n.durablePages)) {
+			n.durablePages = n.durablePages[:pages:pages]
 		}
-		if rest := n.size % pageBytes; rest != 0 && n.durable.pageIfWritten(n.size/pageBytes) != nil {
-			n.durable[n.size/pageBytes] = n.durable[n.size/pageBytes].part(0, int(rest))
+		if rest := n.size % pageBytes; rest != 0 && n.durablePages.pageIfWritten(n.size/pageBytes) != nil {
+			n.durablePages[n.size/pageBytes] = n.durablePages[n.size/pageBytes].part(0, int(rest))
 		}
-		n.pages = slices.Clone(n.durable)
+		n.pages = slices.Clone(n.durablePages)
 		n.reservedUpTo = min(n.reservedUpTo, n.size)
 		n.countBlocks()
-		if n.links == 1 {
-			d.used += n.blocks * pageBytes
+		if n.linkCount == 1 {
+			d.usedBytes += n.allocatedBlocks * pageBytes
 		}
 	}
 }
@@ -230,31 +231,31 @@ func (d *Disk) Clone() *Disk {
 	twin := func(n *inode) *inode {
 		if copies[n] == nil {
 			k := *n
-			k.pages, k.durable, k.dirty = slices.Clone(n.pages), slices.Clone(n.durable), map[int64]*dirtyPage{}
+			k.pages, k.durablePages, k.dirty = slices.Clone(n.pages), slices.Clone(n.durablePages), map[int64]*dirtyPage{}
 			k.zeroedPages = slices.Clone(n.zeroedPages)
 			for index, d := range n.dirty {
 				if d.dirtySectors != 0 {
-					k.dirty[index] = &dirtyPage{dirtySectors: d.dirtySectors, lost: d.lost, knownNotOnDevice: d.knownNotOnDevice}
+					k.dirty[index] = &dirtyPage{dirtySectors: d.dirtySectors, failedFlushSectors: d.failedFlushSectors, confirmedLostSectors: d.confirmedLostSectors}
 				}
 			}
-			k.opens = 0
+			k.openCount = 0
 			copies[n] = &k
 		}
 		return copies[n]
 	}
-	for p, n := range d.names {
-		c.names[p] = twin(n)
+	for p, n := range d.visibleNames {
+		c.visibleNames[p] = twin(n)
 	}
 	for p, n := range d.durableNames {
 		c.durableNames[p] = twin(n)
 	}
-	for _, o := range d.dirOps {
+	for _, o := range d.unsyncedDirOps {
 		o.node = twin(o.node)
-		c.dirOps = append(c.dirOps, o)
+		c.unsyncedDirOps = append(c.unsyncedDirOps, o)
 	}
 	for _, n := range copies {
-		if n.links > 0 {
-			c.used += n.blocks * pageBytes
+		if n.linkCount > 0 {
+			c.usedBytes += n.allocatedBlocks * pageBytes
 		}
 	}
 	return c

@@ -23,7 +23,7 @@ func (d *Disk) Discards(op *ring.Op) string {
 		}
 		p = h.path
 	}
-	if p = path.Clean(p); d.names[p] == nil || d.names[p].dir {
+	if p = path.Clean(p); d.visibleNames[p] == nil || d.visibleNames[p].isDir {
 		return ""
 	}
 	return p

@@ -58,12 +58,12 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 		d.faults = slices.DeleteFunc(d.faults, is)
 		for _, q := range d.queues {
 			for _, o := range q.inFlight {
-				if !slices.Contains(o.hangs, added) {
+				if !slices.Contains(o.hangFaults, added) {
 					continue
 				}
-				o.hangs = slices.DeleteFunc(o.hangs, is)
-				if len(o.hangs) == 0 {
-					o.due = max(o.due, d.now())
+				o.hangFaults = slices.DeleteFunc(o.hangFaults, is)
+				if len(o.hangFaults) == 0 {
+					o.completesAt = max(o.completesAt, d.now())
 				}
 			}
 		}
@@ -74,7 +74,7 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 func (d *Disk) matchFaults(o *pendingOp, p string) {
 	for _, f := range d.faults {
 		delays := f.onlyDelays()
-		if (f.Kind != 0 && f.Kind != o.op.Kind) || !f.matches(p) || !f.touches(o.op) || (o.fault != nil && !delays) {
+		if (f.Kind != 0 && f.Kind != o.op.Kind) || !f.matchesPath(p) || !f.overlapsOpRange(o.op) || (o.fault != nil && !delays) {
 			continue
 		}
 		f.matchCount++
@@ -89,10 +89,10 @@ func (d *Disk) matchFaults(o *pendingOp, p string) {
 			o.fault = &f.Fault
 		}
 		if f.Hang {
-			o.hangs = append(o.hangs, f)
+			o.hangFaults = append(o.hangFaults, f)
 		}
 		if d.opts.Now != nil {
-			o.due += f.Delay
+			o.completesAt += f.Delay
 		}
 	}
 }
@@ -102,11 +102,11 @@ func (f *fault) onlyDelays() bool {
 	return (f.Hang || f.Delay > 0) && f.Err == nil && f.Short == 0 && f.Misdirect == 0 && f.Stale == nil && f.Mutate == nil
 }
 
-func (f *fault) touches(op *ring.Op) bool {
+func (f *fault) overlapsOpRange(op *ring.Op) bool {
 	return f.End == 0 || (op.Off < f.End && op.Off+int64(len(op.Buf)) > f.At)
 }
 
-func (f *fault) matches(p string) bool {
+func (f *fault) matchesPath(p string) bool {
 	if f.Path == "" {
 		return true
 	}

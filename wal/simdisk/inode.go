@@ -18,12 +18,12 @@ var (
 	zeroPage = page{}
 )
 
-// zeroTrimUnit is the granularity at which trailing zeros are omitted.
-const zeroTrimUnit = 64
+// zeroTrimUnitBytes is the granularity at which trailing zeros are omitted.
+const zeroTrimUnitBytes = 64
 
 // newPage returns a page with the content of b, which is copied.
 func newPage(b []byte) page {
-	for unit := pageBytes / 2; unit >= zeroTrimUnit; unit /= 2 {
+	for unit := pageBytes / 2; unit >= zeroTrimUnitBytes; unit /= 2 {
 		for len(b) >= unit && bytes.Equal(b[len(b)-unit:], zeros[:unit]) {
 			b = b[:len(b)-unit]
 		}
@@ -63,41 +63,42 @@ const minSectorBytes = pageBytes / 64
 // sectorSet is a set of sectors of one page.
 type sectorSet uint64
 
-// inode is a file or a directory. A file has two versions of its contents: pages is what processes see, and durable is
-// what is certain to survive a power cut.
+// inode is a file or a directory. A file has two versions of its contents: pages is what processes see, and
+// durablePages is what is certain to survive a power cut.
 type inode struct {
-	id  uint64
-	dir bool
+	id    uint64
+	isDir bool
 
-	pages, durable    pageTable
-	size, durableSize int64
+	pages, durablePages pageTable
+	size, durableSize   int64
 	// dirty has the pages that may differ between the two.
 	dirty map[int64]*dirtyPage
 	// reservedUpTo is the offset below which all blocks are allocated, whether or not they were written.
-	reservedUpTo int64
-	blocks       int64
+	reservedUpTo    int64
+	allocatedBlocks int64
 	// zeroedPages lists the pages that were filled with zeros and have no block on the device yet. They are not dirty,
 	// because a hole reads as zeros too, but the next flush gives them a block.
 	zeroedPages []int64
 
-	links, opens int
+	linkCount, openCount int
 }
 
 // dirtyPage records which sectors of a page are not durable.
 type dirtyPage struct {
 	dirtySectors sectorSet
-	// lost are the sectors that a failed Sync or WriteSync covered. No later flush makes them durable.
-	lost sectorSet
-	// knownNotOnDevice are the lost sectors that a direct read has shown not to be on the device. No power cut keeps
-	// them.
-	knownNotOnDevice sectorSet
-	// writeCounts counts the writes in flight for each sector. inFlight is the set of sectors that have any.
-	writeCounts [64]uint16
-	inFlight    sectorSet
+	// failedFlushSectors are the sectors that a failed Sync or WriteSync covered. No later flush makes them durable.
+	failedFlushSectors sectorSet
+	// confirmedLostSectors are the lost sectors that a direct read has shown not to be on the device. No power cut
+	// keeps them.
+	confirmedLostSectors sectorSet
+	// inFlightWriteCounts counts the writes in flight for each sector. sectorsBeingWritten is the set of sectors that
+	// have any.
+	inFlightWriteCounts [64]uint16
+	sectorsBeingWritten sectorSet
 }
 
 func newInode(id uint64, dir bool) *inode {
-	return &inode{id: id, dir: dir, dirty: map[int64]*dirtyPage{}}
+	return &inode{id: id, isDir: dir, dirty: map[int64]*dirtyPage{}}
 }
 
 // pageTable has the pages of a file by their index; one that was never written is nil or beyond the end.
@@ -149,14 +150,14 @@ func (n *inode) overlayLostSectors(off int64, b []byte, sectorBytes int) {
 		if d == nil {
 			return
 		}
-		d.knownNotOnDevice |= set & d.lost
-		for s := range (set & d.lost).all {
+		d.confirmedLostSectors |= set & d.failedFlushSectors
+		for s := range (set & d.failedFlushSectors).all {
 			at := index*pageBytes + int64(s*sectorBytes) - off
 			if at < 0 || at >= int64(len(b)) {
 				continue // direct reads are of whole sectors
 			}
 			to := b[at:min(at+int64(sectorBytes), int64(len(b)))]
-			clear(to[copy(to, sectorOf(n.durable.at(index), s, sectorBytes)):])
+			clear(to[copy(to, sectorOf(n.durablePages.at(index), s, sectorBytes)):])
 		}
 	})
 }
@@ -175,7 +176,7 @@ func (n *inode) bytesToAllocate(off, length int64) int64 {
 // write replaces bytes and returns the disk space that it allocated.
 func (n *inode) write(off int64, b []byte, sectorBytes int) int64 {
 	took := n.bytesToAllocate(off, int64(len(b)))
-	n.blocks += took / pageBytes
+	n.allocatedBlocks += took / pageBytes
 	for done := 0; done < len(b); {
 		at := off + int64(done)
 		index, from := at/pageBytes, at%pageBytes
@@ -195,7 +196,7 @@ func (n *inode) writePage(index int64, from int, b []byte, sectorBytes int) {
 	} else {
 		p := newPage(b)
 		n.pages.set(index, p)
-		if len(p) == 0 && n.durable.pageIfWritten(index) == nil {
+		if len(p) == 0 && n.durablePages.pageIfWritten(index) == nil {
 			n.zeroedPages = append(n.zeroedPages, index)
 		}
 	}
@@ -228,23 +229,23 @@ func (n *inode) makeDirty(index int64) *dirtyPage {
 
 // markDirty marks sectors as not durable if they differ from their durable contents or are being written.
 func (n *inode) markDirty(index int64, set sectorSet, sectorBytes int) {
-	d, p, q := n.dirty[index], n.pages.at(index), n.durable.at(index)
+	d, p, q := n.dirty[index], n.pages.at(index), n.durablePages.at(index)
 	if d == nil && p.sameMemory(q) {
 		return
 	}
 	if d == nil {
 		d = n.makeDirty(index)
 	}
-	d.lost &^= set
-	d.knownNotOnDevice &^= set
+	d.failedFlushSectors &^= set
+	d.confirmedLostSectors &^= set
 	d.dirtySectors |= set
 	n.markClean(index, d, set, sectorBytes)
 }
 
 // markClean marks those sectors of set as durable that equal their durable contents and have no write in flight.
 func (n *inode) markClean(index int64, d *dirtyPage, set sectorSet, sectorBytes int) {
-	p, q := n.pages.at(index), n.durable.at(index)
-	if set &= d.dirtySectors &^ d.inFlight; p.sameMemory(q) {
+	p, q := n.pages.at(index), n.durablePages.at(index)
+	if set &= d.dirtySectors &^ d.sectorsBeingWritten; p.sameMemory(q) {
 		d.dirtySectors &^= set
 	} else {
 		for s := range set.all {
@@ -253,9 +254,9 @@ func (n *inode) markClean(index int64, d *dirtyPage, set sectorSet, sectorBytes 
 			}
 		}
 	}
-	d.lost &= d.dirtySectors
-	d.knownNotOnDevice &= d.dirtySectors
-	if d.dirtySectors == 0 && d.inFlight == 0 {
+	d.failedFlushSectors &= d.dirtySectors
+	d.confirmedLostSectors &= d.dirtySectors
+	if d.dirtySectors == 0 && d.sectorsBeingWritten == 0 {
 		delete(n.dirty, index)
 		dirtyPagePool.Put(d)
 	}
@@ -281,9 +282,9 @@ func (n *inode) beginWrite(off int64, length, sectorBytes int) {
 		if d == nil {
 			d = n.makeDirty(index)
 		}
-		d.inFlight |= set
+		d.sectorsBeingWritten |= set
 		for s := range set.all {
-			d.writeCounts[s]++
+			d.inFlightWriteCounts[s]++
 		}
 	})
 }
@@ -292,9 +293,9 @@ func (n *inode) endWrite(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		d := n.dirty[index]
 		for s := range set.all {
-			d.writeCounts[s]--
-			if d.writeCounts[s] == 0 {
-				d.inFlight &^= 1 << s
+			d.inFlightWriteCounts[s]--
+			if d.inFlightWriteCounts[s] == 0 {
+				d.sectorsBeingWritten &^= 1 << s
 			}
 		}
 		n.markClean(index, d, set, sectorBytes)
@@ -305,14 +306,14 @@ func (n *inode) endWrite(off int64, length, sectorBytes int) {
 func (n *inode) setDurable(index int64, p page, set sectorSet, sectorBytes int) {
 	d := n.dirty[index]
 	if d != nil && d.dirtySectors&^set == 0 && p.sameMemory(n.pages.at(index)) {
-		n.durable.set(index, p) // nothing else of the page differs
+		n.durablePages.set(index, p) // nothing else of the page differs
 	} else {
-		q := n.durable.at(index).fullCopy()
+		q := n.durablePages.at(index).fullCopy()
 		for s := range set.all {
 			to := sectorOf(q, s, sectorBytes)
 			clear(to[copy(to, sectorOf(p, s, sectorBytes)):])
 		}
-		n.durable.set(index, q)
+		n.durablePages.set(index, q)
 	}
 	if d != nil {
 		n.markClean(index, d, set, sectorBytes)
@@ -337,8 +338,8 @@ func (n *inode) persistZeroed(from, to int64) {
 		if at < from || at >= to {
 			return false
 		}
-		if n.durable.pageIfWritten(index) == nil && n.pages.pageIfWritten(index) != nil {
-			n.durable.set(index, zeroPage)
+		if n.durablePages.pageIfWritten(index) == nil && n.pages.pageIfWritten(index) != nil {
+			n.durablePages.set(index, zeroPage)
 		}
 		return true
 	})
@@ -346,16 +347,16 @@ func (n *inode) persistZeroed(from, to int64) {
 
 // sectorSnapshot holds the dirty sectors of a page at the time a Sync was submitted.
 type sectorSnapshot struct {
-	index int64
-	page  page
-	set   sectorSet
+	pageIndex int64
+	page      page
+	sectors   sectorSet
 }
 
-// snapshot returns what a Sync submitted now makes durable.
-func (n *inode) snapshot() []sectorSnapshot {
+// snapshotDirtySectors returns what a Sync submitted now makes durable.
+func (n *inode) snapshotDirtySectors() []sectorSnapshot {
 	var c []sectorSnapshot
 	for index, d := range n.dirty {
-		if set := d.dirtySectors &^ d.lost &^ d.inFlight; set != 0 {
+		if set := d.dirtySectors &^ d.failedFlushSectors &^ d.sectorsBeingWritten; set != 0 {
 			c = append(c, sectorSnapshot{index, n.pages.at(index), set})
 		}
 	}
@@ -364,7 +365,7 @@ func (n *inode) snapshot() []sectorSnapshot {
 
 func (n *inode) persistAll(c []sectorSnapshot, size int64, sectorBytes int) {
 	for _, s := range c {
-		n.setDurable(s.index, s.page, s.set, sectorBytes)
+		n.setDurable(s.pageIndex, s.page, s.sectors, sectorBytes)
 	}
 	n.persistZeroed(0, size)
 	n.durableSize = size
@@ -374,7 +375,7 @@ func (n *inode) persistAll(c []sectorSnapshot, size int64, sectorBytes int) {
 func (n *inode) markRangeLost(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		if d := n.dirty[index]; d != nil {
-			d.lost |= set & d.dirtySectors
+			d.failedFlushSectors |= set & d.dirtySectors
 		}
 	})
 }
@@ -382,15 +383,15 @@ func (n *inode) markRangeLost(off int64, length, sectorBytes int) {
 // markLost models a failed Sync: no later flush covers these sectors.
 func (n *inode) markLost(c []sectorSnapshot) {
 	for _, s := range c {
-		if d := n.dirty[s.index]; d != nil {
-			d.lost |= s.set & d.dirtySectors
+		if d := n.dirty[s.pageIndex]; d != nil {
+			d.failedFlushSectors |= s.sectors & d.dirtySectors
 		}
 	}
 }
 
 func (n *inode) allocate(off, size int64) int64 {
 	took := n.bytesToAllocate(off, size)
-	n.blocks += took / pageBytes
+	n.allocatedBlocks += took / pageBytes
 	if off <= n.reservedUpTo {
 		n.reservedUpTo = max(n.reservedUpTo, off+size)
 	}
@@ -400,7 +401,7 @@ func (n *inode) allocate(off, size int64) int64 {
 
 // truncate sets the length and returns the change in allocated space, in bytes.
 func (n *inode) truncate(size int64, sectorBytes int) int64 {
-	before := n.blocks
+	before := n.allocatedBlocks
 	if size < n.size {
 		for index := (size + pageBytes - 1) / pageBytes; index < int64(len(n.pages)); index++ {
 			if n.pages[index] != nil {
@@ -416,15 +417,15 @@ func (n *inode) truncate(size int64, sectorBytes int) int64 {
 		n.countBlocks()
 	}
 	n.size = size
-	return (n.blocks - before) * pageBytes
+	return (n.allocatedBlocks - before) * pageBytes
 }
 
 // countBlocks counts the blocks that are reserved or written.
 func (n *inode) countBlocks() {
-	n.blocks = (n.reservedUpTo + pageBytes - 1) / pageBytes
-	for index := n.blocks; index < int64(len(n.pages)); index++ {
+	n.allocatedBlocks = (n.reservedUpTo + pageBytes - 1) / pageBytes
+	for index := n.allocatedBlocks; index < int64(len(n.pages)); index++ {
 		if n.pages[index] != nil {
-			n.blocks++
+			n.allocatedBlocks++
 		}
 	}
 }

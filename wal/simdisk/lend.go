@@ -10,7 +10,7 @@ func (d *Disk) Duplicate(fd int) (int, error) {
 	if h == nil {
 		return -1, syscall.EBADF
 	}
-	h.node.opens++
+	h.node.openCount++
 	d.files[d.nextFD] = h
 	d.nextFD++
 	return d.nextFD - 1, nil

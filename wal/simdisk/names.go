@@ -45,8 +45,8 @@ func (o *dirOp) String() string {
 func (o *dirOp) applyTo(names map[string]*inode) {
 	switch o.kind {
 	case ring.Rename:
-		if o.node.dir {
-			moveAll(names, o.path, o.newPath)
+		if o.node.isDir {
+			renameDirContents(names, o.path, o.newPath)
 		}
 		if names[o.path] == o.node {
 			delete(names, o.path)
@@ -61,12 +61,12 @@ func (o *dirOp) applyTo(names map[string]*inode) {
 	}
 }
 
-// recordChange makes a directory change visible and remembers that it isn't durable.
-func (d *Disk) recordChange(o dirOp) {
-	d.seq++
-	o.seq = d.seq
-	o.applyTo(d.names)
-	d.dirOps = append(d.dirOps, o)
+// recordDirChange makes a directory change visible and remembers that it isn't durable.
+func (d *Disk) recordDirChange(o dirOp) {
+	d.lastSeq++
+	o.seq = d.lastSeq
+	o.applyTo(d.visibleNames)
+	d.unsyncedDirOps = append(d.unsyncedDirOps, o)
 }
 
 // applyPathOp performs an operation that takes a path rather than a descriptor.
@@ -92,9 +92,9 @@ func (d *Disk) applyPathOp(f *pendingOp) error {
 	case ring.ReadDir:
 		return d.readDir(op, p)
 	case ring.StatFS:
-		op.Size = unlimited
+		op.Size = unlimitedCapacityBytes
 		if d.opts.CapacityBytes > 0 {
-			op.Size = max(0, d.opts.CapacityBytes-d.used)
+			op.Size = max(0, d.opts.CapacityBytes-d.usedBytes)
 		}
 		return nil
 	default:
@@ -106,26 +106,26 @@ func (d *Disk) isDir(p string) bool {
 	if p == "/" || p == "." {
 		return true
 	}
-	n := d.names[p]
-	return n != nil && n.dir
+	n := d.visibleNames[p]
+	return n != nil && n.isDir
 }
 
 func (d *Disk) open(op *ring.Op, p string) error {
-	n := d.names[p]
+	n := d.visibleNames[p]
 	switch {
-	case (n != nil && n.dir) || (n == nil && d.isDir(p)):
+	case (n != nil && n.isDir) || (n == nil && d.isDir(p)):
 		return syscall.EISDIR
 	case n != nil && op.Flags&ring.Create != 0 && op.Flags&ring.Exclusive != 0:
 		return fs.ErrExist
 	case n == nil && op.Flags&ring.Create == 0, n == nil && !d.isDir(path.Dir(p)):
 		return fs.ErrNotExist
 	case n == nil:
-		d.inodes++
-		n = newInode(d.inodes, false)
-		n.links = 1
-		d.recordChange(dirOp{kind: ring.Open, path: p, node: n})
+		d.lastInodeID++
+		n = newInode(d.lastInodeID, false)
+		n.linkCount = 1
+		d.recordDirChange(dirOp{kind: ring.Open, path: p, node: n})
 	}
-	n.opens++
+	n.openCount++
 	op.Direct = op.Flags&ring.Direct != 0
 	op.FD = d.nextFD
 	d.files[op.FD] = &handle{node: n, path: p, readOnly: op.Flags&ring.ReadOnly != 0, direct: op.Direct}
@@ -139,7 +139,7 @@ func (d *Disk) stat(op *ring.Op) error {
 		op.Size = 0
 		return nil
 	}
-	n := d.names[p]
+	n := d.visibleNames[p]
 	if n == nil {
 		return fs.ErrNotExist
 	}
@@ -148,25 +148,25 @@ func (d *Disk) stat(op *ring.Op) error {
 }
 
 func (d *Disk) rename(from, to string) error {
-	n := d.names[from]
+	n := d.visibleNames[from]
 	if n == nil || !d.isDir(path.Dir(to)) {
 		return fs.ErrNotExist
 	}
-	if n.dir {
+	if n.isDir {
 		return d.renameDir(n, from, to)
 	}
-	old := d.names[to]
-	if old != nil && old.dir {
+	old := d.visibleNames[to]
+	if old != nil && old.isDir {
 		return syscall.EISDIR
 	}
 	if old == n {
 		return nil
 	}
 	if old != nil {
-		old.links--
+		old.linkCount--
 		d.freeIfUnused(old)
 	}
-	d.recordChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
+	d.recordDirChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
 	for _, h := range d.files {
 		if h.node == n {
 			h.path = to
@@ -176,26 +176,26 @@ func (d *Disk) rename(from, to string) error {
 }
 
 func (d *Disk) link(from, to string) error {
-	n := d.names[from]
+	n := d.visibleNames[from]
 	switch {
 	case n == nil || !d.isDir(path.Dir(to)):
 		return fs.ErrNotExist
-	case n.dir:
+	case n.isDir:
 		return syscall.EPERM
-	case d.names[to] != nil:
+	case d.visibleNames[to] != nil:
 		return fs.ErrExist
 	}
-	n.links++
-	d.recordChange(dirOp{kind: ring.Link, path: to, node: n})
+	n.linkCount++
+	d.recordDirChange(dirOp{kind: ring.Link, path: to, node: n})
 	return nil
 }
 
 // renameDir moves a directory with everything in it. That counts as a single change, to the directory's own entry.
 func (d *Disk) renameDir(n *inode, from, to string) error {
-	if d.names[to] != nil {
+	if d.visibleNames[to] != nil {
 		return fs.ErrExist
 	}
-	d.recordChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
+	d.recordDirChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
 	for _, h := range d.files {
 		h.path = renamedPath(h.path, from, to)
 	}
@@ -210,8 +210,8 @@ func renamedPath(p, from, to string) string {
 	return p
 }
 
-// moveAll renames everything in a directory.
-func moveAll(names map[string]*inode, from, to string) {
+// renameDirContents renames everything in a directory.
+func renameDirContents(names map[string]*inode, from, to string) {
 	for _, p := range slices.Collect(maps.Keys(names)) {
 		if m := renamedPath(p, from, to); m != p {
 			names[m] = names[p]
@@ -221,15 +221,15 @@ func moveAll(names map[string]*inode, from, to string) {
 }
 
 func (d *Disk) remove(p string) error {
-	n := d.names[p]
+	n := d.visibleNames[p]
 	switch {
 	case n == nil:
 		return fs.ErrNotExist
-	case n.dir && len(d.children(p)) > 0:
+	case n.isDir && len(d.children(p)) > 0:
 		return syscall.ENOTEMPTY
 	}
-	n.links--
-	d.recordChange(dirOp{kind: ring.Remove, path: p, node: n})
+	n.linkCount--
+	d.recordDirChange(dirOp{kind: ring.Remove, path: p, node: n})
 	d.freeIfUnused(n)
 	return nil
 }
@@ -238,16 +238,16 @@ func (d *Disk) mkdir(p string) error {
 	if d.isDir(p) {
 		return nil
 	}
-	if d.names[p] != nil {
+	if d.visibleNames[p] != nil {
 		return syscall.ENOTDIR
 	}
 	if err := d.mkdir(path.Dir(p)); err != nil {
 		return err
 	}
-	d.inodes++
-	n := newInode(d.inodes, true)
-	n.links = 1
-	d.recordChange(dirOp{kind: ring.Mkdir, path: p, node: n})
+	d.lastInodeID++
+	n := newInode(d.lastInodeID, true)
+	n.linkCount = 1
+	d.recordDirChange(dirOp{kind: ring.Mkdir, path: p, node: n})
 	return nil
 }
 
@@ -257,20 +257,20 @@ func (d *Disk) syncDir(p string, before uint64) error {
 		return fs.ErrNotExist
 	}
 	var renamed []dirOp
-	d.dirOps = slices.DeleteFunc(d.dirOps, func(o dirOp) bool {
+	d.unsyncedDirOps = slices.DeleteFunc(d.unsyncedDirOps, func(o dirOp) bool {
 		if o.dir() != p || o.seq > before {
 			return false
 		}
 		o.applyTo(d.durableNames)
-		if o.kind == ring.Rename && o.node.dir {
+		if o.kind == ring.Rename && o.node.isDir {
 			renamed = append(renamed, o)
 		}
 		return true
 	})
 	// Unflushed changes that were made inside a directory before it was renamed now belong to its new path.
 	for _, r := range renamed {
-		for i := range d.dirOps {
-			if o := &d.dirOps[i]; o.seq < r.seq {
+		for i := range d.unsyncedDirOps {
+			if o := &d.unsyncedDirOps[i]; o.seq < r.seq {
 				o.path, o.newPath = renamedPath(o.path, r.path, r.newPath), renamedPath(o.newPath, r.path, r.newPath)
 			}
 		}
@@ -280,7 +280,7 @@ func (d *Disk) syncDir(p string, before uint64) error {
 
 func (d *Disk) children(p string) []string {
 	var c []string
-	for name := range d.names {
+	for name := range d.visibleNames {
 		if isChildOf(p, name) {
 			c = append(c, name)
 		}

@@ -52,8 +52,8 @@ const (
 	pageBytes = 4096
 	// DefaultSectorBytes is the unit that a device writes whole or not at all.
 	DefaultSectorBytes = 512
-	// unlimited is what StatFS reports where no capacity is set.
-	unlimited = 1 << 50
+	// unlimitedCapacityBytes is what StatFS reports where no capacity is set.
+	unlimitedCapacityBytes = 1 << 50
 )
 
 // ErrStuck is returned by WaitOne if no operation in flight can complete.
@@ -84,19 +84,19 @@ type Options struct {
 type Disk struct {
 	opts Options
 
-	mu           sync.Mutex
-	rng          *rand.Rand
-	names        map[string]*inode // as processes see it
-	durableNames map[string]*inode // the names that are durable
-	dirOps       []dirOp           // the changes from durableNames to names, in order
-	files        map[int]*handle
-	nextFD       int
-	inodes       uint64
-	used         int64
-	faults       []*fault
-	hold         func(*ring.Op) bool
-	onStep       func(*ring.Op)
-	seq          uint64
+	mu             sync.Mutex
+	rng            *rand.Rand
+	visibleNames   map[string]*inode // as processes see it
+	durableNames   map[string]*inode // the names that are durable
+	unsyncedDirOps []dirOp           // the changes from durableNames to visibleNames, in order
+	files          map[int]*handle
+	nextFD         int
+	lastInodeID    uint64
+	usedBytes      int64
+	faults         []*fault
+	shouldHold     func(*ring.Op) bool
+	onStep         func(*ring.Op)
+	lastSeq        uint64
 
 	queue  Queue
 	queues []*Queue
@@ -122,7 +122,7 @@ func New(opts Options) *Disk {
 	}
 	d := &Disk{
 		opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 0)),
-		names: map[string]*inode{}, durableNames: map[string]*inode{}, files: map[int]*handle{}, nextFD: 3,
+		visibleNames: map[string]*inode{}, durableNames: map[string]*inode{}, files: map[int]*handle{}, nextFD: 3,
 	}
 	d.queue.d = d
 	d.queues = append(d.queues, &d.queue)
@@ -134,8 +134,8 @@ type Queue struct {
 	d           *Disk
 	inFlight    []*pendingOp
 	opsInFlight atomic.Int64
-	// ready is scratch space for pick, and freeOps a free list.
-	ready, freeOps []*pendingOp
+	// readyOpsScratch is scratch space for pickNextCompletion, and freeOps a free list.
+	readyOpsScratch, freeOps []*pendingOp
 }
 
 // pendingOp is an operation in flight.
@@ -145,15 +145,16 @@ type pendingOp struct {
 	file *handle
 	err  error
 	// writtenPages holds the file's pages as the write left them at submission, to detect a change of its buffer.
-	writtenPages []page
-	pageBuffer   [1]page // avoids an allocation for a single page
-	// syncedSectors and size are what a Sync makes durable.
-	syncedSectors []sectorSnapshot
-	size          int64
-	fault         *Fault
-	// due is when the operation completes, where there is a clock; hangs are the faults that keep it from completing.
-	due   time.Duration
-	hangs []*fault
+	writtenPages      []page
+	singlePageStorage [1]page // avoids an allocation for a single page
+	// syncedSectors and syncedFileSize are what a Sync makes durable.
+	syncedSectors  []sectorSnapshot
+	syncedFileSize int64
+	fault          *Fault
+	// completesAt is when the operation completes, where there is a clock; hangFaults are the faults that keep it from
+	// completing.
+	completesAt time.Duration
+	hangFaults  []*fault
 }
 
 // NewQueue returns a further queue on the disk.
@@ -175,8 +176,8 @@ func (d *Disk) NextDue() (at time.Duration, ok bool) {
 	defer d.mu.Unlock()
 	for _, q := range d.queues {
 		for _, f := range q.inFlight {
-			if !d.held(f) && (!ok || f.due < at) {
-				at, ok = f.due, true
+			if !d.isHeld(f) && (!ok || f.completesAt < at) {
+				at, ok = f.completesAt, true
 			}
 		}
 	}
@@ -192,11 +193,13 @@ func (q *Queue) Ready() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
-	return slices.ContainsFunc(q.inFlight, func(f *pendingOp) bool { return f.due <= now && !d.held(f) })
+	return slices.ContainsFunc(q.inFlight, func(f *pendingOp) bool { return f.completesAt <= now && !d.isHeld(f) })
 }
 
-// held reports whether an operation is blocked by Hold or by a Fault with Hang.
-func (d *Disk) held(f *pendingOp) bool { return len(f.hangs) > 0 || (d.hold != nil && d.hold(f.op)) }
+// isHeld reports whether an operation is blocked by Hold or by a Fault with Hang.
+func (d *Disk) isHeld(f *pendingOp) bool {
+	return len(f.hangFaults) > 0 || (d.shouldHold != nil && d.shouldHold(f.op))
+}
 
 func (d *Disk) now() time.Duration {
 	if d.opts.Now == nil {
@@ -222,7 +225,7 @@ func (d *Disk) InFlight() int { return d.queue.InFlight() }
 func (d *Disk) Hold(match func(*ring.Op) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.hold = match
+	d.shouldHold = match
 }
 
 // OnStep makes the disk call f before each completion takes effect, on the goroutine that polls. To simulate a power
@@ -245,7 +248,7 @@ func (q *Queue) Submit(op *ring.Op) {
 	d := q.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.seq++
+	d.lastSeq++
 	op.N, op.Err, op.Names, op.Direct = 0, nil, nil, false
 	var f *pendingOp
 	if n := len(q.freeOps); n > 0 {
@@ -253,12 +256,12 @@ func (q *Queue) Submit(op *ring.Op) {
 	} else {
 		f = new(pendingOp)
 	}
-	*f = pendingOp{op: op, seq: d.seq, due: d.now()}
+	*f = pendingOp{op: op, seq: d.lastSeq, completesAt: d.now()}
 	q.inFlight = append(q.inFlight, f)
 	q.opsInFlight.Add(1)
 	d.opsInFlight.Add(1)
 	if d.opts.Latency != nil && d.opts.Now != nil {
-		f.due += d.opts.Latency(op, d.rng)
+		f.completesAt += d.opts.Latency(op, d.rng)
 	}
 	f.start(d)
 }
@@ -290,13 +293,13 @@ func (q *Queue) completeOne(early bool) bool {
 	}
 	d := q.d
 	d.mu.Lock()
-	f, step, now := q.pick(), d.onStep, d.now()
+	f, step, now := q.pickNextCompletion(), d.onStep, d.now()
 	d.mu.Unlock()
-	if f == nil || (f.due > now && !early) {
+	if f == nil || (f.completesAt > now && !early) {
 		return false
 	}
-	if f.due > now && d.opts.Wait != nil {
-		d.opts.Wait(f.due)
+	if f.completesAt > now && d.opts.Wait != nil {
+		d.opts.Wait(f.completesAt)
 	}
 	if step != nil {
 		step(f.op)
@@ -314,20 +317,22 @@ func (q *Queue) completeOne(early bool) bool {
 	return true
 }
 
-// pick chooses the operation that completes next.
-func (q *Queue) pick() *pendingOp {
-	ready := q.ready[:0]
+// pickNextCompletion chooses the operation that completes next.
+func (q *Queue) pickNextCompletion() *pendingOp {
+	ready := q.readyOpsScratch[:0]
 	for _, f := range q.inFlight {
-		if !q.d.held(f) {
+		if !q.d.isHeld(f) {
 			ready = append(ready, f)
 		}
 	}
-	q.ready = ready
+	q.readyOpsScratch = ready
 	switch {
 	case len(ready) == 0:
 		return nil
 	case q.d.opts.Now != nil:
-		return slices.MinFunc(ready, func(a, b *pendingOp) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq)) })
+		return slices.MinFunc(ready, func(a, b *pendingOp) int {
+			return cmp.Or(cmp.Compare(a.completesAt, b.completesAt), cmp.Compare(a.seq, b.seq))
+		})
 	case q.d.opts.Seed == 0:
 		return ready[0]
 	default:
@@ -365,7 +370,7 @@ func (f *pendingOp) start(d *Disk) {
 	case ring.Write, ring.WriteSync:
 		f.startWrite(d)
 	case ring.Sync:
-		f.syncedSectors, f.size = f.file.node.snapshot(), f.file.node.size
+		f.syncedSectors, f.syncedFileSize = f.file.node.snapshotDirtySectors(), f.file.node.size
 	default:
 	}
 }
@@ -384,10 +389,10 @@ func (f *pendingOp) startWrite(d *Disk) {
 		f.err = syscall.ENOSPC
 		return
 	}
-	d.used += n.write(op.Off, op.Buf, d.opts.SectorBytes)
+	d.usedBytes += n.write(op.Off, op.Buf, d.opts.SectorBytes)
 	if len(op.Buf) > 0 {
 		first, last := op.Off/pageBytes, (op.Off+int64(len(op.Buf))-1)/pageBytes
-		f.writtenPages = append(f.pageBuffer[:0], n.pages[first:last+1]...)
+		f.writtenPages = append(f.singlePageStorage[:0], n.pages[first:last+1]...)
 	}
 	n.beginWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
 }
@@ -412,7 +417,7 @@ func (f *pendingOp) finish(d *Disk) {
 	op := f.op
 	if f.writtenPages != nil {
 		f.file.node.endWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
-		f.checkBuffer()
+		f.assertBufferUnchanged()
 	}
 	err := f.err
 	if err == nil && f.fault != nil && f.fault.Err != nil {
@@ -436,8 +441,8 @@ func (f *pendingOp) finish(d *Disk) {
 	}
 }
 
-// checkBuffer panics if the buffer of a write was changed while the write was in flight.
-func (f *pendingOp) checkBuffer() {
+// assertBufferUnchanged panics if the buffer of a write was changed while the write was in flight.
+func (f *pendingOp) assertBufferUnchanged() {
 	b, from := f.op.Buf, f.op.Off%pageBytes
 	for _, p := range f.writtenPages {
 		part := min(int64(len(b)), pageBytes-from)
@@ -463,7 +468,7 @@ func (f *pendingOp) apply(d *Disk) error {
 		f.file.node.persist(op.Off, len(op.Buf), d.opts.SectorBytes)
 		return nil
 	case ring.Sync:
-		f.file.node.persistAll(f.syncedSectors, f.size, d.opts.SectorBytes)
+		f.file.node.persistAll(f.syncedSectors, f.syncedFileSize, d.opts.SectorBytes)
 		return nil
 	case ring.Close:
 		d.close(op.FD)
@@ -471,7 +476,7 @@ func (f *pendingOp) apply(d *Disk) error {
 	case ring.Allocate:
 		return d.allocate(f.file.node, op.Off, op.Size)
 	case ring.Truncate:
-		d.used += f.file.node.truncate(op.Size, d.opts.SectorBytes)
+		d.usedBytes += f.file.node.truncate(op.Size, d.opts.SectorBytes)
 		return nil
 	case ring.Cached:
 		if d.opts.Uncached {
@@ -518,29 +523,29 @@ func (f *pendingOp) read(sectorBytes int) {
 }
 
 func (d *Disk) exceedsCapacity(more int64) bool {
-	return d.opts.CapacityBytes > 0 && d.used+more > d.opts.CapacityBytes
+	return d.opts.CapacityBytes > 0 && d.usedBytes+more > d.opts.CapacityBytes
 }
 
 func (d *Disk) allocate(n *inode, off, size int64) error {
 	if d.exceedsCapacity(n.bytesToAllocate(off, size)) {
 		return syscall.ENOSPC
 	}
-	d.used += n.allocate(off, size)
+	d.usedBytes += n.allocate(off, size)
 	return nil
 }
 
 func (d *Disk) close(fd int) {
 	h := d.files[fd]
 	delete(d.files, fd)
-	h.node.opens--
+	h.node.openCount--
 	d.freeIfUnused(h.node)
 }
 
 // freeIfUnused frees the blocks of a file that has neither a name nor an open descriptor.
 func (d *Disk) freeIfUnused(n *inode) {
-	if n.links == 0 && n.opens == 0 {
-		d.used -= n.blocks * pageBytes
-		n.blocks = 0
+	if n.linkCount == 0 && n.openCount == 0 {
+		d.usedBytes -= n.allocatedBlocks * pageBytes
+		n.allocatedBlocks = 0
 	}
 }
 
@@ -548,7 +553,7 @@ func (d *Disk) freeIfUnused(n *inode) {
 func (d *Disk) lookup(p string) *inode {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.names[path.Clean(p)]
+	return d.visibleNames[path.Clean(p)]
 }
 
 // Paths returns all files (no directories), sorted.
@@ -556,8 +561,8 @@ func (d *Disk) Paths() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var paths []string
-	for p, n := range d.names {
-		if !n.dir {
+	for p, n := range d.visibleNames {
+		if !n.isDir {
 			paths = append(paths, p)
 		}
 	}
@@ -571,7 +576,7 @@ func (d *Disk) ReadFile(p string) []byte { return d.ReadFileInto(nil, p) }
 // ReadFileInto is like ReadFile, but reuses b if it is large enough.
 func (d *Disk) ReadFileInto(b []byte, p string) []byte {
 	n := d.lookup(p)
-	if n == nil || n.dir {
+	if n == nil || n.isDir {
 		return nil
 	}
 	if int64(cap(b)) < n.size {
@@ -587,34 +592,34 @@ func (d *Disk) ReadFileInto(b []byte, p string) []byte {
 func (d *Disk) WriteFile(p string, b []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	n := d.names[path.Clean(p)]
+	n := d.visibleNames[path.Clean(p)]
 	if n == nil {
 		panic("simdisk: WriteFile of a file that doesn't exist: " + p)
 	}
-	d.used += n.truncate(0, d.opts.SectorBytes)
-	d.used += n.write(0, b, d.opts.SectorBytes)
-	d.used += n.truncate(int64(len(b)), d.opts.SectorBytes)
-	n.persistAll(n.snapshot(), n.size, d.opts.SectorBytes)
+	d.usedBytes += n.truncate(0, d.opts.SectorBytes)
+	d.usedBytes += n.write(0, b, d.opts.SectorBytes)
+	d.usedBytes += n.truncate(int64(len(b)), d.opts.SectorBytes)
+	n.persistAll(n.snapshotDirtySectors(), n.size, d.opts.SectorBytes)
 }
 
 // Damage XORs one byte of a file with mask, in both its durable and its visible contents.
 func (d *Disk) Damage(p string, off int64, mask byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	n := d.names[path.Clean(p)]
+	n := d.visibleNames[path.Clean(p)]
 	if n == nil || off < 0 || off >= n.size {
 		panic(fmt.Sprintf("simdisk: Damage of a byte that doesn't exist: %s at %d", p, off))
 	}
 	index := off / pageBytes
-	seen, kept := n.pages.at(index).fullCopy(), n.durable.at(index).fullCopy()
-	same := n.pages.at(index).sameMemory(n.durable.at(index))
+	seen, kept := n.pages.at(index).fullCopy(), n.durablePages.at(index).fullCopy()
+	same := n.pages.at(index).sameMemory(n.durablePages.at(index))
 	seen[off%pageBytes] ^= mask
 	kept[off%pageBytes] ^= mask
 	n.pages.set(index, seen)
 	if same {
-		n.durable.set(index, seen)
+		n.durablePages.set(index, seen)
 	} else {
-		n.durable.set(index, kept)
+		n.durablePages.set(index, kept)
 	}
 }
 
@@ -641,20 +646,20 @@ func (d *Disk) RemoveFile(p string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p = path.Clean(p)
-	if n := d.names[p]; n != nil {
-		n.links--
+	if n := d.visibleNames[p]; n != nil {
+		n.linkCount--
 		d.freeIfUnused(n)
 	}
-	delete(d.names, p)
+	delete(d.visibleNames, p)
 	delete(d.durableNames, p)
-	d.dirOps = slices.DeleteFunc(d.dirOps, func(o dirOp) bool { return o.path == p || o.newPath == p })
+	d.unsyncedDirOps = slices.DeleteFunc(d.unsyncedDirOps, func(o dirOp) bool { return o.path == p || o.newPath == p })
 }
 
 // Used returns the bytes of all blocks that are allocated.
 func (d *Disk) Used() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.used
+	return d.usedBytes
 }
 
 // Equal reports whether two disks show the same files with the same contents.

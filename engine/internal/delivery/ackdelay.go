@@ -35,8 +35,8 @@ func (k *ackDelay) addAcks(con *consumer, client Client, n int, clock *turnTime)
 	if c, ok := client.(mixedTrafficClient); ok && c.Mixed() {
 		return 0
 	}
-	if _, ok := con.expectsDelivery(n, clock.real); ok {
-		return clock.now + fanOutAckDelay
+	if _, ok := con.expectsDelivery(n, clock.monotonicNow); ok {
+		return clock.leaseNow + fanOutAckDelay
 	}
 	return k.backlogDeadline
 }

@@ -146,12 +146,12 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 }
 
 func TestAckDelay_BacklogDelayFollowsTheSizeOfTheLastRecord(t *testing.T) {
-	clock, con := turnTime{now: time.Second}, new(consumer)
+	clock, con := turnTime{leaseNow: time.Second}, new(consumer)
 	for acked, want := range map[int]time.Duration{1: 0, 256: 0, 10_000: 4 * time.Millisecond, 1 << 17: maxBacklogAckDelay} {
 		var k ackDelay
 		k.addAcks(con, nil, acked, &clock)
-		k.onProposed(clock.now)
-		if got := max(k.addAcks(con, nil, 1, &clock)-clock.now, 0); got != want {
+		k.onProposed(clock.leaseNow)
+		if got := max(k.addAcks(con, nil, 1, &clock)-clock.leaseNow, 0); got != want {
 			t.Errorf("a rest of %v after %d messages, want %v", got, acked, want)
 		}
 	}

@@ -34,7 +34,7 @@ func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 		}
 	}
 	s.Pause() // takes the rounds that were flushed since this pause began
-	finish := afterAll(len(lagging), done)
+	finish := doneAfterNCalls(len(lagging), done)
 	for _, d := range lagging {
 		commitBarrier(&d.tables, func(err error) {
 			if errors.Is(err, protocol.CodeFeatureNotEnabled) {

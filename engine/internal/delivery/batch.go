@@ -33,30 +33,30 @@ func (a creditAmount) within(limit creditAmount) bool {
 	return a.count <= limit.count && a.bytes <= limit.bytes
 }
 
-// frameOffer describes the next message of a partition, whose record is Loop.hit, and the limits on the frame that
-// begins with it.
+// frameOffer describes the next message of a partition, whose record is Loop.currentRecord, and the limits on the frame
+// that begins with it.
 type frameOffer struct {
 	seq     ledger.Sequence
 	attempt uint16
-	// limit is what the ledger and the PULL allow, and credit is the subscription's available credit.
-	limit, credit creditAmount
+	// ledgerAndPullLimit is what the ledger and the PULL allow, and credit is the subscription's available credit.
+	ledgerAndPullLimit, credit creditAmount
 	// maxOverdraftBatchBytes is the size in bytes of the largest batch that may exceed the credit.
 	maxOverdraftBatchBytes uint64
 }
 
 func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) frameOffer {
 	k := &con.credit
-	o := frameOffer{seq: seq, attempt: attempt, limit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.count, k.bytes}}
+	o := frameOffer{seq: seq, attempt: attempt, ledgerAndPullLimit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.availableCount, k.availableBytes}}
 	if seq == rd.cur.Next() {
-		o.limit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
+		o.ledgerAndPullLimit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
 	} else if rd.group.opts.ByKey {
-		o.limit.count = uint32(rd.cur.FreeRun(seq, int(min(k.count, rd.fairShare(), maxAdmittedPerStep))))
+		o.ledgerAndPullLimit.count = uint32(rd.cur.FreeRun(seq, int(min(k.availableCount, rd.fairShareMessages(), maxAdmittedPerStep))))
 	}
 	if p != nil && p.maxMsgs > 0 {
-		o.limit.count = min(o.limit.count, p.maxMsgs-p.msgs)
+		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
 	if p != nil && p.maxBytes > 0 {
-		o.limit.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
+		o.ledgerAndPullLimit.bytes = p.maxBytes - min(p.sentBytes, p.maxBytes)
 	}
 	if con.sub.Stream && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
 		o.maxOverdraftBatchBytes = k.windowBytes
@@ -72,13 +72,13 @@ func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool
 	}
 	total := sent.plus(h.Count, h.RawLen)
 	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).within(o.credit)
-	return total.within(o.limit) && (total.within(o.credit) || overdraws)
+	return total.within(o.ledgerAndPullLimit) && (total.within(o.credit) || overdraws)
 }
 
-// sendWholeRecords sends stored records unchanged, beginning with d.hit, as far as the offer allows. It sends nothing
-// if the first record cannot be sent whole.
+// sendWholeRecords sends stored records unchanged, beginning with d.currentRecord, as far as the offer allows. It sends
+// nothing if the first record cannot be sent whole.
 func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
-	hit := &d.hit
+	hit := &d.currentRecord
 	if ledgerSeq(hit.Record.Sequence) != o.seq {
 		return creditAmount{}
 	}
@@ -100,12 +100,12 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 	return sent
 }
 
-// sendPartialBatch sends d.message, which is part of d.hit, and as many following messages of the same batch as the
-// offer allows. It encodes them as a new, uncompressed batch.
+// sendPartialBatch sends d.message, which is part of d.currentRecord, and as many following messages of the same batch
+// as the offer allows. It encodes them as a new, uncompressed batch.
 func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
-	stored := &d.hit.Record
+	stored := &d.currentRecord.Record
 	if stored.Flags&wal.FlagBatch == 0 {
-		d.sendRecords(con, rd, o, 1, dueMs(stored), d.hit.Data[:d.hit.Size], d.hit.Owner)
+		d.sendRecords(con, rd, o, 1, dueMs(stored), d.currentRecord.Data[:d.currentRecord.Size], d.currentRecord.Owner)
 		return sent.plus(1, d.message.Size)
 	}
 	rec := *stored
@@ -117,7 +117,7 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 			d.expander.Read(&rd.part.Partition, stored, next, &d.message) != nil {
 			break
 		}
-		if total := sent.plus(1, d.message.Size); !total.within(o.limit) || !total.within(o.credit) {
+		if total := sent.plus(1, d.message.Size); !total.within(o.ledgerAndPullLimit) || !total.within(o.credit) {
 			break
 		}
 	}
@@ -145,10 +145,10 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 		OwnershipEpoch: rd.ownershipEpoch,
 	}
 	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.Stream && con.workQueue == nil {
-		con.cadence.noteDelivery(d.real)
+		con.cadence.noteDelivery(d.monotonicNow)
 	}
-	d.head = m.AppendHeader(d.head[:0], length)
-	return d.head
+	d.frameHeader = m.AppendHeader(d.frameHeader[:0], length)
+	return d.frameHeader
 }
 
 // dueMs returns when a record's messages become deliverable, in Unix milliseconds.
@@ -168,14 +168,14 @@ func (d *Loop) onAckRanges(r *Request) {
 		d.respondWithVerdict(r, rd, ledger.StaleOwner, pendingResponse{})
 		return
 	}
-	a, settling := pendingResponse{client: r.Client, req: r.Req, op: r.Op, con: con}, 0
+	a, settling := pendingResponse{client: r.Client, requestID: r.Req, op: r.Op, con: con}, 0
 	for _, run := range m.Runs {
 		first := ledger.Sequence(run.Sequence)
 		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
-		a.notInFlight += run.Count - uint32(acked)
+		a.notInFlightCount += run.Count - uint32(acked)
 		settling += acked
 		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
-			a.latencySampleSinceMs, *s = s.since, latencySample{}
+			a.latencySampleSinceMs, *s = s.deliverableAtMs, latencySample{}
 		}
 	}
 	if settling > 0 {

@@ -57,7 +57,7 @@ func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 			}
 		}
 		r.journal.committed = kept
-		if bytes > checkpointBytes+ledger.MaxRecord || len(kept) > checkpointRecords+maxProposals {
+		if bytes > checkpointIntervalBytes+ledger.MaxRecord || len(kept) > checkpointIntervalRecords+maxLedgerRecordsInFlight {
 			t.Fatalf("%d records with %d bytes are to be replayed after %d messages", len(kept), bytes, (b+1)*batch)
 		}
 		if n := len(r.store.snapshots); n > 1 || r.store.position > position {

@@ -28,10 +28,10 @@ type Clock struct {
 	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
 
-	periodicReaders atomic.Int32 // the number of goroutines that will call Read again within MaxRest
-	mu              sync.Mutex
-	real, now       time.Duration
-	frozen          bool
+	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxRest
+	mu                     sync.Mutex
+	monotonicNow, leaseNow time.Duration
+	frozen                 bool
 	// recentlyStoppedUntil is the monotonic time until which recentlyStopped reports true.
 	recentlyStoppedUntil time.Duration
 }
@@ -40,18 +40,18 @@ type Clock struct {
 func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	c.mu.Lock()
 	real = c.Monotonic()
-	step, lost := real-c.real, time.Duration(0)
+	step, lost := real-c.monotonicNow, time.Duration(0)
 	// A long gap proves a suspension only if some goroutine had promised to read the clock sooner.
 	if step > MaxRest+maxTurnLateness && c.periodicReaders.Load() > 0 {
 		lost = step - MaxRest
 	}
 	if !c.frozen {
-		c.now += step - lost
+		c.leaseNow += step - lost
 	}
 	if c.frozen || lost > 0 {
 		c.recentlyStoppedUntil = real + maxTurnLateness
 	}
-	c.real, now = real, c.now
+	c.monotonicNow, now = real, c.leaseNow
 	c.mu.Unlock()
 	if lost > 0 {
 		c.Logger.Warn("the process was paused; lease, session and retry timers were extended",
@@ -85,7 +85,7 @@ func (c *Clock) Rest(promised *bool, will bool) {
 func (c *Clock) recentlyStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.frozen || c.real < c.recentlyStoppedUntil
+	return c.frozen || c.monotonicNow < c.recentlyStoppedUntil
 }
 
 func (c *Clock) setFrozen(frozen bool) {

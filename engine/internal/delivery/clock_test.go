@@ -67,11 +67,11 @@ func TestClock_ExcludesProcessPauses(t *testing.T) {
 		{true, time.Millisecond, time.Millisecond},
 		{false, 20 * time.Second, 20 * time.Second}, // nothing was due
 	} {
-		before := c.now
+		before := c.leaseNow
 		c.Rest(&resting, s.resting)
 		now += s.step
 		c.Read()
-		if got := c.now - before; got != s.want || c.real != now {
+		if got := c.leaseNow - before; got != s.want || c.monotonicNow != now {
 			t.Errorf("%v without a turn, resting %t: the clock has moved by %v, want %v", s.step, s.resting, got, s.want)
 		}
 	}

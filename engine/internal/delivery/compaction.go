@@ -26,7 +26,7 @@ func newCompactor(d *Loop) *compact.Store {
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tables, Tiny: cfg.TinyTimers, Budget: budget,
 		Read:          d.s.submitRead,
-		Now:           func() time.Duration { return d.real },
+		Now:           func() time.Duration { return d.monotonicNow },
 		Space:         func() port.Space { return disks.Space(d.journal) },
 		SuspectBefore: func(topic uint16) wal.Sequence { return disks.SuspectBefore(d.journal, topic) },
 	})
@@ -160,7 +160,7 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	if !t.Settings.Compacted() {
 		return done
 	}
-	finish := afterAll(len(bounds)+len(c.s.loops)+1, done)
+	finish := doneAfterNCalls(len(bounds)+len(c.s.loops)+1, done)
 	for _, b := range bounds {
 		p, before := c.s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p != nil && p.compacted != nil && before >= p.First && before > max(p.Start, 1) {

@@ -27,13 +27,13 @@ type consumer struct {
 	suspects      *suspectScheduler
 	suspectPeriod suspectPeriod
 
-	// mu guards the fields below, and the fields that link its readers into ready and creditWaiters.
+	// mu guards the fields below, and the fields that link its readers into readyReaders and creditWaiters.
 	mu     sync.Mutex
 	credit credit
-	// readers are the partitions that it owns. Of those, ready may have something to deliver, and creditWaiters have a
-	// next message that is larger than the available credit.
+	// readers are the partitions that it owns. Of those, readyReaders may have something to deliver, and creditWaiters
+	// have a next message that is larger than the available credit.
 	readers       []*groupReader
-	ready         readyList
+	readyReaders  readyList
 	creditWaiters creditWaitHeap
 	// starvedReader is the reader that has waited longest in creditWaiters with a message that fits the window.
 	// bytesSentAheadOfStarved counts what the other readers have sent since it was chosen. Once that reaches
@@ -43,15 +43,15 @@ type consumer struct {
 	bytesSentAheadOfStarved  uint64
 	maxWindowsAheadOfStarved uint64
 	lastCreditWaitOrder      uint64
-	hasReserveTimer          bool // it is in Loop.creditReserveTimers
+	hasCreditReserveTimer    bool // it is in Loop.creditReserveTimers
 	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
 	// the latest CREDIT.
 	reservingCreditSince, lastCreditAt time.Duration
-	faultyReaders                      int                    // how many of its readers have a read fault
-	loadingReaders                     int                    // how many of its readers wait for the disk
+	faultyReaderCount                  int                    // how many of its readers have a read fault
+	loadingReaderCount                 int                    // how many of its readers wait for the disk
 	pulls                              [maxWaitingPulls]*pull // the oldest first
 	pullSlots                          [maxWaitingPulls]pull  // the storage that pulls points into
-	queued                             bool                   // in a Loop.sendQueue, or in the inbox of that loop
+	inSendQueue                        bool                   // in a Loop.sendQueue, or in the inbox of that loop
 	congested                          bool                   // too much unsent data; cleared by Writable, or to end a PULL
 	holdsSuspect                       bool                   // it gets no other message meanwhile; see updateSuspectIsolation
 	lastMessageWasSuspect              bool                   // its latest message was a suspect
@@ -66,36 +66,36 @@ func (con *consumer) acceptsMessages() bool {
 // nextReader returns the partition to serve next: the first ready one, or else one whose message exceeds the whole
 // window. It returns nil if there is neither.
 func (con *consumer) nextReader() *groupReader {
-	if con.ready.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
+	if con.readyReaders.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
 	}
-	return con.ready.head
+	return con.readyReaders.head
 }
 
 // pull is a PULL that waits for its response.
 type pull struct {
-	con     *consumer
-	req     uint64
-	maxMsgs uint32 // 0 means that only credit limits the count
-	// maxBytes, minBytes and bytes count keys and values. A maxBytes of 0 means that only credit limits the size.
-	maxBytes, minBytes, bytes uint64
-	msgs                      uint32
-	deadline                  time.Duration // when it stops waiting
-	diskDeadline              time.Duration // replaces deadline if it has no message yet and a disk read is in progress
-	expired                   bool
-	extendedForDiskRead       bool        // it waits until diskDeadline, but only for its first message
-	interrupted               bool        // a later request has arrived, so it stops waiting
-	heapIndex                 int         // its index in timers, plus 1
-	timers                    *pullTimers // nil unless it waits for its deadline
+	con       *consumer
+	requestID uint64
+	maxMsgs   uint32 // 0 means that only credit limits the count
+	// maxBytes, minBytes and sentBytes count keys and values. A maxBytes of 0 means that only credit limits the size.
+	maxBytes, minBytes, sentBytes uint64
+	sentMsgs                      uint32
+	deadline                      time.Duration // when it stops waiting
+	diskDeadline                  time.Duration // replaces deadline if it has no message yet and a disk read is in progress
+	expired                       bool
+	extendedForDiskRead           bool        // it waits until diskDeadline, but only for its first message
+	interrupted                   bool        // a later request has arrived, so it stops waiting
+	heapIndex                     int         // its index in timers, plus 1
+	timers                        *pullTimers // nil unless it waits for its deadline
 }
 
 // credit is what a subscription may still receive. Each message reduces it, and only CREDIT raises it, never above the
 // window. A batch may overdraw it; returned credit repays that debt first.
 type credit struct {
-	windowCount, count uint32
-	windowBytes, bytes uint64
-	debt               creditAmount
-	setCount           uint64 // the number of CREDIT SETs so far
+	windowCount, availableCount uint32
+	windowBytes, availableBytes uint64
+	debt                        creditAmount
+	setRequestCount             uint64 // the number of CREDIT SETs so far
 }
 
 // maxCreditBytes bounds the window in bytes.
@@ -103,40 +103,40 @@ const maxCreditBytes = 64 << 20
 
 // newCredit returns a window that is fully available.
 func newCredit(count uint32, bytes uint64) credit {
-	return credit{windowCount: count, count: count, windowBytes: bytes, bytes: bytes}
+	return credit{windowCount: count, availableCount: count, windowBytes: bytes, availableBytes: bytes}
 }
 
 // set defines the window and makes all of it available.
 func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
-	k.count, k.bytes = k.windowCount, k.windowBytes
+	k.availableCount, k.availableBytes = k.windowCount, k.windowBytes
 	k.debt = creditAmount{}
-	k.setCount++
+	k.setRequestCount++
 	return count, uint32(k.windowBytes)
 }
 
 // add gives credit back, up to the window, and returns how much of it was accepted.
 func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
-	n := min(uint32(count), k.windowCount-k.count+k.debt.count)
-	b := min(uint64(bytes), k.windowBytes-k.bytes+k.debt.bytes)
-	k.count += n
-	k.bytes += b
+	n := min(uint32(count), k.windowCount-k.availableCount+k.debt.count)
+	b := min(uint64(bytes), k.windowBytes-k.availableBytes+k.debt.bytes)
+	k.availableCount += n
+	k.availableBytes += b
 	k.charge(creditAmount{})
 	return uint16(n), uint32(b)
 }
 
 // resize changes the window's count and keeps what is outstanding. Whatever exceeds the new window becomes debt.
 func (k *credit) resize(count uint16) {
-	outstanding := k.windowCount - k.count + k.debt.count
-	k.windowCount, k.count, k.debt.count = uint32(count), uint32(count), 0
+	outstanding := k.windowCount - k.availableCount + k.debt.count
+	k.windowCount, k.availableCount, k.debt.count = uint32(count), uint32(count), 0
 	k.charge(creditAmount{count: outstanding})
 }
 
 // charge deducts cost and any earlier debt from the credit. What the credit does not cover becomes debt.
 func (k *credit) charge(cost creditAmount) {
 	owed := creditAmount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
-	paid := creditAmount{min(owed.count, k.count), min(owed.bytes, k.bytes)}
-	k.count, k.bytes = k.count-paid.count, k.bytes-paid.bytes
+	paid := creditAmount{min(owed.count, k.availableCount), min(owed.bytes, k.availableBytes)}
+	k.availableCount, k.availableBytes = k.availableCount-paid.count, k.availableBytes-paid.bytes
 	k.debt = creditAmount{owed.count - paid.count, owed.bytes - paid.bytes}
 }
 
@@ -144,8 +144,8 @@ func (k *credit) charge(cost creditAmount) {
 func (k *credit) result(grantedCount uint16, grantedBytes uint32) protocol.CreditResult {
 	return protocol.CreditResult{
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
-		OutstandingCount: uint16(k.windowCount - k.count), OutstandingBytes: uint32(k.windowBytes - k.bytes),
-		CreditEpoch: k.setCount,
+		OutstandingCount: uint16(k.windowCount - k.availableCount), OutstandingBytes: uint32(k.windowBytes - k.availableBytes),
+		CreditEpoch: k.setRequestCount,
 	}
 }
 

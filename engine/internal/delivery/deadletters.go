@@ -49,26 +49,26 @@ const (
 type deadLetterState uint8
 
 const (
-	deadLetterQueued   deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
-	deadLetterParking                         // its EXHAUSTED is queued or proposed
-	deadLetterReading                         // the message is being read from disk
-	deadLetterProposed                        // the dead letter is proposed
+	deadLetterQueued          deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
+	deadLetterAwaitsExhausted                        // its EXHAUSTED is queued or proposed
+	deadLetterReading                                // the message is being read from disk
+	deadLetterProposed                               // the dead letter is proposed
 	deadLetterFinished
 )
 
 // deadLetter is a failed message that is being moved to the dead-letter topic.
 type deadLetter struct {
-	rd           *groupReader
-	seq          ledger.Sequence
-	failures     int
-	reason       ledger.Reason
-	endedMs      uint64
-	state        deadLetterState
-	searchAfter  wal.Sequence // the last sequence of the dead-letter topic, as recorded in the committed EXHAUSTED
-	needsSearch  bool         // it was recovered, so it may be in the topic already
-	proposal     uint64
-	bytes        int64
-	waitingNacks []pendingResponse // NACKs, which get their response when the write commits or fails
+	rd                *groupReader
+	seq               ledger.Sequence
+	failedAttempts    int
+	reason            ledger.Reason
+	endedMs           uint64
+	state             deadLetterState
+	searchAfterSeq    wal.Sequence // the last sequence of the dead-letter topic, as recorded in the committed EXHAUSTED
+	needsSearch       bool         // it was recovered, so it may be in the topic already
+	proposalID        uint64
+	proposedSizeBytes int64
+	waitingNacks      []pendingResponse // NACKs, which get their response when the write commits or fails
 }
 
 // logAttrs returns the log attributes that identify the message.
@@ -79,54 +79,54 @@ func (l *deadLetter) logAttrs() (topic, partition, sequence slog.Attr) {
 
 // deadLetterKey identifies a stored dead letter by its dead-letter topic and its original message.
 type deadLetterKey struct {
-	target, topic, partition uint16
-	seq                      uint64
+	deadLetterTopicID, topic, partition uint16
+	seq                                 uint64
 }
 
 // deadLetterQueue holds one loop's dead letters for one group. The group's dead-letter topic may be in another journal.
 type deadLetterQueue struct {
 	container.Deque[*deadLetter]
-	target         *partition // nil until the topic is known to exist
-	creating       bool       // the topic is being created
-	inQueuedGroups bool       // in deadLetterWriter.queuedGroups
+	targetPartition *partition // nil until the topic is known to exist
+	creatingTopic   bool       // the topic is being created
+	inQueuedGroups  bool       // in deadLetterWriter.queuedGroups
 
 	retryAt, backoff time.Duration
-	failing          bool // the last write failed
-	failures         uint64
+	lastWriteFailed  bool // the last write failed
+	writeFailures    uint64
 
 	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The search for them
-	// has yet to read the sequences from searchNext to searchLast.
-	possiblyWritten        []*deadLetter
-	searching              bool // a read is in flight
-	searchNext, searchLast wal.Sequence
+	// has yet to read the sequences from nextSearchSeq to lastSearchSeq.
+	possiblyWritten              []*deadLetter
+	searchReadInFlight           bool // a read is in flight
+	nextSearchSeq, lastSearchSeq wal.Sequence
 }
 
 // deadLetterWriter moves the failed messages of one loop's partitions to their groups' dead-letter topics.
 type deadLetterWriter struct {
-	journal, journals int
-	log               *slog.Logger
-	clock             *turnTime
-	topics            topicSource
-	partition         func(topic, id uint16) *partition // of any journal; needs a pause
-	groups            groupTable
-	ledger            *ledgerLog
-	proposer          port.Log
-	unflushed         *unflushedJournals
-	reads             *logread.Store
-	replies           *responder
-	pause             *pauseRequest
-	expander          *logread.Expander
-	builder           *batch.Builder
+	journal, journalCount int
+	log                   *slog.Logger
+	clock                 *turnTime
+	topics                topicSource
+	partition             func(topic, id uint16) *partition // of any journal; needs a pause
+	groups                groupTable
+	ledger                *ledgerLog
+	proposer              port.Log
+	unflushed             *unflushedJournals
+	reads                 *logread.Store
+	replies               *responder
+	pause                 *pauseRequest
+	expander              *logread.Expander
+	builder               *batch.Builder
 
-	unfinished      int // the entries of all groupReader.deadLetters
-	active          int // dead letters that wait for a commit or a read, plus searches in flight
-	proposed        map[deadLetterKey]*deadLetter
-	proposedBytes   int64                  // the total size of proposed
-	lastProposal    uint64                 // congruent to journal modulo journals, so no two loops use the same
-	queuedGroups    []*groupDelivery       // the groups with queued dead letters
-	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
-	// startedCount and failedAgainCount rate-limit the log: it warns only when they reach a power of two.
-	startedCount, failedAgainCount uint64
+	unfinishedLetterCount int // the entries of all groupReader.deadLetters
+	operationsInFlight    int // dead letters that wait for a commit or a read, plus searches in flight
+	proposed              map[deadLetterKey]*deadLetter
+	proposedBytes         int64                  // the total size of proposed
+	lastProposalID        uint64                 // congruent to journal modulo journalCount, so no two loops use the same
+	queuedGroups          []*groupDelivery       // the groups with queued dead letters
+	readRetryTimers       timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
+	// startedLetterCount and failedAgainCount rate-limit the log: it warns only when they reach a power of two.
+	startedLetterCount, failedAgainCount uint64
 
 	// Scratch memory.
 	scratchGroups []*groupDelivery
@@ -167,7 +167,7 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 		}
 	case rd.deadLetters[e.Sequence] != nil: // the cursor was rewound during the write, which finishes this message too
 	default:
-		x.start(&deadLetter{rd: rd, seq: e.Sequence, failures: e.Failures, reason: e.Reason})
+		x.start(&deadLetter{rd: rd, seq: e.Sequence, failedAttempts: e.Failures, reason: e.Reason})
 	}
 }
 
@@ -180,17 +180,17 @@ func (x *deadLetterWriter) onParked(p *ledger.Parked) {
 	}
 	after := wal.Sequence(p.Letters)
 	if l := rd.deadLetters[p.Sequence]; l != nil {
-		l.searchAfter = after
+		l.searchAfterSeq = after
 		if x.proposedBytes < maxProposedDeadLetterBytes {
 			x.readAndPropose(l)
 			return
 		}
-		x.active-- // the byte limit is reached, so it gives up its slot until earlier writes commit
+		x.operationsInFlight-- // the byte limit is reached, so it gives up its slot until earlier writes commit
 		x.enqueue(l)
 		return
 	}
 	// This leader did not start the dead letter, so the EXHAUSTED comes from recovery.
-	l := &deadLetter{rd: rd, seq: p.Sequence, failures: p.Failures, reason: p.Reason, searchAfter: after,
+	l := &deadLetter{rd: rd, seq: p.Sequence, failedAttempts: p.Failures, reason: p.Reason, searchAfterSeq: after,
 		needsSearch: true}
 	x.start(l)
 	if q := x.queueOf(rd.group); !mutant.Is("letter-written-twice") {
@@ -203,16 +203,16 @@ func (x *deadLetterWriter) start(l *deadLetter) {
 		l.rd.deadLetters = make(map[ledger.Sequence]*deadLetter)
 	}
 	l.rd.deadLetters[l.seq], l.endedMs = l, x.clock.wallMs
-	x.unfinished++
+	x.unfinishedLetterCount++
 	level := slog.LevelDebug
-	x.startedCount++
-	if x.startedCount&(x.startedCount-1) == 0 {
+	x.startedLetterCount++
+	if x.startedLetterCount&(x.startedLetterCount-1) == 0 {
 		level = slog.LevelWarn
 	}
 	topic, partition, seq := l.logAttrs()
 	x.log.LogAttrs(context.Background(), level, "moving a message to its dead-letter topic",
 		logevent.DeadLetterStarted.Attr(), slog.String("letters", l.rd.group.deadLetterTopic), topic, partition, seq,
-		slog.Int("failures", l.failures), slog.Uint64("count", x.startedCount))
+		slog.Int("failures", l.failedAttempts), slog.Uint64("count", x.startedLetterCount))
 	x.enqueue(l)
 }
 
@@ -234,12 +234,12 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 	next, groups := x.readRetryTimers.nextDeadline(), x.queuedGroups[:0]
 	// The first group may take all free slots, so the groups that got one move to the end.
 	for _, g := range x.queuedGroups {
-		q, active := x.queueOf(g), x.active
+		q, active := x.queueOf(g), x.operationsInFlight
 		next = earliest(next, x.tickGroup(g, q, now))
 		switch {
 		case q.Len() == 0:
 			q.inQueuedGroups = false
-		case x.active > active:
+		case x.operationsInFlight > active:
 			x.scratchGroups = append(x.scratchGroups, g)
 		default:
 			groups = append(groups, g)
@@ -260,15 +260,15 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 		}
 		return 0
 	}
-	if q.target == nil && q.retryAt <= now {
+	if q.targetPartition == nil && q.retryAt <= now {
 		x.createTopic(g, q)
 	}
-	for q.target != nil && !q.searching && q.Len() > 0 && q.retryAt <= now && x.active < maxActiveDeadLetters {
+	for q.targetPartition != nil && !q.searchReadInFlight && q.Len() > 0 && q.retryAt <= now && x.operationsInFlight < maxActiveDeadLetters {
 		switch {
 		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
 			x.advance(q.Pop(), q)
 		case len(q.possiblyWritten) > 0 && x.pause.Exclusive():
-			x.search(g, q)
+			x.searchPossiblyWritten(g, q)
 		default:
 			return 0
 		}
@@ -287,11 +287,11 @@ func (x *deadLetterWriter) advance(l *deadLetter, q *deadLetterQueue) {
 		x.finish(l, protocol.CodeInternal)
 	case cur.Parked(l.seq):
 		// Its EXHAUSTED is already committed: this is a retry, or it was recovered.
-		x.active++
+		x.operationsInFlight++
 		x.readAndPropose(l)
-	case cur.Park(l.seq, ledger.Sequence(q.target.deadLettersEnd.Load())):
-		x.active++
-		l.state = deadLetterParking
+	case cur.Park(l.seq, ledger.Sequence(q.targetPartition.deadLettersEnd.Load())):
+		x.operationsInFlight++
+		l.state = deadLetterAwaitsExhausted
 	default:
 		x.finish(l, 0) // the cursor was moved
 	}
@@ -300,28 +300,28 @@ func (x *deadLetterWriter) advance(l *deadLetter, q *deadLetterQueue) {
 // backOff suspends a group's writes after a failure, and fails the NACKs that wait for them.
 func (x *deadLetterWriter) backOff(g *groupDelivery, reason string) {
 	q := x.queueOf(g)
-	if q.retryAt > x.clock.now {
+	if q.retryAt > x.clock.leaseNow {
 		return // several writes were refused together, and each has failed its own NACKs
 	}
 	q.backoff = min(max(2*q.backoff, minDeadLetterBackoff), maxDeadLetterBackoff)
-	q.retryAt, q.failing = x.clock.now+q.backoff, true
+	q.retryAt, q.lastWriteFailed = x.clock.leaseNow+q.backoff, true
 	for i := range q.Len() {
 		x.respond(*q.At(i), protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	}
-	q.failures++
-	if q.failures&(q.failures-1) == 0 {
+	q.writeFailures++
+	if q.writeFailures&(q.writeFailures-1) == 0 {
 		x.log.Error("dead-letter write failed; keeping the message and retrying", logevent.DeadLetterWriteFailed.Attr(),
 			slog.String("topic", g.deadLetterTopic), slog.String("reason", reason),
 			slog.Duration("again_in", q.backoff),
-			slog.Int("waiting", q.Len()), slog.Uint64("refusals", q.failures))
+			slog.Int("waiting", q.Len()), slog.Uint64("refusals", q.writeFailures))
 	}
 }
 
 // finish ends the work on a dead letter and responds to its NACKs with code, where 0 is OK.
 func (x *deadLetterWriter) finish(l *deadLetter, code protocol.ErrorCode) {
 	switch l.state {
-	case deadLetterParking, deadLetterReading:
-		x.active--
+	case deadLetterAwaitsExhausted, deadLetterReading:
+		x.operationsInFlight--
 	case deadLetterProposed:
 		x.endProposal(l)
 	case deadLetterQueued, deadLetterFinished:
@@ -329,7 +329,7 @@ func (x *deadLetterWriter) finish(l *deadLetter, code protocol.ErrorCode) {
 	l.state = deadLetterFinished
 	if l.rd.deadLetters[l.seq] == l {
 		delete(l.rd.deadLetters, l.seq)
-		x.unfinished--
+		x.unfinishedLetterCount--
 		x.log.Debug("finished dead-lettering a message", logevent.DeadLetterFinished.Attr())
 	}
 	x.respond(l, code, "")
@@ -342,8 +342,9 @@ func (x *deadLetterWriter) respond(l *deadLetter, code protocol.ErrorCode, text 
 	l.waitingNacks = nil
 }
 
-// abandon forgets the dead letters of a cursor that is being reset or removed. Those already proposed still commit.
-func (x *deadLetterWriter) abandon(rd *groupReader) {
+// abandonLettersOf forgets the dead letters of a cursor that is being reset or removed. Those already proposed still
+// commit.
+func (x *deadLetterWriter) abandonLettersOf(rd *groupReader) {
 	for _, l := range rd.deadLetters {
 		if l.state != deadLetterProposed {
 			x.finish(l, 0)
@@ -354,7 +355,7 @@ func (x *deadLetterWriter) abandon(rd *groupReader) {
 // onNackCommitted responds to a NACK. If the NACK has made its message a dead letter, the response waits for that
 // write.
 func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
-	rd, seq := a.nacked, a.nackedSeq
+	rd, seq := a.nackedReader, a.nackedSeq
 	switch {
 	case !rd.cur.Ended(seq):
 		x.replies.respondNow(a, 0, "")
@@ -362,7 +363,7 @@ func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
 		x.replies.respondNow(a, protocol.CodeDLQPathOverflow, textAlreadyDeadLettered)
 	case rd.deadLetters[seq] == nil:
 		x.replies.respondNow(a, 0, "")
-	case x.queueOf(rd.group).failing:
+	case x.queueOf(rd.group).lastWriteFailed:
 		x.replies.respondNow(a, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	default:
 		rd.deadLetters[seq].waitingNacks = append(rd.deadLetters[seq].waitingNacks, *a)

@@ -89,7 +89,7 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.deadLetters.unfinished+len(r.d.deadLetters.proposed)+r.d.deadLetters.active != 0 || r.d.deadLetters.proposedBytes != 0 {
+	if r.d.deadLetters.unfinishedLetterCount+len(r.d.deadLetters.proposed)+r.d.deadLetters.operationsInFlight != 0 || r.d.deadLetters.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", r.d.deadLetters)
 	}
 	r.restart()
@@ -432,8 +432,8 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	}
 	r.turn()
 	for len(r.journal.proposals)+len(r.journal.letters) > 0 {
-		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetters.active > maxActiveDeadLetters {
-			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetters.active)
+		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetters.operationsInFlight > maxActiveDeadLetters {
+			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetters.operationsInFlight)
 		}
 		r.round()
 		r.turn()
@@ -468,7 +468,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	for _, q := range reqs {
 		cl.wantResponse(q, nil)
 	}
-	if o := &r.d.deadLetters; o.unfinished+len(o.proposed)+o.active+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
+	if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposed)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }

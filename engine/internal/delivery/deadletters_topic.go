@@ -10,24 +10,24 @@ import (
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
 
-// createTopic sets q.target, creating the group's dead-letter topic unless it exists.
+// createTopic sets q.targetPartition, creating the group's dead-letter topic unless it exists.
 func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
-	if q.creating || !x.pause.Exclusive() {
+	if q.creatingTopic || !x.pause.Exclusive() {
 		return
 	}
-	q.creating = true
+	q.creatingTopic = true
 	x.topics.EnsureTopic(g.deadLetterTopic, 1, func(topic uint16, err error) {
-		q.creating = false
+		q.creatingTopic = false
 		if err != nil {
 			x.backOff(g, err.Error())
 			return
 		}
-		q.target = x.partition(topic, 0)
-		if q.target == nil {
+		q.targetPartition = x.partition(topic, 0)
+		if q.targetPartition == nil {
 			x.backOff(g, "its topic was deleted")
 			return
 		}
-		q.target.deadLettersEnd.Store(uint64(q.target.Last))
+		q.targetPartition.deadLettersEnd.Store(uint64(q.targetPartition.Last))
 	})
 }
 
@@ -37,7 +37,7 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 func (s *Service) LetGo(t *metadata.Topic) bool {
 	for _, d := range s.loops {
 		for key := range d.deadLetters.proposed { // including those of deleted groups
-			if key.target == t.ID {
+			if key.deadLetterTopicID == t.ID {
 				return false
 			}
 		}
@@ -50,7 +50,7 @@ func (s *Service) LetGo(t *metadata.Topic) bool {
 	for _, g := range s.groups {
 		for _, q := range g.deadLetterQueues {
 			if q != nil && g.deadLetterTopic == t.Name {
-				q.target, q.possiblyWritten, q.searchNext = nil, nil, 0 // any recovered dead letters have been abandoned
+				q.targetPartition, q.possiblyWritten, q.nextSearchSeq = nil, nil, 0 // any recovered dead letters have been abandoned
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func (s *Service) LetGo(t *metadata.Topic) bool {
 // hasActiveDeadLetters reports whether the group has begun, and not finished, moving a message to its dead-letter
 // topic, or is searching that topic.
 func (g *groupDelivery) hasActiveDeadLetters() bool {
-	if slices.ContainsFunc(g.deadLetterQueues, func(q *deadLetterQueue) bool { return q != nil && q.searching }) {
+	if slices.ContainsFunc(g.deadLetterQueues, func(q *deadLetterQueue) bool { return q != nil && q.searchReadInFlight }) {
 		return true
 	}
 	for rd := range g.readers() {

@@ -36,7 +36,7 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 		l.rd.cur.Drop(l.seq)
 		x.finish(l, 0)
 	case o.Err != nil:
-		x.active--
+		x.operationsInFlight--
 		l.state = deadLetterQueued
 		pause := noMemoryRetryDelay
 		if !errors.Is(o.Err, wal.ErrNoMemory) {
@@ -45,7 +45,7 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
 			x.respond(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 		}
-		x.readRetryTimers.add(x.clock.now+pause, l)
+		x.readRetryTimers.add(x.clock.leaseNow+pause, l)
 	default:
 		wal.PeekRecord(o.Records, &x.record)
 		x.propose(l, &x.record)
@@ -53,7 +53,7 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 }
 
 func (x *deadLetterWriter) keyOf(l *deadLetter) deadLetterKey {
-	return deadLetterKey{x.queueOf(l.rd.group).target.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
+	return deadLetterKey{x.queueOf(l.rd.group).targetPartition.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
 }
 
 // propose sends the dead letter of a message in rec, which is borrowed, to the journal.
@@ -71,7 +71,7 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	e := deadletter.Envelope{
 		TopicID: p.topic, Partition: p.id, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
 		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq, PublishedMs: rec.TimestampMs, EndedMs: l.endedMs,
-		Attempts: uint16(min(l.failures, 1<<16-1)), Reason: deadletter.Reason(l.reason),
+		Attempts: uint16(min(l.failedAttempts, 1<<16-1)), Reason: deadletter.Reason(l.reason),
 		Flags: rec.Flags & wal.FlagTombstone,
 	}
 	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
@@ -81,16 +81,16 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		m.Headers = deadLetterHeaders(&m.Message, l.rd.cur.LastError(l.seq))
 	}
 	x.envelope = e.AppendHeader(x.envelope[:0])
-	x.lastProposal += uint64(x.journals)
-	l.state, l.proposal = deadLetterProposed, x.lastProposal
-	l.bytes = int64(wal.RecordSize(len(m.Key), len(x.envelope)+len(m.Value)+len(m.Headers)))
-	x.proposedBytes += l.bytes
+	x.lastProposalID += uint64(x.journalCount)
+	l.state, l.proposalID = deadLetterProposed, x.lastProposalID
+	l.proposedSizeBytes = int64(wal.RecordSize(len(m.Key), len(x.envelope)+len(m.Value)+len(m.Headers)))
+	x.proposedBytes += l.proposedSizeBytes
 	key := x.keyOf(l)
 	if old := x.proposed[key]; old != nil && old != l {
 		x.finish(old, 0) // old belongs to a deleted group of the same name; either commit finishes l
 	}
 	x.proposed[key], x.unflushed.otherJournals = l, true
-	if err := x.proposeRecord(l.proposal, key.target, topic, m.Message, rec); err != nil {
+	if err := x.proposeRecord(l.proposalID, key.deadLetterTopicID, topic, m.Message, rec); err != nil {
 		x.onRefused(l, err.Error())
 	}
 }
@@ -126,8 +126,8 @@ func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic,
 	})
 }
 
-// decode returns the key of the dead letter in rec, a record of the dead-letter topic p.
-func (x *deadLetterWriter) decode(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
+// decodeLetterKey returns the key of the dead letter in rec, a record of the dead-letter topic p.
+func (x *deadLetterWriter) decodeLetterKey(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
 	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.message) != nil {
 		return key, false
 	}
@@ -140,7 +140,7 @@ func (x *deadLetterWriter) decode(p *partition, rec *wal.Record) (key deadLetter
 func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 	if l := x.proposed[key]; l != nil {
 		q := x.queueOf(l.rd.group)
-		q.failing, q.backoff = false, 0
+		q.lastWriteFailed, q.backoff = false, 0
 		l.rd.cur.Drop(l.seq)
 		x.finish(l, 0)
 	}
@@ -150,7 +150,7 @@ func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 func (s *Service) Refused(proposal uint64, reason string) {
 	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
 	for _, l := range x.proposed {
-		if l.proposal == proposal {
+		if l.proposalID == proposal {
 			x.onRefused(l, reason)
 			return
 		}
@@ -167,7 +167,7 @@ func (x *deadLetterWriter) onRefused(l *deadLetter, reason string) {
 
 func (x *deadLetterWriter) endProposal(l *deadLetter) {
 	delete(x.proposed, x.keyOf(l))
-	x.active--
-	x.proposedBytes -= l.bytes
-	l.bytes = 0
+	x.operationsInFlight--
+	x.proposedBytes -= l.proposedSizeBytes
+	l.proposedSizeBytes = 0
 }

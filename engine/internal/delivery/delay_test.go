@@ -165,11 +165,11 @@ func TestDelivery_LateRecordOrSnapshotDoesNotExtendADelay(t *testing.T) {
 			r.s.Close()
 		},
 		"a record": func(r *rig) {
-			for range maxProposals { // the records before it
+			for range maxLedgerRecordsInFlight { // the records before it
 				r.withoutCommitting(func() { r.publish(0, []byte("other")) })
 				r.advanceTime(30 * time.Millisecond)
 			}
-			if len(r.journal.proposals) != maxProposals {
+			if len(r.journal.proposals) != maxLedgerRecordsInFlight {
 				t.Fatalf("%d proposals are under way", len(r.journal.proposals))
 			}
 			r.withoutCommitting(func() { r.publishDelayed(0, "in a minute", time.Minute) })
@@ -306,6 +306,6 @@ func TestDelivery_DeletedGroupsLeaveNoDelayTimers(t *testing.T) {
 	}
 	r.advanceTime(time.Hour)
 	if n := len(r.d.readerWakeups); n > 1 {
-		t.Errorf("%d readers wait for %v", n, r.d.readerWakeups.nextDeadline()-r.d.real)
+		t.Errorf("%d readers wait for %v", n, r.d.readerWakeups.nextDeadline()-r.d.monotonicNow)
 	}
 }

@@ -32,9 +32,9 @@ const (
 	// is assumed to have been set.
 	maxClockJitter = 50 * time.Millisecond
 	// spanAddBudgetBytes is charged to the turn's byte budget for each message that is added to a span.
-	// maxScheduledPerStep bounds how many one call of addDelayedToSpan adds.
-	spanAddBudgetBytes  = 64
-	maxScheduledPerStep = 1024
+	// maxAddedToSpanPerStep bounds how many one call of addDelayedToSpan adds.
+	spanAddBudgetBytes    = 64
+	maxAddedToSpanPerStep = 1024
 )
 
 // timerLimits are the sizes that shape spans, indexes and parcels.
@@ -92,7 +92,7 @@ type delayScheduler struct {
 // correctWallClockRounding corrects a remaining delay for the wall clock being read in whole milliseconds. Otherwise,
 // of two messages with the same due time, the one deferred later could get the earlier deadline.
 func (t *delayScheduler) correctWallClockRounding(left time.Duration) time.Duration {
-	gap := t.clock.real - time.Duration(t.clock.wallMs)*time.Millisecond
+	gap := t.clock.monotonicNow - time.Duration(t.clock.wallMs)*time.Millisecond
 	if gap > t.monotonicWallOffset || gap < t.monotonicWallOffset-maxClockJitter {
 		t.monotonicWallOffset = gap
 	}
@@ -106,19 +106,19 @@ func (s *Service) TimersEnabled() bool {
 
 // tick tries again to drop removed messages from the cursors in readersToExpire, and discards unused indexes.
 func (t *delayScheduler) tick() {
-	for rd, ok := t.readersToExpire.popDue(t.clock.real); ok; rd, ok = t.readersToExpire.popDue(t.clock.real) {
+	for rd, ok := t.readersToExpire.popDue(t.clock.monotonicNow); ok; rd, ok = t.readersToExpire.popDue(t.clock.monotonicNow) {
 		rd.inReadersToExpire = false
 		if t.groups.readerOf(rd.cur.Key()) == rd {
 			t.dropRemovedMessages(rd)
 		}
 	}
-	t.indexes.tick(t.clock.real)
+	t.indexes.tick(t.clock.monotonicNow)
 }
 
 // nextDeadline returns when tick or the scanner has something to do, in real time, or 0.
 func (t *delayScheduler) nextDeadline() time.Duration {
 	if t.scans.runnable() {
-		return max(t.clock.real, 1)
+		return max(t.clock.monotonicNow, 1)
 	}
 	return earliest(t.indexes.sweepAt, t.readersToExpire.nextDeadline())
 }
@@ -130,7 +130,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 	if seq != cur.Next() {
 		return 0
 	}
-	for room := min(cur.FreshRoom(), maxScheduledPerStep); ; {
+	for room := min(cur.FreshRoom(), maxAddedToSpanPerStep); ; {
 		// The clock was set back; remainingDelay bounds the wait instead.
 		if rec.TimestampMs > t.clock.wallMs+clockSetBackToleranceMs {
 			cur.CloseSpan()
@@ -169,9 +169,9 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 	return dueMs >= least && t.spansEnabled() && cur.OpenSpan(until, least)
 }
 
-// advance adopts parcels and fires due spans. It is called before a reader's next message is chosen, and again when
-// there is none.
-func (t *delayScheduler) advance(rd *groupReader) {
+// adoptParcelsAndFireDue adopts parcels and fires due spans. It is called before a reader's next message is chosen, and
+// again when there is none.
+func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 	if rd.adoptParcels(); rd.cur.HasSpans() && !rd.backingOff {
 		t.fireDueMessages(rd)
 	}
@@ -181,7 +181,7 @@ func (t *delayScheduler) advance(rd *groupReader) {
 // afterwards.
 func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
-	room := min(cur.FireRoom(t.clock.now), t.limits.maxFiredPerStep)
+	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerStep)
 	if room == 0 || rd.orderedFireScan != nil {
 		return
 	}
@@ -247,7 +247,7 @@ func (t *delayScheduler) awaitSpan(rd *groupReader, leftMs uint64) {
 
 // wakeAfter wakes the reader after a time, unless it will be woken sooner.
 func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
-	if at := t.clock.real + after; rd.wakeAt <= t.clock.real || at < rd.wakeAt {
+	if at := t.clock.monotonicNow + after; rd.wakeAt <= t.clock.monotonicNow || at < rd.wakeAt {
 		rd.wakeAt = at
 		t.readerWakeups.add(at, rd)
 	}
@@ -285,9 +285,9 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 	t.scans.start(rd.orderedFireScan)
 }
 
-// expireRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed
+// dropRemovedRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed
 // messages.
-const expireRetryInterval = 50 * time.Millisecond
+const dropRemovedRetryInterval = 50 * time.Millisecond
 
 // dropRemovedMessages drops the removed messages of one reader. Those that are in flight, or in a ledger record that is
 // not committed yet, cannot be dropped now, so it repeats until none is left.
@@ -297,6 +297,6 @@ func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	rd.adoptParcels()
 	if !rd.inReadersToExpire && !rd.cur.Expired(oldest) {
 		rd.inReadersToExpire = true
-		t.readersToExpire.add(t.clock.real+expireRetryInterval, rd)
+		t.readersToExpire.add(t.clock.monotonicNow+dropRemovedRetryInterval, rd)
 	}
 }

@@ -11,9 +11,9 @@ import (
 const (
 	// indexSweepInterval is how often indexes that no group can use are dropped.
 	indexSweepInterval = 5 * time.Second
-	// indexOverhead is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShareDivisor of
-	// the budget.
-	indexOverhead        = 32
+	// indexOverheadKeys is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShareDivisor
+	// of the budget.
+	indexOverheadKeys    = 32
 	minIndexShareDivisor = 1 << 17
 	// maxUnsortedKeys is how many keys an index collects before it discards the later half.
 	maxUnsortedKeys = 1 << 17
@@ -24,16 +24,16 @@ const (
 // the range is read again once those have fired.
 type dueIndex struct {
 	indexRange
-	// keys holds every ledger.Turn of the range in [from, until).
-	keys        []ledger.Turn
-	from, until ledger.Turn
-	// firstUnindexedSeq is the lowest sequence whose key is until or later, or 0 if there is none.
+	// keys holds every ledger.Turn of the range in [fromKey, untilKey).
+	keys              []ledger.Turn
+	fromKey, untilKey ledger.Turn
+	// firstUnindexedSeq is the lowest sequence whose key is untilKey or later, or 0 if there is none.
 	firstUnindexedSeq ledger.Sequence
 
-	// scan is nil once the range has been read. waiting has the readers to resume then; it is empty while the scan is
-	// suspended after an error.
-	scan    *delayedScan
-	waiting []*groupReader
+	// scan is nil once the range has been read. readersAwaitingScan has the readers to resume then; it is empty while
+	// the scan is suspended after an error.
+	scan                *delayedScan
+	readersAwaitingScan []*groupReader
 }
 
 type indexRange struct {
@@ -45,7 +45,7 @@ type indexRange struct {
 }
 
 func (x *dueIndex) covers(s *ledger.Span) bool {
-	return s.First == x.first && s.Last == x.last && s.Adopted == x.fromParcel && x.from <= s.Next && s.Next < x.until
+	return s.First == x.first && s.Last == x.last && s.Adopted == x.fromParcel && x.fromKey <= s.Next && s.Next < x.untilKey
 }
 
 func (x *dueIndex) sequence(turn ledger.Turn) ledger.Sequence {
@@ -56,8 +56,8 @@ func (x *dueIndex) add(rec *wal.Record) bool {
 	s := ledger.Span{First: x.first}
 	for seq := max(ledgerSeq(rec.Sequence), x.first); seq <= min(ledgerSeq(rec.Last()), x.last); seq++ {
 		switch turn := s.Turn(seq, dueMs(rec)); {
-		case turn < x.from:
-		case turn >= x.until:
+		case turn < x.fromKey:
+		case turn >= x.untilKey:
 			x.noteUnindexed(seq)
 		default:
 			x.keys = append(x.keys, turn)
@@ -84,7 +84,7 @@ func (x *dueIndex) truncate(n int) {
 	for _, turn := range x.keys[n:] {
 		x.noteUnindexed(x.sequence(turn))
 	}
-	x.until, x.keys = x.keys[n], slices.Clone(x.keys[:n])
+	x.untilKey, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
 // appendDue selects the span's messages to move into the window: the earliest that were due before wallMs, up to the
@@ -106,7 +106,7 @@ func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []le
 		fired = append(fired, seq)
 	}
 	slices.Sort(fired)
-	if next = x.until; len(rest) > 0 {
+	if next = x.untilKey; len(rest) > 0 {
 		next = rest[0]
 	}
 	if x.firstUnindexedSeq != 0 {
@@ -136,10 +136,11 @@ func (x *dueIndex) lowestNeededKey() (lowest ledger.Turn, used bool) {
 type dueIndexes struct {
 	all     []*dueIndex
 	byRange map[indexRange][]*dueIndex
-	// cost and budget count keys. If many small indexes exceed the budget, allowedExcessKeys postpones the next shrink.
-	cost, budget, allowedExcessKeys int
-	sweepAt                         time.Duration
-	scratchDueSeqs                  []ledger.Sequence // scratch
+	// usedKeys and keyBudget count keys. If many small indexes exceed the budget, allowedExcessKeys postpones the next
+	// shrink.
+	usedKeys, keyBudget, allowedExcessKeys int
+	sweepAt                                time.Duration
+	scratchDueSeqs                         []ledger.Sequence // scratch
 }
 
 // indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
@@ -154,26 +155,26 @@ func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 	if x.scan == nil {
 		return x
 	}
-	if len(x.waiting) == 0 {
+	if len(x.readersAwaitingScan) == 0 {
 		t.scans.start(x.scan)
 	}
-	if !slices.Contains(x.waiting, rd) {
-		x.waiting = append(x.waiting, rd)
+	if !slices.Contains(x.readersAwaitingScan, rd) {
+		x.readersAwaitingScan = append(x.readersAwaitingScan, rd)
 	}
 	return nil
 }
 
 func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
-	xs, x := &t.indexes, &dueIndex{indexRange: key, from: from, until: ledger.LastTurn}
+	xs, x := &t.indexes, &dueIndex{indexRange: key, fromKey: from, untilKey: ledger.LastTurn}
 	x.scan = &delayedScan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
 	x.scan.done = func(err error) {
-		waiting, at := x.waiting, x.scan.next
-		x.waiting = nil
+		waiting, at := x.readersAwaitingScan, x.scan.next
+		x.readersAwaitingScan = nil
 		if err == nil {
 			slices.Sort(x.keys)
 			x.scan = nil
-			xs.cost += cap(x.keys) + indexOverhead
-			if xs.cost > xs.budget+xs.allowedExcessKeys {
+			xs.usedKeys += cap(x.keys) + indexOverheadKeys
+			if xs.usedKeys > xs.keyBudget+xs.allowedExcessKeys {
 				xs.shrink()
 			}
 		}
@@ -182,7 +183,7 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 		}
 	}
 	if xs.byRange == nil {
-		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.real+indexSweepInterval
+		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.monotonicNow+indexSweepInterval
 	}
 	xs.all, xs.byRange[key] = append(xs.all, x), append(xs.byRange[key], x)
 	return x
@@ -193,18 +194,18 @@ func (xs *dueIndexes) tick(real time.Duration) {
 		return
 	}
 	xs.sweepAt = real + indexSweepInterval
-	if xs.sweep(); len(xs.all) == 0 {
-		*xs = dueIndexes{budget: xs.budget}
+	if xs.dropUnneeded(); len(xs.all) == 0 {
+		*xs = dueIndexes{keyBudget: xs.keyBudget}
 	}
 }
 
-// sweep drops the indexes, and the early keys, that no group can use any more.
-func (xs *dueIndexes) sweep() {
-	xs.cost = 0
+// dropUnneeded drops the indexes, and the early keys, that no group can use any more.
+func (xs *dueIndexes) dropUnneeded() {
+	xs.usedKeys = 0
 	xs.all = slices.DeleteFunc(xs.all, func(x *dueIndex) bool {
 		lowest, used := x.lowestNeededKey()
 		switch {
-		case !used && len(x.waiting) == 0:
+		case !used && len(x.readersAwaitingScan) == 0:
 			others := slices.DeleteFunc(xs.byRange[x.indexRange], func(o *dueIndex) bool { return o == x })
 			xs.byRange[x.indexRange] = others
 			if len(others) == 0 {
@@ -213,9 +214,9 @@ func (xs *dueIndexes) sweep() {
 			return true
 		case x.scan == nil:
 			if i, _ := slices.BinarySearch(x.keys, lowest); len(x.keys)-i < cap(x.keys)/2 {
-				x.from, x.keys = lowest, slices.Clone(x.keys[i:])
+				x.fromKey, x.keys = lowest, slices.Clone(x.keys[i:])
 			}
-			xs.cost += cap(x.keys) + indexOverhead
+			xs.usedKeys += cap(x.keys) + indexOverheadKeys
 		}
 		return false
 	})
@@ -223,15 +224,15 @@ func (xs *dueIndexes) sweep() {
 
 // shrink reduces the indexes to three quarters of the budget by giving each an equal share.
 func (xs *dueIndexes) shrink() {
-	if xs.sweep(); xs.cost > xs.budget/4*3 {
-		share := max(xs.budget/4*3/len(xs.all), xs.budget/minIndexShareDivisor, 2)
+	if xs.dropUnneeded(); xs.usedKeys > xs.keyBudget/4*3 {
+		share := max(xs.keyBudget/4*3/len(xs.all), xs.keyBudget/minIndexShareDivisor, 2)
 		for _, x := range xs.all {
 			if x.scan == nil {
-				xs.cost -= cap(x.keys)
+				xs.usedKeys -= cap(x.keys)
 				x.truncate(share)
-				xs.cost += cap(x.keys)
+				xs.usedKeys += cap(x.keys)
 			}
 		}
 	}
-	xs.allowedExcessKeys = max(xs.cost+xs.cost/4-xs.budget, 0)
+	xs.allowedExcessKeys = max(xs.usedKeys+xs.usedKeys/4-xs.keyBudget, 0)
 }

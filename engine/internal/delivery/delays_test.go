@@ -80,7 +80,7 @@ func (r *timerRig) expectFrom(g *expectedGroup, from uint64) {
 	}
 	for _, pc := range r.d.partition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
 		var rec wal.Record
-		for it := wal.Records(r.store.letters[r.d.timerStore.part.topic][pc.recordSeq-1].Value); it.Next(&rec); {
+		for it := wal.Records(r.store.letters[r.d.timerStore.timerTopicPartition.topic][pc.recordSeq-1].Value); it.Next(&rec); {
 			if uint64(rec.Sequence) >= from {
 				g.expected[uint64(rec.Sequence)] = true
 			}
@@ -167,7 +167,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
 	for _, b := range r.s.TidyParcels() {
-		clear(r.store.letters[r.d.timerStore.part.topic][:b.First-1])
+		clear(r.store.letters[r.d.timerStore.timerTopicPartition.topic][:b.First-1])
 	}
 	needed := r.s.Needed(topic, false)
 	if needed == nil || needed[0] <= p.effectiveFirst() {
@@ -320,7 +320,7 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.runRetention(false)
 	r.settle()
-	if store, first := r.d.timerStore.part, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
+	if store, first := r.d.timerStore.timerTopicPartition, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}
 	r.crash()

@@ -605,7 +605,7 @@ func TestDelivery_AtMostTwoProposalsAreOutstanding(t *testing.T) {
 		reqs = append(reqs, cl.ack(&ms[i], 0))
 		r.turn()
 	}
-	if n := len(r.journal.proposals); n != maxProposals {
+	if n := len(r.journal.proposals); n != maxLedgerRecordsInFlight {
 		t.Fatalf("%d proposals are outstanding", n)
 	}
 	r.round()
@@ -971,7 +971,7 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 		t.Fatal("the topic is still known")
 	}
 	tailEnd := r.journal.number
-	r.d.tailBudget = 0
+	r.d.tailBudgetBytes = 0
 	r.d.onRoundsWritten(tailEnd)
 	if r.d.tail.Bytes() != 0 {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
@@ -1102,7 +1102,7 @@ func TestDelivery_PartitionsAndConsumersTakeTurns(t *testing.T) {
 	_, s := r.subscribe(2, false, nil)
 	s.Stream = true
 	why, _ := r.d.sendAvailable(s.consumer, nil, &budget)
-	if why != stopEmpty && why != stopTurnOver {
+	if why != stopEmpty && why != stopTurnEnded {
 		t.Fatalf("stopped by %d", why)
 	}
 	if sent := consumerTurnBytes - budget; sent > consumerTurnBytes+11_000 {

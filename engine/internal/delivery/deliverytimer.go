@@ -11,17 +11,17 @@ import (
 // which their round arrives, which leaves out backlogs, delays and retries. All are timed from the turn's oldest round
 // to its end. The zero value records nothing.
 type deliveryTimer struct {
-	now   func() time.Duration
-	times *stat.Histogram
+	now                   func() time.Duration
+	commitToDeliveryTimes *stat.Histogram
 
-	turn           uint64        // counts the turns that had new messages
-	oldestCommitAt time.Duration // of this turn's oldest round with messages, or 0
-	count          uint32        // of the new messages sent in this turn
-	arrivals       [][]arrival   // by topic and partition
+	turn           uint64                 // counts the turns that had new messages
+	oldestCommitAt time.Duration          // of this turn's oldest round with messages, or 0
+	sentThisTurn   uint32                 // of the new messages sent in this turn
+	firstArrivals  [][]firstArrivalInTurn // by topic and partition
 }
 
-// arrival is the first message that a partition got in a turn.
-type arrival struct {
+// firstArrivalInTurn is the first message that a partition got in a turn.
+type firstArrivalInTurn struct {
 	turn  uint64
 	first wal.Sequence
 }
@@ -29,7 +29,7 @@ type arrival struct {
 // TimeDeliveries makes the loops record their deliveries in l, which may be nil. Call it before they start.
 func (s *Service) TimeDeliveries(l *stat.Latency) {
 	for _, d := range s.loops {
-		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, times: &l.Shard(d.journal).Delivery}
+		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery}
 		d.fetcher.Delivered = d.deliveryTimer.onSent
 	}
 }
@@ -37,7 +37,7 @@ func (s *Service) TimeDeliveries(l *stat.Latency) {
 // commitTimeIfWatched returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may
 // call it.
 func (t *deliveryTimer) commitTimeIfWatched(watched bool) time.Duration {
-	if !watched || t.times == nil {
+	if !watched || t.commitToDeliveryTimes == nil {
 		return 0
 	}
 	return t.now()
@@ -57,19 +57,19 @@ func (t *deliveryTimer) onRound(entries []wal.Entry, stamp time.Duration) {
 			t.turn, t.oldestCommitAt = t.turn+1, stamp
 		}
 		if a := t.arrival(e.Stream.Topic, e.Stream.Partition); a.turn != t.turn {
-			*a = arrival{t.turn, e.First}
+			*a = firstArrivalInTurn{t.turn, e.First}
 		}
 	}
 }
 
-func (t *deliveryTimer) arrival(topic, partition uint16) *arrival {
-	for int(topic) >= len(t.arrivals) {
-		t.arrivals = append(t.arrivals, nil)
+func (t *deliveryTimer) arrival(topic, partition uint16) *firstArrivalInTurn {
+	for int(topic) >= len(t.firstArrivals) {
+		t.firstArrivals = append(t.firstArrivals, nil)
 	}
-	for int(partition) >= len(t.arrivals[topic]) {
-		t.arrivals[topic] = append(t.arrivals[topic], arrival{})
+	for int(partition) >= len(t.firstArrivals[topic]) {
+		t.firstArrivals[topic] = append(t.firstArrivals[topic], firstArrivalInTurn{})
 	}
-	return &t.arrivals[topic][partition]
+	return &t.firstArrivals[topic][partition]
 }
 
 // onSent notes that count messages, beginning with first, were sent to a consumer.
@@ -78,14 +78,14 @@ func (t *deliveryTimer) onSent(topic, partition uint16, first wal.Sequence, coun
 		return
 	}
 	if a, end := t.arrival(topic, partition), first+wal.Sequence(count); a.turn == t.turn && end > a.first {
-		t.count += uint32(end - max(first, a.first))
+		t.sentThisTurn += uint32(end - max(first, a.first))
 	}
 }
 
 // endTurn records the turn's deliveries, once their connections are flushed.
 func (t *deliveryTimer) endTurn() {
-	if t.count > 0 {
-		t.times.Add(t.now()-t.oldestCommitAt, t.count)
+	if t.sentThisTurn > 0 {
+		t.commitToDeliveryTimes.Add(t.now()-t.oldestCommitAt, t.sentThisTurn)
 	}
-	t.oldestCommitAt, t.count = 0, 0
+	t.oldestCommitAt, t.sentThisTurn = 0, 0
 }

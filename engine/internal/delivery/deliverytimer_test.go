@@ -11,7 +11,7 @@ import (
 func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	t.Parallel()
 	now := time.Hour
-	timer := deliveryTimer{now: func() time.Duration { return now }, times: new(stat.Histogram)}
+	timer := deliveryTimer{now: func() time.Duration { return now }, commitToDeliveryTimes: new(stat.Histogram)}
 	commit := func(partition uint16, first wal.Sequence) {
 		stream := wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: partition}
 		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.commitTimeIfWatched(true))
@@ -28,7 +28,7 @@ func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	commit(1, 1)
 	timer.onSent(3, 0, 14, 1)
 	timer.endTurn()
-	if d := timer.times.Load(); d.Count() != 3 || d.Micros != 6000 {
+	if d := timer.commitToDeliveryTimes.Load(); d.Count() != 3 || d.Micros != 6000 {
 		t.Errorf("%d deliveries in %d µs, want 3 of 2 ms each", d.Count(), d.Micros)
 	}
 }

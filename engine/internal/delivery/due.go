@@ -76,7 +76,7 @@ func (x delaySummary) countNotDue(from wal.Sequence, wallMs uint64) (n uint64) {
 
 // countDue returns how many of a cursor's unsettled messages are due. p may be nil.
 func (d *Loop) countDue(cur *ledger.Cursor, p *partition, unsettled uint64) uint64 {
-	later := cur.NotDue(d.now, d.wallMs)
+	later := cur.NotDue(d.leaseNow, d.wallMs)
 	if p != nil {
 		later += p.delays.countNotDue(wal.Sequence(cur.Next()), d.wallMs)
 	}

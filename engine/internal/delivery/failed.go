@@ -38,8 +38,8 @@ func (s *Service) RefuseWaiting(code protocol.ErrorCode, text string) {
 func (s *Service) RefuseACKs(journal int, code protocol.ErrorCode, text string) {
 	d := s.loops[journal]
 	d.refuseLedgerWaiters(d.ledger, code, text)
-	if d.now >= s.nextAckRefusalScanAt { // rate-limited because it may walk through all groups
-		s.nextAckRefusalScanAt = d.now + time.Second
+	if d.leaseNow >= s.nextAckRefusalScanAt { // rate-limited because it may walk through all groups
+		s.nextAckRefusalScanAt = d.leaseNow + time.Second
 		s.refuseMultiStepRequests(code, text)
 	}
 }
@@ -53,7 +53,7 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 	d.tables.notifyStalled(code, text)
 	d.txns.RefuseQueued(code, text)
 	for i := range l.proposed.Len() {
-		l.proposed.At(i).responses = 0
+		l.proposed.At(i).responseCount = 0
 	}
 }
 
@@ -63,12 +63,12 @@ func (s *Service) refuseMultiStepRequests(code protocol.ErrorCode, text string) 
 	for _, rs := range s.scanningResets {
 		rs.delayScan.abandoned = true
 	}
-	resets := slices.Concat(s.resets, s.scanningResets)
-	s.resets, s.scanningResets = nil, nil
+	resets := slices.Concat(s.committingResets, s.scanningResets)
+	s.committingResets, s.scanningResets = nil, nil
 	for _, rs := range resets {
 		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}
-	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetters.unfinished > 0 }) {
+	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.deadLetters.unfinishedLetterCount > 0 }) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {

@@ -41,7 +41,7 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 		return port.Refused(protocol.CodeReadOnlyDegraded, frozen)
 	}
 	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.s.cfg.PollMaxWait)
-	d.fetcher.Start(sink, req, m, &p.Partition, d.real+wait)
+	d.fetcher.Start(sink, req, m, &p.Partition, d.monotonicNow+wait)
 	return nil
 }
 
@@ -111,9 +111,9 @@ func (d *Loop) tickStandby() (next time.Duration, due bool) {
 	if !d.servesReads() {
 		d.refuseReads()
 	}
-	d.fetcher.Step(d.real, d.wallMs)
+	d.fetcher.Step(d.monotonicNow, d.wallMs)
 	next = d.fetcher.Next()
-	return next - d.real + d.now, next != 0
+	return next - d.monotonicNow + d.leaseNow, next != 0
 }
 
 // refuseReads fails the reads in progress. Their connections outlive the engine, and would otherwise wait forever.

@@ -12,16 +12,16 @@ import (
 const (
 	// skipBudgetBytes is charged to the turn's byte budget for each skipped message.
 	skipBudgetBytes = 16
-	// maxSkipRun is how many messages are skipped in one step.
-	maxSkipRun = consumerTurnBytes / skipBudgetBytes
+	// maxSkippedPerStep is how many messages are skipped in one step.
+	maxSkippedPerStep = consumerTurnBytes / skipBudgetBytes
 )
 
 // tagFilter selects a group's messages by tag. It reads only the tags section of a batch, so it never decompresses.
 type tagFilter struct {
 	tags map[string]bool
-	// recent caches, by journal, the matches of the batch that was examined last. Each element belongs to that
-	// journal's loop.
-	recent []tagMatches
+	// lastMatchesByJournal caches, by journal, the matches of the batch that was examined last. Each element belongs to
+	// that journal's loop.
+	lastMatchesByJournal []tagMatches
 }
 
 // tagMatches records which tags of one batch match, by tag number. It is cached because a batch with mixed tags is
@@ -37,7 +37,7 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 	if len(tags) == 0 {
 		return nil
 	}
-	f := &tagFilter{tags: make(map[string]bool, len(tags)), recent: make([]tagMatches, loops)}
+	f := &tagFilter{tags: make(map[string]bool, len(tags)), lastMatchesByJournal: make([]tagMatches, loops)}
 	for _, tag := range tags {
 		f.tags[tag] = true
 	}
@@ -45,7 +45,7 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 }
 
 func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) *tagMatches {
-	v := &f.recent[p.journal]
+	v := &f.lastMatchesByJournal[p.journal]
 	if v.part != p || v.first != first {
 		*v = tagMatches{part: p, first: first}
 		for number := 1; len(entries) > 0 && number < len(v.matches); number++ {
@@ -95,10 +95,10 @@ func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Seq
 }
 
 // skipUnmatched skips the consecutive messages from seq on that do not match the group's filter, and returns their
-// number. The record of seq is d.hit.
+// number. The record of seq is d.currentRecord.
 func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
-	limit := min(rd.cur.FilterRoom(seq), maxSkipRun)
-	n := rd.group.filter.countConsecutive(rd.part, &d.hit, wal.Sequence(seq), false, limit, limit)
+	limit := min(rd.cur.FilterRoom(seq), maxSkippedPerStep)
+	n := rd.group.filter.countConsecutive(rd.part, &d.currentRecord, wal.Sequence(seq), false, limit, limit)
 	if n > 0 {
 		d.skipMessages(rd, seq, n)
 	}
@@ -115,10 +115,10 @@ func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 
 // limitToMatching shortens an offer, whose first message matches the group's filter, to the messages that do.
 func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
-	limit := min(o.limit.count, protocol.MaxBatchCount)
+	limit := min(o.ledgerAndPullLimit.count, protocol.MaxBatchCount)
 	if o.maxOverdraftBatchBytes == 0 {
 		limit = min(limit, o.credit.count)
 	}
-	o.limit.count = uint32(rd.group.filter.countConsecutive(rd.part, &d.hit, wal.Sequence(o.seq), true, int(limit),
+	o.ledgerAndPullLimit.count = uint32(rd.group.filter.countConsecutive(rd.part, &d.currentRecord, wal.Sequence(o.seq), true, int(limit),
 		int(o.credit.count)))
 }

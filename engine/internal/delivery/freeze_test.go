@@ -96,7 +96,7 @@ func TestDelivery_WithdrawnEventsDoNotConfirmEarlierACKs(t *testing.T) {
 	req := cl.ack(&m, 0)
 	r.turn()
 	cl.req++
-	r.d.ledger.respondAfterCommit(pendingResponse{client: cl, req: cl.req, op: protocol.OpAck})
+	r.d.ledger.respondAfterCommit(pendingResponse{client: cl, requestID: cl.req, op: protocol.OpAck})
 	r.turn()
 	cl.wantResponse(req, errNoResponse)
 	r.commit()

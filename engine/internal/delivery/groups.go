@@ -35,8 +35,8 @@ type groupDelivery struct {
 	// journal's loop, and is nil until first used.
 	deadLetterTopic  string
 	deadLetterQueues []*deadLetterQueue
-	// owners are the consumers that have partitions, by ownership epoch.
-	owners map[uint64]*consumer
+	// ownersByEpoch are the consumers that have partitions, by ownership epoch.
+	ownersByEpoch map[uint64]*consumer
 	// members are the open subscriptions, by member.
 	members      map[uint64]*consumer
 	disconnected disconnectedMembers
@@ -45,9 +45,9 @@ type groupDelivery struct {
 // readerSet has one reader for each partition of the topic. The members of a group share one set, except in a broadcast
 // group, where each has its own.
 type readerSet struct {
-	member       uint64 // 0 unless it belongs to a member of a broadcast group
-	readers      []*groupReader
-	startedCount int // how many leading readers are known to have a committed START
+	member              uint64 // 0 unless it belongs to a member of a broadcast group
+	readers             []*groupReader
+	knownStartedReaders int // how many leading readers are known to have a committed START
 }
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
@@ -81,8 +81,8 @@ func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 
 // hasStarted reports whether the start position of every reader is committed.
 func (s *readerSet) hasStarted() bool {
-	for ; s.startedCount < len(s.readers); s.startedCount++ {
-		if !s.readers[s.startedCount].cur.Recorded() {
+	for ; s.knownStartedReaders < len(s.readers); s.knownStartedReaders++ {
+		if !s.readers[s.knownStartedReaders].cur.Recorded() {
 			return false
 		}
 	}
@@ -133,7 +133,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	g := &groupDelivery{
 		id: m.ID, topic: m.Topic, name: m.Name, broadcast: m.Settings.Broadcast, temporary: isTemporaryGroup(m.Name),
 		deadLetterTopic: protocol.DLQPrefix + m.Name, deadLetterQueues: make([]*deadLetterQueue, len(s.loops)),
-		owners: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
+		ownersByEpoch: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
 	g.tracksRedrive = protocol.TracksRedrive(t.Name, m.Name)
 	s.applySettings(g, &m.Settings)
@@ -141,9 +141,9 @@ func (s *Service) openGroup(m *metadata.Group) {
 		g.paused = false
 	}
 	if m.Settings.Shared {
-		g.workQueue = &workQueue{ready: make([]readyList, len(s.loops))}
+		g.workQueue = &workQueue{readyByJournal: make([]readyList, len(s.loops))}
 	}
-	g.disconnected.startWaiting(m, s.cfg.Replica, s.loops[0].real)
+	g.disconnected.startWaiting(m, s.cfg.Replica, s.loops[0].monotonicNow)
 	s.groups[m.ID] = g
 	if !g.broadcast {
 		s.openReaderSet(g, 0, m.Policy, m.Added)
@@ -200,7 +200,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
 		rd.loop.detachOwner(rd, true)
-		rd.loop.deadLetters.abandon(rd)
+		rd.loop.deadLetters.abandonLettersOf(rd)
 		rd.part.deletedGroupCounts = addCounts(rd.part.deletedGroupCounts, rd.cur.Stats().Run)
 		rd.loop.ledger.book.Forget(rd.cur)
 		rd.part.removeReader(rd)

@@ -28,25 +28,25 @@ const (
 	evRound
 	evRoundsWritten
 	evFreeMemory
-	evRead
+	evReadDone
 	evWritable
-	evInterrupt
-	evServe
+	evInterruptPulls
+	evServeConsumer
 	evDeadLetterStored
 	evRunFunc
 )
 
 type event struct {
-	kind        eventKind
-	requests    *port.Batch
-	round       *wal.Round
-	committedAt time.Duration // when round was committed; see deliveryTimer
-	number      wal.RoundNumber
-	read        *wal.ReadRequest
-	client      Client
-	con         *consumer
-	deadLetter  deadLetterKey
-	do          func()
+	kind               eventKind
+	requests           *port.Batch
+	round              *wal.Round
+	committedAt        time.Duration // when round was committed; see deliveryTimer
+	writtenRoundNumber wal.RoundNumber
+	read               *wal.ReadRequest
+	client             Client
+	con                *consumer
+	deadLetter         deadLetterKey
+	do                 func()
 }
 
 // Inbox is how the driver of a loop waits for it and wakes it; see mpsc.Queue.
@@ -82,7 +82,9 @@ func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, do: f}) }
 
 // Written reports that the rounds up to n are in their segments.
-func (d *Loop) Written(n wal.RoundNumber) { d.inbox.Push(event{kind: evRoundsWritten, number: n}) }
+func (d *Loop) Written(n wal.RoundNumber) {
+	d.inbox.Push(event{kind: evRoundsWritten, writtenRoundNumber: n})
+}
 
 // FreeMemory asks the loop to release some of its journal's memory.
 func (d *Loop) FreeMemory() {
@@ -95,10 +97,10 @@ func (d *Loop) FreeMemory() {
 func (d *Loop) Writable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
 
 // Interrupt ends a client's waiting PULLs. The loop must be the client's Home, so that the PULLs come first.
-func (d *Loop) Interrupt(c Client) { d.inbox.Push(event{kind: evInterrupt, client: c}) }
+func (d *Loop) Interrupt(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
 func (d *Loop) queueRead(req *wal.ReadRequest) {
-	if !d.inbox.Push(event{kind: evRead, read: req}) {
+	if !d.inbox.Push(event{kind: evReadDone, read: req}) {
 		Discard(req)
 	}
 }
@@ -123,20 +125,20 @@ func (d *Loop) drainInbox() {
 			d.applyRound(ev.round)
 			ev.round.Release()
 		case evRoundsWritten:
-			d.onRoundsWritten(ev.number)
+			d.onRoundsWritten(ev.writtenRoundNumber)
 		case evFreeMemory:
 			d.freeMemoryQueued.Store(false)
 			d.freeMemory()
-		case evRead:
+		case evReadDone:
 			if c := ev.read.Chunk; c != nil {
 				d.noteLoad(len(c.Bytes()))
 			}
 			d.readDone(ev.read)
 		case evWritable:
 			d.onWritable(ev.client)
-		case evInterrupt:
+		case evInterruptPulls:
 			d.interruptPulls(ev.client)
-		case evServe:
+		case evServeConsumer:
 			d.sendQueue.Push(ev.con)
 		case evDeadLetterStored:
 			d.deadLetters.onCommitted(ev.deadLetter)

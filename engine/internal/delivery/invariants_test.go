@@ -17,7 +17,7 @@ func TestInvariants_FireOnABrokenLoop(t *testing.T) {
 			r.turn()
 			r.d.ledger.responses.Push(pendingResponse{})
 			r.d.ledger.unproposedResponses++
-			r.d.ledger.proposed.Back().responses++
+			r.d.ledger.proposed.Back().responseCount++
 			r.commit()
 		},
 		"delivery.responses_accounted_for": func(r *rig, _ *fakeClient) {

@@ -14,7 +14,7 @@ import (
 // of one after a change of leader.)
 
 const (
-	// maxAdmittedPerStep bounds how many messages one call of admit admits.
+	// maxAdmittedPerStep bounds how many messages one call of admitMessages admits.
 	maxAdmittedPerStep = 1024
 	// admitBudgetBytes is charged to the turn's byte budget for each admitted message.
 	admitBudgetBytes = 16
@@ -41,9 +41,9 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 	return max(ledger.KeyHash(xxhash.Sum64(k.message.Key)), ledger.NoKey+1), nil
 }
 
-// admit admits new messages, beginning with the one in hit, until want of them can be delivered. It returns how many it
-// admitted. It stops before a record that sendFrom has to check.
-func (k *keyReader) admit(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
+// admitMessages admits new messages, beginning with the one in hit, until want of them can be delivered. It returns how
+// many it admitted. It stops before a record that sendFrom has to check.
+func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
 	cur, rec, rest := rd.cur, hit.Record, hit.Data[hit.Size:]
 	room := min(cur.AdmitRoom(), maxAdmittedPerStep)
 	if f := rd.group.filter; f != nil {
@@ -63,26 +63,26 @@ func (k *keyReader) admit(rd *groupReader, hit *logread.Hit, want int) (n int, e
 		if err != nil {
 			return n, err
 		}
-		if cur.Admit(key, ledger.DeliveryID(k.ids.take(1)), k.clock.now) {
+		if cur.Admit(key, ledger.DeliveryID(k.ids.take(1)), k.clock.leaseNow) {
 			want--
 		}
 	}
 	return n, nil
 }
 
-// admitNewMessages admits messages from d.hit on, for a member's credit. It reports false if the partition cannot be
-// read.
+// admitNewMessages admits messages from d.currentRecord on, for a member's credit. It reports false if the partition
+// cannot be read.
 func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
-	n, err := d.keys.admit(rd, &d.hit, int(con.credit.count))
+	n, err := d.keys.admitMessages(rd, &d.currentRecord, int(con.credit.availableCount))
 	*budget -= n*admitBudgetBytes + d.expander.TakeWork()
 	if err != nil && n == 0 {
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
 	if rd.cur.Behind() > 0 {
-		rd.it.Keep(&d.hit)
+		rd.it.Keep(&d.currentRecord)
 	}
-	d.delays.advance(rd) // sendFrom fires spans when Peek finds nothing, which may never happen here
+	d.delays.adoptParcelsAndFireDue(rd) // sendFrom fires spans when Peek finds nothing, which may never happen here
 	return true
 }
 
@@ -92,24 +92,24 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 	for seq, ok := rd.cur.Unread(); ok; seq, ok = rd.cur.Unread() {
 		key, at := ledger.NoKey, wal.Sequence(seq)
 		if *budget <= 0 {
-			return stopTurnOver
+			return stopTurnEnded
 		}
 		// A removed message needs no key: it is delayed, or is dropped when the cursor offers it.
 		kind := logread.Removed
 		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
-			kind, _ = rd.seek(seq, &d.hit)
+			kind, _ = rd.seek(seq, &d.currentRecord)
 		}
 		if kind == logread.Pending {
-			return stopReading
+			return stopAwaitsDiskRead
 		}
 		if kind == logread.Record {
 			var err error
-			if key, err = d.keys.keyOf(rd.part, &d.hit.Record, seq); err != nil {
+			if key, err = d.keys.keyOf(rd.part, &d.currentRecord.Record, seq); err != nil {
 				d.reportUnreadable(rd, at, err)
-				return stopReading
+				return stopAwaitsDiskRead
 			}
 		}
-		rd.cur.Learn(seq, key, d.now)
+		rd.cur.Learn(seq, key, d.leaseNow)
 		*budget -= admitBudgetBytes + d.expander.TakeWork()
 	}
 	return stopNone

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// maxProposals is how many ledger records of a journal may be proposed and not committed. Events that occur
-	// meanwhile accumulate for the next record, so records grow with the load.
-	maxProposals = 2
+	// maxLedgerRecordsInFlight is how many ledger records of a journal may be proposed and not committed. Events that
+	// occur meanwhile accumulate for the next record, so records grow with the load.
+	maxLedgerRecordsInFlight = 2
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
 	// Deliveries are normally recorded together with the next ACK or NACK. They get a record of their own only after
-	// deliverRecordDelay, or at maxUnrecordedRuns runs of sequences. No client waits for that record, and an extra
-	// round would delay the publishes and ACKs that follow.
-	deliverRecordDelay = 20 * time.Millisecond
-	maxUnrecordedRuns  = 128
+	// deliverRecordDelay, or at maxUnrecordedDeliveryRuns runs of sequences. No client waits for that record, and an
+	// extra round would delay the publishes and ACKs that follow.
+	deliverRecordDelay        = 20 * time.Millisecond
+	maxUnrecordedDeliveryRuns = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
-	checkpointBytes   = 16 << 20
-	checkpointRecords = 1 << 16
-	// checkpointSpanMessages is the same for messages that were added to spans.
-	checkpointSpanMessages = 1 << 21
+	checkpointIntervalBytes   = 16 << 20
+	checkpointIntervalRecords = 1 << 16
+	// checkpointIntervalSpanMsgs is the same for messages that were added to spans.
+	checkpointIntervalSpanMsgs = 1 << 21
 	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
 	checkpointBytesPerRecord = 256
 )
@@ -47,17 +47,17 @@ type ledgerLog struct {
 	err      error
 	silenced bool // see Service.Silence
 
-	buf           []byte // the record that is being proposed
-	awaitsRetry   bool   // the journal has refused buf, which is proposed again at retryAt
-	refusalLogged bool   // that refusal has been logged
-	retryAt       time.Duration
-	lastProposal  uint64
+	recordToPropose []byte // the record that is being proposed
+	awaitsRetry     bool   // the journal has refused recordToPropose, which is proposed again at retryAt
+	refusalLogged   bool   // that refusal has been logged
+	retryAt         time.Duration
+	lastProposalID  uint64
 	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
 	postponedUntil time.Duration
 	acks           ackDelay
-	// clientWaits is set if a client may be blocked on the response to a queued event. lastRecordDeferrable is set if
-	// the journal may hold the latest record until a publish needs a flush.
-	clientWaits, lastRecordDeferrable bool
+	// clientAwaitsResponse is set if a client may be blocked on the response to a queued event. lastRecordDeferrable is
+	// set if the journal may hold the latest record until a publish needs a flush.
+	clientAwaitsResponse, lastRecordDeferrable bool
 	// responses wait for their records to commit, in the order of their events. First come those of the records in
 	// proposed, each of which has their count. unproposedResponses counts the rest, which have no record yet.
 	responses           container.Deque[pendingResponse]
@@ -67,25 +67,25 @@ type ledgerLog struct {
 	lastApplied            wal.Sequence // the last record applied
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
-	snapshotSize           int
+	lastSnapshotBytes      int
 }
 
 // proposedRecord is a ledger record that is proposed and not yet committed.
 type proposedRecord struct {
-	id        uint64
-	responses int
+	id            uint64
+	responseCount int
 }
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
 type pendingResponse struct {
 	client               Client
-	req                  uint64
+	requestID            uint64
 	op                   protocol.Op
-	notInFlight          uint32          // of ACK_RANGES: the messages that were not in flight
+	notInFlightCount     uint32          // of ACK_RANGES: the messages that were not in flight
 	con                  *consumer       // of ACK_RANGES
 	proposeBy            time.Duration   // the latest time at which to propose its record; see ackDelay
-	latencySampleSinceMs uint64          // of an ACK: latencySample.since, or 0 if the message was not sampled
-	nacked               *groupReader    // of a NACK: the message's reader
+	latencySampleSinceMs uint64          // of an ACK: latencySample.deliverableAtMs, or 0 if the message was not sampled
+	nackedReader         *groupReader    // of a NACK: the message's reader
 	nackedSeq            ledger.Sequence // of a NACK: the message
 }
 
@@ -100,76 +100,76 @@ func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
 		l.acks.earliestProposeBy = a.proposeBy
 	}
 	l.unproposedResponses++
-	l.clientWaits = l.clientWaits || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
+	l.clientAwaitsResponse = l.clientAwaitsResponse || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
 }
 
 // proposeLedgerRecords encodes the queued events and proposes them to the journal, unless they may wait.
 func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 	for l.err == nil && l.mayPropose() {
 		if !l.awaitsRetry {
-			if l.maybePostpone(d.now) {
+			if l.maybePostpone(d.leaseNow) {
 				return
 			}
 			deferrable := l.deferrable()
-			l.buf = l.book.AppendRecord(l.buf[:0], d.wallMs)
-			l.clientWaits = l.clientWaits && l.book.Pending()
-			if len(l.buf) == 0 {
+			l.recordToPropose = l.book.AppendRecord(l.recordToPropose[:0], d.wallMs)
+			l.clientAwaitsResponse = l.clientAwaitsResponse && l.book.Pending()
+			if len(l.recordToPropose) == 0 {
 				d.respondToWithdrawn(l)
 				return
 			}
 			l.lastRecordDeferrable = deferrable
-			l.acks.onProposed(d.now)
+			l.acks.onProposed(d.leaseNow)
 		}
 		l.awaitsRetry = false
-		if l.retryAt > d.now {
+		if l.retryAt > d.leaseNow {
 			l.awaitsRetry = true
 			return
 		}
 		d.unflushed.ownJournal = true
 		if err := l.submit(d.s.cfg.Log); err != nil {
-			// The ledger no longer queues these events, so buf must be kept and retried. Service.Failed handles a
-			// permanent failure of the journal.
+			// The ledger no longer queues these events, so recordToPropose must be kept and retried. Service.Failed
+			// handles a permanent failure of the journal.
 			if !l.refusalLogged {
 				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(),
 					slog.Int("journal", l.journal), slog.Any("err", err))
 			}
-			l.awaitsRetry, l.refusalLogged, l.retryAt = true, true, d.now+proposeRetryDelay
+			l.awaitsRetry, l.refusalLogged, l.retryAt = true, true, d.leaseNow+proposeRetryDelay
 			return
 		}
 		l.refusalLogged = false
-		l.lastProposal++
-		p := proposedRecord{id: l.lastProposal}
+		l.lastProposalID++
+		p := proposedRecord{id: l.lastProposalID}
 		// If the events need several records, the responses wait for the last one.
 		if !l.book.Pending() {
-			p.responses, l.unproposedResponses = l.unproposedResponses, 0
+			p.responseCount, l.unproposedResponses = l.unproposedResponses, 0
 		}
 		l.proposed.Push(p)
 	}
 }
 
 // deferrable reports whether the queued events may wait to share the flush of a publish.
-func (l *ledgerLog) deferrable() bool { return !l.clientWaits && l.book.Deferrable() }
+func (l *ledgerLog) deferrable() bool { return !l.clientAwaitsResponse && l.book.Deferrable() }
 
-// mayPropose reports whether another record may be proposed. One that cannot wait may exceed maxProposals, because the
-// journal may be holding those before it.
+// mayPropose reports whether another record may be proposed. One that cannot wait may exceed maxLedgerRecordsInFlight,
+// because the journal may be holding those before it.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposed.Len()
-	return n < maxProposals || (n == maxProposals && l.lastRecordDeferrable && l.book.Pending() && !l.deferrable())
+	return n < maxLedgerRecordsInFlight || (n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.book.Pending() && !l.deferrable())
 }
 
-// submit hands buf to the journal.
+// submit hands recordToPropose to the journal.
 func (l *ledgerLog) submit(log port.Log) error {
 	if deferring, ok := log.(port.DeferringLog); ok && l.lastRecordDeferrable {
-		return deferring.ProposeDeferrable(l.journal, l.lastProposal+1, l.buf)
+		return deferring.ProposeDeferrable(l.journal, l.lastProposalID+1, l.recordToPropose)
 	}
-	return log.ProposeLedger(l.journal, l.lastProposal+1, l.buf)
+	return log.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
 }
 
 // respondToWithdrawn handles the responses whose events a cursor reset has withdrawn, so that they get no record. To
 // keep the order, they follow the responses that wait for proposed records.
 func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 	if l.proposed.Len() > 0 {
-		l.proposed.Back().responses += l.unproposedResponses
+		l.proposed.Back().responseCount += l.unproposedResponses
 	} else {
 		if l.unproposedResponses != l.responses.Len() {
 			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponses,
@@ -188,7 +188,7 @@ func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 		until = min(until, l.acks.earliestProposeBy)
 	}
 	l.postponedUntil = 0
-	if now < until && l.book.Pending() && ((l.unproposedResponses == 0 && l.book.OnlyDelivers(maxUnrecordedRuns)) ||
+	if now < until && l.book.Pending() && ((l.unproposedResponses == 0 && l.book.OnlyDelivers(maxUnrecordedDeliveryRuns)) ||
 		(l.unproposedResponses > 0 && l.unproposedResponses < maxDelayedAcks && l.deferrable())) {
 		l.postponedUntil = until
 	}
@@ -208,7 +208,7 @@ func (d *Loop) applyLedgerEntries(r *wal.Round) {
 			data = data[wal.PeekRecord(data, &rec):]
 			d.applyLedgerRecord(l, &rec)
 		}
-		if d.s.hostAwaitsRecord {
+		if d.s.hostAwaitsLedgerCommit {
 			d.host.RequestPause()
 		}
 	}
@@ -221,20 +221,20 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	l.lastApplied = rec.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
-	if err := l.book.Apply(rec.Value, d.now, &l.effects); err != nil {
+	if err := l.book.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
 		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
 		return
 	}
 	d.applyEffects(l)
 	// ProducerSeq carries the proposal id, which cursor records and table writes take from one counter.
 	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
-		n := l.proposed.Pop().responses
+		n := l.proposed.Pop().responseCount
 		if n > l.responses.Len()-l.unproposedResponses {
 			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
 				"proposed", l.responses.Len()-l.unproposedResponses)
 		}
 		d.respondToOldest(l, n, 0)
-	} else if len(d.tables.writes) > 0 {
+	} else if len(d.tables.proposedWrites) > 0 {
 		d.tables.onCommitted(rec.ProducerSeq)
 	}
 }
@@ -256,12 +256,12 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
 		a := l.responses.Pop()
 		switch {
-		case code == 0 && a.nacked != nil:
+		case code == 0 && a.nackedReader != nil:
 			d.deadLetters.onNackCommitted(&a)
 			continue
 		case code == 0 && a.con != nil:
-			d.frame = (&protocol.AckRangesResult{Unknown: a.notInFlight}).AppendOK(d.frame[:0])
-			d.piggyback.respond(a.con, a.client, a.req, d.frame, d.real)
+			d.frame = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(d.frame[:0])
+			d.piggyback.respond(a.con, a.client, a.requestID, d.frame, d.monotonicNow)
 		default:
 			d.respondNow(&a, code, "")
 		}
@@ -290,11 +290,11 @@ func (d *Loop) applyEffects(l *ledgerLog) {
 }
 
 // checkpointDue reports whether it is time for a checkpoint. It bounds what recovery has to replay: about
-// checkpointBytes, or the size of the last checkpoint if that is larger.
+// checkpointIntervalBytes, or the size of the last checkpoint if that is larger.
 func (l *ledgerLog) checkpointDue() bool {
-	return l.bytesSinceCheckpoint >= max(checkpointBytes, l.snapshotSize) ||
-		l.recordsSinceCheckpoint >= max(checkpointRecords, l.snapshotSize/checkpointBytesPerRecord) ||
-		l.book.ScheduledSinceSnapshot() >= max(checkpointSpanMessages, l.snapshotSize)
+	return l.bytesSinceCheckpoint >= max(checkpointIntervalBytes, l.lastSnapshotBytes) ||
+		l.recordsSinceCheckpoint >= max(checkpointIntervalRecords, l.lastSnapshotBytes/checkpointBytesPerRecord) ||
+		l.book.ScheduledSinceSnapshot() >= max(checkpointIntervalSpanMsgs, l.lastSnapshotBytes)
 }
 
 // checkpoint saves a snapshot of the cursors, so that recovery need not replay the records before it.
@@ -302,8 +302,8 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	if l.err != nil || d.s.state.Quarantined || l.silenced {
 		return
 	}
-	data := l.book.AppendSnapshot(make([]byte, 0, l.snapshotSize+l.snapshotSize/8), d.now, d.wallMs)
-	l.snapshotSize = len(data)
+	data := l.book.AppendSnapshot(make([]byte, 0, l.lastSnapshotBytes+l.lastSnapshotBytes/8), d.leaseNow, d.wallMs)
+	l.lastSnapshotBytes = len(data)
 	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.lastApplied), data)
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
 }

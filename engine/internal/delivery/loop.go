@@ -50,15 +50,15 @@ type Loop struct {
 	// parcelUsages are those of compact.Topic and TimerTopic.
 	parcelUsages [2]parcelUsage
 
-	parts      partitionTable
-	compactor  *compact.Store
-	tail       logread.Tail
-	tailBudget int64
-	fetcher    logread.Fetcher
-	searches   searches
-	load       loadMeter
-	reads      *logread.Store
-	scans      scanner
+	parts           partitionTable
+	compactor       *compact.Store
+	tail            logread.Tail
+	tailBudgetBytes int64
+	fetcher         logread.Fetcher
+	searches        searches
+	load            loadMeter
+	reads           *logread.Store
+	scans           scanner
 
 	readerWakeups  timerHeap[*groupReader]
 	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
@@ -76,14 +76,14 @@ type Loop struct {
 	scratch
 }
 
-// turnTime is what the Clock read at the start of the turn: real is the monotonic time, and now is the lease clock. It
-// implements txn.Clock.
+// turnTime is what the Clock read at the start of the turn: monotonicNow is real time, and leaseNow is the lease clock.
+// It implements txn.Clock.
 type turnTime struct {
-	real, now time.Duration
-	wallMs    uint64
+	monotonicNow, leaseNow time.Duration
+	wallMs                 uint64
 }
 
-func (t *turnTime) Now() time.Duration { return t.now }
+func (t *turnTime) Now() time.Duration { return t.leaseNow }
 func (t *turnTime) WallMs() uint64     { return t.wallMs }
 
 // topicSource looks up topics and creates the broker's own.
@@ -94,18 +94,18 @@ type topicSource struct {
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
-	expander  logread.Expander
-	builder   batch.Builder
-	out       *sendBuffer
-	head      []byte
-	hit       logread.Hit     // the record of the message that is being sent
-	message   logread.Message // that message, if it has to be decoded
-	msg       protocol.Msg
-	ranges    protocol.AckRanges
-	ack       protocol.Ack
-	nack      protocol.Nack
-	pullMsg   protocol.Pull
-	creditMsg protocol.Credit
+	expander       logread.Expander
+	builder        batch.Builder
+	bufferedFrames *sendBuffer
+	frameHeader    []byte
+	currentRecord  logread.Hit     // the record of the message that is being sent
+	message        logread.Message // that message, if it has to be decoded
+	msg            protocol.Msg
+	ranges         protocol.AckRanges
+	ack            protocol.Ack
+	nack           protocol.Nack
+	pullMsg        protocol.Pull
+	creditMsg      protocol.Credit
 }
 
 // driver decides which thread runs a loop's turns.
@@ -130,10 +130,10 @@ func newLoop(s *Service, journal int) *Loop {
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
-		tailBudget:       cfg.TailBytes / int64(n),
+		tailBudgetBytes:  cfg.TailBytes / int64(n),
 		ledger:           newLedgerLog(journal, cfg.Seed, room),
 		pause:            pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
-		deliveryIDIssuer: deliveryIDs{lastBlockEnd: &s.deliveryIDs, state: &s.state},
+		deliveryIDIssuer: deliveryIDs{lastBlockEnd: &s.lastDeliveryIDBlockEnd, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.reads = newReads(d)
@@ -144,10 +144,10 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetters = deadLetterWriter{
-		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
+		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
 		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
-		proposed: make(map[deadLetterKey]*deadLetter), lastProposal: uint64(journal),
+		proposed: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
 	d.keys = keyReader{clock: &d.turnTime, ids: &d.deliveryIDIssuer, expander: &d.expander}
 	limits := defaultTimerLimits
@@ -158,7 +158,7 @@ func newLoop(s *Service, journal int) *Loop {
 		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.deliveryIDIssuer, scans: &d.scans,
 		readerWakeups: &d.readerWakeups,
 		spansEnabled:  s.TimersEnabled, resumeReader: (*groupReader).onSpanRead,
-		indexes: dueIndexes{budget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
+		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.timerStore = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
@@ -250,7 +250,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	d.drainInbox()
 	at, due := time.Duration(0), false
 	if d.s.state.serving() {
-		at = d.tick(d.now)
+		at = d.tick(d.leaseNow)
 		if due = at != 0 && at != wal.Never; d.s.state.Frozen != "" {
 			at, due = d.nextDueWhileFrozen()
 		}
@@ -263,19 +263,19 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	}
 	d.flush()
 	d.deliveryTimer.endTurn()
-	d.hasConsumersOrFetches.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
+	d.hasConsumersOrFetches.Store(len(d.s.subscriptionsByClient) > 0 || d.fetcher.Open() > 0)
 	proposed, d.unflushed = d.unflushed, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
 	}
-	return at - d.now + d.real, proposed
+	return at - d.leaseNow + d.monotonicNow, proposed
 }
 
 func (d *Loop) readClock() {
-	behind := d.real - d.now
-	d.real, d.now, d.wallMs = d.s.cfg.Clock.Read()
+	behind := d.monotonicNow - d.leaseNow
+	d.monotonicNow, d.leaseNow, d.wallMs = d.s.cfg.Clock.Read()
 	// Delays follow real time, so the ledger has to know how long the lease clock was stopped.
-	if missed := d.real - d.now - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
+	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
 		d.ledger.book.LeftOut(missed)
 	}
 }
@@ -300,8 +300,8 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 		next = earliest(next, max(at, now, 1))
 	}
 	d.retriesReviewedThisTurn = false
-	d.piggyback.flushExpired(d.real)
-	d.fetcher.Step(d.real, d.wallMs)
+	d.piggyback.flushExpired(d.monotonicNow)
+	d.fetcher.Step(d.monotonicNow, d.wallMs)
 	next = earliest(next, d.deadLetters.tick(now))
 	next = earliest(next, d.txns.Tick(now))
 	next = earliest(next, d.s.kafkaTxns.Tick(d.journal, now))
@@ -323,10 +323,10 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 // nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
 func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 	if d.sendQueue.Len() > 0 {
-		return d.now, true
+		return d.leaseNow, true
 	}
 	next = d.nextRealTimeDeadline()
-	if at, ok := d.ledger.book.NextReal(d.now); ok { // delays keep running
+	if at, ok := d.ledger.book.NextReal(d.leaseNow); ok { // delays keep running
 		next = earliest(next, at)
 	}
 	return next, next != 0
@@ -335,7 +335,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 // nextRealTimeDeadline returns the earliest of the timers that use real time, which never stops, such as those of
 // PULLs, fetches and read retries. The result is converted to the lease clock, or is 0 if there is none.
 func (d *Loop) nextRealTimeDeadline() time.Duration {
-	_, pull := d.pullTimers.first()
+	_, pull := d.pullTimers.earliestDeadline()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
 	pull = earliest(pull, d.suspectDrainTimers.nextDeadline())
 	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
@@ -343,5 +343,5 @@ func (d *Loop) nextRealTimeDeadline() time.Duration {
 	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
 		return 0
 	}
-	return max(at-d.real+d.now, d.now, 1)
+	return max(at-d.monotonicNow+d.leaseNow, d.leaseNow, 1)
 }

@@ -78,7 +78,7 @@ func (ts *timerStore) load(meta *metadata.State) {
 	var owners []*partition
 	for key, value := range ts.tables.Table(parcelTable).All() {
 		pc, ok := decodeParcel(key, value)
-		if !ok || ts.part == nil {
+		if !ok || ts.timerTopicPartition == nil {
 			ts.unusedRowKeys = append(ts.unusedRowKeys, key)
 			continue
 		}

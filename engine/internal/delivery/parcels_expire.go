@@ -56,8 +56,8 @@ func (p *partition) parcelNeeded(pc *parcel) bool {
 // be trimmed.
 func (s *Service) TidyParcels() (found []wal.Beginning) {
 	for _, d := range s.loops {
-		if ts := &d.timerStore; ts.part != nil && d.ledger.err == nil {
-			found = append(found, wal.Beginning{Partition: ts.part.id, First: ts.collectGarbage()})
+		if ts := &d.timerStore; ts.timerTopicPartition != nil && d.ledger.err == nil {
+			found = append(found, wal.Beginning{Partition: ts.timerTopicPartition.id, First: ts.collectGarbage()})
 		}
 	}
 	return found
@@ -66,7 +66,7 @@ func (s *Service) TidyParcels() (found []wal.Beginning) {
 // collectGarbage returns the oldest record of the timer store that a committed row refers to. Unless a task is running,
 // it also starts to delete unused rows and to move the parcels that keep old records from being trimmed.
 func (ts *timerStore) collectGarbage() wal.Sequence {
-	first := ts.part.Last + 1
+	first := ts.timerTopicPartition.Last + 1
 	var live []*parcel
 	var garbage []string
 	for key, value := range ts.tables.Table(parcelTable).All() {
@@ -86,8 +86,8 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 				if err != nil {
 					live = nil
 				}
-				suspectBefore := port.DisksOf(ts.tables.proposer).SuspectBefore(ts.journal, ts.part.topic)
-				ts.moveParcels(parcelsToMove(live, ts.part.Last, suspectBefore))
+				suspectBefore := port.DisksOf(ts.tables.proposer).SuspectBefore(ts.journal, ts.timerTopicPartition.topic)
+				ts.moveParcels(parcelsToMove(live, ts.timerTopicPartition.Last, suspectBefore))
 			})
 		})
 	}
@@ -125,7 +125,7 @@ func (ts *timerStore) moveParcels(list []*parcel) {
 		return
 	}
 	pc := list[0]
-	ts.reads.Read(&ts.part.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
+	ts.reads.Read(&ts.timerTopicPartition.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
 		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.allowWarning() {
 			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
 				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,

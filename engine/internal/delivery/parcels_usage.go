@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Delivery pauses while parcels are counted, so a count of more than cachedUsageRows parcels is reused for
-// cachedUsageAge.
+// Delivery pauses while parcels are counted, so a count of more than maxUncachedUsageParcels parcels is reused for
+// parcelUsageCacheTTL.
 const (
-	cachedUsageRows = 4096
-	cachedUsageAge  = 10 * time.Second
+	maxUncachedUsageParcels = 4096
+	parcelUsageCacheTTL     = 10 * time.Second
 )
 
 // ParcelShare is a topic's part of one journal's partition of a hidden topic.
@@ -28,13 +28,13 @@ type ParcelShare struct {
 // parcelUsage divides the parcels of one hidden topic in one journal among the topics whose messages they hold. It is
 // computed from the ledger's rows, which followers have too.
 type parcelUsage struct {
-	hiddenTopic uint16
-	byTopic     map[uint16]topicUsage
-	weight      uint64
-	validUntil  time.Duration // the time until which the count is reused
+	hiddenTopic      uint16
+	byTopic          map[uint16]topicUsage
+	totalParcelBytes uint64
+	validUntil       time.Duration // the time until which the count is reused
 }
 
-type topicUsage struct{ messages, weight uint64 }
+type topicUsage struct{ messages, parcelBytes uint64 }
 
 // CountParcels prepares TopicStats for counting the messages that compaction and the timer store keep. It requires a
 // pause.
@@ -67,20 +67,20 @@ func timerRows(d *Loop) iter.Seq[compact.Row] {
 }
 
 func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Row], d *Loop, now time.Duration) {
-	if count > cachedUsageRows && now < c.validUntil {
+	if count > maxUncachedUsageParcels && now < c.validUntil {
 		return
 	}
 	*c = parcelUsage{hiddenTopic: hidden, byTopic: map[uint16]topicUsage{}}
-	if count > cachedUsageRows {
-		c.validUntil = now + cachedUsageAge
+	if count > maxUncachedUsageParcels {
+		c.validUntil = now + parcelUsageCacheTTL
 	}
 	for row := range rows {
-		c.weight += uint64(row.Bytes)
+		c.totalParcelBytes += uint64(row.Bytes)
 		if t, ok := d.topics.Topic(row.Topic); !ok || t.Incarnation != row.Incarnation {
 			continue
 		}
 		h := c.byTopic[row.Topic]
-		h.weight += uint64(row.Bytes)
+		h.parcelBytes += uint64(row.Bytes)
 		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First { // else the segments have them
 			h.messages += uint64(row.Messages)
 		}
@@ -93,10 +93,10 @@ func (s *Service) addParcelUsage(t *TopicStats) {
 	for _, d := range s.loops {
 		for i := range d.parcelUsages {
 			c := &d.parcelUsages[i]
-			if h := c.byTopic[t.ID]; h.weight > 0 {
+			if h := c.byTopic[t.ID]; h.parcelBytes > 0 {
 				t.Messages += h.messages
 				t.Parcels = append(t.Parcels,
-					ParcelShare{c.hiddenTopic, d.journal, float64(h.weight) / float64(c.weight)})
+					ParcelShare{c.hiddenTopic, d.journal, float64(h.parcelBytes) / float64(c.totalParcelBytes)})
 			}
 		}
 	}

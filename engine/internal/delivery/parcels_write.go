@@ -20,16 +20,16 @@ const (
 	// maxParcels bounds the parcels of a journal. At the limit, segments with delayed messages are kept instead of
 	// copied.
 	maxParcels = 1 << 18
-	// maxCopyTime bounds a copy. The trim then removes only what has been copied.
-	maxCopyTime = 20 * time.Second
+	// maxParcelCopyTime bounds a copy. The trim then removes only what has been copied.
+	maxParcelCopyTime = 20 * time.Second
 	// maxDeletesPerWrite is the most rows that one write deletes.
 	maxDeletesPerWrite = 4096
 )
 
 var (
-	errTooManyParcels = fmt.Errorf("the shard's timer store has reached its limit of %d blocks of delayed messages", maxParcels)
-	errTooLarge       = errors.New("a delayed batch is too large to be copied")
-	errNoTimerTopic   = errors.New("topic " + TimerTopic + " does not exist yet")
+	errTooManyParcels       = fmt.Errorf("the shard's timer store has reached its limit of %d blocks of delayed messages", maxParcels)
+	errDelayedBatchTooLarge = errors.New("a delayed batch is too large to be copied")
+	errNoTimerTopic         = errors.New("topic " + TimerTopic + " does not exist yet")
 )
 
 // timerStore is a leader's state of one journal's parcels. Its tasks run in order, each with one write in flight.
@@ -46,8 +46,8 @@ type timerStore struct {
 	reads       *logread.Store
 	scans       *scanner
 
-	part        *partition // of TimerTopic; nil until that exists
-	incarnation uint64
+	timerTopicPartition *partition // of TimerTopic; nil until that exists
+	incarnation         uint64
 	// unusedRowKeys has the row keys of unused parcels. Those rows are deleted before anything else is written.
 	unusedRowKeys []string
 	tasks         container.Deque[func()] // the first one is running
@@ -68,10 +68,10 @@ func (ts *timerStore) endTask() {
 
 // allowWarning rate-limits the log: it reports true at most once an hour.
 func (ts *timerStore) allowWarning() bool {
-	if ts.warnedAt != 0 && ts.clock.real-ts.warnedAt < time.Hour {
+	if ts.warnedAt != 0 && ts.clock.monotonicNow-ts.warnedAt < time.Hour {
 		return false
 	}
-	ts.warnedAt = max(ts.clock.real, 1)
+	ts.warnedAt = max(ts.clock.monotonicNow, 1)
 	return true
 }
 
@@ -79,8 +79,8 @@ func (ts *timerStore) useTopic(id uint16) {
 	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
 		if ts.journalOf(id, i) == ts.journal {
-			ts.part, ts.incarnation = ts.partition(id, i), t.Incarnation
-			ts.reads.Timers, ts.part.Nested = ts.part.Stream, true
+			ts.timerTopicPartition, ts.incarnation = ts.partition(id, i), t.Incarnation
+			ts.reads.Timers, ts.timerTopicPartition.Nested = ts.timerTopicPartition.Stream, true
 			return
 		}
 	}
@@ -125,14 +125,14 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 // free more space than it takes, which lets it use the reserve of a full disk.
 func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, then func(error)) {
 	key := pc.key()
-	if ts.part == nil {
+	if ts.timerTopicPartition == nil {
 		then(errNoTimerTopic)
 		return
 	}
 	w := &port.Write{Reclaims: reclaims && !port.DisksOf(ts.tables.proposer).Space(ts.journal).PeersFull}
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
-		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation,
+		Topic: ts.timerTopicPartition.topic, Partition: ts.timerTopicPartition.id, Incarnation: ts.incarnation,
 		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
 	}}
 	port.WriteThen(ts.tables.Propose, w, func(err error) {
@@ -145,18 +145,18 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 	})
 }
 
-// copyJob copies the delayed records that the trim of one topic would remove from one journal.
-type copyJob struct {
+// parcelCopyJob copies the delayed records that the trim of one topic would remove from one journal.
+type parcelCopyJob struct {
 	store       *timerStore
 	topic       Topic
 	trimTargets []wal.Beginning
-	// ranges are still to be copied, by partition and then oldest first.
-	ranges   []wal.DelayedRange
-	deadline time.Duration
-	done     func([]wal.Beginning)
+	// rangesToCopy are ordered by partition and then oldest first.
+	rangesToCopy []wal.DelayedRange
+	deadline     time.Duration
+	done         func([]wal.Beginning)
 
-	// trimmed counts the messages that the trim removes, and copied those in its parcels.
-	trimmed, copied uint64
+	// trimmedMessages counts the messages that the trim removes, and copiedMessages those in its parcels.
+	trimmedMessages, copiedMessages uint64
 
 	parcel  *parcel // being filled
 	records []byte
@@ -172,12 +172,12 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		return
 	}
 	ts := &s.loopOf(e.Topic, e.Found[0].Partition).timerStore
-	job := &copyJob{store: ts, topic: t, trimTargets: e.Found, done: done}
+	job := &parcelCopyJob{store: ts, topic: t, trimTargets: e.Found, done: done}
 	for _, b := range e.Found {
 		// Parcels at or after the start are left from an abandoned trim.
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
 			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.effectiveFirst()) })
-			job.trimmed += uint64(b.First - min(p.effectiveFirst(), b.First))
+			job.trimmedMessages += uint64(b.First - min(p.effectiveFirst(), b.First))
 		}
 	}
 	for _, r := range e.Delayed {
@@ -187,18 +187,18 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		}
 		r.First = max(r.First, p.effectiveFirst())
 		if r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayHaveUnfinished(r.First, r.Next-1)) {
-			job.ranges = append(job.ranges, r)
+			job.rangesToCopy = append(job.rangesToCopy, r)
 		}
 	}
 	switch {
-	case len(job.ranges) == 0 && len(ts.unusedRowKeys) == 0:
+	case len(job.rangesToCopy) == 0 && len(ts.unusedRowKeys) == 0:
 		done(e.Found)
-	case len(job.ranges) == 0 || ts.part != nil:
+	case len(job.rangesToCopy) == 0 || ts.timerTopicPartition != nil:
 		ts.enqueueTask(job.start)
 	default:
 		s.cfg.Host.EnsureTopic(TimerTopic, uint16(len(s.loops)), func(id uint16, err error) {
 			if err != nil {
-				job.giveUp(job.ranges[0].First, err)
+				job.giveUp(job.rangesToCopy[0].First, err)
 				done(job.trimTargets)
 				return
 			}
@@ -229,37 +229,37 @@ func (p *partition) hasUnfinished(rec *wal.Record) bool {
 	return false
 }
 
-func (j *copyJob) start() {
-	j.deadline = j.store.clock.real + maxCopyTime
+func (j *parcelCopyJob) start() {
+	j.deadline = j.store.clock.monotonicNow + maxParcelCopyTime
 	j.store.deleteGarbage(func(err error) {
 		if err != nil {
 			// Trim nothing. A trim could bring the undeleted rows of an abandoned trim into use after a restart.
-			j.trimTargets, j.ranges = nil, nil
+			j.trimTargets, j.rangesToCopy = nil, nil
 		}
 		j.fillParcel()
 	})
 }
 
 // fillParcel collects the records of the next parcel.
-func (j *copyJob) fillParcel() {
+func (j *parcelCopyJob) fillParcel() {
 	ts := j.store
 	var p *partition
-	if len(j.ranges) > 0 {
-		p = ts.parts.get(j.topic.ID, j.ranges[0].Partition)
+	if len(j.rangesToCopy) > 0 {
+		p = ts.parts.get(j.topic.ID, j.rangesToCopy[0].Partition)
 	}
 	t, ok := ts.topics.Topic(j.topic.ID)
-	if len(j.ranges) > 0 && (p == nil || !ok || t.Incarnation != j.topic.Incarnation) {
-		j.trimTargets, j.ranges = nil, nil
+	if len(j.rangesToCopy) > 0 && (p == nil || !ok || t.Incarnation != j.topic.Incarnation) {
+		j.trimTargets, j.rangesToCopy = nil, nil
 	}
-	if len(j.ranges) > 0 && ts.clock.real >= j.deadline {
-		j.giveUp(j.ranges[0].First, nil)
+	if len(j.rangesToCopy) > 0 && ts.clock.monotonicNow >= j.deadline {
+		j.giveUp(j.rangesToCopy[0].First, nil)
 	}
-	if len(j.ranges) == 0 {
+	if len(j.rangesToCopy) == 0 {
 		j.done(j.trimTargets)
 		ts.endTask()
 		return
 	}
-	r := &j.ranges[0]
+	r := &j.rangesToCopy[0]
 	s := &delayedScan{part: p, next: r.First, last: r.Next - 1}
 	s.visit = func(rec *wal.Record) bool {
 		return (dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec)) || j.addRecord(r, rec)
@@ -270,7 +270,7 @@ func (j *copyJob) fillParcel() {
 }
 
 // addRecord adds a record to the parcel that is being filled. It reports false if the record does not fit.
-func (j *copyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
+func (j *parcelCopyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 	at, size := len(j.records), wal.RecordSize(len(rec.Key), len(rec.Value))
 	first, last := ledgerSeq(rec.Sequence), ledgerSeq(rec.Last())
 	switch {
@@ -293,8 +293,8 @@ func (j *copyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 
 // onParcelFilled writes the parcel, which holds the records to keep from the first range up to next, and continues the
 // job. If that fails, the trim stops before the parcel's first message.
-func (j *copyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
-	r, pc := &j.ranges[0], j.parcel
+func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
+	r, pc := &j.rangesToCopy[0], j.parcel
 	safe := next
 	if pc != nil {
 		safe = wal.Sequence(pc.span.First)
@@ -306,7 +306,7 @@ func (j *copyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
 		case next < r.Next:
 			r.First = next
 		default:
-			j.ranges = j.ranges[1:]
+			j.rangesToCopy = j.rangesToCopy[1:]
 		}
 		if err == nil && pc != nil {
 			p.parcels = append(p.parcels, pc)
@@ -319,30 +319,30 @@ func (j *copyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
 	case err != nil:
 		written(err)
 	case pc == nil && next < r.Next:
-		written(errTooLarge)
+		written(errDelayedBatchTooLarge)
 	case pc == nil:
 		written(nil)
 	case j.store.tables.Table(parcelTable).Len() >= maxParcels:
 		written(errTooManyParcels)
 	default:
-		j.copied += uint64(pc.span.Count)
-		j.store.writeParcel(pc, j.records, 2*j.copied <= j.trimmed, written)
+		j.copiedMessages += uint64(pc.span.Count)
+		j.store.writeParcel(pc, j.records, 2*j.copiedMessages <= j.trimmedMessages, written)
 	}
 }
 
 // giveUp stops copying, and shortens the trims so that they remove nothing that has yet to be copied. In the first
 // range, that begins at safe.
-func (j *copyJob) giveUp(safe wal.Sequence, err error) {
+func (j *parcelCopyJob) giveUp(safe wal.Sequence, err error) {
 	ts := j.store
-	j.ranges[0].First = safe
+	j.rangesToCopy[0].First = safe
 	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.allowWarning() {
 		ts.log.Warn("cannot copy delayed messages to the timer store; keeping their segments",
 			logevent.TimerCopyFailed.Attr(), slog.String("topic", j.topic.Name),
-			slog.Int("partition", int(j.ranges[0].Partition)), slog.Uint64("sequence", uint64(safe)),
+			slog.Int("partition", int(j.rangesToCopy[0].Partition)), slog.Uint64("sequence", uint64(safe)),
 			slog.Any("err", err))
 	}
 	limits := make(map[uint16]wal.Sequence)
-	for _, r := range slices.Backward(j.ranges) {
+	for _, r := range slices.Backward(j.rangesToCopy) {
 		limits[r.Partition] = r.First
 	}
 	for i, b := range j.trimTargets {
@@ -350,5 +350,5 @@ func (j *copyJob) giveUp(safe wal.Sequence, err error) {
 			j.trimTargets[i].First = min(b.First, limit)
 		}
 	}
-	j.ranges = nil
+	j.rangesToCopy = nil
 }

@@ -28,17 +28,17 @@ const (
 // deliveryCadence tracks whether a streaming consumer gets messages often enough for a response to wait and share a
 // socket write with the next one. Its times are monotonic.
 type deliveryCadence struct {
-	steadySince, last time.Duration // start and end of the current series of deliveries; guarded by consumer.mu
+	steadySince, lastDeliveryAt time.Duration // start and end of the current series of deliveries; guarded by consumer.mu
 	// nextDeliveryBy is how long responses may wait for the next delivery. Only a delivery changes it, and that flushes
 	// the connection, so responses that waited under an earlier value need no flush of their own.
 	nextDeliveryBy atomic.Int64
 }
 
 func (c *deliveryCadence) noteDelivery(now time.Duration) {
-	if now-c.last >= maxPiggybackDelay {
+	if now-c.lastDeliveryAt >= maxPiggybackDelay {
 		c.steadySince = now
 	}
-	c.last = now
+	c.lastDeliveryAt = now
 	if now-c.steadySince >= piggybackWarmup {
 		c.nextDeliveryBy.Store(int64(now + maxPiggybackDelay))
 	}

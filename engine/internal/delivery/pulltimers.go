@@ -30,8 +30,8 @@ func (p *pull) stopTimer() {
 	}
 }
 
-// first returns the earliest deadline and its consumer, or zero values.
-func (t *pullTimers) first() (*consumer, time.Duration) {
+// earliestDeadline returns the earliest deadline and its consumer, or zero values.
+func (t *pullTimers) earliestDeadline() (*consumer, time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.heap) == 0 {
@@ -43,10 +43,10 @@ func (t *pullTimers) first() (*consumer, time.Duration) {
 // expirePulls marks the PULLs whose deadline has passed and queues their consumers, so that they end with the messages
 // that are available.
 func (d *Loop) expirePulls() {
-	for con, at := d.pullTimers.first(); con != nil && at <= d.real; con, at = d.pullTimers.first() {
+	for con, at := d.pullTimers.earliestDeadline(); con != nil && at <= d.monotonicNow; con, at = d.pullTimers.earliestDeadline() {
 		con.mu.Lock()
 		for _, p := range con.pulls {
-			if p != nil && p.timers != nil && p.deadline <= d.real {
+			if p != nil && p.timers != nil && p.deadline <= d.monotonicNow {
 				p.stopTimer()
 				p.expired, con.congested = true, false
 			}

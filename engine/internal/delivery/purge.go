@@ -93,7 +93,7 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 			s.Expire(t.ID, p.id)
 		}
 	}
-	finish := afterAll(len(s.loops), done)
+	finish := doneAfterNCalls(len(s.loops), done)
 	for _, d := range s.loops {
 		ts := &d.timerStore
 		if len(ts.unusedRowKeys) == 0 { // garbage also holds the rows that an earlier attempt failed to delete
@@ -109,9 +109,9 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	}
 }
 
-// dropRemoved drops a message that the cursor offers although it is no longer stored, such as one that a consumer held
-// during the trim. It reports whether the cursor may have another message right away.
-func (d *Loop) dropRemoved(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
+// dropRemovedMessage drops a message that the cursor offers although it is no longer stored, such as one that a
+// consumer held during the trim. It reports whether the cursor may have another message right away.
+func (d *Loop) dropRemovedMessage(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
 	if seq < rd.cur.Next() {
 		return rd.cur.Discard(seq)
 	}

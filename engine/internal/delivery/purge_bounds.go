@@ -16,7 +16,7 @@ import (
 // A bound inside a delayed batch moves back to the batch's first message. Retention copies such a batch into a parcel
 // whole, and no parcel may reach below the start of its partition.
 func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done func(error)) {
-	finish := afterAll(len(bounds), done)
+	finish := doneAfterNCalls(len(bounds), done)
 	for i := range bounds {
 		b, d := &bounds[i], s.loopOf(topic, bounds[i].Partition)
 		p := d.partition(topic, b.Partition)
@@ -77,8 +77,8 @@ func errEndUnconfirmed(p *partition, before uint64) error {
 		p.id, p.Last, before, protocol.CodeFeatureNotEnabled)
 }
 
-// afterAll returns a function whose n-th call, from any goroutine, calls done with the first error.
-func afterAll(n int, done func(error)) func(error) {
+// doneAfterNCalls returns a function whose n-th call, from any goroutine, calls done with the first error.
+func doneAfterNCalls(n int, done func(error)) func(error) {
 	var mu sync.Mutex
 	var failure error
 	return func(err error) {

@@ -26,7 +26,7 @@ func (r *timerRig) wantLag(want uint64) {
 	r.t.Helper()
 	for range 3 {
 		r.commit()
-		r.advanceTime(expireRetryInterval)
+		r.advanceTime(dropRemovedRetryInterval)
 	}
 	r.wantSums()
 	if g := r.stats(); g.Lag != want || g.Waiting != want {

@@ -13,13 +13,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// queryBudget is how many bytes one QUERY reads or decompresses before it responds with a position to continue from.
-const queryBudget = 64 << 20
+// queryBudgetBytes is how many bytes one QUERY reads or decompresses before it responds with a position to continue
+// from.
+const queryBudgetBytes = 64 << 20
 
 // searches is a loop's state for QUERY and TRACE.
 type searches struct {
 	logread.Searcher
-	queries, traces, scanned atomic.Uint64
+	queries, traces, scannedMessages atomic.Uint64
 }
 
 // SearchStats is documented in package coord.
@@ -28,7 +29,7 @@ type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 
 // SearchStats returns the loop's counters. Any goroutine may call it.
 func (d *Loop) SearchStats() SearchStats {
 	x := &d.searches
-	return SearchStats{x.queries.Load(), x.traces.Load(), x.scanned.Load(), x.Examined.Load()}
+	return SearchStats{x.queries.Load(), x.traces.Load(), x.scannedMessages.Load(), x.Examined.Load()}
 }
 
 // query is a QUERY in progress.
@@ -38,9 +39,9 @@ type query struct {
 	protocol.Query
 	search logread.Search
 	flags  uint16
-	// records holds the count messages found so far.
-	records []byte
-	count   int
+	// records holds the matchCount messages found so far.
+	records    []byte
+	matchCount int
 }
 
 // onQuery starts a QUERY. payload is borrowed.
@@ -59,7 +60,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	q.search = logread.Search{
 		Partition: &p.Partition, From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
-		Budget: queryBudget, Visit: q.visit, Done: q.respond,
+		Budget: queryBudgetBytes, Visit: q.visit, Done: q.respond,
 	}
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
@@ -103,7 +104,7 @@ func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool 
 	if !bytes.Equal(property, q.Term) {
 		return true
 	}
-	if q.count == int(q.Limit) {
+	if q.matchCount == int(q.Limit) {
 		return false
 	}
 	one := *rec
@@ -121,14 +122,14 @@ func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool 
 	}
 	q.records = slices.Grow(q.records, size)[:at+size]
 	wal.PutRecord(q.records[at:], &one)
-	q.count++
+	q.matchCount++
 	return true
 }
 
 // respond ends the query. The node or the topic may have changed meanwhile, so the request is checked again.
 func (q *query) respond(err error) {
 	d, r, s := q.d, &q.request, &q.search
-	d.searches.scanned.Add(s.Scanned)
+	d.searches.scannedMessages.Add(s.Scanned)
 	if errors.Is(err, wal.ErrNoMemory) {
 		d.freeMemory()
 	}
@@ -140,7 +141,7 @@ func (q *query) respond(err error) {
 	if q.partition() == nil {
 		return
 	}
-	if q.count > 0 {
+	if q.matchCount > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
 		d.frame = m.AppendHeader(d.frame[:0], len(q.records))
 		r.Client.PushValue(d.frame, q.records, gcOwned{})

@@ -76,7 +76,7 @@ func (w *deliveryRun) checkReceived(c *runClient) {
 			delete(c.pending, req)
 		}
 	}
-	if con := c.sub.consumer; con.credit.count > con.credit.windowCount || con.credit.bytes > con.credit.windowBytes {
+	if con := c.sub.consumer; con.credit.availableCount > con.credit.windowCount || con.credit.availableBytes > con.credit.windowBytes {
 		w.t.Fatalf("seed %d step %d: credit %+v", w.seed, w.step, con.credit)
 	}
 }

@@ -26,30 +26,30 @@ const (
 // groupReader delivers one partition to one consumer group, or to one member of a broadcast group. It combines the
 // ledger's cursor with the reading of records and the link to the owner.
 type groupReader struct {
-	cur            *ledger.Cursor
-	loop           *Loop
-	part           *partition
-	group          *groupDelivery
-	partitionIndex int // its index in part.readers
+	cur                     *ledger.Cursor
+	loop                    *Loop
+	part                    *partition
+	group                   *groupDelivery
+	indexInPartitionReaders int // its index in part.readers
 	// deadLetters are its messages whose dead letters are not stored yet. It is nil until first used.
 	deadLetters map[ledger.Sequence]*deadLetter
 
 	// con is the partition's owner, or nil if none is connected. It is always nil in a work queue.
-	con            *consumer
-	ownershipEpoch uint64
-	consumerIndex  int  // its index in con.readers
-	draining       bool // being revoked: nothing new is delivered
+	con                    *consumer
+	ownershipEpoch         uint64
+	indexInConsumerReaders int  // its index in con.readers
+	draining               bool // being revoked: nothing new is delivered
 
 	hasSuspectListed  bool            // it is listed in the suspectScheduler of its work queue or owner
 	suspectIsOversize atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
 	creditWaitSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
-	inReadyList     bool // in con.ready or workQueue.ready, between prev and next
+	inReadyList     bool // in con.readyReaders or workQueue.readyByJournal, between prev and next
 	prev, next      *groupReader
 	creditWaitIndex int    // its index in con.creditWaiters plus 1, or 0
 	neededBytes     uint64 // the credit that its next message needs
 	creditWaitOrder uint64 // consumer.lastCreditWaitOrder when it began to wait for credit, or 0
-	loading         bool   // it waits for a disk read of its next message
+	awaitsDiskRead  bool   // it waits for a disk read of its next message
 
 	it    logread.Prefetcher
 	files fileBacklog
@@ -64,16 +64,16 @@ type groupReader struct {
 	// retentionFloor is the oldest needed sequence that was last reported to retention. Any unfinished message before
 	// it is a delayed one, even if it has become due since.
 	retentionFloor wal.Sequence
-	// fault is the error text for consumers if the last read failed, and otherwise empty. faultReported is set once a
-	// streaming consumer has been sent it.
-	fault         string
+	// readFaultText is the error text for consumers if the last read failed, and otherwise empty. faultReported is set
+	// once a streaming consumer has been sent it.
+	readFaultText string
 	faultReported bool
 
-	// oversizeSeq is the last message named in a pushed CodeMessageExceedsCredit, and oversizeEpoch the credit's epoch
-	// at that time.
-	oversizeSeq   wal.Sequence
-	oversizeEpoch uint64
-	sample        latencySample
+	// oversizeSeq is the last message named in a pushed CodeMessageExceedsCredit, and creditSetsAtOversize
+	// credit.setRequestCount at that time.
+	oversizeSeq          wal.Sequence
+	creditSetsAtOversize uint64
+	sample               latencySample
 	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
 	stallWatch    stallWatch
@@ -83,8 +83,8 @@ type groupReader struct {
 
 // latencySample is a delivery whose time from publish to ACK is being measured. A reader has one at a time.
 type latencySample struct {
-	seq   ledger.Sequence
-	since uint64 // when the message became deliverable, in Unix milliseconds
+	seq             ledger.Sequence
+	deliverableAtMs uint64 // when the message became deliverable, in Unix milliseconds
 }
 
 func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
@@ -101,7 +101,7 @@ func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind
 // releaseColdReads releases what a reader has read from disk, and cancels its read.
 func (rd *groupReader) releaseColdReads() {
 	rd.it.Close()
-	rd.files.resumeAt = 0
+	rd.files.firstRequestableSeq = 0
 }
 
 // Loaded implements logread.Receiver.
@@ -112,7 +112,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 		return
 	}
 	if len(o.Records) > 0 {
-		d.load.attribute(rd, len(o.Records))
+		d.load.attributeToBacklog(rd, len(o.Records))
 	}
 	if o.Chunk != nil || o.File != nil || o.Ranges {
 		rd.clearFault()
@@ -138,20 +138,20 @@ func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonRetryReview(from):
 		d.backOffReader(rd, noMemoryRetryDelay)
 	case retry && !errors.Is(err, wal.ErrCorrupt) &&
-		rd.cur.Postpone(ledgerSeq(from), d.now+unreadableRetryDelay, d.now):
+		rd.cur.Postpone(ledgerSeq(from), d.leaseNow+unreadableRetryDelay, d.leaseNow):
 		// A sector may be bad permanently, and the other messages need not wait for this one.
 		d.log.Error("cannot read a message for redelivery; retrying later", logevent.RedeliveryReadFailed.Attr(),
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 			slog.Uint64("sequence", uint64(from)), slog.Duration("in", unreadableRetryDelay), slog.Any("err", err))
 		d.backOffReader(rd, noMemoryRetryDelay)
 	default:
-		rd.withOwner(func() { d.reportUnreadable(rd, from, err) })
+		rd.withOwnerLocked(func() { d.reportUnreadable(rd, from, err) })
 	}
 }
 
 func (rd *groupReader) clearFault() {
-	if rd.fault != "" {
-		rd.withOwner(func() { rd.setFault("") })
+	if rd.readFaultText != "" {
+		rd.withOwnerLocked(func() { rd.setFault("") })
 	}
 }
 
@@ -167,8 +167,8 @@ func (rd *groupReader) onSpanRead(at wal.Sequence, err error) {
 	}
 }
 
-// withOwner calls do with the reader's consumer locked, if it has one.
-func (rd *groupReader) withOwner(do func()) {
+// withOwnerLocked calls do with the reader's consumer locked, if it has one.
+func (rd *groupReader) withOwnerLocked(do func()) {
 	if rd.con != nil {
 		rd.con.mu.Lock()
 		defer rd.con.mu.Unlock()
@@ -179,7 +179,7 @@ func (rd *groupReader) withOwner(do func()) {
 // reportUnreadable logs that a partition cannot be read from a sequence on, notifies a streaming owner, and schedules
 // another attempt.
 func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
-	if rd.fault == "" {
+	if rd.readFaultText == "" {
 		d.log.Error("cannot read a partition; its consumers are waiting", logevent.PartitionReadFailed.Attr(),
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
@@ -187,7 +187,7 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 	rd.setFault(faultText(rd.part, from, err))
 	if rd.con != nil && !rd.faultReported && rd.con.sub.Stream { // a streaming consumer is notified once per fault
 		rd.faultReported = true
-		d.pushErr(rd.con, protocol.CodeInternal, rd.fault)
+		d.pushErr(rd.con, protocol.CodeInternal, rd.readFaultText)
 	}
 	d.backOffReader(rd, readErrorRetryDelay)
 }
@@ -203,23 +203,23 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 
 // setFault records why the partition cannot be read. An empty text clears the fault.
 func (rd *groupReader) setFault(text string) {
-	if con := rd.con; con != nil && rd.fault == "" && text != "" {
-		con.faultyReaders++
+	if con := rd.con; con != nil && rd.readFaultText == "" && text != "" {
+		con.faultyReaderCount++
 		con.setLoading(rd, false)
-	} else if con != nil && rd.fault != "" && text == "" {
-		con.faultyReaders--
+	} else if con != nil && rd.readFaultText != "" && text == "" {
+		con.faultyReaderCount--
 	}
-	rd.fault = text
+	rd.readFaultText = text
 }
 
 // firstFault returns the error text of one of the consumer's unreadable partitions, or "" if there is none.
 func (con *consumer) firstFault() string {
-	if con.faultyReaders == 0 {
+	if con.faultyReaderCount == 0 {
 		return ""
 	}
 	for _, rd := range con.readers {
-		if rd.fault != "" && !rd.draining {
-			return rd.fault
+		if rd.readFaultText != "" && !rd.draining {
+			return rd.readFaultText
 		}
 	}
 	return ""
@@ -230,13 +230,13 @@ func (con *consumer) firstFault() string {
 func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
 	if !rd.backingOff {
 		rd.backingOff = true
-		d.readerWakeups.add(d.real+pause, rd)
+		d.readerWakeups.add(d.monotonicNow+pause, rd)
 	}
 }
 
 // wakeDueReaders wakes the readers whose timers are due, and ends their back-off.
 func (d *Loop) wakeDueReaders() {
-	for rd, ok := d.readerWakeups.popDue(d.real); ok; rd, ok = d.readerWakeups.popDue(d.real) {
+	for rd, ok := d.readerWakeups.popDue(d.monotonicNow); ok; rd, ok = d.readerWakeups.popDue(d.monotonicNow) {
 		rd.backingOff = false
 		d.wakeReader(rd)
 	}

@@ -102,7 +102,7 @@ func TestReaders_AgreeOnEverySource(t *testing.T) {
 func TestReaders_ATrimOvertakesAKeptChunk(t *testing.T) {
 	r := newSourceRig(t, noAborts)
 	commit := r.prepareTrim(toTimers)
-	r.d.tailBudget = 0
+	r.d.tailBudgetBytes = 0
 	r.d.onRoundsWritten(r.journal.number)
 	settings := metadata.GroupSettings{Shared: true, Ordered: true}
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
@@ -130,7 +130,7 @@ func TestReaders_ATrimOvertakesAKeptChunk(t *testing.T) {
 func (reader tableReader) check(t *testing.T, trim, place, aborts string) {
 	r := newSourceRig(t, aborts)
 	commit := r.prepareTrim(trim)
-	switch r.d.tailBudget = 0; place {
+	switch r.d.tailBudgetBytes = 0; place {
 	case inTail:
 	case inBoth:
 		r.d.onRoundsWritten(r.thirdRound)
@@ -318,7 +318,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 func (r *sourceRig) search() func() []wal.Sequence {
 	var got []wal.Sequence
 	r.d.searches.Start(&logread.Search{
-		Partition: &r.p.Partition, To: tableLast, Budget: queryBudget, Done: r.succeeds(),
+		Partition: &r.p.Partition, To: tableLast, Budget: queryBudgetBytes, Done: r.succeeds(),
 		Visit: func(_ *wal.Record, seq wal.Sequence, _ *batch.Message) bool { got = append(got, seq); return true },
 	})
 	return func() []wal.Sequence { return got }
@@ -383,7 +383,7 @@ func (f *fetchLoop) from(seq uint64) {
 	}
 	f.r.d.Do(func() {
 		m := &protocol.Fetch{Position: seq, MaxBytes: wal.MaxReadBytes}
-		f.r.d.fetcher.Start(f, 0, m, &f.r.p.Partition, f.r.d.real)
+		f.r.d.fetcher.Start(f, 0, m, &f.r.p.Partition, f.r.d.monotonicNow)
 	})
 }
 

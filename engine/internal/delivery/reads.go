@@ -9,19 +9,19 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// prefetchBudget bounds the memory of chunks that were read from disk and wait to be delivered. It is divided among
-// the loops, each of which gets at least minPrefetchBudget.
+// prefetchBudgetBytes bounds the memory of chunks that were read from disk and wait to be delivered. It is divided
+// among the loops, each of which gets at least minPrefetchBudgetBytes.
 const (
-	prefetchBudget    = 64 << 20
-	minPrefetchBudget = 16 << 20
+	prefetchBudgetBytes    = 64 << 20
+	minPrefetchBudgetBytes = 16 << 20
 )
 
 // newReads returns the store through which a loop's readers read. Unlike the reads of searches and compaction, these
 // count as load, and free cached memory if they run out of it.
 func newReads(d *Loop) *logread.Store {
 	s := logread.NewStore(d.s.submitRead, d.Do)
-	s.Done, s.Clock = d.queueRead, func() (time.Duration, uint64) { return d.real, d.wallMs }
-	s.PrefetchLimit = int64(max(prefetchBudget/len(d.s.cfg.Sleepers), minPrefetchBudget))
+	s.Done, s.Clock = d.queueRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
+	s.PrefetchLimit = int64(max(prefetchBudgetBytes/len(d.s.cfg.Sleepers), minPrefetchBudgetBytes))
 	return s
 }
 

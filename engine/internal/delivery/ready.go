@@ -64,7 +64,7 @@ type creditWaitHeap = container.Heap[*groupReader]
 func (rd *groupReader) Before(o *groupReader) bool { return rd.neededBytes < o.neededBytes }
 func (rd *groupReader) Moved(place int)            { rd.creditWaitIndex = place }
 
-// makeReady moves a reader to con.ready unless it is there already.
+// makeReady moves a reader to con.readyReaders unless it is there already.
 func (con *consumer) makeReady(rd *groupReader) {
 	switch {
 	case rd.inReadyList:
@@ -76,13 +76,13 @@ func (con *consumer) makeReady(rd *groupReader) {
 	con.pushReady(rd)
 }
 
-// pushReady adds a reader to con.ready. The starved reader goes first.
+// pushReady adds a reader to con.readyReaders. The starved reader goes first.
 func (con *consumer) pushReady(rd *groupReader) {
 	if rd == con.starvedReader {
-		con.ready.pushFirst(rd)
+		con.readyReaders.pushFirst(rd)
 		return
 	}
-	con.ready.push(rd)
+	con.readyReaders.push(rd)
 }
 
 // waitForCredit makes a reader wait until need bytes of credit are available.
@@ -136,7 +136,7 @@ const (
 	maxCreditReserveTimeout = time.Minute
 )
 
-func (con *consumer) reserveDeadline() time.Duration {
+func (con *consumer) creditReserveDeadline() time.Duration {
 	return max(con.reservingCreditSince, con.lastCreditAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout,
 		maxCreditReserveTimeout)
 }
@@ -148,11 +148,11 @@ func (d *Loop) reserveCredit(con *consumer) bool {
 		return false
 	}
 	if con.reservingCreditSince == 0 {
-		con.reservingCreditSince = max(d.real, 1)
+		con.reservingCreditSince = max(d.monotonicNow, 1)
 	}
-	if !con.hasReserveTimer {
-		con.hasReserveTimer = true
-		d.creditReserveTimers.add(con.reserveDeadline(), con)
+	if !con.hasCreditReserveTimer {
+		con.hasCreditReserveTimer = true
+		d.creditReserveTimers.add(con.creditReserveDeadline(), con)
 	}
 	return true
 }
@@ -160,13 +160,13 @@ func (d *Loop) reserveCredit(con *consumer) bool {
 // expireReservations resumes the consumers whose reservation has timed out. The starved reader goes to the back of the
 // waiters, and the next reservation begins only after twice as many windows.
 func (d *Loop) expireReservations() {
-	for con, ok := d.creditReserveTimers.popDue(d.real); ok; con, ok = d.creditReserveTimers.popDue(d.real) {
+	for con, ok := d.creditReserveTimers.popDue(d.monotonicNow); ok; con, ok = d.creditReserveTimers.popDue(d.monotonicNow) {
 		con.mu.Lock()
-		switch con.hasReserveTimer = false; {
+		switch con.hasCreditReserveTimer = false; {
 		case con.reservingCreditSince == 0 || !con.updateStarvedReader():
-		case con.reserveDeadline() > d.real:
-			con.hasReserveTimer = true
-			d.creditReserveTimers.add(con.reserveDeadline(), con)
+		case con.creditReserveDeadline() > d.monotonicNow:
+			con.hasCreditReserveTimer = true
+			d.creditReserveTimers.add(con.creditReserveDeadline(), con)
 		default:
 			con.lastCreditWaitOrder++
 			con.starvedReader.creditWaitOrder = con.lastCreditWaitOrder
@@ -178,11 +178,11 @@ func (d *Loop) expireReservations() {
 	}
 }
 
-// removeFromQueues takes a reader out of con.ready or con.creditWaiters, and clears its waiting state.
+// removeFromQueues takes a reader out of con.readyReaders or con.creditWaiters, and clears its waiting state.
 func (con *consumer) removeFromQueues(rd *groupReader) {
 	switch {
 	case rd.inReadyList:
-		con.ready.remove(rd)
+		con.readyReaders.remove(rd)
 	case rd.creditWaitIndex > 0:
 		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
 	}
@@ -193,17 +193,17 @@ func (con *consumer) removeFromQueues(rd *groupReader) {
 // setLoading records whether a reader is waiting for a disk read, after which it will be ready.
 func (con *consumer) setLoading(rd *groupReader, is bool) {
 	switch {
-	case is && !rd.loading:
-		con.loadingReaders++
-	case !is && rd.loading:
-		con.loadingReaders--
+	case is && !rd.awaitsDiskRead:
+		con.loadingReaderCount++
+	case !is && rd.awaitsDiskRead:
+		con.loadingReaderCount--
 	}
-	rd.loading = is
+	rd.awaitsDiskRead = is
 }
 
-// wakeCreditWaiters moves the readers whose next message now fits the credit to con.ready.
+// wakeCreditWaiters moves the readers whose next message now fits the credit to con.readyReaders.
 func (con *consumer) wakeCreditWaiters() {
-	for len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.bytes {
+	for len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.availableBytes {
 		rd := con.creditWaiters[0]
 		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
 		con.pushReady(rd)

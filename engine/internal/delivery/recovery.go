@@ -25,7 +25,7 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
 	}
 	l.lastApplied = wal.Sequence(position)
-	l.snapshotSize = len(snapshot)
+	l.lastSnapshotBytes = len(snapshot)
 	return nil
 }
 
@@ -112,8 +112,8 @@ func (s *Service) Recovered() {
 				l.book.Forget(cur) // its group or member was deleted, but the ledger had not recorded that yet
 			}
 		}
-		l.book.Hosted = s.groups.hosted
-		l.book.Restore(d.now, d.wallMs, &l.effects)
+		l.book.Hosted = s.groups.isHostedMember
+		l.book.Restore(d.leaseNow, d.wallMs, &l.effects)
 		d.applyEffects(l)
 		if err := d.txns.Restore(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
@@ -166,7 +166,7 @@ func (d *Loop) checkCursorEnd(rd *groupReader) {
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.deadLetters.abandon(rd)
+	d.deadLetters.abandonLettersOf(rd)
 	rd.cur.Truncate(last)
 }
 
@@ -213,7 +213,7 @@ func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok boo
 	if d.ledger.silenced || d.ledger.err != nil {
 		return nil, 0, false
 	}
-	return d.ledger.book.AppendSnapshot(nil, d.now, d.wallMs), uint64(d.ledger.lastApplied), true
+	return d.ledger.book.AppendSnapshot(nil, d.leaseNow, d.wallMs), uint64(d.ledger.lastApplied), true
 }
 
 // Close is called after the last turn. It releases all memory and saves the cursors, so that the next start has little

@@ -28,18 +28,18 @@ const (
 // referral is the state of a reader's latest referral. It belongs to the reader's loop.
 type referral struct {
 	id uint32 // counts the reader's referrals
-	// con and epoch identify the owner for which the referral began. con is nil once it has ended.
-	con   *consumer
-	epoch uint64
-	// next is the first message of runs.
-	next ledger.Sequence
-	runs container.Deque[prefetchedRun]
+	// con and ownerEpoch identify the owner for which the referral began. con is nil once it has ended.
+	con        *consumer
+	ownerEpoch uint64
+	// nextRunFirstSeq is the first message of runs.
+	nextRunFirstSeq ledger.Sequence
+	runs            container.Deque[prefetchedRun]
 	// closedToNewRuns is set when no further run will be accepted.
 	closedToNewRuns bool
-	// deadline is when the wait for a run ends, or 0 if there is no wait. wakeAt is the time of the latest wake-up that
-	// awaitPrefetchedRun has scheduled.
-	deadline, wakeAt time.Duration
-	cooldownUntil    time.Duration
+	// runWaitDeadline is when the wait for a run ends, or 0 if there is no wait. wakeAt is the time of the latest
+	// wake-up that awaitPrefetchedRun has scheduled.
+	runWaitDeadline, wakeAt time.Duration
+	cooldownUntil           time.Duration
 }
 
 // prefetchedRun is count messages that cost bytes of credit each.
@@ -50,7 +50,7 @@ type prefetchedRun struct {
 
 // active reports whether the referral is in progress for the reader's current owner. f may be nil.
 func (f *referral) active(rd *groupReader) bool {
-	return f != nil && f.con != nil && f.con == rd.con && f.epoch == rd.ownershipEpoch
+	return f != nil && f.con != nil && f.con == rd.con && f.ownerEpoch == rd.ownershipEpoch
 }
 
 // sendByReference tries to deliver from message seq on with MSG_REF. Unless referred is true, the caller sends the
@@ -60,7 +60,7 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 		return creditAmount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.next || !d.mayReferToFollower(con, rd.group): // the cursor was moved, or the group has changed
+	case seq != f.nextRunFirstSeq || !d.mayReferToFollower(con, rd.group): // the cursor was moved, or the group has changed
 		d.endReferral(rd, referralCooldown)
 	case f.runs.Len() > 0:
 		rd.cur.CloseSpan() // only the client says that the run has no delayed message, and a span must not rely on that
@@ -69,7 +69,7 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 	case f.closedToNewRuns || rd.part.InTail(wal.Sequence(seq)):
 		d.endReferral(rd, referralCooldown)
 	case d.awaitPrefetchedRun(rd):
-		return creditAmount{}, stopReading, true
+		return creditAmount{}, stopAwaitsDiskRead, true
 	default:
 		d.s.cfg.Replica.Timeouts.Add(1)
 		d.endReferral(rd, referralTimeoutCooldown)
@@ -82,12 +82,12 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
-		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.real < f.cooldownUntil) ||
-		!d.load.busy(d.real, con, d.s.cfg.Replica.OffloadBytes) ||
+		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
+		!d.load.otherTrafficReaches(d.monotonicNow, con, d.s.cfg.Replica.OffloadBytes) ||
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
-	rd.referral = &referral{id: 1, con: con, epoch: rd.ownershipEpoch, next: seq}
+	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, nextRunFirstSeq: seq}
 	if f != nil {
 		rd.referral.id = f.id + 1
 	}
@@ -98,21 +98,21 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 
 func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
 	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefEnd})
-	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.real + rest}
+	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.monotonicNow + rest}
 }
 
 // awaitPrefetchedRun reports whether the reader may keep waiting for the consumer's next run. If so, it schedules a
 // wake-up for the deadline.
 func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 	f := rd.referral
-	if f.deadline == 0 {
-		f.deadline = d.real + referralTimeout
+	if f.runWaitDeadline == 0 {
+		f.runWaitDeadline = d.monotonicNow + referralTimeout
 	}
-	if d.real >= f.deadline {
+	if d.monotonicNow >= f.runWaitDeadline {
 		return false
 	}
-	if f.wakeAt <= d.real {
-		f.wakeAt = f.deadline
+	if f.wakeAt <= d.monotonicNow {
+		f.wakeAt = f.runWaitDeadline
 		d.readerWakeups.add(f.wakeAt, rd)
 	}
 	return true
@@ -121,36 +121,36 @@ func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 // sendRef leases as much of the first run as credit and ledger allow.
 func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, stopReason) {
 	f := rd.referral
-	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.next, 1)
+	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.nextRunFirstSeq, 1)
 	size := max(run.bytes, 1)
 	switch {
 	case run.bytes > o.credit.bytes:
 		d.message.Size = int(run.bytes)
 		return creditAmount{}, stopTooFewBytes
-	case run.bytes > o.limit.bytes && p.msgs > 0:
+	case run.bytes > o.ledgerAndPullLimit.bytes && p.sentMsgs > 0:
 		return creditAmount{}, stopPullLimit
 	}
-	affordable := min(max(min(o.credit.bytes, o.limit.bytes)/size, 1), math.MaxUint16)
-	n := min(run.count, o.limit.count, o.credit.count, uint32(affordable))
+	affordable := min(max(min(o.credit.bytes, o.ledgerAndPullLimit.bytes)/size, 1), math.MaxUint16)
+	n := min(run.count, o.ledgerAndPullLimit.count, o.credit.count, uint32(affordable))
 	sent := creditAmount{n, uint64(n) * run.bytes}
-	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.next), Count: uint16(n),
-		DeliveryID: d.leaseMessages(rd, f.next, n, 1, 0)})
-	f.next += ledger.Sequence(n)
+	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.nextRunFirstSeq), Count: uint16(n),
+		DeliveryID: d.leaseMessages(rd, f.nextRunFirstSeq, n, 1, 0)})
+	f.nextRunFirstSeq += ledger.Sequence(n)
 	run.count -= n
 	if run.count == 0 {
 		f.runs.Pop()
 	}
 	d.s.cfg.Replica.Referred.Add(uint64(n))
 	d.noteLoad(int(sent.bytes))
-	d.load.attribute(rd, int(sent.bytes))
+	d.load.attributeToBacklog(rd, int(sent.bytes))
 	return sent, stopNone
 }
 
 func (d *Loop) pushRef(rd *groupReader, m protocol.MsgRef) {
 	f := rd.referral
-	m.SubscriptionID, m.Partition, m.Referral, m.OwnershipEpoch = f.con.sub.ID, rd.part.id, f.id, f.epoch
-	d.head = m.AppendFrame(d.head[:0])
-	d.sendFrame(f.con, d.head, nil, nil)
+	m.SubscriptionID, m.Partition, m.Referral, m.OwnershipEpoch = f.con.sub.ID, rd.part.id, f.id, f.ownerEpoch
+	d.frameHeader = m.AppendFrame(d.frameHeader[:0])
+	d.sendFrame(f.con, d.frameHeader, nil, nil)
 }
 
 // onPrefetched queues a run that the consumer has fetched from a follower. A run for a referral that has ended is no
@@ -173,6 +173,6 @@ func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	if !f.closedToNewRuns {
 		f.runs.Push(prefetchedRun{uint32(m.Count), uint64(m.MessageBytes)})
 	}
-	f.deadline = 0
+	f.runWaitDeadline = 0
 	d.wakeReader(rd)
 }

@@ -19,8 +19,8 @@ type loadWindow struct {
 
 // backlogLoad is one consumer's part of loadWindow.bytes.
 type backlogLoad struct {
-	bytes  int64
-	latest *groupReader // the consumer counts as gone once it has lost this partition
+	bytes        int64
+	latestReader *groupReader // the consumer counts as gone once it has lost this partition
 }
 
 func (m *loadMeter) add(now time.Duration, bytes int) {
@@ -30,8 +30,8 @@ func (m *loadMeter) add(now time.Duration, bytes int) {
 	m.current.bytes += int64(bytes)
 }
 
-// attribute records that bytes, which were just added, are the backlog of rd's owner.
-func (m *loadMeter) attribute(rd *groupReader, bytes int) {
+// attributeToBacklog records that bytes, which were just added, are the backlog of rd's owner.
+func (m *loadMeter) attributeToBacklog(rd *groupReader, bytes int) {
 	w := &m.current
 	if w.bytes == 0 || rd.con == nil { // nothing is added where referrals are off
 		return
@@ -42,19 +42,19 @@ func (m *loadMeter) attribute(rd *groupReader, bytes int) {
 	w.backlogs[rd.con] = backlogLoad{w.backlogs[rd.con].bytes + int64(bytes), rd}
 }
 
-// busy reports whether the current or the previous second had at least limit bytes of traffic, not counting the
-// backlogs of con and of consumers that have left.
-func (m *loadMeter) busy(now time.Duration, con *consumer, limit int64) bool {
-	return m.current.busy(now, con, limit) || m.previous.busy(now, con, limit)
+// otherTrafficReaches reports whether the current or the previous second had at least limit bytes of traffic, not
+// counting the backlogs of con and of consumers that have left.
+func (m *loadMeter) otherTrafficReaches(now time.Duration, con *consumer, limit int64) bool {
+	return m.current.otherTrafficReaches(now, con, limit) || m.previous.otherTrafficReaches(now, con, limit)
 }
 
-func (w *loadWindow) busy(now time.Duration, con *consumer, limit int64) bool {
+func (w *loadWindow) otherTrafficReaches(now time.Duration, con *consumer, limit int64) bool {
 	others := w.bytes - w.backlogs[con].bytes
 	if others < limit || now-w.since >= 2*time.Second {
 		return false
 	}
 	for other, backlog := range w.backlogs {
-		if other != con && backlog.latest.con != other {
+		if other != con && backlog.latestReader.con != other {
 			others -= backlog.bytes
 		}
 	}
@@ -69,7 +69,7 @@ func (d *Loop) referralsEnabled() bool {
 // noteLoad counts traffic if referrals are enabled.
 func (d *Loop) noteLoad(bytes int) {
 	if d.referralsEnabled() {
-		d.load.add(d.real, bytes)
+		d.load.add(d.monotonicNow, bytes)
 	}
 }
 

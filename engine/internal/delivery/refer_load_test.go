@@ -14,13 +14,13 @@ func TestLoadMeter_CountsOnlyTheTrafficOfOthers(t *testing.T) {
 	now, first, second := time.Minute, new(consumer), new(consumer)
 	want := func(when string, forFirst, forSecond bool) {
 		t.Helper()
-		if a, b := m.busy(now, first, limit), m.busy(now, second, limit); a != forFirst || b != forSecond {
+		if a, b := m.otherTrafficReaches(now, first, limit), m.otherTrafficReaches(now, second, limit); a != forFirst || b != forSecond {
 			t.Errorf("%s: busy for the first consumer: %t, for the second: %t", when, a, b)
 		}
 	}
 	rd := &groupReader{con: first}
 	m.add(now, 50*limit)
-	m.attribute(rd, 50*limit)
+	m.attributeToBacklog(rd, 50*limit)
 	want("the first reads a backlog", false, true)
 	rd.con = nil
 	want("it has gone", false, false)

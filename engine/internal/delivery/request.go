@@ -46,7 +46,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		if err = d.ranges.Decode(payload); err == nil {
 			d.onAckRanges(r)
 			if s := d.s.subscription(r.Client, d.ranges.SubscriptionID); s != nil && !s.Stream {
-				d.ledger.clientWaits = true // the response to its next PULL cannot overtake this one
+				d.ledger.clientAwaitsResponse = true // the response to its next PULL cannot overtake this one
 			}
 		}
 	case protocol.OpFetch:
@@ -95,7 +95,7 @@ func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
 	case s.consumer == nil || s.consumer.sub == nil:
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
 	default:
-		s.Touch(d.now)
+		s.Touch(d.leaseNow)
 		return s.consumer
 	}
 	return nil
@@ -142,12 +142,12 @@ func (d *Loop) onAck(r *Request) {
 		verdict = rd.resumeLease(con, m)
 	} else if rd.authorizeConsumer(con) {
 		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress,
-			cumulative, d.now)
+			cumulative, d.leaseNow)
 	}
 	since := uint64(0)
 	if s := &rd.sample; verdict == ledger.Settling && s.seq != 0 &&
 		(s.seq == ledger.Sequence(m.Sequence) || (cumulative && s.seq < ledger.Sequence(m.Sequence))) {
-		since = s.since
+		since = s.deliverableAtMs
 		*s = latencySample{}
 	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
@@ -170,12 +170,12 @@ func (d *Loop) onNack(r *Request) {
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wakeReader(rd)
 	default:
-		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.now)
+		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.leaseNow)
 	}
 	if rd.sample.seq == ledger.Sequence(m.Sequence) {
 		rd.sample = latencySample{}
 	}
-	d.respondWithVerdict(r, rd, verdict, pendingResponse{nacked: rd, nackedSeq: ledger.Sequence(m.Sequence)})
+	d.respondWithVerdict(r, rd, verdict, pendingResponse{nackedReader: rd, nackedSeq: ledger.Sequence(m.Sequence)})
 }
 
 // respondWithVerdict responds to an ACK or NACK. If the verdict needs a commit, it fills in the pending response
@@ -183,7 +183,7 @@ func (d *Loop) onNack(r *Request) {
 func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
 	switch v {
 	case ledger.Settling:
-		a.client, a.req, a.op = r.Client, r.Req, r.Op
+		a.client, a.requestID, a.op = r.Client, r.Req, r.Op
 		rd.loop.ledger.respondAfterCommit(a)
 	case ledger.Renewed, ledger.Released:
 		d.respondOK(r.Client, r.Req, r.Op)
@@ -220,7 +220,7 @@ func (d *Loop) onCredit(r *Request) {
 		count = m.Count
 		con.credit.resize(count)
 	}
-	if con.workQueue != nil && con.credit.count == 0 {
+	if con.workQueue != nil && con.credit.availableCount == 0 {
 		con.suspects.cancelDrain(con)
 	}
 	if con.workQueue != nil && m.Mode == protocol.CreditSet {
@@ -229,14 +229,14 @@ func (d *Loop) onCredit(r *Request) {
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
 	if m.Mode == protocol.CreditAdd {
-		d.piggyback.respond(con, r.Client, r.Req, d.frame, d.real)
+		d.piggyback.respond(con, r.Client, r.Req, d.frame, d.monotonicNow)
 	} else {
 		d.Reply(r.Client, r.Req, d.frame)
 	}
-	con.lastCreditAt = d.real
+	con.lastCreditAt = d.monotonicNow
 	con.wakeCreditWaiters()
 	// A SET always queues the consumer, because a new window changes which messages are oversize.
-	if con.ready.n > 0 || con.workQueue != nil || con.suspects.due.Load() || m.Mode == protocol.CreditSet {
+	if con.readyReaders.n > 0 || con.workQueue != nil || con.suspects.hasReadySuspects.Load() || m.Mode == protocol.CreditSet {
 		d.enqueueConsumer(con)
 	}
 }
@@ -259,8 +259,8 @@ func (d *Loop) onPull(r *Request) {
 		p = &con.pullSlots[1]
 	}
 	*p = pull{
-		con: con, req: r.Req, maxMsgs: uint32(m.MaxMsgs), maxBytes: uint64(m.MaxBytes), minBytes: uint64(m.MinBytes),
-		deadline: d.real + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), diskDeadline: d.real + maxWait,
+		con: con, requestID: r.Req, maxMsgs: uint32(m.MaxMsgs), maxBytes: uint64(m.MaxBytes), minBytes: uint64(m.MinBytes),
+		deadline: d.monotonicNow + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), diskDeadline: d.monotonicNow + maxWait,
 	}
 	r.Client.Pulls().Add(1)
 	if con.pulls[0] == nil {
@@ -268,7 +268,7 @@ func (d *Loop) onPull(r *Request) {
 	} else {
 		con.pulls[1] = p
 	}
-	if p.deadline > d.real {
+	if p.deadline > d.monotonicNow {
 		d.pullTimers.add(p)
 	} else {
 		p.expired = true
@@ -295,7 +295,7 @@ func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 			return protocol.CodeNotOwner
 		}
 	}
-	if con.credit.count == 0 {
+	if con.credit.availableCount == 0 {
 		return protocol.CodeNoCredit
 	}
 	return 0
@@ -306,7 +306,7 @@ func (con *consumer) ownerOfEpoch(epoch uint64) *consumer {
 	if con.group == nil {
 		return nil
 	}
-	return con.group.owners[epoch]
+	return con.group.ownersByEpoch[epoch]
 }
 
 // finishPull responds to p, the consumer's oldest PULL, with code, where 0 is OK.
@@ -315,9 +315,9 @@ func (d *Loop) finishPull(p *pull, code protocol.ErrorCode, text string) {
 	client := con.sub.Client
 	d.pushBufferedFrames(con)
 	if code == 0 {
-		d.respondOK(client, p.req, protocol.OpPull)
+		d.respondOK(client, p.requestID, protocol.OpPull)
 	} else {
-		d.respondErr(client, p.req, protocol.OpPull, code, text)
+		d.respondErr(client, p.requestID, protocol.OpPull, code, text)
 	}
 	client.Pulls().Add(-1)
 	p.stopTimer()

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxResetReads is how many lookups by time one reset has in flight.
-	maxResetReads = 8
+	// maxResetTimeLookups is how many lookups by time one reset has in flight.
+	maxResetTimeLookups = 8
 	// maxResets is how many resets may be in progress.
 	maxResets = 64
 )
@@ -19,16 +19,16 @@ const (
 // groupReset is a reset of a group's cursors in progress. It finds every new ack floor, then scans for the delayed
 // messages before it, and then moves all cursors. The response follows when all moves are committed.
 type groupReset struct {
-	g              *groupDelivery
-	to             protocol.Reset
-	readers        []*groupReader
-	positions      []protocol.ResetPosition // parallel to readers
-	next           int                      // the first reader whose new floor has not been looked up
-	pendingReads   int
-	committedMoves int // how many leading readers are known to have their move committed
-	delayScan      *resetScan
-	err            error
-	done           func([]protocol.ResetPosition, error)
+	g               *groupDelivery
+	request         protocol.Reset
+	readers         []*groupReader
+	positions       []protocol.ResetPosition // parallel to readers
+	nextLookupIndex int                      // the first reader whose new floor has not been looked up
+	pendingReads    int
+	committedMoves  int // how many leading readers are known to have their move committed
+	delayScan       *resetScan
+	err             error
+	done            func([]protocol.ResetPosition, error)
 }
 
 // Reset moves a group's cursors, unless it is a dry run. done is called once, during this pause or a later one: when
@@ -57,7 +57,7 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 		return
 	}
 	s.activeResets++
-	rs := &groupReset{g: g, to: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
+	rs := &groupReset{g: g, request: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
 		s.activeResets--
 		done(p, err)
 	}}
@@ -78,25 +78,25 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 	if s.groups[rs.g.id] != rs.g {
 		rs.err = errGroupGone
 	}
-	for rs.err == nil && rs.next < len(rs.readers) && rs.pendingReads < maxResetReads {
-		i := rs.next
-		rs.next++
+	for rs.err == nil && rs.nextLookupIndex < len(rs.readers) && rs.pendingReads < maxResetTimeLookups {
+		i := rs.nextLookupIndex
+		rs.nextLookupIndex++
 		p := rs.readers[i].part
 		lowest := p.firstStartAtOrAfter(0) - 1
 		floor := lowest
-		switch rs.to.To {
+		switch rs.request.To {
 		case protocol.ResetEarliest:
 		case protocol.ResetLatest:
 			floor = p.Stable()
 		case protocol.ResetSequence:
-			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Stable())
+			floor = min(max(wal.Sequence(max(rs.request.Value, 1)-1), lowest), p.Stable())
 		case protocol.ResetTime:
 			rs.pendingReads++
-			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone}
+			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.ReadDone}
 			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.onTimeFound(rs, i, o) })
 			// This result applies if the segments have no message that late. It is taken now because these rounds may
 			// have left the tail by the time the read returns.
-			floor = p.FirstSince(rs.to.Value) - 1
+			floor = p.FirstSince(rs.request.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
 	}
@@ -106,8 +106,8 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 	// Start no earlier than firstStartAtOrAfter: older messages may be about to be trimmed, or exist only on this node.
 	for i, rd := range rs.readers {
 		first := wal.Sequence(rs.positions[i].To + 1)
-		if rs.to.To == protocol.ResetTime {
-			first = rd.part.startForTime(rs.to.Value, first)
+		if rs.request.To == protocol.ResetTime {
+			first = rd.part.startForTime(rs.request.Value, first)
 		}
 		rs.positions[i].To = uint64(rd.part.firstStartAtOrAfter(min(first, rd.part.Stable()+1)) - 1)
 	}
@@ -147,7 +147,7 @@ func (s *Service) applyReset(rs *groupReset) {
 	switch {
 	case rs.err != nil:
 		rs.done(nil, rs.err)
-	case rs.to.Options&protocol.ResetDryRun != 0:
+	case rs.request.Options&protocol.ResetDryRun != 0:
 		rs.done(rs.positions, nil)
 	case s.cfg.Host.Writable() != nil:
 		rs.done(nil, s.cfg.Host.Writable())
@@ -175,7 +175,7 @@ func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
 // moveCursors queues the moves of all cursors.
 func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
-		rd.loop.deadLetters.abandon(rd)
+		rd.loop.deadLetters.abandonLettersOf(rd)
 		rd.releaseColdReads()
 		rd.oversizeSeq, rd.sample, rd.retentionFloor = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
@@ -183,14 +183,14 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 			rd.loop.delays.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan
 		}
 	}
-	s.resets = append(s.resets, rs)
+	s.committingResets = append(s.committingResets, rs)
 }
 
 // finishResets responds to the resets whose moves are committed.
 func (s *Service) finishResets() {
 	s.finishResetScans()
-	kept := s.resets[:0]
-	for _, rs := range s.resets {
+	kept := s.committingResets[:0]
+	for _, rs := range s.committingResets {
 		switch {
 		case s.groups[rs.g.id] != rs.g:
 			rs.done(nil, errGroupGone)
@@ -200,8 +200,8 @@ func (s *Service) finishResets() {
 			kept = append(kept, rs)
 		}
 	}
-	clear(s.resets[len(kept):])
-	s.resets = kept
+	clear(s.committingResets[len(kept):])
+	s.committingResets = kept
 }
 
 func (rs *groupReset) movesCommitted() bool {

@@ -19,8 +19,10 @@ const (
 
 var errResetScanAbandoned = errors.New("the reset has ended")
 
-// resetScan finds the delayed messages that a reset passes over and that the group is still waiting for. The reset
-// keeps them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
+// resetScan searches the messages that a reset would skip, from each cursor's ack floor to its new one, for delayed
+// messages that the group has not finished (see minDueMs). With keepDelayed it collects them, so that they are still
+// delivered after the reset. Otherwise it only counts them, for the response. The scan needs no pause: each loop scans
+// its own partitions, one at a time.
 type resetScan struct {
 	keepDelayed bool
 	// minDueMs is the due time from which an unfinished message counts. With includeUnattempted, so does one that has
@@ -37,18 +39,18 @@ type resetScan struct {
 // resetPartitionScan is one partition's part of a resetScan. It belongs to the reader's loop until done is set.
 type resetPartitionScan struct {
 	*resetScan
-	rd          *groupReader
-	scans       *scanner // of the reader's loop
-	clock       *turnTime
-	index       int // in the reset's positions
-	first, last ledger.Sequence
-	next        *resetPartitionScan // of the same loop
-	retries     int
+	rd            *groupReader
+	scans         *scanner // of the reader's loop
+	clock         *turnTime
+	positionIndex int // in the reset's positions
+	first, last   ledger.Sequence
+	next          *resetPartitionScan // of the same loop
+	retries       int
 
 	// spanAlignment aligns spans; it is 0 at a feature level without them.
-	spanAlignment ledger.Sequence
-	kept          ledger.Kept
-	count         uint64
+	spanAlignment   ledger.Sequence
+	kept            ledger.Kept
+	awaitedMessages uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
 	// newest span began. That span may grow only while all its messages are due later, or it would include one of
 	// those.
@@ -61,7 +63,7 @@ type resetPartitionScan struct {
 
 // startResetScan starts the scan for delayed messages, or returns nil if the reset needs none.
 func (s *Service) startResetScan(rs *groupReset) *resetScan {
-	to, d := &rs.to, s.loops[0]
+	to, d := &rs.request, s.loops[0]
 	v := &resetScan{
 		keepDelayed: to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
 		minDueMs:    d.wallMs, includeUnattempted: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.RequestPause,
@@ -74,13 +76,13 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 		v.minDueMs = min(v.minDueMs, to.Value)
 	}
 	if !v.keepDelayed {
-		v.deadline = d.real + maxDelayedCountScanTime
+		v.deadline = d.monotonicNow + maxDelayedCountScanTime
 	}
 	heads := make([]*resetPartitionScan, len(s.loops))
 	for i, rd := range rs.readers {
 		p := &resetPartitionScan{
 			resetScan: v, rd: rd, scans: &rd.loop.scans, clock: &rd.loop.turnTime,
-			index: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
+			positionIndex: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
 		}
 		if p.first > p.last {
 			continue
@@ -108,7 +110,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 // startScan scans from a sequence on. It yields to other scans after each step, because the range can be long.
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit,
-		oneStep: true}
+		endsAfterOneStep: true}
 	s.minDueMs = max(p.minDueMs, 1)
 	if p.includeUnattempted {
 		s.minDueMs = 1
@@ -132,7 +134,7 @@ func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 }
 
 func (p *resetPartitionScan) shouldStop() bool {
-	return p.abandoned || (p.deadline != 0 && p.clock.real >= p.deadline)
+	return p.abandoned || (p.deadline != 0 && p.clock.monotonicNow >= p.deadline)
 }
 
 // finish starts the scan of the loop's next partition. After the last one it requests a pause, in which the reset
@@ -157,7 +159,7 @@ func (p *resetPartitionScan) visit(rec *wal.Record) bool {
 			p.latestUnkeptDueMs = max(p.latestUnkeptDueMs, due)
 			continue
 		}
-		switch p.count++; {
+		switch p.awaitedMessages++; {
 		case !p.keepDelayed:
 		case p.spanAlignment == 0:
 			p.err = p.addToRange(seq)
@@ -178,7 +180,7 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	} else {
 		p.kept.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
 	}
-	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.count > ledger.MaxDeferred {
+	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.awaitedMessages > ledger.MaxDeferred {
 		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
 			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
 	}
@@ -222,12 +224,12 @@ func (v *resetScan) finished() bool {
 func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
 	kept := make([]ledger.Kept, len(positions))
 	for _, p := range v.parts {
-		pos := &positions[p.index]
+		pos := &positions[p.positionIndex]
 		switch _, refusal := protocol.CodeOf(p.err); {
 		case !v.keepDelayed:
-			pos.DroppedDelayed, pos.Uncounted = p.count, p.err != nil
+			pos.DroppedDelayed, pos.Uncounted = p.awaitedMessages, p.err != nil
 		case p.err == nil:
-			pos.KeptDelayed, kept[p.index] = p.count, p.kept
+			pos.KeptDelayed, kept[p.positionIndex] = p.awaitedMessages, p.kept
 		case refusal:
 			return nil, p.err
 		default:

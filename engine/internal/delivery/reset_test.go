@@ -141,7 +141,7 @@ func TestReset_Refusals(t *testing.T) {
 	r.s.GroupDeleted(rigGroup)
 	r.turn()
 	r.commit()
-	if !errors.Is(err, protocol.CodeUnknownGroup) || len(r.s.resets) > 0 {
+	if !errors.Is(err, protocol.CodeUnknownGroup) || len(r.s.committingResets) > 0 {
 		t.Error(err)
 	}
 }
@@ -211,7 +211,7 @@ func TestReset_BetweenTheStepsOfADeadLetter(t *testing.T) {
 		if g := r.stats(); g.Waiting != 0 || g.InFlight != 0 || g.Dropped != 1 {
 			t.Fatalf("reset after %d rounds: %+v", step, g)
 		}
-		if o := &r.d.deadLetters; o.unfinished+len(o.proposed)+o.active != 0 || o.proposedBytes != 0 {
+		if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposed)+o.operationsInFlight != 0 || o.proposedBytes != 0 {
 			t.Fatalf("reset after %d rounds: something is left: %+v", step, o)
 		}
 	}
@@ -225,7 +225,7 @@ func TestReset_FindsATimeWhoseRoundLeavesTheTailDuringTheRead(t *testing.T) {
 	r.store.until = 2 // when the store looks
 	var got []protocol.ResetPosition
 	r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs, Options: protocol.ResetDryRun}, func(p []protocol.ResetPosition, _ error) { got = p })
-	r.d.tailBudget = 0
+	r.d.tailBudgetBytes = 0
 	r.d.onRoundsWritten(r.journal.number)
 	r.completeReads()
 	if len(got) != 1 || got[0].To != 2 {

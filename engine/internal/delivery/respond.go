@@ -7,29 +7,29 @@ import (
 
 // responder completes requests and flushes each connection once per turn. It implements txn.Replies.
 type responder struct {
-	dirty    []Client
-	dirtyIDs map[uint64]bool // the ids in dirty
-	frame    []byte          // scratch for one response
+	clientsToFlush   []Client
+	clientIDsToFlush map[uint64]bool // the ids in clientsToFlush
+	frame            []byte          // scratch for one response
 }
 
 // flushLater schedules a flush of client for the end of the turn. Call it after every Complete and Push.
 func (x *responder) flushLater(client Client) {
-	if n := len(x.dirty); (n > 0 && x.dirty[n-1] == client) || x.dirtyIDs[client.ID()] {
+	if n := len(x.clientsToFlush); (n > 0 && x.clientsToFlush[n-1] == client) || x.clientIDsToFlush[client.ID()] {
 		return
 	}
-	if x.dirtyIDs == nil {
-		x.dirtyIDs = make(map[uint64]bool)
+	if x.clientIDsToFlush == nil {
+		x.clientIDsToFlush = make(map[uint64]bool)
 	}
-	x.dirty, x.dirtyIDs[client.ID()] = append(x.dirty, client), true
+	x.clientsToFlush, x.clientIDsToFlush[client.ID()] = append(x.clientsToFlush, client), true
 }
 
 func (x *responder) flush() {
-	for _, client := range x.dirty {
-		delete(x.dirtyIDs, client.ID())
+	for _, client := range x.clientsToFlush {
+		delete(x.clientIDsToFlush, client.ID())
 	}
-	port.FlushAll(x.dirty)
-	clear(x.dirty)
-	x.dirty = x.dirty[:0]
+	port.FlushAll(x.clientsToFlush)
+	clear(x.clientsToFlush)
+	x.clientsToFlush = x.clientsToFlush[:0]
 }
 
 func (x *responder) Reply(client Client, req uint64, frame []byte) {
@@ -64,15 +64,15 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 // respondNow responds to an ACK or NACK with code, where 0 is OK.
 func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text string) {
 	if code != 0 {
-		x.respondErr(a.client, a.req, a.op, code, text)
+		x.respondErr(a.client, a.requestID, a.op, code, text)
 		return
 	}
 	if a.op == protocol.OpAckRanges {
-		x.frame = (&protocol.AckRangesResult{Unknown: a.notInFlight}).AppendOK(x.frame[:0])
-		x.Reply(a.client, a.req, x.frame)
+		x.frame = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(x.frame[:0])
+		x.Reply(a.client, a.requestID, x.frame)
 		return
 	}
-	x.respondOK(a.client, a.req, a.op)
+	x.respondOK(a.client, a.requestID, a.op)
 }
 
 // refuseRead responds with refusal unless it is nil. A stale topic id closes the connection; see Topic.RefuseStale.

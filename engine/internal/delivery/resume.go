@@ -25,9 +25,9 @@ const (
 // disconnectedMembers are the members of a work queue that may still resume leases after a change of leader. Any loop
 // may use it.
 type disconnectedMembers struct {
-	until   time.Duration // in real time; set during a pause
-	count   atomic.Int32
-	members sync.Map
+	resumeDeadline time.Duration // in real time; set during a pause
+	count          atomic.Int32
+	members        sync.Map
 }
 
 // startWaiting starts the wait for the members that a new leader finds in the metadata.
@@ -35,9 +35,9 @@ func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now
 	if node == nil || !g.Settings.Shared {
 		return
 	}
-	a.until = now + resumeWaitAfterFailure
+	a.resumeDeadline = now + resumeWaitAfterFailure
 	if node.TakingOver.Load() {
-		a.until = now + resumeWaitAfterTransfer
+		a.resumeDeadline = now + resumeWaitAfterTransfer
 	}
 	for _, m := range g.Members {
 		a.members.Store(m.ID, nil)
@@ -59,7 +59,7 @@ func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load()
 // wake-up to check again.
 func (rd *groupReader) waitForHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
-	if (d.real >= a.until || a.count.Load() == 0) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
+	if (d.monotonicNow >= a.resumeDeadline || a.count.Load() == 0) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
 		return false
 	}
 	d.delays.wakeAfter(rd, resumePollInterval)
@@ -75,18 +75,18 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	if seq > rd.lastSeqOfEarlierLeader { // a restored backup has reused the sequence, so the member holds another message
 		return ledger.UnknownDelivery
 	}
-	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
+	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)
 	if v == ledger.Renewed {
 		con.heldLeases.Add(1)
 		if rd.cur.Suspect(seq) && !con.isProxy {
-			con.suspects.onResumed(con, rd.loop.real)
+			con.suspects.onResumed(con, rd.loop.monotonicNow)
 		}
 	}
 	return v
 }
 
-// hosted implements ledger.Book.Hosted.
-func (t groupTable) hosted(group uint16, member uint64) bool {
+// isHostedMember implements ledger.Book.Hosted.
+func (t groupTable) isHostedMember(group uint16, member uint64) bool {
 	g := t[group]
 	return g != nil && g.members[member] != nil && g.members[member].sub.Hosted
 }

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// maxScans is how many scans of a loop run at once. Each has one read in flight.
-	maxScans = 2
-	// scanBytes is how much of the tail a scan looks at in one turn.
-	scanBytes = 512 << 10
+	// maxConcurrentScans is how many scans of a loop run at once. Each has one read in flight.
+	maxConcurrentScans = 2
+	// tailScanBytesPerTurn is how much of the tail a scan looks at in one turn.
+	tailScanBytesPerTurn = 512 << 10
 )
 
 // delayedScan visits the delayed records in a range of a partition. It leaves out aborted ones.
@@ -27,8 +27,9 @@ type delayedScan struct {
 	done func(error)
 	// minDueMs, if set, lets the scan leave out records that are due earlier.
 	minDueMs uint64
-	// oneStep ends the scan after one read, or scanBytes of the tail. done can start it again, at the end of the queue.
-	oneStep bool
+	// endsAfterOneStep ends the scan after one read, or tailScanBytesPerTurn of the tail. done can start it again, at
+	// the end of the queue.
+	endsAfterOneStep bool
 
 	started bool
 	it      logread.Iterator
@@ -44,7 +45,7 @@ type scanner struct {
 }
 
 func (q *scanner) runnable() bool {
-	return (q.queued.Len() > 0 && len(q.active) < maxScans) ||
+	return (q.queued.Len() > 0 && len(q.active) < maxConcurrentScans) ||
 		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.it.Loading() })
 }
 
@@ -57,7 +58,7 @@ func (q *scanner) start(s *delayedScan) {
 
 // tick takes one step with each scan that does not wait for the disk.
 func (q *scanner) tick() {
-	for q.queued.Len() > 0 && len(q.active) < maxScans {
+	for q.queued.Len() > 0 && len(q.active) < maxConcurrentScans {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
@@ -72,7 +73,7 @@ func (q *scanner) step(s *delayedScan) {
 	switch s.next = s.it.NextStored(s.next); {
 	case s.next > s.last || !q.parts.has(s.part):
 		q.end(s, nil)
-	case !q.visitInMemory(s, scanBytes):
+	case !q.visitInMemory(s, tailScanBytesPerTurn):
 		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
 		s.it.Load(req, func(o logread.Outcome) {
 			switch {
@@ -98,7 +99,7 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
-	if s.it.Close(); !more || (seen > 0 && s.oneStep && !s.it.Undecided(s.next)) {
+	if s.it.Close(); !more || (seen > 0 && s.endsAfterOneStep && !s.it.Undecided(s.next)) {
 		q.end(s, nil)
 	}
 	return seen > 0

@@ -56,12 +56,12 @@ type stopReason uint8
 const (
 	stopNone             stopReason = iota
 	stopEmpty                       // nothing is deliverable
-	stopReading                     // the next messages are being read from disk
+	stopAwaitsDiskRead              // the next messages are being read from disk
 	stopNoCredit                    // the available credit is used up, or too small for every next message
 	stopTooFewBytes                 // the credit in bytes is too small for one partition's next message
 	stopOversize                    // every next message is larger than the whole window
 	stopPullLimit                   // the PULL has all it asked for
-	stopTurnOver                    // the turn's byte budget is used up, or other consumers are next
+	stopTurnEnded                   // the turn's byte budget is used up, or other consumers are next
 	stopOtherLoop                   // the next partition belongs to another loop
 	stopCongested                   // the connection has too much unsent data
 	stopSuspectNeedsIdle            // the next message is a suspect, and the consumer holds other messages
@@ -73,7 +73,7 @@ func (d *Loop) serveConsumers() {
 	for n := d.sendQueue.Len(); n > 0 && sent < loopTurnBytes; n-- {
 		con := d.sendQueue.Pop()
 		con.mu.Lock()
-		con.queued = false
+		con.inSendQueue = false
 		if con.acceptsMessages() {
 			sent += d.serveConsumer(con)
 		}
@@ -83,7 +83,7 @@ func (d *Loop) serveConsumers() {
 		}
 	}
 	if sent >= streamingMinBytes {
-		d.s.streamingUntil.Store(int64(d.real + streamingDuration))
+		d.s.streamingUntil.Store(int64(d.monotonicNow + streamingDuration))
 	}
 }
 
@@ -105,9 +105,9 @@ func (d *Loop) serveConsumer(con *consumer) int {
 			d.pushOversizeError(con, big)
 		case stopCongested:
 			con.congested = true
-		case stopTurnOver, stopOtherLoop:
+		case stopTurnEnded, stopOtherLoop:
 			d.enqueueConsumer(con)
-		case stopNone, stopEmpty, stopReading, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle:
+		case stopNone, stopEmpty, stopAwaitsDiskRead, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle:
 		}
 		break
 	}
@@ -118,10 +118,10 @@ func (d *Loop) serveConsumer(con *consumer) int {
 // maybeFinishPull responds to a PULL if it is complete, and reports whether it did. why and big are the results of
 // sendAvailable.
 func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
-	some := p.msgs > 0
-	enough := some && p.bytes >= p.minBytes
+	some := p.sentMsgs > 0
+	enough := some && p.sentBytes >= p.minBytes
 	late := p.expired || (p.extendedForDiskRead && some)
-	if !some && p.expired && (why == stopEmpty || why == stopReading) {
+	if !some && p.expired && (why == stopEmpty || why == stopAwaitsDiskRead) {
 		if fault := p.con.firstFault(); fault != "" {
 			d.finishPull(p, protocol.CodeInternal, fault)
 			return true
@@ -143,20 +143,20 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 		if !enough && !late && !p.interrupted {
 			return false
 		}
-	case stopReading:
+	case stopAwaitsDiskRead:
 		if !enough && !p.interrupted && !(late && some) {
 			if !p.expired {
 				return false
 			}
 			// Extend the PULL until the disk read returns. Otherwise a client that pulls old messages without waiting
 			// would never get any.
-			if p.diskDeadline > d.real {
+			if p.diskDeadline > d.monotonicNow {
 				p.expired, p.extendedForDiskRead, p.deadline = false, true, p.diskDeadline
 				d.pullTimers.add(p)
 				return false
 			}
 		}
-	case stopTurnOver:
+	case stopTurnEnded:
 		if !p.interrupted || !some {
 			return false
 		}
@@ -178,14 +178,14 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		return d.sendFromWorkQueue(con, p, budget), nil
 	}
 	for {
-		if con.holdsSuspect || con.suspects.due.Load() {
+		if con.holdsSuspect || con.suspects.hasReadySuspects.Load() {
 			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
 				return stopEmpty, nil
 			} else if why != stopNone {
 				return why, nil
 			}
 		}
-		if con.ready.n == 0 {
+		if con.readyReaders.n == 0 {
 			break
 		}
 		if d.checkCongested(con) {
@@ -194,25 +194,25 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		if d.reserveCredit(con) {
 			return stopNoCredit, nil
 		}
-		if con.ready.head.loop != d {
+		if con.readyReaders.head.loop != d {
 			return stopOtherLoop, nil
 		}
-		rd := con.ready.pop()
+		rd := con.readyReaders.pop()
 		why := d.sendFrom(con, rd, p, math.MaxUint32, budget)
 		con.suspects.setReady(rd, rd.suspectDue())
 		switch why {
 		case stopEmpty:
 			con.noteServed(rd, 0)
-		case stopReading:
-			if rd.fault != "" {
+		case stopAwaitsDiskRead:
+			if rd.readFaultText != "" {
 				con.noteServed(rd, 0) // do not reserve credit for an unreadable partition
 			}
-			con.setLoading(rd, rd.fault == "")
+			con.setLoading(rd, rd.readFaultText == "")
 		case stopTooFewBytes:
 			if con.waitForCredit(rd, uint64(d.message.Size)); *budget <= 0 {
-				return stopTurnOver, nil
+				return stopTurnEnded, nil
 			}
-		case stopNoCredit, stopPullLimit, stopTurnOver:
+		case stopNoCredit, stopPullLimit, stopTurnEnded:
 			con.pushReady(rd)
 			return why, nil
 		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle:
@@ -220,8 +220,8 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		}
 	}
 	switch {
-	case p != nil && con.loadingReaders > 0:
-		return stopReading, nil // the read may bring a message that fits the credit
+	case p != nil && con.loadingReaderCount > 0:
+		return stopAwaitsDiskRead, nil // the read may bring a message that fits the credit
 	case len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes:
 		if con.creditWaiters[0].loop != d {
 			return stopOtherLoop, nil
@@ -244,7 +244,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		return stopEmpty
 	}
 	floor := *budget - partitionTurnBytes
-	if next := con.ready.head; next != nil && next.loop != d {
+	if next := con.readyReaders.head; next != nil && next.loop != d {
 		floor = *budget - crossLoopTurnBytes
 	}
 	if why := d.recoverKeys(rd, budget); why != stopNone {
@@ -255,22 +255,22 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			return why
 		}
 	}
-	d.delays.advance(rd)
-	for share := min(most, rd.fairShare()); ; {
+	d.delays.adoptParcelsAndFireDue(rd)
+	for share := min(most, rd.fairShareMessages()); ; {
 		switch {
 		case *budget <= 0:
-			return stopTurnOver
+			return stopTurnEnded
 		case *budget <= floor:
 			return stopNone
 		}
-		seq, attempt, ok := rd.cur.Peek(d.now)
+		seq, attempt, ok := rd.cur.Peek(d.leaseNow)
 		if !ok {
-			d.delays.advance(rd)
+			d.delays.adoptParcelsAndFireDue(rd)
 			d.releaseReadBuffers(rd)
 			return stopEmpty
 		}
 		if kind, end := rd.part.Gap(wal.Sequence(seq)); kind == logread.Removed {
-			if !d.dropRemoved(rd, seq, end) {
+			if !d.dropRemovedMessage(rd, seq, end) {
 				return stopEmpty
 			}
 			*budget -= unsentMessageBudgetBytes
@@ -279,7 +279,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if con.credit.count == 0 {
+		if con.credit.availableCount == 0 {
 			return stopNoCredit
 		}
 		if share == 0 {
@@ -299,14 +299,14 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			}
 			continue
 		}
-		if kind, end := rd.seek(seq, &d.hit); kind == logread.Pending {
-			return stopReading
+		if kind, end := rd.seek(seq, &d.currentRecord); kind == logread.Pending {
+			return stopAwaitsDiskRead
 		} else if kind != logread.Record {
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if d.hit.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
-			if cost := d.delays.addDelayedToSpan(rd, seq, &d.hit); cost > 0 {
+		if d.currentRecord.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
+			if cost := d.delays.addDelayedToSpan(rd, seq, &d.currentRecord); cost > 0 {
 				*budget -= cost
 				continue
 			}
@@ -330,7 +330,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		}
 		if rd.group.opts.ByKey && seq == rd.cur.Next() {
 			if !d.admitNewMessages(con, rd, budget) {
-				return stopReading
+				return stopAwaitsDiskRead
 			}
 			continue
 		}
@@ -374,16 +374,16 @@ func (con *consumer) chargeSent(rd *groupReader, p *pull, sent creditAmount, bud
 	if p == nil {
 		return false
 	}
-	p.msgs += sent.count
-	p.bytes += sent.bytes
-	return p.msgs == p.maxMsgs
+	p.sentMsgs += sent.count
+	p.sentBytes += sent.bytes
+	return p.sentMsgs == p.maxMsgs
 }
 
 // deferMessage makes seq wait in the cursor's window for the time left. It reports false if the window is full, which
 // stops the partition for now.
 func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delays.correctWallClockRounding(left), d.now, d.wallMs)
+		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delays.correctWallClockRounding(left), d.leaseNow, d.wallMs)
 		return true
 	}
 	d.warnDelayLimit(rd)
@@ -407,10 +407,10 @@ func (d *Loop) releaseReadBuffers(rd *groupReader) {
 }
 
 func (d *Loop) warnDelayLimit(rd *groupReader) {
-	if rd.delayWarnedAt != 0 && d.real-rd.delayWarnedAt < delayWarningInterval {
+	if rd.delayWarnedAt != 0 && d.monotonicNow-rd.delayWarnedAt < delayWarningInterval {
 		return
 	}
-	rd.delayWarnedAt = d.real
+	rd.delayWarnedAt = d.monotonicNow
 	d.log.Warn("delayed-message limit reached; the group gets no new messages from this partition until some are due",
 		logevent.DelayLimitReached.Attr(),
 		slog.Int("group", int(rd.cur.Key().Group)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition",
@@ -420,50 +420,50 @@ func (d *Loop) warnDelayLimit(rd *groupReader) {
 // delayWarningInterval is the minimum time between a reader's warnings about too many delayed messages.
 const delayWarningInterval = time.Minute
 
-// remainingDelay returns how much longer message seq, whose record is d.hit.Record, must wait. The delay is extended by
-// the millisecond that the timestamp may have lost to rounding. The result never exceeds that total, even if the wall
-// clock was set back since the message was stored.
+// remainingDelay returns how much longer message seq, whose record is d.currentRecord.Record, must wait. The delay is
+// extended by the millisecond that the timestamp may have lost to rounding. The result never exceeds that total, even
+// if the wall clock was set back since the message was stored.
 func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duration {
-	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || (mutant.Is("fired-early") && seq < rd.cur.Next()) {
+	if d.currentRecord.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || (mutant.Is("fired-early") && seq < rd.cur.Next()) {
 		return 0
 	}
-	delay := uint64(d.hit.Record.DelayMs) + 1
-	due := d.hit.Record.TimestampMs + delay
+	delay := uint64(d.currentRecord.Record.DelayMs) + 1
+	due := d.currentRecord.Record.TimestampMs + delay
 	if due <= d.wallMs {
 		return 0
 	}
 	return time.Duration(min(due-d.wallMs, delay)) * time.Millisecond
 }
 
-// sendNext sends one frame that begins with message seq, whose record is d.hit, and has no more than most messages. If
-// it cannot, it returns the reason.
+// sendNext sends one frame that begins with message seq, whose record is d.currentRecord, and has no more than most
+// messages. If it cannot, it returns the reason.
 func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.Batches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
-		o.limit.count = min(o.limit.count, most, rd.group.countNoOlderThan(&d.hit.Record, seq))
+		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, most, rd.group.countNoOlderThan(&d.currentRecord.Record, seq))
 		if rd.group.filter != nil {
 			d.limitToMatching(rd, &o)
 		}
 		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
 			return sent, stopNone
 		}
-		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.hit.Record.Count() > 1 {
+		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
 			d.message.Size = 1 // any credit will do, so there is no need to decompress the batch to find out
 			return creditAmount{}, stopTooFewBytes
 		}
 	}
-	if err := d.expander.Read(&rd.part.Partition, &d.hit.Record, wal.Sequence(seq), &d.message); err != nil {
+	if err := d.expander.Read(&rd.part.Partition, &d.currentRecord.Record, wal.Sequence(seq), &d.message); err != nil {
 		d.reportUnreadable(rd, wal.Sequence(seq), err)
-		return creditAmount{}, stopReading
+		return creditAmount{}, stopAwaitsDiskRead
 	}
 	if !con.sub.Batches {
 		d.message.Size = len(d.message.Key) + len(d.message.Value)
 	}
 	switch size := uint64(d.message.Size); {
-	case size > con.credit.bytes && !con.mayExceedByteWindow():
+	case size > con.credit.availableBytes && !con.mayExceedByteWindow():
 		return creditAmount{}, stopTooFewBytes
-	case p != nil && p.msgs > 0 && p.maxBytes > 0 && p.bytes+size > p.maxBytes:
+	case p != nil && p.sentMsgs > 0 && p.maxBytes > 0 && p.sentBytes+size > p.maxBytes:
 		return creditAmount{}, stopPullLimit
 	case con.sub.Batches:
 		return d.sendPartialBatch(con, rd, &o), stopNone
@@ -483,16 +483,16 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 	}
 	d.deliveryTimer.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
 	id := d.deliveryIDIssuer.take(count)
-	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.now)
+	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.leaseNow)
 	if rd.sample.seq == 0 && attempt == 1 {
-		rd.sample = latencySample{seq: first, since: since}
+		rd.sample = latencySample{seq: first, deliverableAtMs: since}
 	}
 	return id
 }
 
 // sendMsg sends d.message as a version 1 MSG, which has no properties.
 func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, attempt uint16) {
-	m, rec, owner := &d.msg, &d.hit.Record, d.hit.Owner
+	m, rec, owner := &d.msg, &d.currentRecord.Record, d.currentRecord.Owner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.ID, rd.part.topic, rd.part.id
 	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), d.leaseMessages(rd, seq, 1, attempt,
 		dueMs(rec)), attempt, rd.ownershipEpoch
@@ -504,8 +504,8 @@ func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, atte
 	if !d.message.InRecord {
 		owner = nil
 	}
-	d.head = m.AppendHeader(d.head[:0], len(d.message.Value))
-	d.sendFrame(con, d.head, d.message.Value, owner)
+	d.frameHeader = m.AppendHeader(d.frameHeader[:0], len(d.message.Value))
+	d.sendFrame(con, d.frameHeader, d.message.Value, owner)
 }
 
 // sendFrame queues a frame that consists of head and body. A large body with an owner is sent without a copy;
@@ -518,13 +518,13 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 		d.flushLater(con.sub.Client)
 		return
 	}
-	if d.out != nil && len(d.out.b)+len(head)+len(body) > sendBufferBytes {
+	if d.bufferedFrames != nil && len(d.bufferedFrames.b)+len(head)+len(body) > sendBufferBytes {
 		d.pushBufferedFrames(con)
 	}
-	if d.out == nil {
-		d.out = sendBuffers.Get().(*sendBuffer)
+	if d.bufferedFrames == nil {
+		d.bufferedFrames = sendBuffers.Get().(*sendBuffer)
 	}
-	d.out.b = append(append(d.out.b, head...), body...)
+	d.bufferedFrames.b = append(append(d.bufferedFrames.b, head...), body...)
 }
 
 // checkCongested reports whether the consumer's connection has too much unsent data. If the buffered frames would take
@@ -532,24 +532,24 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 // port.OutboundPause.
 func (d *Loop) checkCongested(con *consumer) bool {
 	client := con.sub.Client
-	if d.out != nil && client.Outstanding()+len(d.out.b) > port.OutboundPause {
+	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.b) > port.OutboundPause {
 		d.pushBufferedFrames(con)
 	}
 	return client.Outstanding() > port.OutboundPause
 }
 
-// pushBufferedFrames hands the frames in d.out to the consumer's connection.
+// pushBufferedFrames hands the frames in d.bufferedFrames to the consumer's connection.
 func (d *Loop) pushBufferedFrames(con *consumer) {
-	if d.out == nil || len(d.out.b) == 0 {
+	if d.bufferedFrames == nil || len(d.bufferedFrames.b) == 0 {
 		return
 	}
 	client := con.sub.Client
-	if len(d.out.b) <= maxCopiedPushBytes {
-		client.Push(d.out.b)
-		d.out.b = d.out.b[:0]
+	if len(d.bufferedFrames.b) <= maxCopiedPushBytes {
+		client.Push(d.bufferedFrames.b)
+		d.bufferedFrames.b = d.bufferedFrames.b[:0]
 	} else {
-		client.PushOwned(d.out.b, d.out)
-		d.out = nil
+		client.PushOwned(d.bufferedFrames.b, d.bufferedFrames)
+		d.bufferedFrames = nil
 	}
 	d.flushLater(client)
 }
@@ -557,7 +557,7 @@ func (d *Loop) pushBufferedFrames(con *consumer) {
 // oversizeMessage returns the message for which a reader is in con.creditWaiters, or false if the reader no longer has
 // anything to deliver.
 func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
-	_, _, ok := rd.cur.Peek(rd.loop.now)
+	_, _, ok := rd.cur.Peek(rd.loop.leaseNow)
 	return rd.creditWaitSeq, ok || rd.suspectDue()
 }
 
@@ -565,10 +565,10 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 // exceeds the window.
 func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.oversizeEpoch == con.credit.setCount) {
+	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.creditSetsAtOversize == con.credit.setRequestCount) {
 		return
 	}
-	rd.oversizeSeq, rd.oversizeEpoch = wal.Sequence(seq), con.credit.setCount
+	rd.oversizeSeq, rd.creditSetsAtOversize = wal.Sequence(seq), con.credit.setRequestCount
 	d.pushErr(con, protocol.CodeMessageExceedsCredit, d.oversizeText(rd))
 }
 

@@ -29,8 +29,8 @@ const (
 
 // fileBacklog is a reader's state of sending from files.
 type fileBacklog struct {
-	// resumeAt is the first sequence for which a file range may be requested.
-	resumeAt wal.Sequence
+	// firstRequestableSeq is the first sequence for which a file range may be requested.
+	firstRequestableSeq wal.Sequence
 	// usedAt is when a range was last received or sent from. hasIdleTimer is set while the reader is in
 	// Loop.fileIdleTimers.
 	usedAt       time.Duration
@@ -41,7 +41,7 @@ type fileBacklog struct {
 // an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
 func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.con, rd.group
-	if con == nil || con.sub == nil || seq < rd.files.resumeAt || !rd.part.InFiles(seq) {
+	if con == nil || con.sub == nil || seq < rd.files.firstRequestableSeq || !rd.part.InFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
@@ -52,17 +52,17 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 // startFileIdleTimer starts the idle timer of a reader that has received a file range.
 func (rd *groupReader) startFileIdleTimer() {
 	d, f := rd.loop, &rd.files
-	f.usedAt = d.real
+	f.usedAt = d.monotonicNow
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
-		d.fileIdleTimers.add(d.real+fileIdleTimeout, rd)
+		d.fileIdleTimers.add(d.monotonicNow+fileIdleTimeout, rd)
 	}
 }
 
 // releaseIdleFiles takes the ranges from readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileIdleTimers.popDue(d.real); ok; rd, ok = d.fileIdleTimers.popDue(d.real) {
-		if f := &rd.files; !rd.it.Files.Empty() && d.real < f.usedAt+fileIdleTimeout {
+	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
+		if f := &rd.files; !rd.it.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
 			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.it.Files.Drop()
@@ -84,7 +84,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		return creditAmount{}, stopNone, false
 	}
 	if rd.backingOff {
-		return creditAmount{}, stopReading, true
+		return creditAmount{}, stopAwaitsDiskRead, true
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
@@ -100,7 +100,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 			return creditAmount{}, stopTooFewBytes, true
 		}
 	}
-	rd.files.resumeAt = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
+	rd.files.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
 	rd.it.Files.Drop()
 	return creditAmount{}, stopNone, false
 }
@@ -142,11 +142,11 @@ func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.F
 	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
 	d.noteLoad(length)
-	d.load.attribute(rd, length)
+	d.load.attributeToBacklog(rd, length)
 
-	rd.files.usedAt = d.real
+	rd.files.usedAt = d.monotonicNow
 	rd.it.FileSent(file)
-	if wait := d.reads.Budget.Spend(d.real, int64(length)); wait > 0 {
+	if wait := d.reads.Budget.Spend(d.monotonicNow, int64(length)); wait > 0 {
 		d.backOffReader(rd, wait)
 	}
 }

@@ -87,29 +87,29 @@ type Service struct {
 	kafkaTxns *txnrange.Service
 
 	// pauseLock is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
-	pauseLock sync.RWMutex
-	paused    bool
-	state     State
-	groups    groupTable
-	clients   map[uint64][]*Subscription // by client id, then by subscription id - 1
-	txns      *txn.Service
-	// hostAwaitsRecord is set while the coordinator waits for a ledger record to commit.
-	hostAwaitsRecord bool
-	// resets wait for their moves to commit, and scanningResets are still scanning for delayed messages. activeResets
-	// counts all resets in progress, including those that are looking up their floors.
-	resets               []*groupReset
+	pauseLock             sync.RWMutex
+	paused                bool
+	state                 State
+	groups                groupTable
+	subscriptionsByClient map[uint64][]*Subscription // by client id, then by subscription id - 1
+	txns                  *txn.Service
+	// hostAwaitsLedgerCommit is set while the coordinator waits for a ledger record to commit.
+	hostAwaitsLedgerCommit bool
+	// committingResets wait for their moves to commit, and scanningResets are still scanning for delayed messages.
+	// activeResets counts all resets in progress, including those that are looking up their floors.
+	committingResets     []*groupReset
 	scanningResets       []*groupReset
 	activeResets         int
 	nextAckRefusalScanAt time.Duration // when RefuseACKs may walk through all groups again
 
-	deliveryIDs    atomic.Uint64 // the end of the last block, see deliveryIDs
-	stopping       atomic.Bool
-	streamingUntil atomic.Int64
+	lastDeliveryIDBlockEnd atomic.Uint64 // the end of the last block, see deliveryIDs
+	stopping               atomic.Bool
+	streamingUntil         atomic.Int64
 }
 
 // New returns a service before recovery.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, groups: make(groupTable), clients: make(map[uint64][]*Subscription)}
+	s := &Service{cfg: cfg, groups: make(groupTable), subscriptionsByClient: make(map[uint64][]*Subscription)}
 	s.layout = port.Layout{Journals: len(cfg.Sleepers), Place: cfg.Place}
 	s.txns = txn.New(txn.Config{
 		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, Place: cfg.Place, Logger: cfg.Logger,
@@ -159,15 +159,15 @@ func (s *Service) Attend() {
 	for _, d := range s.loops {
 		if d.pause.requested {
 			d.pause.requested = false
-			d.deadLetters.tick(d.now)
-			d.txns.MoveLetters(d.now)
+			d.deadLetters.tick(d.leaseNow)
+			d.txns.MoveLetters(d.leaseNow)
 		}
 	}
 }
 
 // Resume ends a pause. With awaited, the loops call Host.RequestPause after each ledger record until the next pause.
 func (s *Service) Resume(awaited bool) {
-	s.paused, s.hostAwaitsRecord = false, awaited || len(s.resets) > 0
+	s.paused, s.hostAwaitsLedgerCommit = false, awaited || len(s.committingResets) > 0
 	s.pauseLock.Unlock()
 	for _, d := range s.loops {
 		d.inbox.Push(event{kind: evWake})

@@ -14,8 +14,9 @@ const stallAfter = 2 * time.Second
 
 // stallWatch holds what earlier statistics have observed of a reader.
 type stallWatch struct {
-	// waiting counts its unfinished messages that are due, and finished the acknowledged and skipped ones.
-	waiting, finished uint64
+	// unfinishedDueMessages counts its unfinished messages that are due, and finishedMessages the acknowledged and
+	// skipped ones.
+	unfinishedDueMessages, finishedMessages uint64
 	// The reader counts as moving until movingUntil, and cannot count as stalled before earliestStallAt.
 	movingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
@@ -24,14 +25,14 @@ type stallWatch struct {
 
 // observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
-	w, later := &rd.stallWatch, rd.loop.now+stallAfter
-	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finished {
-		*w = stallWatch{finished: finished, movingUntil: later}
+	w, later := &rd.stallWatch, rd.loop.leaseNow+stallAfter
+	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
+		*w = stallWatch{finishedMessages: finished, movingUntil: later}
 	}
-	if w.waiting == 0 {
+	if w.unfinishedDueMessages == 0 {
 		w.earliestStallAt = later
 	}
-	w.waiting = due + rd.countHeldByOpenTxn()
+	w.unfinishedDueMessages = due + rd.countHeldByOpenTxn()
 }
 
 // countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
@@ -54,7 +55,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
 	for rd := range gd.readers() {
-		if rd.loop.now < rd.stallWatch.movingUntil {
+		if rd.loop.leaseNow < rd.stallWatch.movingUntil {
 			f.ownersWithRecentAck[rd.con] = true
 		}
 	}
@@ -91,17 +92,17 @@ func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
 
 // canTakeMore reports whether the consumer asks for messages and has credit for the next one.
 func (con *consumer) canTakeMore() bool {
-	return con.acceptsMessages() && con.credit.count > 0 && con.credit.bytes > 0 && len(con.creditWaiters) == 0
+	return con.acceptsMessages() && con.credit.availableCount > 0 && con.credit.availableBytes > 0 && len(con.creditWaiters) == 0
 }
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	reason, seq := f.reasonOf(rd)
-	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.waiting, Sequence: uint64(seq)}
+	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueMessages, Sequence: uint64(seq)}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
 		s.Failures = p.Failures
 		if p.Stage == ledger.StageRetrying {
-			s.RetryInMs = max(p.At-rd.loop.now, 0).Milliseconds()
+			s.RetryInMs = max(p.At-rd.loop.leaseNow, 0).Milliseconds()
 		}
 	}
 	return s
@@ -109,17 +110,17 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 
 func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch w := &rd.stallWatch; {
-	case w.waiting == 0:
+	case w.unfinishedDueMessages == 0:
 		return "", 0
 	case f.groupReason != "":
 		return f.groupReason, 0
 	case rd.loop.ledger.err != nil:
 		return stat.StallReadOnly, 0
-	case rd.fault != "":
+	case rd.readFaultText != "":
 		return stat.StallUnreadable, 0
-	case rd.loop.now < w.earliestStallAt:
+	case rd.loop.leaseNow < w.earliestStallAt:
 		return "", 0
-	case w.waiting == rd.countHeldByOpenTxn():
+	case w.unfinishedDueMessages == rd.countHeldByOpenTxn():
 		return stat.StallTransaction, 0
 	case rd.group.workQueue == nil && (rd.con == nil || rd.draining):
 		return stat.StallRebalancing, 0
@@ -129,7 +130,7 @@ func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequen
 
 // cursorReason explains why a partition that has consumers makes no progress.
 func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.stallWatch.stuckKeySeq); {
+	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, rd.stallWatch.stuckKeySeq); {
 	case obstacle == ledger.ObstacleKey:
 		rd.stallWatch.stuckKeySeq = seq
 		return stat.StallStuckKey, seq

@@ -50,14 +50,14 @@ type (
 // latencyWindow holds the time from PUB to a durable ACK, sampled, over the last minute.
 type latencyWindow struct {
 	// window is allocated by the first sample, because it takes about 100 KiB and followers never need it.
-	window *hdrhistogram.WindowedHistogram
-	next   time.Duration // when the oldest part of the window is dropped
+	window         *hdrhistogram.WindowedHistogram
+	nextRotationAt time.Duration // when the oldest part of the window is dropped
 }
 
 const (
-	latencyWindowBuckets = 6
-	latencyInterval      = 10 * time.Second
-	maxLatencyMs         = 3_600_000
+	latencyWindowBuckets  = 6
+	latencyBucketDuration = 10 * time.Second
+	maxLatencyMs          = 3_600_000
 )
 
 // record adds a sample from the wall clock now and at the publish, in milliseconds. The clock may have stepped in
@@ -74,13 +74,13 @@ func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 }
 
 func (l *latencyWindow) rotate(now time.Duration) {
-	for l.next <= now {
-		if l.next == 0 {
-			l.next = now
+	for l.nextRotationAt <= now {
+		if l.nextRotationAt == 0 {
+			l.nextRotationAt = now
 		} else if l.window != nil {
 			l.window.Rotate()
 		}
-		l.next += latencyInterval
+		l.nextRotationAt += latencyBucketDuration
 	}
 }
 
@@ -88,7 +88,7 @@ func (l *latencyWindow) rotate(now time.Duration) {
 func (s *Service) EndToEnd() Quantiles {
 	var h *hdrhistogram.Histogram
 	for _, d := range s.loops {
-		switch d.latency.rotate(d.now); {
+		switch d.latency.rotate(d.leaseNow); {
 		case d.latency.window == nil:
 		case h == nil:
 			h = d.latency.window.Merge() // scratch memory, which the next Merge resets
@@ -258,7 +258,7 @@ func (s *Service) TopicStats(t *TopicStats) {
 			t.Messages += uint64(p.Last + 1 - first)
 		}
 		t.Timers.add(p)
-		t.Produced += p.produced
+		t.Produced += p.producedMessages
 		t.ProducedBytes += p.producedBytes
 		n := p.deletedGroupCounts
 		for _, rd := range p.readers {

@@ -50,7 +50,7 @@ func (sub *Subscription) LastOp() time.Duration { return time.Duration(sub.lastR
 
 // subscription returns the subscription that a request names, or nil.
 func (s *Service) subscription(c Client, id uint16) *Subscription {
-	if subs := s.clients[c.ID()]; id > 0 && int(id) <= len(subs) {
+	if subs := s.subscriptionsByClient[c.ID()]; id > 0 && int(id) <= len(subs) {
 		return subs[id-1]
 	}
 	return nil
@@ -59,22 +59,22 @@ func (s *Service) subscription(c Client, id uint16) *Subscription {
 // ForgetSub frees the id of a closed subscription.
 func (s *Service) ForgetSub(sub *Subscription) {
 	if s.subscription(sub.Client, sub.ID) == sub {
-		s.clients[sub.Client.ID()][sub.ID-1] = nil
+		s.subscriptionsByClient[sub.Client.ID()][sub.ID-1] = nil
 	}
 }
 
 // ForgetClient forgets the subscription ids of a connection that is gone.
-func (s *Service) ForgetClient(c Client) { delete(s.clients, c.ID()) }
+func (s *Service) ForgetClient(c Client) { delete(s.subscriptionsByClient, c.ID()) }
 
 // OpenSub starts a subscription, which owns no partition yet.
 func (s *Service) OpenSub(sub *Subscription) {
-	subs := s.clients[sub.Client.ID()]
+	subs := s.subscriptionsByClient[sub.Client.ID()]
 	subs = append(subs, make([]*Subscription, max(int(sub.ID)-len(subs), 0))...)
-	subs[sub.ID-1], s.clients[sub.Client.ID()] = sub, subs
+	subs[sub.ID-1], s.subscriptionsByClient[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
 	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes),
 		maxWindowsAheadOfStarved: 1}
-	sub.consumer.suspects = &suspectScheduler{members: 1}
+	sub.consumer.suspects = &suspectScheduler{memberCount: 1}
 	if g == nil {
 		return
 	}
@@ -125,14 +125,14 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 		rd.loop.detachOwner(rd, true)
 	}
 	rd.con, rd.ownershipEpoch, rd.draining = con, ownershipEpoch, false
-	rd.consumerIndex = len(con.readers)
+	rd.indexInConsumerReaders = len(con.readers)
 	con.readers = append(con.readers, rd)
-	if rd.fault != "" {
-		con.faultyReaders++
+	if rd.readFaultText != "" {
+		con.faultyReaderCount++
 	}
-	rd.group.owners[ownershipEpoch] = con
+	rd.group.ownersByEpoch[ownershipEpoch] = con
 	rd.cur.Own(ledger.Owner{Member: sub.Member, Epoch: ownershipEpoch})
-	ledger.WaitlistOf(rd.cur).Resequence(rd.loop.now)
+	ledger.WaitlistOf(rd.cur).Resequence(rd.loop.leaseNow)
 	rd.loop.wakeReader(rd)
 }
 
@@ -140,7 +140,7 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
 		rd.draining = true
-		rd.cur.Drain(rd.loop.now + rd.group.handoverTimeout + s.cfg.DrainTime)
+		rd.cur.Drain(rd.loop.leaseNow + rd.group.handoverTimeout + s.cfg.DrainTime)
 		rd.con.removeFromQueues(rd)
 		rd.con.suspects.setReady(rd, false)
 		rd.loop.enqueueConsumer(rd.con) // its other partitions may have been waiting for this one
@@ -167,21 +167,21 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.disconnectCostsNoAttempt(rd) {
 		rd.cur.Return()
 	} else {
-		rd.cur.Lost(d.now)
+		rd.cur.Lost(d.leaseNow)
 	}
 	rd.cur.Disown(rd.ownershipEpoch)
 	last := con.readers[len(con.readers)-1]
-	con.readers[rd.consumerIndex], last.consumerIndex = last, rd.consumerIndex
+	con.readers[rd.indexInConsumerReaders], last.indexInConsumerReaders = last, rd.indexInConsumerReaders
 	con.readers[len(con.readers)-1] = nil
 	con.readers = con.readers[:len(con.readers)-1]
 	con.removeFromQueues(rd)
 	con.suspects.setReady(rd, false)
 	d.enqueueConsumer(con)
-	if rd.fault != "" {
-		con.faultyReaders--
+	if rd.readFaultText != "" {
+		con.faultyReaderCount--
 	}
-	if rd.group.owners[rd.ownershipEpoch] == con { // the partitions of a member of a broadcast group have one epoch
-		delete(rd.group.owners, rd.ownershipEpoch)
+	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con { // the partitions of a member of a broadcast group have one epoch
+		delete(rd.group.ownersByEpoch, rd.ownershipEpoch)
 	}
 	rd.con, rd.draining, rd.oversizeSeq, rd.faultReported, rd.sample = nil, false, 0, false, latencySample{}
 	rd.releaseColdReads()
@@ -214,7 +214,7 @@ func (d *Loop) wakeReader(rd *groupReader) {
 // enqueueConsumer queues a consumer with the loop that has to serve it next, unless it is queued or accepts no
 // messages. It needs con.mu or a pause.
 func (d *Loop) enqueueConsumer(con *consumer) {
-	if con.queued || !con.acceptsMessages() {
+	if con.inSendQueue || !con.acceptsMessages() {
 		return
 	}
 	to := d
@@ -224,16 +224,16 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	case con.workQueue != nil:
 		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:
-	case next.inReadyList && con.credit.count == 0 && con.pulls[0] == nil:
+	case next.inReadyList && con.credit.availableCount == 0 && con.pulls[0] == nil:
 		return // not worth waking a thread: CREDIT queues it again
 	default:
 		to = next.loop
 	}
-	con.queued = true
+	con.inSendQueue = true
 	if to == d {
 		d.sendQueue.Push(con)
 	} else {
-		to.inbox.Push(event{kind: evServe, con: con})
+		to.inbox.Push(event{kind: evServeConsumer, con: con})
 	}
 }
 
@@ -264,7 +264,7 @@ func (d *Loop) interruptConsumer(con *consumer) {
 
 // eachConsumer calls do with each consumer of a connection, locked.
 func (d *Loop) eachConsumer(client Client, do func(*consumer)) {
-	for _, sub := range d.s.clients[client.ID()] {
+	for _, sub := range d.s.subscriptionsByClient[client.ID()] {
 		if sub != nil && sub.consumer.sub != nil {
 			sub.consumer.mu.Lock()
 			do(sub.consumer)

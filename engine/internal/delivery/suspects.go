@@ -32,14 +32,14 @@ const (
 // suspectScheduler schedules the suspects of a work queue, or those of the partitions of one owner. Its times are
 // monotonic.
 type suspectScheduler struct {
-	// due is set while readers is not empty, so that ordinary deliveries need no lock.
-	due atomic.Bool
+	// hasReadySuspects is set while readers is not empty, so that ordinary deliveries need no lock.
+	hasReadySuspects atomic.Bool
 
 	// mu comes last in the lock order.
 	mu      sync.Mutex
 	readers []*groupReader
-	// running counts the consumers that hold a suspect, out of members.
-	running, members int
+	// suspectHolderCount counts the consumers that hold a suspect, out of memberCount.
+	suspectHolderCount, memberCount int
 	// draining gets no other messages, so that it becomes idle. It is nil unless a suspect could start.
 	draining     *consumer
 	drainSince   time.Duration
@@ -69,12 +69,13 @@ func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
 
 // canStart reports whether a suspect may start. It needs s.mu.
 func (s *suspectScheduler) canStart() bool {
-	return len(s.readers) > 0 && (2*s.running < s.members || mutant.Is("suspects-first"))
+	return len(s.readers) > 0 && (2*s.suspectHolderCount < s.memberCount || mutant.Is("suspects-first"))
 }
 
-// status reports whether an idle consumer would get a suspect, and returns the consumer that is being drained.
-func (s *suspectScheduler) status() (open bool, draining *consumer) {
-	if !s.due.Load() {
+// canStartAndDraining reports whether an idle consumer would get a suspect, and returns the consumer that is being
+// drained.
+func (s *suspectScheduler) canStartAndDraining() (open bool, draining *consumer) {
+	if !s.hasReadySuspects.Load() {
 		return false, nil
 	}
 	s.mu.Lock()
@@ -82,10 +83,10 @@ func (s *suspectScheduler) status() (open bool, draining *consumer) {
 	return s.canStart(), s.draining
 }
 
-// claim returns a reader of d whose suspect the consumer should get; the caller must then call onStarted or unclaim.
-// Otherwise it returns why the consumer has to wait, or stopNone if it may get other messages. others says whether
-// there may be any.
-func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupReader, stopReason) {
+// claimSuspect returns a reader of d whose suspect the consumer should get; the caller must then call onStarted or
+// releaseSuspectClaim. Otherwise it returns why the consumer has to wait, or stopNone if it may get other messages.
+// others says whether there may be any.
+func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*groupReader, stopReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.canStart() {
@@ -93,7 +94,7 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 	}
 	rd, turn := s.readers[0], &con.suspectPeriod
 	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.mayExceedByteWindow())
-	coolingDown := (con.lastMessageWasSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
+	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) && !(able && d.monotonicNow < turn.until)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
 		return nil, stopNone
@@ -101,19 +102,19 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 		con.loopWithSuspect = rd.loop
 		return nil, stopOtherLoop
 	case able:
-		s.running++
+		s.suspectHolderCount++
 		return rd, stopNone
-	case others && s.chooseToDrain(d, con):
+	case others && s.trySelectForDraining(d, con):
 		return nil, stopSuspectNeedsIdle
 	}
 	return nil, stopNone
 }
 
-// chooseToDrain reports whether a busy consumer is the one to drain. It is chosen if none is being drained, or if it
-// holds fewer leases than that one. It needs s.mu.
-func (s *suspectScheduler) chooseToDrain(d *Loop, con *consumer) bool {
+// trySelectForDraining reports whether a busy consumer is the one to drain. It is chosen if none is being drained, or
+// if it holds fewer leases than that one. It needs s.mu.
+func (s *suspectScheduler) trySelectForDraining(d *Loop, con *consumer) bool {
 	if s.draining == nil {
-		s.draining, s.drainSince = con, d.real
+		s.draining, s.drainSince = con, d.monotonicNow
 		d.suspectDrainTimers.add(s.drainDeadline(), s)
 	} else if con.heldLeases.Load() < s.draining.heldLeases.Load() {
 		s.draining = con
@@ -139,11 +140,11 @@ func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	return con
 }
 
-// unclaim ends a claim for which nothing was sent.
-func (s *suspectScheduler) unclaim() {
+// releaseSuspectClaim ends a claim for which nothing was sent.
+func (s *suspectScheduler) releaseSuspectClaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running--
+	s.suspectHolderCount--
 }
 
 // onStarted ends a claim for which the consumer got a message of rd. The other partitions' suspects come next.
@@ -157,7 +158,7 @@ func (s *suspectScheduler) onStarted(con *consumer, rd *groupReader, now time.Du
 	}
 	con.lastMessageWasSuspect = true
 	if !con.holdsSuspect { // it is a proxy, or the message was merely large
-		s.running--
+		s.suspectHolderCount--
 	}
 	if s.draining == con || !s.canStart() {
 		s.draining = nil
@@ -174,7 +175,7 @@ func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !con.holdsSuspect {
-		s.running++
+		s.suspectHolderCount++
 	}
 	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.since = true, true, now
 	if !s.canStart() {
@@ -186,7 +187,7 @@ func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running--
+	s.suspectHolderCount--
 	con.holdsSuspect, con.suspectPeriod.cooldownUntil = false, now+(now-con.suspectPeriod.since)
 }
 
@@ -201,7 +202,7 @@ func (s *suspectScheduler) cancelDrain(con *consumer) {
 
 // removeMember removes a member of a work queue, during a pause.
 func (s *suspectScheduler) removeMember(con *consumer) {
-	s.members--
+	s.memberCount--
 	if con.holdsSuspect {
 		s.onFinished(con, 0)
 	}
@@ -212,7 +213,7 @@ func (s *suspectScheduler) removeMember(con *consumer) {
 
 // suspectDue reports whether the reader has a suspect to deliver.
 func (rd *groupReader) suspectDue() bool {
-	return rd.cur.SuspectDue(rd.loop.now) && !rd.group.paused && !rd.draining
+	return rd.cur.SuspectDue(rd.loop.leaseNow) && !rd.group.paused && !rd.draining
 }
 
 // setReady records whether a reader has a suspect ready, and reports whether that has changed. Call it on the reader's
@@ -238,7 +239,7 @@ func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 			s.failedDrains = 0
 		}
 	}
-	s.due.Store(len(s.readers) > 0)
+	s.hasReadySuspects.Store(len(s.readers) > 0)
 	return true
 }
 
@@ -255,11 +256,11 @@ func (d *Loop) countEndedLeases() {
 			continue
 		}
 		con.mu.Lock()
-		freed := con.holdsSuspect && !con.updateSuspectIsolation(d.real)
-		if freed || con.suspects.due.Load() {
+		freed := con.holdsSuspect && !con.updateSuspectIsolation(d.monotonicNow)
+		if freed || con.suspects.hasReadySuspects.Load() {
 			d.enqueueConsumer(con)
 		}
-		queued := con.queued
+		queued := con.inSendQueue
 		con.mu.Unlock()
 		if freed && !queued && con.workQueue != nil {
 			d.wakeNextMember(con.workQueue) // another member may take its place
@@ -269,8 +270,8 @@ func (d *Loop) countEndedLeases() {
 
 // expireDrains resumes the consumers that did not become idle in time.
 func (d *Loop) expireDrains() {
-	for s, ok := d.suspectDrainTimers.popDue(d.real); ok; s, ok = d.suspectDrainTimers.popDue(d.real) {
-		if con := s.expireDrain(d.real); con != nil {
+	for s, ok := d.suspectDrainTimers.popDue(d.monotonicNow); ok; s, ok = d.suspectDrainTimers.popDue(d.monotonicNow) {
+		if con := s.expireDrain(d.monotonicNow); con != nil {
 			con.mu.Lock()
 			d.enqueueConsumer(con)
 			con.mu.Unlock()
@@ -283,17 +284,17 @@ func (con *consumer) nonSuspectsReady() bool {
 	if con.workQueue != nil {
 		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
-	return con.ready.n > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
+	return con.readyReaders.n > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
 }
 
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
 // and stopSuspectNeedsIdle if the consumer is being drained.
 func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
-	for !con.updateSuspectIsolation(d.real) {
+	for !con.updateSuspectIsolation(d.monotonicNow) {
 		if d.checkCongested(con) {
 			return stopCongested
 		}
-		rd, why := con.suspects.claim(d, con, con.nonSuspectsReady())
+		rd, why := con.suspects.claimSuspect(d, con, con.nonSuspectsReady())
 		if rd == nil {
 			return why
 		}
@@ -304,12 +305,12 @@ func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
 			con.waitForCredit(rd, uint64(d.message.Size))
 		case why == stopTooFewBytes:
 			return stopNoCredit
-		case why == stopNoCredit || why == stopPullLimit || why == stopTurnOver:
+		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded:
 			return why
-		case why == stopReading && con.workQueue != nil:
+		case why == stopAwaitsDiskRead && con.workQueue != nil:
 			d.reportFaultOnce(con, rd)
-		case why == stopReading && !rd.inReadyList && rd.creditWaitIndex == 0:
-			con.setLoading(rd, rd.fault == "")
+		case why == stopAwaitsDiskRead && !rd.inReadyList && rd.creditWaitIndex == 0:
+			con.setLoading(rd, rd.readFaultText == "")
 		}
 	}
 	return stopEmpty
@@ -320,16 +321,16 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int)
 	if con.workQueue != nil {
 		rd.selectMember(con)
 	}
-	before, owner := con.credit.count, rd.cur.Owner()
+	before, owner := con.credit.availableCount, rd.cur.Owner()
 	rd.cur.SelectForSuspects(owner)
 	why := d.sendFrom(con, rd, p, 1, budget)
 	rd.cur.Select(owner)
-	if con.credit.count < before {
-		con.suspects.onStarted(con, rd, d.real)
+	if con.credit.availableCount < before {
+		con.suspects.onStarted(con, rd, d.monotonicNow)
 	} else {
-		con.suspects.unclaim()
+		con.suspects.releaseSuspectClaim()
 	}
-	con.suspects.setReady(rd, why != stopEmpty && why != stopReading && rd.suspectDue())
+	con.suspects.setReady(rd, why != stopEmpty && why != stopAwaitsDiskRead && rd.suspectDue())
 	return why
 }
 
@@ -337,8 +338,8 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int)
 // exceeds every member's window, only an idle member can take it, so it is queued like a suspect and later messages can
 // pass. It reports whether the message was set aside.
 func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
-	if con.isIdle() || con.credit.bytes == 0 || con.workQueue.fits(uint64(d.message.Size)) {
+	if con.isIdle() || con.credit.availableBytes == 0 || con.workQueue.mayFitSomeWindow(uint64(d.message.Size)) {
 		return false
 	}
-	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.now)
+	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.leaseNow)
 }

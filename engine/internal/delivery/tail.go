@@ -28,8 +28,8 @@ type partition struct {
 	deadLettersEnd atomic.Uint64
 	damaged        bool // recovery has quarantined it, so it may have messages after Last
 	// These counters begin at the broker's start.
-	produced, producedBytes uint64
-	deletedGroupCounts      ledger.Counts // the totals of the cursors that were removed
+	producedMessages, producedBytes uint64
+	deletedGroupCounts              ledger.Counts // the totals of the cursors that were removed
 	// keptAsOrphan is set by Service.KeepOrphans.
 	keptAsOrphan bool
 }
@@ -74,7 +74,7 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 // them and finishes the messages whose dead letters they are.
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	if fresh {
-		d.reads.Budget.Live(d.real, len(data))
+		d.reads.Budget.Live(d.monotonicNow, len(data))
 	}
 	if p.compacted != nil {
 		p.compacted.Committed(len(data), d.wallMs)
@@ -93,7 +93,7 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 			d.skipOnArrival(p, &rec)
 		}
 		h := logread.Describe(&rec)
-		p.produced += uint64(h.Count)
+		p.producedMessages += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
 		if p.holdsDeadLetters && !d.s.state.Standby {
 			p.deadLettersEnd.Store(uint64(p.Last))
@@ -104,7 +104,7 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 
 // onDeadLetterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
 func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
-	key, ok := d.deadLetters.decode(p, rec)
+	key, ok := d.deadLetters.decodeLetterKey(p, rec)
 	if !ok {
 		return
 	}
@@ -121,7 +121,7 @@ func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendin
 // trimTail evicts the oldest rounds while the tail exceeds its budget. Rounds that are not in the segments yet stay
 // regardless, because they cannot be read from anywhere else.
 func (d *Loop) trimTail() {
-	for d.tail.Bytes() > d.tailBudget {
+	for d.tail.Bytes() > d.tailBudgetBytes {
 		if !d.tail.Evict() {
 			return
 		}
@@ -146,9 +146,9 @@ func (d *Loop) freeMemory() {
 			}
 			for _, rd := range p.readers {
 				rd.it.ReleaseKept(logread.All)
-				rd.withOwner(func() {
+				rd.withOwnerLocked(func() {
 					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.con != nil &&
-						(!rd.con.acceptsMessages() || rd.con.credit.count == 0)) {
+						(!rd.con.acceptsMessages() || rd.con.credit.availableCount == 0)) {
 						rd.it.ReleaseBefore(logread.All)
 						rd.it.ReleaseRetries()
 					}
@@ -204,14 +204,14 @@ func (t partitionTable) get(topic, id uint16) *partition {
 func (t partitionTable) has(p *partition) bool { return t.get(p.topic, p.id) == p }
 
 func (p *partition) addReader(rd *groupReader) {
-	rd.partitionIndex = len(p.readers)
+	rd.indexInPartitionReaders = len(p.readers)
 	p.readers = append(p.readers, rd)
 }
 
 func (p *partition) removeReader(rd *groupReader) {
 	last := len(p.readers) - 1
-	p.readers[rd.partitionIndex] = p.readers[last]
-	p.readers[rd.partitionIndex].partitionIndex = rd.partitionIndex
+	p.readers[rd.indexInPartitionReaders] = p.readers[last]
+	p.readers[rd.indexInPartitionReaders].indexInPartitionReaders = rd.indexInPartitionReaders
 	p.readers[last] = nil
 	p.readers = p.readers[:last]
 }

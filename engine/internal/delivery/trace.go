@@ -20,8 +20,8 @@ import (
 // totals, the group's dead-letter topic and its tag filter. If several outcomes remain, the state is "finished".
 
 const (
-	// traceBudget is how many bytes of dead-letter topics one TRACE reads.
-	traceBudget = 256 << 20
+	// traceBudgetBytes is how many bytes of dead-letter topics one TRACE reads.
+	traceBudgetBytes = 256 << 20
 	// deadLetterSkewMs is how much older than its message a dead letter may look. Only the first release wrote such
 	// dead letters, when a clock was set back or differed between leaders.
 	deadLetterSkewMs = 10 * 60 * 1000
@@ -39,24 +39,24 @@ type trace struct {
 	// redrivenForGroup is the group that the message was redriven for, if any.
 	redrivenForGroup []byte
 	// unreadableCause is TraceCompacted or TraceAborted if that is why the message cannot be read.
-	unreadableCause protocol.TraceState
-	budget          int
-	result          protocol.TraceResult
-	rows            []traceRow
+	unreadableCause    protocol.TraceState
+	remainingReadBytes int
+	result             protocol.TraceResult
+	rows               []traceRow
 }
 
 // traceRow is the state of the message for one cursor.
 type traceRow struct {
 	protocol.TraceGroup
-	// outcomes are the final states that have not been ruled out; nil unless the message is finished.
-	outcomes []protocol.TraceState
-	// deadLettered is how many dead letters the cursor has written.
-	deadLettered uint64
+	// possibleOutcomes are the final states that have not been ruled out; nil unless the message is finished.
+	possibleOutcomes []protocol.TraceState
+	// cursorDeadLetterCount is how many dead letters the cursor has written.
+	cursorDeadLetterCount uint64
 }
 
 // Trace starts a TRACE. later must run its argument during a later pause; any goroutine calls it. payload is borrowed.
 func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
-	t := &trace{s: s, request: *r, inLaterPause: later, budget: traceBudget}
+	t := &trace{s: s, request: *r, inLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
 		s.loops[0].refuseMalformed(r, err)
 		return
@@ -73,7 +73,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 	}
 	var search logread.Search
 	search = logread.Search{
-		Partition: &t.part.Partition, From: seq, To: seq, Budget: traceBudget,
+		Partition: &t.part.Partition, From: seq, To: seq, Budget: traceBudgetBytes,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
 			t.redrivenForGroup = bytes.Clone(logread.OnlyGroup(rec))
@@ -176,8 +176,8 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 	if excluded {
 		row.Flags |= protocol.TraceFlagExcluded
 	}
-	if p.At > d.now {
-		row.AtMs = d.wallMs + uint64((p.At - d.now).Milliseconds())
+	if p.At > d.leaseNow {
+		row.AtMs = d.wallMs + uint64((p.At - d.leaseNow).Milliseconds())
 	}
 	switch p.Stage {
 	case ledger.StageBefore:
@@ -214,10 +214,10 @@ func (t *trace) listOutcomes(rd *groupReader, row *traceRow) {
 	n := rd.cur.Stats()
 	allow := func(s protocol.TraceState, possible bool) {
 		if possible {
-			row.outcomes = append(row.outcomes, s)
+			row.possibleOutcomes = append(row.possibleOutcomes, s)
 		}
 	}
-	row.State, row.deadLettered = protocol.TraceFinished, n.Buried
+	row.State, row.cursorDeadLetterCount = protocol.TraceFinished, n.Buried
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
@@ -236,7 +236,7 @@ func (t *trace) addAddresses() {
 		id    uint64
 	}
 	addrs := map[member]string{}
-	for _, subs := range t.s.clients {
+	for _, subs := range t.s.subscriptionsByClient {
 		for _, sub := range subs {
 			if sub == nil || sub.Ended != 0 || sub.Topic != t.part.topic {
 				continue
@@ -255,9 +255,9 @@ func (t *trace) addAddresses() {
 
 // findDeadLetters searches the dead-letter topics for the rows from i on, one after the other, and then responds.
 func (t *trace) findDeadLetters(i int) {
-	for ; i < len(t.rows) && t.budget > 0; i++ {
+	for ; i < len(t.rows) && t.remainingReadBytes > 0; i++ {
 		row := &t.rows[i]
-		if !slices.Contains(row.outcomes, protocol.TraceDeadLettered) {
+		if !slices.Contains(row.possibleOutcomes, protocol.TraceDeadLettered) {
 			continue
 		}
 		topic := t.s.cfg.Host.Meta().TopicByName(protocol.DLQPrefix + string(row.Name))
@@ -281,7 +281,7 @@ func (t *trace) findDeadLetters(i int) {
 func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
-	s := &logread.Search{Partition: &p.Partition, To: p.Last, Budget: t.budget}
+	s := &logread.Search{Partition: &p.Partition, To: p.Last, Budget: t.remainingReadBytes}
 	if at := t.result.StoredAtMs; at > deadLetterSkewMs {
 		s.SinceMs = at - deadLetterSkewMs
 	}
@@ -302,10 +302,10 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 		return false
 	}
 	s.Done = func(err error) {
-		switch t.budget = s.Budget; {
+		switch t.remainingReadBytes = s.Budget; {
 		case row.DeadLetter != 0:
-			row.outcomes = []protocol.TraceState{protocol.TraceDeadLettered}
-		case err == nil && s.Complete() && (s.Older || letters >= row.deadLettered):
+			row.possibleOutcomes = []protocol.TraceState{protocol.TraceDeadLettered}
+		case err == nil && s.Complete() && (s.Older || letters >= row.cursorDeadLetterCount):
 			row.ruleOut(protocol.TraceDeadLettered)
 		}
 		t.inLaterPause(then)
@@ -314,7 +314,7 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 }
 
 func (row *traceRow) ruleOut(outcome protocol.TraceState) {
-	row.outcomes = slices.DeleteFunc(row.outcomes, func(s protocol.TraceState) bool { return s == outcome })
+	row.possibleOutcomes = slices.DeleteFunc(row.possibleOutcomes, func(s protocol.TraceState) bool { return s == outcome })
 }
 
 // resolveOutcome sets the state of a finished message. The tag filter is the weakest evidence, since it may have
@@ -324,20 +324,20 @@ func (t *trace) resolveOutcome(row *traceRow) {
 	case t.unreadableCause == protocol.TraceAborted, t.unreadableCause != 0 && row.State == protocol.TraceWaiting:
 		row.State = t.unreadableCause
 		return
-	case t.unreadableCause != 0 && slices.Contains(row.outcomes, protocol.TraceFiltered): // gaps count as filtered
-		row.outcomes[slices.Index(row.outcomes, protocol.TraceFiltered)] = t.unreadableCause
+	case t.unreadableCause != 0 && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered): // gaps count as filtered
+		row.possibleOutcomes[slices.Index(row.possibleOutcomes, protocol.TraceFiltered)] = t.unreadableCause
 	}
 	// A message that is too old by now may have been delivered in time.
 	open := row.Flags&(protocol.TraceFlagTooOld|protocol.TraceFlagExcluded) == protocol.TraceFlagTooOld
-	if len(row.outcomes) > 1 && !open && slices.Contains(row.outcomes, protocol.TraceFiltered) &&
+	if len(row.possibleOutcomes) > 1 && !open && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered) &&
 		t.result.StoredAtMs != 0 {
 		row.Flags |= protocol.TraceFlagInferred
 		if row.ruleOut(protocol.TraceFiltered); row.Flags&protocol.TraceFlagExcluded != 0 {
-			row.outcomes = []protocol.TraceState{protocol.TraceFiltered}
+			row.possibleOutcomes = []protocol.TraceState{protocol.TraceFiltered}
 		}
 	}
-	if len(row.outcomes) == 1 {
-		row.State = row.outcomes[0]
+	if len(row.possibleOutcomes) == 1 {
+		row.State = row.possibleOutcomes[0]
 	}
 }
 

@@ -31,8 +31,8 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	case p.Stage == ledger.StageDropping && row.Flags&(protocol.TraceFlagForOthers|protocol.TraceFlagTooOld) != 0:
 		row.State = protocol.TraceFiltered
 	case p.Stage == ledger.StageDone && row.Flags&protocol.TraceFlagForOthers != 0 &&
-		slices.Contains(row.outcomes, protocol.TraceFiltered):
-		row.outcomes = []protocol.TraceState{protocol.TraceFiltered}
+		slices.Contains(row.possibleOutcomes, protocol.TraceFiltered):
+		row.possibleOutcomes = []protocol.TraceState{protocol.TraceFiltered}
 	}
 }
 

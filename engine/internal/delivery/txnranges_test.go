@@ -63,7 +63,7 @@ func TestRanges_AScanLoadsAbortedRangesForEachDelayedMessage(t *testing.T) {
 	var got []wal.Sequence
 	var results []error
 	r.d.scans.start(&delayedScan{
-		part: p, next: 1, last: 4, oneStep: true,
+		part: p, next: 1, last: 4, endsAfterOneStep: true,
 		visit: func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true },
 		done:  func(err error) { results = append(results, err) },
 	})

@@ -48,9 +48,10 @@ func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) u
 	return uint32(ledgerSeq(rec.Last()) - seq + 1)
 }
 
-// skipUnwanted skips the messages of d.hit from seq on if the group does not get that record. It returns their number.
+// skipUnwanted skips the messages of d.currentRecord from seq on if the group does not get that record. It returns
+// their number.
 func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
-	rec, g := &d.hit.Record, rd.group
+	rec, g := &d.currentRecord.Record, rd.group
 	since := dueMs(rec)
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
@@ -67,30 +68,30 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 // tags, so that those after them need not wait for the retry. It returns stopNone when no review is due.
 func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 	list, g := ledger.WaitlistOf(rd.cur), rd.group
-	for seq, ok := list.NextReview(d.now); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.now) {
+	for seq, ok := list.NextReview(d.leaseNow); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.leaseNow) {
 		if *budget -= unsentMessageBudgetBytes; *budget <= 0 {
-			return stopTurnOver
+			return stopTurnEnded
 		}
 		kind, _ := rd.part.Gap(wal.Sequence(seq))
 		if kind != logread.Removed && kind != logread.Compacted {
-			kind, _ = rd.seek(seq, &d.hit)
+			kind, _ = rd.seek(seq, &d.currentRecord)
 		}
 		switch d.retriesReviewedThisTurn = true; {
 		case kind == logread.Pending:
-			return stopReading
+			return stopAwaitsDiskRead
 		case kind == logread.Removed:
 			rd.cur.Discard(seq)
 		case kind != logread.Record:
 			d.skipMessages(rd, seq, 1)
 		case g.filter != nil && d.skipUnmatched(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
 		case g.maxAgeMs == 0:
-			rd.cur.Reviewed(0, d.now)
+			rd.cur.Reviewed(0, d.leaseNow)
 		default:
 			left := g.maxAgeMs + 1 // if it is too old by the wall clock but not by AgingMs, it is reviewed again then
-			if end := dueMs(&d.hit.Record) + g.maxAgeMs; end >= d.wallMs {
+			if end := dueMs(&d.currentRecord.Record) + g.maxAgeMs; end >= d.wallMs {
 				left = min(end-d.wallMs+1, left)
 			}
-			rd.cur.Reviewed(time.Duration(left)*time.Millisecond, d.now)
+			rd.cur.Reviewed(time.Duration(left)*time.Millisecond, d.leaseNow)
 		}
 	}
 	return stopNone
@@ -99,10 +100,10 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 // abandonRetryReview gives up the review of a message that cannot be read, and reports whether one was due.
 func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 	list := ledger.WaitlistOf(rd.cur)
-	if next, ok := list.NextReview(rd.loop.now); !ok || !rd.cur.Recorded() || next != ledgerSeq(seq) {
+	if next, ok := list.NextReview(rd.loop.leaseNow); !ok || !rd.cur.Recorded() || next != ledgerSeq(seq) {
 		return false
 	}
-	rd.cur.Reviewed(0, rd.loop.now)
+	rd.cur.Reviewed(0, rd.loop.leaseNow)
 	return true
 }
 

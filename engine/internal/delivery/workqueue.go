@@ -15,13 +15,14 @@ import (
 // Whenever a reader is ready and a member waits, some member is queued with a loop: Loop.wakeReader queues one, and
 // every member that was served queues the next (Loop.wakeNextMember).
 type workQueue struct {
-	// suspects.members counts the open subscriptions. It changes only during a pause.
+	// suspects.memberCount counts the open subscriptions. It changes only during a pause.
 	suspects suspectScheduler
 
 	// mu follows consumer.mu in the lock order.
 	mu sync.Mutex
-	// ready has, by journal, the readers that may have something to deliver. Only that journal's loop changes a list.
-	ready []readyList
+	// readyByJournal has, by journal, the readers that may have something to deliver. Only that journal's loop changes
+	// a list.
+	readyByJournal []readyList
 	// firstWaiter and lastWaiter are the ends of the wait list.
 	firstWaiter, lastWaiter *consumer
 	// maxWindowBytes is the largest byte window that a member has had since the group last had no members.
@@ -32,9 +33,9 @@ type workQueue struct {
 type waitListEntry struct {
 	waiting    bool
 	prev, next *consumer
-	// journal is where the member looks for messages first. It rotates, so that one loop's backlog does not starve the
-	// others.
-	journal int
+	// firstJournalToCheck is where the member looks for messages first. It rotates, so that one loop's backlog does not
+	// starve the others.
+	firstJournalToCheck int
 }
 
 func (p *workQueue) addWaiter(con *consumer) {
@@ -62,13 +63,13 @@ func (p *workQueue) removeWaiter(con *consumer) {
 	} else {
 		s.next.waitEntry.prev = s.prev
 	}
-	*s = waitListEntry{journal: s.journal}
+	*s = waitListEntry{firstJournalToCheck: s.firstJournalToCheck}
 }
 
 // nextReadyJournal returns the next journal in the member's rotation that has a ready reader.
 func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
-	for i := range p.ready {
-		if journal = (con.waitEntry.journal + i) % len(p.ready); p.ready[journal].n > 0 {
+	for i := range p.readyByJournal {
+		if journal = (con.waitEntry.firstJournalToCheck + i) % len(p.readyByJournal); p.readyByJournal[journal].n > 0 {
 			return journal, true
 		}
 	}
@@ -109,8 +110,8 @@ func (p *workQueue) noteWindow(window uint64) {
 	p.maxWindowBytes = max(p.maxWindowBytes, window)
 }
 
-// fits reports whether a message may fit some member's byte window.
-func (p *workQueue) fits(size uint64) bool {
+// mayFitSomeWindow reports whether a message may fit some member's byte window.
+func (p *workQueue) mayFitSomeWindow(size uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return size <= p.maxWindowBytes
@@ -127,10 +128,10 @@ func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason
 		p.addWaiter(con)
 		return nil, stopEmpty
 	case journal != d.journal:
-		con.waitEntry.journal = journal
+		con.waitEntry.firstJournalToCheck = journal
 		return nil, stopOtherLoop
 	default:
-		return p.ready[journal].pop(), stopNone
+		return p.readyByJournal[journal].pop(), stopNone
 	}
 }
 
@@ -142,14 +143,14 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 	defer p.mu.Unlock()
 	journal := rd.loop.journal
 	if why == stopTooFewBytes {
-		p.ready[journal].pushFirst(rd)
+		p.readyByJournal[journal].pushFirst(rd)
 		return false
 	}
-	if why != stopEmpty && why != stopReading {
-		p.ready[journal].push(rd)
+	if why != stopEmpty && why != stopAwaitsDiskRead {
+		p.readyByJournal[journal].push(rd)
 	}
-	con.waitEntry.journal = journal + 1
-	if yields = sent && p.firstWaiter != nil && con.credit.count > 0; yields {
+	con.waitEntry.firstJournalToCheck = journal + 1
+	if yields = sent && p.firstWaiter != nil && con.credit.availableCount > 0; yields {
 		p.addWaiter(con)
 	}
 	return yields
@@ -162,7 +163,7 @@ func (p *workQueue) markReady(rd *groupReader) bool {
 	if rd.inReadyList {
 		return false
 	}
-	p.ready[rd.loop.journal].push(rd)
+	p.readyByJournal[rd.loop.journal].push(rd)
 	return true
 }
 
@@ -171,7 +172,7 @@ func (p *workQueue) markReady(rd *groupReader) bool {
 func (p *workQueue) popWaiter() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open, draining := p.suspects.status()
+	open, draining := p.suspects.canStartAndDraining()
 	for con := p.firstWaiter; con != nil && open; con = con.waitEntry.next {
 		if con.isIdle() {
 			p.removeWaiter(con)
@@ -198,7 +199,7 @@ func (p *workQueue) popWaiter() *consumer {
 func (d *Loop) wakeNextMember(p *workQueue) {
 	for con := p.popWaiter(); con != nil; con = p.popWaiter() {
 		con.mu.Lock()
-		able := con.acceptsMessages() && con.credit.count > 0
+		able := con.acceptsMessages() && con.credit.availableCount > 0
 		if able {
 			d.enqueueConsumer(con)
 		}
@@ -216,7 +217,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 		if d.checkCongested(con) {
 			return stopCongested
 		}
-		if con.credit.count > 0 && (con.holdsSuspect || con.suspects.due.Load()) {
+		if con.credit.availableCount > 0 && (con.holdsSuspect || con.suspects.hasReadySuspects.Load()) {
 			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
 				con.workQueue.addDrainingWaiter(con)
 				return stopEmpty
@@ -224,7 +225,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 				return why
 			}
 		}
-		before := con.credit.count
+		before := con.credit.availableCount
 		if before == 0 {
 			return stopNoCredit
 		}
@@ -233,13 +234,13 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return why
 		}
 		rd.selectMember(con)
-		if why = d.sendFrom(con, rd, p, math.MaxUint32, budget); why == stopReading {
+		if why = d.sendFrom(con, rd, p, math.MaxUint32, budget); why == stopAwaitsDiskRead {
 			d.reportFaultOnce(con, rd)
 		} else if why == stopTooFewBytes && d.setAsideOversize(con, rd) {
 			why = stopNone
 		}
 		con.suspects.setReady(rd, rd.suspectDue())
-		sent := con.credit.count < before
+		sent := con.credit.availableCount < before
 		switch yields := con.workQueue.returnReader(con, rd, why, sent); {
 		case why == stopPullLimit:
 			return stopPullLimit
@@ -247,23 +248,23 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return stopNoCredit
 		case yields:
 			return stopEmpty
-		case why == stopTurnOver || (sent && con.credit.count > 0 && d.sendQueue.Len() > 0):
-			return stopTurnOver
+		case why == stopTurnEnded || (sent && con.credit.availableCount > 0 && d.sendQueue.Len() > 0):
+			return stopTurnEnded
 		}
 	}
 }
 
 // reportFaultOnce notifies one streaming member of a work queue, once per fault, that a partition cannot be read.
 func (d *Loop) reportFaultOnce(con *consumer, rd *groupReader) {
-	if rd.fault != "" && !rd.faultReported && con.sub.Stream {
+	if rd.readFaultText != "" && !rd.faultReported && con.sub.Stream {
 		rd.faultReported = true
-		d.pushErr(con, protocol.CodeInternal, rd.fault)
+		d.pushErr(con, protocol.CodeInternal, rd.readFaultText)
 	}
 }
 
-// fairShare returns how many consecutive messages a member may take from a partition. In a work queue the backlog is
-// divided among the members, so that a burst is spread even if one of them has credit for all of it.
-func (rd *groupReader) fairShare() uint32 {
+// fairShareMessages returns how many consecutive messages a member may take from a partition. In a work queue the
+// backlog is divided among the members, so that a burst is spread even if one of them has credit for all of it.
+func (rd *groupReader) fairShareMessages() uint32 {
 	p := rd.group.workQueue
 	if p == nil {
 		return math.MaxUint32
@@ -275,7 +276,7 @@ func (rd *groupReader) fairShare() uint32 {
 	if rd.group.opts.ByKey {
 		backlog += uint64(rd.cur.Waiting())
 	}
-	return uint32(min(backlog/uint64(p.suspects.members)+1, math.MaxUint32))
+	return uint32(min(backlog/uint64(p.suspects.memberCount)+1, math.MaxUint32))
 }
 
 // selectMember makes the cursor of a work queue act for a member.
@@ -300,17 +301,17 @@ func (con *consumer) workQueueOwnershipEpoch() uint64 { return uint64(con.sub.Me
 // mayExceedByteWindow reports whether the next message may exceed the byte window. That holds for a member of a work
 // queue with no credit outstanding, so that no partition depends on the members with large windows.
 func (con *consumer) mayExceedByteWindow() bool {
-	return con.workQueue != nil && con.credit.count == con.credit.windowCount
+	return con.workQueue != nil && con.credit.availableCount == con.credit.windowCount
 }
 
 // joinWorkQueue adds a member. Its window stays empty until CREDIT SET, so that no message can overtake the response to
 // its SUB.
 func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
-	con.workQueue, con.credit, g.owners[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con
+	con.workQueue, con.credit, g.ownersByEpoch[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con
 	con.suspects = &g.workQueue.suspects
-	con.suspects.members++
-	if con.suspects.members == 1 {
+	con.suspects.memberCount++
+	if con.suspects.memberCount == 1 {
 		g.workQueue.maxWindowBytes = 0
 		for rd := range g.readers() {
 			rd.loop.wakeReader(rd)
@@ -324,9 +325,9 @@ func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 	g := con.group
 	g.workQueue.removeWaiter(con)
 	con.suspects.removeMember(con)
-	delete(g.owners, con.workQueueOwnershipEpoch())
+	delete(g.ownersByEpoch, con.workQueueOwnershipEpoch())
 	for rd := range g.readers() {
-		if con.suspects.members == 0 {
+		if con.suspects.memberCount == 0 {
 			rd.releaseColdReads()
 		}
 		if rd.cur.InFlight() == 0 {
@@ -343,7 +344,7 @@ func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 			rd.cur.Return()
 			rd.loop.wakeReader(rd)
 		} else {
-			rd.cur.Lost(rd.loop.now)
+			rd.cur.Lost(rd.loop.leaseNow)
 		}
 	}
 	s.loops[0].wakeNextMember(g.workQueue) // another member may now be allowed to take a suspect

@@ -36,8 +36,9 @@ type tableWriter struct {
 	unflushed *unflushedJournals
 	runOnLoop func(func()) bool                // Loop.Do
 	refused   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
-	// writes are proposed and neither committed nor refused, in order. They are numbered by ledgerLog.lastProposal.
-	writes []*port.Write
+	// proposedWrites are proposed and neither committed nor refused, in order. They are numbered by
+	// ledgerLog.lastProposalID.
+	proposedWrites []*port.Write
 }
 
 func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.book.Table(id) }
@@ -58,13 +59,13 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	if err := l.book.Reserve(&w.Changes); err != nil {
 		return port.Refused(protocol.CodeQuotaExceeded, err.Error())
 	}
-	l.lastProposal++
-	w.Prepare(l.lastProposal, x.refused)
+	l.lastProposalID++
+	w.Prepare(l.lastProposalID, x.refused)
 	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.book.Release(&w.Changes)
 		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
-	x.writes, x.unflushed.ownJournal = append(x.writes, w), true
+	x.proposedWrites, x.unflushed.ownJournal = append(x.proposedWrites, w), true
 	return nil
 }
 
@@ -87,26 +88,26 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 // onCommitted finishes the write with that proposal id, if any, after its ledger record was applied. It need not be the
 // first, because refusals of earlier writes may still be queued.
 func (x *tableWriter) onCommitted(proposal uint64) {
-	if i := slices.IndexFunc(x.writes, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
+	if i := slices.IndexFunc(x.proposedWrites, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
 		x.finishWrite(i, nil)
 	}
 }
 
 // onRefusal fails a write that the journal did not store. Any goroutine may call it.
 func (x *tableWriter) onRefusal(w *port.Write, r *port.Refusal) {
-	x.runOnLoop(func() { x.finishWrite(slices.Index(x.writes, w), r) })
+	x.runOnLoop(func() { x.finishWrite(slices.Index(x.proposedWrites, w), r) })
 }
 
 func (x *tableWriter) finishWrite(i int, r *port.Refusal) {
-	w := x.writes[i]
-	x.writes = slices.Delete(x.writes, i, i+1)
+	w := x.proposedWrites[i]
+	x.proposedWrites = slices.Delete(x.proposedWrites, i, i+1)
 	x.ledger.book.Release(&w.Changes)
 	w.Done(r)
 }
 
 // notifyStalled notifies the writes in flight that they cannot commit for now.
 func (x *tableWriter) notifyStalled(code protocol.ErrorCode, text string) {
-	for _, w := range x.writes {
+	for _, w := range x.proposedWrites {
 		if w.Stalled != nil {
 			w.Stalled(code, text)
 		}

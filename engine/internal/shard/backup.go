@@ -12,14 +12,14 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
 		s.post(func() {
-			if s.repl != nil && s.repl.refusal() != nil {
-				reply(false, errorOf(s.repl.refusal()))
+			if s.repl != nil && s.repl.clusterPublishRefusal() != nil {
+				reply(false, errorOf(s.repl.clusterPublishRefusal()))
 				return
 			}
 			if last == 0 {
-				last = s.recycler.lastRound()
+				last = s.topicRecycler.lastRound()
 			}
-			pending := s.journal.NextRound() <= last || (s.inFlight.Len() > 0 && s.inFlight.Front().number <= last)
+			pending := s.journal.NextRound() <= last || (s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)
 			reply(!pending || s.failure.Load() != nil, nil) // a failed journal commits nothing more
 		})
 	}
@@ -29,7 +29,7 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 // reused after the metadata's mutationID.
 func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
 	s.post(func() {
-		ids := dedupsnap.TopicIDs{Incarnations: s.recycler.saved.Incarnations}
+		ids := dedupsnap.TopicIDs{Incarnations: s.topicRecycler.savedTopicIDs.Incarnations}
 		if ids.Incarnations.Newest() > mutationID {
 			reply(nil, false)
 			return
@@ -50,7 +50,7 @@ func (set Set) HoldTrims(delta int) {
 func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {
-		if _, held := l.trims.deleted[topic]; done(l.incarnations.Of(topic), held) {
+		if _, held := l.trims.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {
 			l.requestWriteback()
 		}
 	}

@@ -49,9 +49,9 @@ func (s *Shard) Publish(
 ) {
 	pubs := b.ensurePubs()
 	r := pubRequest{
-		client: c, req: req, op: op, count: 1, topic: p.TopicID, incarnation: t.Incarnation, partition: partition,
+		client: c, requestID: req, op: op, messageCount: 1, topic: p.TopicID, incarnation: t.Incarnation, partition: partition,
 		producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
-		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), ownedIndex: -1,
+		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), zeroCopyIndex: -1,
 		durability: protocol.Durability(p.Flags & protocol.PubFlagDurability),
 		redriven:   p.Flags&protocol.PubFlagRedriven != 0,
 	}
@@ -59,11 +59,11 @@ func (s *Shard) Publish(
 		r.durability = t.Durability
 	}
 	if op == protocol.OpPubBatch {
-		r.count = uint32(batch.Count(p.Value))
+		r.messageCount = uint32(batch.Count(p.Value))
 	}
 	if own != nil {
-		r.ownedIndex = int32(len(pubs.owned))
-		pubs.owned = append(pubs.owned, ownedPub{key: p.Key, value: p.Value, owner: own})
+		r.zeroCopyIndex = int32(len(pubs.zeroCopyPublishes))
+		pubs.zeroCopyPublishes = append(pubs.zeroCopyPublishes, zeroCopyPublish{key: p.Key, value: p.Value, owner: own})
 	} else {
 		r.keyOffset = uint32(len(pubs.data))
 		pubs.data = append(pubs.data, p.Key...)
@@ -80,13 +80,13 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 	}
 	r := pubRequest{
 		appendReq: a, op: protocol.OpPubBatch, topic: a.Topic.ID, incarnation: a.Topic.Incarnation,
-		partition: a.Partition, producerID: a.Producer.ID, durability: a.Durability, ownedIndex: -1,
+		partition: a.Partition, producerID: a.Producer.ID, durability: a.Durability, zeroCopyIndex: -1,
 	}
 	if r.durability == protocol.DurabilityTopic {
 		r.durability = a.Topic.Durability
 	}
 	if a.Batch != nil {
-		r.count = uint32(batch.Count(a.Batch))
+		r.messageCount = uint32(batch.Count(a.Batch))
 	}
 	s.enqueue(b, &r, len(a.Batch))
 }
@@ -156,30 +156,30 @@ func (s *Shard) ReadOnly() *port.Refusal {
 	return s.repl.readOnlyRefusal.Load()
 }
 
-// pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in an ownedPub.
+// pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in a zeroCopyPublish.
 type pubRequest struct {
-	client      port.Client
-	appendReq   *port.Append // set by Shard.Append; replaces client, key and value
-	req         uint64
-	producerID  uint64
-	producerSeq uint64
-	incarnation uint64 // of the topic
-	dueMs       uint64 // the due time from which delayMs was computed, or 0
-	keyOffset   uint32 // offset of the key in pubBatch.data; the value follows it
-	valueLen    uint32
-	keyLen      uint16
-	topic       uint16
-	partition   uint16
-	durability  protocol.Durability
-	redriven    bool
-	op          protocol.Op // OpPub, or OpPubBatch with the batch as the value
-	count       uint32      // of messages
-	delayMs     uint32
-	ownedIndex  int32 // index in pubBatch.owned, or -1
+	client        port.Client
+	appendReq     *port.Append // set by Shard.Append; replaces client, key and value
+	requestID     uint64
+	producerID    uint64
+	producerSeq   uint64
+	incarnation   uint64 // of the topic
+	dueMs         uint64 // the due time from which delayMs was computed, or 0
+	keyOffset     uint32 // offset of the key in pubBatch.data; the value follows it
+	valueLen      uint32
+	keyLen        uint16
+	topic         uint16
+	partition     uint16
+	durability    protocol.Durability
+	redriven      bool
+	op            protocol.Op // OpPub, or OpPubBatch with the batch as the value
+	messageCount  uint32      // of messages
+	delayMs       uint32
+	zeroCopyIndex int32 // index in pubBatch.zeroCopyPublishes, or -1
 }
 
-// ownedPub is a large publish whose bytes were handed over instead of copied.
-type ownedPub struct {
+// zeroCopyPublish is a large publish whose bytes were handed over instead of copied.
+type zeroCopyPublish struct {
 	key, value []byte
 	owner      port.Releaser
 }
@@ -187,11 +187,11 @@ type ownedPub struct {
 // pubBatch carries the publishes of one readable event to one shard, so that they share one lock acquisition and one
 // wake-up.
 type pubBatch struct {
-	requests []pubRequest
-	data     []byte
-	owned    []ownedPub
-	bytes    int64
-	readAt   time.Duration // see Batch
+	requests          []pubRequest
+	data              []byte
+	zeroCopyPublishes []zeroCopyPublish
+	bytes             int64
+	readAt            time.Duration // see Batch
 }
 
 var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
@@ -200,8 +200,8 @@ func (b *pubBatch) recycle() {
 	clear(b.requests) // clients must not be kept alive
 	b.requests = b.requests[:0]
 	b.data = b.data[:0]
-	clear(b.owned)
-	b.owned = b.owned[:0]
+	clear(b.zeroCopyPublishes)
+	b.zeroCopyPublishes = b.zeroCopyPublishes[:0]
 	b.bytes = 0
 	pubBatchPool.Put(b)
 }
@@ -211,8 +211,8 @@ func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 	if r.appendReq != nil {
 		return nil, r.appendReq.Batch
 	}
-	if r.ownedIndex >= 0 {
-		o := &b.owned[r.ownedIndex]
+	if r.zeroCopyIndex >= 0 {
+		o := &b.zeroCopyPublishes[r.zeroCopyIndex]
 		return o.key, o.value
 	}
 	mid := r.keyOffset + uint32(r.keyLen)
@@ -221,10 +221,10 @@ func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 
 // release frees the memory that was handed over with r.
 func (b *pubBatch) release(r *pubRequest) {
-	if r.ownedIndex >= 0 {
-		o := &b.owned[r.ownedIndex]
+	if r.zeroCopyIndex >= 0 {
+		o := &b.zeroCopyPublishes[r.zeroCopyIndex]
 		o.owner.Release()
-		*o = ownedPub{}
-		r.ownedIndex = -1
+		*o = zeroCopyPublish{}
+		r.zeroCopyIndex = -1
 	}
 }

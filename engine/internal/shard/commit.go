@@ -16,15 +16,15 @@ import (
 // pendingResponse holds the OKs for count consecutive requests of one client, starting at req, whose first messages got
 // consecutive sequences, starting at seq.
 type pendingResponse struct {
-	client     port.Client
-	appendReq  *port.Append // set by Shard.Append; replaces client
-	part       *partition
-	req        uint64
-	seq        wal.Sequence
-	count      uint32
-	op         protocol.Op
-	flags      uint8
-	durability protocol.Durability
+	client       port.Client
+	appendReq    *port.Append // set by Shard.Append; replaces client
+	part         *partition
+	requestID    uint64
+	seq          wal.Sequence
+	messageCount uint32
+	op           protocol.Op
+	flags        uint8
+	durability   protocol.Durability
 }
 
 // pendingRound is a round that is gathering (being filled) or in flight (sealed, but not yet handed over), with the
@@ -50,7 +50,7 @@ func (s *Shard) submitRounds() {
 // maybeHoldRound decides whether the gathering round, which has records and could be sealed, waits for the next
 // publish.
 func (s *Shard) maybeHoldRound(records int) bool {
-	h := &s.hold
+	h := &s.gatheringHold
 	began := !h.active
 	h.active = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
@@ -71,13 +71,13 @@ func (s *Shard) submitNextIfLarge() {
 }
 
 func (s *Shard) seal() {
-	if s.inFlight.Len() == 0 {
+	if s.inFlightRounds.Len() == 0 {
 		s.flushingSince.Store(int64(s.cfg.Now()))
 	}
-	s.hold.onSealed()
+	s.gatheringHold.onSealed()
 	s.gatheringRound.times = s.timer.onSealed(s.gatheringRound.times)
 	s.gatheringRound.number = s.journal.Seal()
-	s.inFlight.Push(s.gatheringRound)
+	s.inFlightRounds.Push(s.gatheringRound)
 	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {
 		s.gatheringRound.responses = s.freeResponseLists[n-1]
@@ -88,14 +88,14 @@ func (s *Shard) seal() {
 // handleAppendError fails the shard, unless the append only has to wait for the next round, journal space or memory.
 func (s *Shard) handleAppendError(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
-		s.requestCapacity(err)
+		s.requestSpaceOrMemory(err)
 		return
 	}
 	s.fail(err)
 }
 
-// requestCapacity asks for journal space or memory to be freed, if err says that an append lacked it.
-func (s *Shard) requestCapacity(err error) {
+// requestSpaceOrMemory asks for journal space or memory to be freed, if err says that an append lacked it.
+func (s *Shard) requestSpaceOrMemory(err error) {
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
 		s.store.requestUrgentSweep()
@@ -116,9 +116,9 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	}
 	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
-	s.cfg.slowDisk.add(began, now)
-	if !s.inline.active.Load() { // inlineTurn measures itself
-		s.cfg.contention.add(s.id, began, now, false)
+	s.cfg.slowDisk.recordWrite(began, now)
+	if !s.inline.turnRunning.Load() { // inlineTurn measures itself
+		s.cfg.contention.recordWrite(s.id, began, now, false)
 		s.inline.backlog.addShardThreadWrite(several)
 	}
 	if s.repl != nil && s.repl.receiver == nil {
@@ -133,13 +133,13 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 		s.repl.onRoundFlushed(r, err)
 		return
 	}
-	pending := *s.inFlight.Front()
+	pending := *s.inFlightRounds.Front()
 	if pending.number != r.Number {
 		invariant.Fail("shard.responses_match_round", "shard", s.id, "round", r.Number, "expected", pending.number)
 	}
-	s.inFlight.Pop()
+	s.inFlightRounds.Pop()
 	since := time.Duration(0)
-	if s.inFlight.Len() > 0 {
+	if s.inFlightRounds.Len() > 0 {
 		since = s.cfg.Now()
 	}
 	s.flushingSince.Store(int64(since))
@@ -184,7 +184,7 @@ func (s *Shard) markCommitted(r *wal.Round) {
 			if s.repl == nil {
 				p.assertContiguous(e)
 			}
-			p.committed = max(p.committed, e.Last()) // a catch-up may already have stored later records
+			p.lastCommittedSeq = max(p.lastCommittedSeq, e.Last()) // a catch-up may already have stored later records
 		}
 	}
 }
@@ -210,7 +210,7 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.journal.SetCommitted(r.Number)
 	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
-	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/journalSweepDivisor, s.store.minSweepBytes.Load()) {
+	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/sweepsPerJournalCycle, s.store.minSweepBytes.Load()) {
 		s.bytesSinceSweep = 0
 		s.store.requestSweep()
 	}
@@ -218,25 +218,25 @@ func (s *Shard) sendToStore(r *wal.Round) {
 }
 
 // scheduleWakeups is called after committed rounds have been handed over. It wakes the coordinator at once if they are
-// urgent. Other wake-ups are batched until wakeAfterBytes have been handed over or maxWakeDelay has passed.
+// urgent. Other wake-ups are batched until wakeAfterHandedOverBytes have been handed over or maxWakeDelay has passed.
 func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
-	case urgent && s.inline.active.Load():
+	case urgent && s.inline.turnRunning.Load():
 		s.inline.mustWakeCoordinator = true
 	case urgent:
 		s.coord.NudgeJournal(s.id)
 	}
 	s.bytesSinceWake += bytes
-	if s.bytesSinceWake >= wakeAfterBytes {
+	if s.bytesSinceWake >= wakeAfterHandedOverBytes {
 		s.wakeCoordAndStore()
-	} else if s.wakeAt == 0 {
-		s.wakeAt = s.cfg.Now() + maxWakeDelay
+	} else if s.wakeCoordAndStoreAt == 0 {
+		s.wakeCoordAndStoreAt = s.cfg.Now() + maxWakeDelay
 	}
 }
 
 // wakeCoordAndStore wakes the coordinator and the store for the rounds that were queued without a wake-up.
 func (s *Shard) wakeCoordAndStore() {
-	s.bytesSinceWake, s.wakeAt = 0, 0
+	s.bytesSinceWake, s.wakeCoordAndStoreAt = 0, 0
 	s.coord.NudgeJournal(s.id)
 	s.store.inbox.Nudge()
 }
@@ -250,15 +250,15 @@ func (s *Shard) recycleResponses(pending *pendingRound) {
 	pending.responses = nil
 }
 
-// responseRun gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
-type responseRun struct {
-	client     port.Client
-	first, end uint64 // requests
-	frames     []byte
+// okResponseBatch gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
+type okResponseBatch struct {
+	client                       port.Client
+	firstRequestID, endRequestID uint64 // requests
+	frames                       []byte
 }
 
-// maxResponseRunBytes is the size in bytes at which a responseRun is passed to its client.
-const maxResponseRunBytes = 16 << 10
+// maxOKResponseBatchBytes is the size in bytes at which an okResponseBatch is passed to its client.
+const maxOKResponseBatchBytes = 16 << 10
 
 // respondLocalDurability responds to the publishes of a flushed round that asked only for local durability.
 func (s *Shard) respondLocalDurability(e *pendingRound) {
@@ -285,20 +285,20 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 // respondOK sends the OKs of a, at the latest with the next flushClients.
 func (s *Shard) respondOK(a *pendingResponse) {
 	if a.appendReq != nil {
-		if !s.heldAppends.maybeHold(s, a) {
+		if !s.heldTxnAppends.maybeHold(s, a) {
 			finishAppend(a.appendReq, a.part, uint64(a.seq))
 		}
 		return
 	}
 	r := &s.pendingOKResponses
 	res := protocol.PubResult{
-		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed),
+		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.lastCommittedSeq),
 		Flags: a.flags,
 	}
-	for i := uint64(0); i < uint64(a.count); i++ {
-		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRunBytes {
-			s.deliverResponseRun()
-			r.client, r.first, r.end = a.client, a.req+i, a.req+i
+	for i := uint64(0); i < uint64(a.messageCount); i++ {
+		if r.client != a.client || r.endRequestID != a.requestID+i || len(r.frames) >= maxOKResponseBatchBytes {
+			s.deliverOKResponses()
+			r.client, r.firstRequestID, r.endRequestID = a.client, a.requestID+i, a.requestID+i
 		}
 		res.Sequence = uint64(a.seq) + i
 		if a.op == protocol.OpPubBatch {
@@ -306,16 +306,16 @@ func (s *Shard) respondOK(a *pendingResponse) {
 		} else {
 			r.frames = res.AppendOK(r.frames)
 		}
-		r.end++
+		r.endRequestID++
 	}
 }
 
-func (s *Shard) deliverResponseRun() {
+func (s *Shard) deliverOKResponses() {
 	r := &s.pendingOKResponses
 	if r.client == nil {
 		return
 	}
-	r.client.CompleteRun(r.first, r.frames, len(r.frames)/int(r.end-r.first))
+	r.client.CompleteRun(r.firstRequestID, r.frames, len(r.frames)/int(r.endRequestID-r.firstRequestID))
 	s.markForFlush(r.client)
 	r.client, r.frames = nil, r.frames[:0]
 }
@@ -340,8 +340,8 @@ func (s *Shard) markForFlush(c port.Client) {
 
 // flushClients flushes each connection that got responses.
 func (s *Shard) flushClients() {
-	s.heldAppends.releaseReady(s)
-	s.deliverResponseRun()
+	s.heldTxnAppends.releaseReady(s)
+	s.deliverOKResponses()
 	port.FlushAll(s.clientsToFlush)
 	clear(s.clientsToFlush)
 	s.clientsToFlush = s.clientsToFlush[:0]
@@ -365,7 +365,7 @@ func (s *Shard) fail(err error) {
 			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
-	s.hold.release()
+	s.gatheringHold.release()
 	if s.journal.Err() != nil {
 		s.journal.Discard() // the gathering round can never be written, and a shutdown would wait for it
 	}
@@ -374,8 +374,8 @@ func (s *Shard) fail(err error) {
 // refuseUncommitted refuses every publish that waits for a commit. Its message may still be committed.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
 	s.refuseResponses(&s.gatheringRound, f)
-	for i := range s.inFlight.Len() {
-		s.refuseResponses(s.inFlight.At(i), f)
+	for i := range s.inFlightRounds.Len() {
+		s.refuseResponses(s.inFlightRounds.At(i), f)
 	}
 }
 
@@ -387,8 +387,8 @@ func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
 			continue
 		}
 		s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], f.Code, a.op, f.Text)
-		for j := uint32(0); j < a.count; j++ {
-			a.client.Complete(a.req+uint64(j), s.scratchFrame)
+		for j := uint32(0); j < a.messageCount; j++ {
+			a.client.Complete(a.requestID+uint64(j), s.scratchFrame)
 		}
 		s.markForFlush(a.client)
 	}
@@ -398,7 +398,7 @@ func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
 }
 
 func finishAppend(a *port.Append, part *partition, first uint64) {
-	a.First, a.Committed, a.Last, a.Code = first, uint64(part.committed), uint64(part.last), 0
+	a.First, a.Committed, a.Last, a.Code = first, uint64(part.lastCommittedSeq), uint64(part.lastAppendedSeq), 0
 	a.Sink.Appended(a)
 }
 

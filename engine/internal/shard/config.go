@@ -47,8 +47,8 @@ type Config struct {
 	// Dropped reports that a journal no longer holds the topics for which deleted is true.
 	Dropped func(journal int, deleted func(topic uint16) bool)
 
-	contention contention
-	slowDisk   slowDisk
+	contention writeContention
+	slowDisk   slowDiskDetector
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each

@@ -10,40 +10,41 @@ import (
 // write on the shards' own threads.
 
 const (
-	// An inline turn that begins within backToBackGap of the end of the previous one has probably waited for it.
-	backToBackGap = 25 * time.Microsecond
+	// An inline turn that begins within backToBackWriteGap of the end of the previous one has probably waited for it.
+	backToBackWriteGap = 25 * time.Microsecond
 	// threadWakeupCost is the approximate cost of the thread wake-up that an inline write saves.
 	threadWakeupCost = 25 * time.Microsecond
-	// contentionAverageWrites is about how many writes the average delay covers.
-	contentionAverageWrites = 16
+	// contentionWindowWrites is about how many writes the average delay covers.
+	contentionWindowWrites = 16
 )
 
-// contention estimates how long an inline write delays other shards on average. A write that overlaps another shard's,
-// or has queued behind it, counts with half of its duration. Overlaps are also visible while the shards write on their
-// own threads, so the estimate needs no trial inline writes.
+// writeContention estimates how long an inline write delays other shards on average. A write that overlaps another
+// shard's, or has queued behind it, counts with half of its duration. Overlaps are also visible while the shards write
+// on their own threads, so the estimate needs no trial inline writes.
 //
 // The shards share it. Concurrent updates may lose a sample, which does no harm.
-type contention struct {
-	lastShard, lastEnded atomic.Int64 // of the latest write
-	averageDelay         atomic.Int64
-	// high is set when averageDelay exceeds threadWakeupCost, and cleared when it falls below half of that.
-	high atomic.Bool
+type writeContention struct {
+	lastWriteShard, lastWriteEndedNs atomic.Int64 // of the latest write
+	averageDelayNs                   atomic.Int64
+	// exceedsWakeupCost is set when averageDelayNs exceeds threadWakeupCost, and cleared when it falls below half of
+	// that.
+	exceedsWakeupCost atomic.Bool
 }
 
-// add records a finished write, or the inline turn that made it. It reports whether the write overlapped the previous
-// one or, if it ran inline, was queued behind it.
-func (c *contention) add(shard int, began, ended time.Duration, inline bool) (collided bool) {
-	gap := began - time.Duration(c.lastEnded.Swap(int64(ended)))
-	collided = gap < 0 || (inline && gap < backToBackGap)
+// recordWrite records a finished write, or the inline turn that made it. It reports whether the write overlapped the
+// previous one or, if it ran inline, was queued behind it.
+func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inline bool) (collided bool) {
+	gap := began - time.Duration(c.lastWriteEndedNs.Swap(int64(ended)))
+	collided = gap < 0 || (inline && gap < backToBackWriteGap)
 	sample := time.Duration(0)
-	if other := c.lastShard.Swap(int64(shard)) != int64(shard); other && collided {
-		sample = min(ended-began, slowInlineWrite) / 2
+	if other := c.lastWriteShard.Swap(int64(shard)) != int64(shard); other && collided {
+		sample = min(ended-began, slowInlineWriteThreshold) / 2
 	}
-	delay := time.Duration(c.averageDelay.Load())
-	delay += (sample - delay) / contentionAverageWrites
-	c.averageDelay.Store(int64(delay))
-	if high := c.high.Load(); (high && delay < threadWakeupCost/2) || (!high && delay > threadWakeupCost) {
-		c.high.Store(!high)
+	delay := time.Duration(c.averageDelayNs.Load())
+	delay += (sample - delay) / contentionWindowWrites
+	c.averageDelayNs.Store(int64(delay))
+	if high := c.exceedsWakeupCost.Load(); (high && delay < threadWakeupCost/2) || (!high && delay > threadWakeupCost) {
+		c.exceedsWakeupCost.Store(!high)
 	}
 	return collided
 }
@@ -58,28 +59,28 @@ const (
 // socketBacklog detects that a follower writes more slowly than its leader. When turns run inline, each round that
 // queues in the socket needs a separate flush, so the queue grows. On the shard's thread, queued rounds share a flush.
 type socketBacklog struct {
-	waitStreak int
-	writesLeft int // writes until inline execution resumes
+	consecutiveWaitedWrites int
+	writesUntilInline       int // writes until inline execution resumes
 }
 
-func (b *socketBacklog) active() bool { return b.writesLeft > 0 }
+func (b *socketBacklog) active() bool { return b.writesUntilInline > 0 }
 
 func (b *socketBacklog) addInlineWrite(waited bool) {
-	b.waitStreak++
+	b.consecutiveWaitedWrites++
 	if !waited {
-		b.waitStreak = 0
-	} else if b.waitStreak == writesToEnterBacklog {
-		b.waitStreak, b.writesLeft = 0, writesToExitBacklog
+		b.consecutiveWaitedWrites = 0
+	} else if b.consecutiveWaitedWrites == writesToEnterBacklog {
+		b.consecutiveWaitedWrites, b.writesUntilInline = 0, writesToExitBacklog
 	}
 }
 
 // addShardThreadWrite records a write by the shard's thread. several means that it held more than one round.
 func (b *socketBacklog) addShardThreadWrite(several bool) {
 	switch {
-	case b.writesLeft == 0:
+	case b.writesUntilInline == 0:
 	case several:
-		b.writesLeft = writesToExitBacklog
+		b.writesUntilInline = writesToExitBacklog
 	default:
-		b.writesLeft--
+		b.writesUntilInline--
 	}
 }

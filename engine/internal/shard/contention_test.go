@@ -21,18 +21,18 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 		{"writes that cost less than a wake-up", 8, 20 * us, 5 * us, true, false},
 		{"one shard", 1, 500 * us, 5 * us, true, false},
 	} {
-		var x contention
+		var x writeContention
 		now := time.Second
 		write := func(n int, gap time.Duration) {
 			for i := range n {
 				now += gap + c.takes
-				x.add(i%c.shards, now-c.takes, now, c.inline)
+				x.recordWrite(i%c.shards, now-c.takes, now, c.inline)
 			}
 		}
-		if write(contentionAverageWrites, c.gap); x.high.Load() != c.want {
+		if write(contentionWindowWrites, c.gap); x.exceedsWakeupCost.Load() != c.want {
 			t.Errorf("%s: high is %t", c.name, !c.want)
 		}
-		if write(3*contentionAverageWrites, time.Millisecond); x.high.Load() {
+		if write(3*contentionWindowWrites, time.Millisecond); x.exceedsWakeupCost.Load() {
 			t.Errorf("%s: still high at low load", c.name)
 		}
 	}

@@ -35,19 +35,19 @@ func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.r
 func (s *Shard) KeepFor(peer replica.NodeID) {
 	s.post(func() {
 		r, lacks, now := s.repl, s.PeerFlushed(peer)+1, s.cfg.Now()
-		if now < r.pinnedUntil {
-			lacks = min(lacks, r.pinnedFrom)
+		if now < r.historyPinnedUntil {
+			lacks = min(lacks, r.historyPinnedFrom)
 		}
-		r.pinnedFrom, r.pinnedUntil = lacks, now+historyPinDuration
+		r.historyPinnedFrom, r.historyPinnedUntil = lacks, now+historyPinDuration
 	})
 }
 
 // Throttle limits publishes to limit bytes per second while a follower catches up; 0 lifts the limit.
-func (s *Shard) Throttle(limit uint64) { s.post(func() { s.repl.throttleRate = limit }) }
+func (s *Shard) Throttle(limit uint64) { s.post(func() { s.repl.throttleBytesPerSecond = limit }) }
 
 // hasUnknownEnds reports whether damaged files hide where a partition's committed records end.
 func (s *Shard) hasUnknownEnds() bool {
-	for _, parts := range s.topics {
+	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.endUnknown {
 				return true
@@ -60,7 +60,7 @@ func (s *Shard) hasUnknownEnds() bool {
 // pinCut returns the cut at an index, or the newest cut if at is 0, and pins the later rounds in memory.
 func (r *replication) pinCut(at replica.Index) Cut {
 	s := r.s
-	if r.receiver != nil || s.recycler.adopting || s.hasUnknownEnds() {
+	if r.receiver != nil || s.topicRecycler.adoptingTable || s.hasUnknownEnds() {
 		return Cut{} // some committed data is missing here
 	}
 	atGivenIndex := at > 0
@@ -76,21 +76,21 @@ func (r *replication) pinCut(at replica.Index) Cut {
 			at = r.firstInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
 		}
 	}
-	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.pinnedFrom < r.historyStart || now >= r.pinnedUntil) {
+	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.historyPinnedFrom < r.historyStart || now >= r.historyPinnedUntil) {
 		// There is no cut yet. Keep the newest round, which becomes one once it is written back.
-		r.pinnedFrom, r.pinnedUntil = r.historyStart+replica.Index(n)-1, now+historyPinDuration
+		r.historyPinnedFrom, r.historyPinnedUntil = r.historyStart+replica.Index(n)-1, now+historyPinDuration
 	}
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.firstInMemory() || r.log.Last().Index < r.topicDropRound {
 		return Cut{}
 	}
-	r.pinnedFrom, r.pinnedUntil = at+1, s.cfg.Now()+historyPinDuration
+	r.historyPinnedFrom, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
 	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.bytesUpTo(at), Commit: r.log.Commit()}
-	for _, parts := range s.topics {
+	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
-			if p != nil && p.committed > 0 {
-				c.Partitions = append(c.Partitions, positionOf(p.stream, p.committed+1))
+			if p != nil && p.lastCommittedSeq > 0 {
+				c.Partitions = append(c.Partitions, positionOf(p.stream, p.lastCommittedSeq+1))
 				if p.quarantineText != "" {
 					c.Damaged = append(c.Damaged, p.stream)
 				}
@@ -103,7 +103,7 @@ func (r *replication) pinCut(at replica.Index) Cut {
 			return Cut{}
 		}
 	}
-	c.Windows, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.recycler.saved.Incarnations
+	c.Windows, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.topicRecycler.savedTopicIDs.Incarnations
 	return c
 }
 

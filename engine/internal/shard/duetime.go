@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// dueTimes turns requested due times into the timestamps and delays of one partition's records, so that messages for
-// the same time become due in sequence order.
-type dueTimes struct {
+// dueTimeAssigner turns requested due times into the timestamps and delays of one partition's records, so that messages
+// for the same time become due in sequence order.
+type dueTimeAssigner struct {
 	// requestedMs is the last due time that a publish asked for, and assignedMs the due time that its record got.
 	requestedMs, assignedMs uint64
 }
@@ -17,7 +17,7 @@ type dueTimes struct {
 //
 // A record stores a long delay rounded up, so its timestamp is moved back by the excess. If an earlier record prevents
 // that, the message is due a little later, and so are those that follow for the same time.
-func (d *dueTimes) timestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
+func (d *dueTimeAssigner) timestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
 	dueMs uint64) (timestampMs uint64, delay uint32) {
 	nowMs = max(nowMs, lastMs)
 	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {

@@ -12,7 +12,7 @@ func TestDueTimes_MessagesForOneTimeStayInOrder(t *testing.T) {
 	const began = 1_700_000_000_000
 	for _, ahead := range []uint64{10_000, 1<<20 + 3000, 86_400_000, protocol.MaxDelayMs} {
 		for _, alone := range []bool{true, false} {
-			var d dueTimes
+			var d dueTimeAssigner
 			rng, now, last, previous := rand.New(rand.NewPCG(ahead, 0)), uint64(began), uint64(0), uint64(0)
 			for i := range 300 {
 				now += rng.Uint64N(40)
@@ -31,7 +31,7 @@ func TestDueTimes_MessagesForOneTimeStayInOrder(t *testing.T) {
 }
 
 func TestDueTimes_APublisherWithAWrongClockGetsItsDelay(t *testing.T) {
-	var d dueTimes
+	var d dueTimeAssigner
 	const now = 1_700_000_000_000
 	for _, dueMs := range []uint64{0, 60_000, now + 3_600_000, 1<<64 - 1} {
 		if ms, delay := d.timestampAndDelay(now, 0, 60_000, dueMs); ms != now || delay != 60_000 {

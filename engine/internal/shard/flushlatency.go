@@ -13,10 +13,10 @@ import (
 // flushLatency estimates the median time that rounds take to reach one node's disk. Each sample moves it up or down by
 // a fraction, so a single stall has little effect. One goroutine adds, and any may read.
 type flushLatency struct {
-	estimate       int64 // nanoseconds
-	samples        int
-	usableEstimate atomic.Int64 // the estimate, once there are minLatencySamples
-	recent         recentSamples
+	estimateNs       int64 // nanoseconds
+	sampleCount      int
+	usableEstimateNs atomic.Int64 // the estimate, once there are minLatencySamples
+	recent           recentSamples
 }
 
 const (
@@ -39,20 +39,20 @@ func (r *recentSamples) get() (newest, fastest, median time.Duration) {
 
 func (p *flushLatency) add(d time.Duration) {
 	p.recent.add(d)
-	sample, step := max(int64(d), 1), max(p.estimate/latencyStepDivisor, 1)
+	sample, step := max(int64(d), 1), max(p.estimateNs/latencyStepDivisor, 1)
 	switch {
 	// Start from a median. An estimate that began at an outlier would still be far off after minLatencySamples.
-	case p.samples < len(p.recent):
+	case p.sampleCount < len(p.recent):
 		_, _, median := p.recent.get()
-		p.estimate = int64(median)
-	case sample > p.estimate:
-		p.estimate = min(p.estimate+step, sample)
-	case sample < p.estimate:
-		p.estimate = max(p.estimate-step, sample)
+		p.estimateNs = int64(median)
+	case sample > p.estimateNs:
+		p.estimateNs = min(p.estimateNs+step, sample)
+	case sample < p.estimateNs:
+		p.estimateNs = max(p.estimateNs-step, sample)
 	}
-	p.samples++
-	if p.samples >= minLatencySamples {
-		p.usableEstimate.Store(p.estimate)
+	p.sampleCount++
+	if p.sampleCount >= minLatencySamples {
+		p.usableEstimateNs.Store(p.estimateNs)
 	}
 }
 
@@ -63,7 +63,7 @@ func (p *flushLatency) recentSamplesSlow() bool {
 }
 
 // get returns the estimate, or 0 if there is none yet.
-func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimate.Load()) }
+func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
 
 // catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
 // latency says nothing about its disk. The tracker measures passes. Each pass lasts until the follower has the round
@@ -98,12 +98,12 @@ func (r *replication) replicaStats() []port.ReplicaStats {
 	defer r.progress.mu.Unlock()
 	paces := currentFlushLatencies(r.flushLatencies)
 	list := []port.ReplicaStats{{Node: r.self, Pace: paces[0]}}
-	if !r.progress.log.Leading {
+	if !r.progress.logProgress.Leading {
 		return list
 	}
 	for i, id := range r.peerIDs {
 		st := port.ReplicaStats{Node: id, Pace: paces[i+1]}
-		for _, p := range r.progress.log.Peers {
+		for _, p := range r.progress.logProgress.Peers {
 			if p.Node == id {
 				st.LagBytes = p.LagBytes
 			}
@@ -143,7 +143,7 @@ func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch
 
 // sealedAt returns when the round at an index was sealed, or 0 if it is no longer in memory.
 func (r *replication) sealedAt(i replica.Index) time.Duration {
-	if f := &r.s.inFlight; f.Len() > 0 {
+	if f := &r.s.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.sealedAt
 		}

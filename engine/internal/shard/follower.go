@@ -95,7 +95,7 @@ func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 				logevent.RoundMismatched.Attr(), "peer", r.nameOf(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
-		if r.maybeHoldForSpace(pf) || s.recycler.adoptBeforeRound(a.Prev) {
+		if r.maybeHoldForSpace(pf) || s.topicRecycler.mustAdoptTableFirst(a.Prev) {
 			s.journal.Discard()
 			return false
 		}
@@ -146,7 +146,7 @@ func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 
 // truncateFrom discards the uncommitted rounds from an index on, because another leader has replaced them.
 func (r *replication) truncateFrom(from replica.Index) {
-	f := &r.s.inFlight
+	f := &r.s.inFlightRounds
 	if f.Len() > 0 && f.Back().repl.point.Index >= from {
 		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from,
 			"last", f.Back().repl.point)
@@ -192,7 +192,7 @@ func (s *Shard) applyPeerRound(r *wal.Round) {
 			s.metaSeq = max(s.metaSeq, e.Last())
 		case wal.Messages:
 			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
-			p.last = max(p.last, e.Last())
+			p.lastAppendedSeq = max(p.lastAppendedSeq, e.Last())
 			for records := wal.Records(r.Data(e)); records.Next(&rec); {
 				if !mutant.Is("windows-forgotten") {
 					s.dedup.Replay(e.Stream, &rec)

@@ -12,7 +12,7 @@ type FuturePartition struct {
 func (s *Shard) FindFuture(limitMs uint64, found func([]FuturePartition)) {
 	s.post(func() {
 		var list []FuturePartition
-		for _, partitions := range s.topics {
+		for _, partitions := range s.partitionsByTopic {
 			for _, p := range partitions {
 				if p != nil && p.lastTimestampMs > limitMs {
 					list = append(list, FuturePartition{p.stream.Topic, p.stream.Partition, p.lastTimestampMs})

@@ -10,15 +10,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// txnGates maps each Kafka producer with an open transaction in a partition to its epoch. Such an entry is a gate: only
-// while it is open may the producer append transactional batches. The map is nil if it is empty. Gates change when a
-// write is appended, not when it commits. That is safe because a batch commits only after the write that opened its
-// gate.
-type txnGates map[uint64]uint16
+// txnProducerEpochs maps each Kafka producer with an open transaction in a partition to its epoch. Such an entry is a
+// gate: only while it is open may the producer append transactional batches. The map is nil if it is empty. Gates
+// change when a write is appended, not when it commits. That is safe because a batch commits only after the write that
+// opened its gate.
+type txnProducerEpochs map[uint64]uint16
 
 // check returns why the gates refuse a publish, or 0. A producer with an open transaction may not publish outside it,
 // because an abort would hide that message too.
-func (g txnGates) check(r *pubRequest) (protocol.ErrorCode, string) {
+func (g txnProducerEpochs) check(r *pubRequest) (protocol.ErrorCode, string) {
 	epoch, open := g[r.producerID]
 	switch transactional := r.appendReq != nil && r.appendReq.Transactional; {
 	case mutant.Is("kafka-tx-no-gate"):
@@ -33,9 +33,9 @@ func (g txnGates) check(r *pubRequest) (protocol.ErrorCode, string) {
 	return 0, ""
 }
 
-// enforceGate reports whether the partition's gates admit a publish, and sends the refusal if they do not.
-func (s *Shard) enforceGate(p *partition, r *pubRequest) bool {
-	code, text := p.gates.check(r)
+// admitTxnPublish reports whether the partition's gates admit a publish, and sends the refusal if they do not.
+func (s *Shard) admitTxnPublish(p *partition, r *pubRequest) bool {
+	code, text := p.openTxnProducers.check(r)
 	if code != 0 {
 		s.refuse(r, code, text)
 	}
@@ -44,7 +44,7 @@ func (s *Shard) enforceGate(p *partition, r *pubRequest) bool {
 
 // partitionOfGate returns the partition of a gate, or nil if its topic was deleted.
 func (s *Shard) partitionOfGate(g *port.Gate) *partition {
-	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.recycler.incarnationOf(g.Topic) {
+	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.topicRecycler.incarnationOf(g.Topic) {
 		return nil
 	}
 	return s.partitionOf(g.Topic, g.Partition)
@@ -61,27 +61,27 @@ func (s *Shard) fillPartitionEnds(w *port.Write) {
 			continue
 		case p == nil:
 		case st.Opens:
-			seq = p.last + 1
+			seq = p.lastAppendedSeq + 1
 		case p.endUnknown:
 			seq = port.UnknownEnd
 		default:
-			seq = p.last
+			seq = p.lastAppendedSeq
 		}
 		binary.BigEndian.PutUint64(w.Changes.Bytes()[st.At:], uint64(seq))
 	}
 }
 
-func (s *Shard) setGate(g *port.Gate, open bool) {
+func (s *Shard) setTxnGate(g *port.Gate, open bool) {
 	switch p := s.partitionOfGate(g); {
 	case p == nil:
 	case !open:
-		if delete(p.gates, g.Producer); len(p.gates) == 0 {
-			p.gates = nil
+		if delete(p.openTxnProducers, g.Producer); len(p.openTxnProducers) == 0 {
+			p.openTxnProducers = nil
 		}
-	case p.gates == nil:
-		p.gates = txnGates{g.Producer: g.Epoch}
+	case p.openTxnProducers == nil:
+		p.openTxnProducers = txnProducerEpochs{g.Producer: g.Epoch}
 	default:
-		p.gates[g.Producer] = g.Epoch
+		p.openTxnProducers[g.Producer] = g.Epoch
 	}
 }
 
@@ -90,37 +90,37 @@ func (j *journalPort) OpenGates(journal int, list []port.Gate) {
 	s := j.set[journal]
 	s.post(func() {
 		for i := range list {
-			s.setGate(&list[i], true)
+			s.setTxnGate(&list[i], true)
 		}
 	})
 }
 
-// heldAppends delays the outcome of transactional appends until the delivery loop has been given their rounds.
+// heldTxnAppends delays the outcome of transactional appends until the delivery loop has been given their rounds.
 //
 // A leader responds as soon as a majority has a round, which may be before its own flush. The producer could then
 // commit through journal 0, and a backup's cut would hold the decision without the batches.
-type heldAppends struct{ container.Deque[heldAppend] }
+type heldTxnAppends struct{ container.Deque[heldTxnAppend] }
 
-type heldAppend struct {
+type heldTxnAppend struct {
 	pendingResponse
 	round wal.RoundNumber
 }
 
 // maybeHold queues the outcome of a successful append if it must not be reported yet, and reports whether it did.
-func (h *heldAppends) maybeHold(s *Shard, a *pendingResponse) bool {
+func (h *heldTxnAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 	if !a.appendReq.Transactional || s.id == 0 || s.repl == nil {
 		return false
 	}
 	n := s.repl.respondedRoundCount()
 	if n > 0 {
-		h.Push(heldAppend{*a, s.inFlight.At(n - 1).number})
+		h.Push(heldTxnAppend{*a, s.inFlightRounds.At(n - 1).number})
 	}
 	return n > 0
 }
 
 // releaseReady reports the outcomes whose rounds have been handed over. It reports all of them once this node has
 // failed or stopped leading, because it then takes no backup cut and accepts no transaction commit.
-func (h *heldAppends) releaseReady(s *Shard) {
+func (h *heldTxnAppends) releaseReady(s *Shard) {
 	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()
 		finishAppend(a.appendReq, a.part, uint64(a.seq))

@@ -18,8 +18,8 @@ func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
 	} {
 		s := bareShard(new(time.Duration))
 		s.id, s.repl, s.lastHandedOverRound = 1, &replication{s: s, leading: true}, 6
-		s.inFlight.Push(pendingRound{number: 7, repl: replicaRound{responded: true}})
-		s.inFlight.Push(pendingRound{number: 8})
+		s.inFlightRounds.Push(pendingRound{number: 7, repl: replicaRound{responded: true}})
+		s.inFlightRounds.Push(pendingRound{number: 8})
 		var plain, transactional appendCounter
 		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &plain}, part: s.partitionOf(1, 0)})
 		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &transactional, Transactional: true}, part: s.partitionOf(1, 0)})

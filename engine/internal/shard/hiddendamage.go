@@ -9,8 +9,8 @@ import (
 )
 
 // hiddenTopicDamage keeps the quarantined partitions of the hidden topics, which hold compacted and delayed messages,
-// in use while no other node can repair them. Every topic of the shard depends on them. Except for suspectBefore, it
-// belongs to the store's goroutine.
+// in use while no other node can repair them. Every topic of the shard depends on them. Except for
+// suspectSequenceBound, it belongs to the store's goroutine.
 type hiddenTopicDamage struct {
 	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
 	quarantined          []wal.StreamID
@@ -37,7 +37,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 			return known
 		}
 		before, quarantined := store.Contain(id)
-		if before != d.suspectBefore(id.Topic) {
+		if before != d.suspectSequenceBound(id.Topic) {
 			d.suspectBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
@@ -48,7 +48,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 	})
 }
 
-func (d *hiddenTopicDamage) suspectBefore(topic uint16) wal.Sequence {
+func (d *hiddenTopicDamage) suspectSequenceBound(topic uint16) wal.Sequence {
 	stored, _ := d.suspectBoundsByTopic.Load(topic)
 	before, _ := stored.(wal.Sequence)
 	return before
@@ -56,5 +56,5 @@ func (d *hiddenTopicDamage) suspectBefore(topic uint16) wal.Sequence {
 
 // SuspectBefore implements port.Disks.
 func (j *journalPort) SuspectBefore(journal int, topic uint16) wal.Sequence {
-	return j.set[journal].store.hiddenDamage.suspectBefore(topic)
+	return j.set[journal].store.hiddenDamage.suspectSequenceBound(topic)
 }

@@ -20,7 +20,7 @@ func (r *replication) roundAt(i replica.Index) *wal.Round {
 	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
 		return r.history.At(int(i - r.historyStart)).round
 	}
-	if f := &r.s.inFlight; f.Len() > 0 {
+	if f := &r.s.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.round
 		}
@@ -33,8 +33,8 @@ func (r *replication) firstInMemory() replica.Index {
 	switch {
 	case r.history.Len() > 0:
 		return r.historyStart
-	case r.s.inFlight.Len() > 0:
-		return r.s.inFlight.Front().repl.point.Index
+	case r.s.inFlightRounds.Len() > 0:
+		return r.s.inFlightRounds.Front().repl.point.Index
 	}
 	return r.log.Last().Index + 1
 }
@@ -72,13 +72,13 @@ func (r *replication) addToHistory(i replica.Index, round historyRound) {
 	}
 	r.history.Push(round)
 	r.historyBytes += int64(round.round.Bytes())
-	for r.historyBytes > r.maxHistoryBytes && r.history.Len() > 1 && !r.oldestIsPinned() {
-		r.evictOldest()
+	for r.historyBytes > r.maxHistoryBytes && r.history.Len() > 1 && !r.oldestRoundIsPinned() {
+		r.evictOldestRound()
 	}
 }
 
-// evictOldest releases the oldest round of the history.
-func (r *replication) evictOldest() {
+// evictOldestRound releases the oldest round of the history.
+func (r *replication) evictOldestRound() {
 	old := r.history.Front().round
 	r.history.Pop()
 	r.historyBytes -= int64(old.Bytes())
@@ -92,20 +92,20 @@ func (r *replication) freeMemory() {
 	written := wal.RoundNumber(r.s.store.lastWrittenRound.Load())
 	targetBytes := r.historyBytes - r.maxHistoryBytes/8
 	for r.history.Len() > 1 && r.historyBytes > targetBytes && r.history.Front().round.Number <= written {
-		r.evictOldest()
+		r.evictOldestRound()
 	}
 }
 
-// oldestIsPinned reports whether a follower that is catching up needs the oldest round of the history.
-func (r *replication) oldestIsPinned() bool {
-	return r.historyStart >= r.pinnedFrom && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
-		r.s.cfg.Now() < r.pinnedUntil
+// oldestRoundIsPinned reports whether a follower that is catching up needs the oldest round of the history.
+func (r *replication) oldestRoundIsPinned() bool {
+	return r.historyStart >= r.historyPinnedFrom && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
+		r.s.cfg.Now() < r.historyPinnedUntil
 }
 
 // bytesUpTo returns sealedBytes as of the round at an index. For a round that is no longer in memory, it returns the
 // value just before the history.
 func (r *replication) bytesUpTo(i replica.Index) int64 {
-	if f := &r.s.inFlight; f.Len() > 0 {
+	if f := &r.s.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.cumulativeBytes
 		}

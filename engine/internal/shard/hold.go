@@ -20,27 +20,27 @@ const (
 // its own and its ACK's. So while publishes are frequent, a round with only deferrable ledger records stays open until
 // the next publish joins it.
 type roundHold struct {
-	// lastPublish is when publishes were last appended. averageGap is the moving average of the time between such
-	// turns.
-	lastPublish, averageGap time.Duration
+	// lastPublishAt is when publishes were last appended. averagePublishGap is the moving average of the time between
+	// such turns.
+	lastPublishAt, averagePublishGap time.Duration
 	// deferrableRecords counts the records of the gathering round that may wait.
 	deferrableRecords int
-	// active is set while the gathering round is held open. lastHadDeferrable is set if the previous round had
+	// active is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
 	// deferrable records.
-	active, lastHadDeferrable bool
+	active, prevRoundHadDeferrable bool
 }
 
-func newRoundHold() roundHold { return roundHold{averageGap: maxSampledPublishGap} }
+func newRoundHold() roundHold { return roundHold{averagePublishGap: maxSampledPublishGap} }
 
 // notePublish notes that publishes were appended at now.
 func (h *roundHold) notePublish(now time.Duration) {
-	h.averageGap += (min(now-h.lastPublish, maxSampledPublishGap) - h.averageGap) / 8
-	h.lastPublish = now
+	h.averagePublishGap += (min(now-h.lastPublishAt, maxSampledPublishGap) - h.averagePublishGap) / 8
+	h.lastPublishAt = now
 }
 
 // expectsPublish reports whether another publish is likely soon.
 func (h *roundHold) expectsPublish(now time.Duration) bool {
-	return h.averageGap < frequentPublishGap && now < h.lastPublish+maxRoundHold
+	return h.averagePublishGap < frequentPublishGap && now < h.lastPublishAt+maxRoundHold
 }
 
 // release stops the gathering round from waiting.
@@ -48,15 +48,15 @@ func (h *roundHold) release() { h.deferrableRecords, h.active = 0, false }
 
 // onSealed resets the state for the next round.
 func (h *roundHold) onSealed() {
-	h.lastHadDeferrable = h.deferrableRecords > 0
+	h.prevRoundHadDeferrable = h.deferrableRecords > 0
 	h.release()
 }
 
 // deadline returns when the shard must look at the gathering round again, or wal.Never. It anticipates the next hold if
 // one is likely, so that an inline turn can begin it without waking the shard's goroutine to set a timer.
 func (h *roundHold) deadline(now time.Duration) time.Duration {
-	if h.active || (h.lastHadDeferrable && h.expectsPublish(now)) {
-		return h.lastPublish + maxRoundHold
+	if h.active || (h.prevRoundHadDeferrable && h.expectsPublish(now)) {
+		return h.lastPublishAt + maxRoundHold
 	}
 	return wal.Never
 }

@@ -26,11 +26,11 @@ const (
 	// work is left to the loops' own goroutines.
 	maxInlineTurns  = 4
 	maxInlinePasses = 3
-	// If inline writes average more than slowInlineWrite, inline execution pauses for inlinePause. One write counts for
-	// at most maxInlineWriteSample.
-	slowInlineWrite      = time.Millisecond
-	maxInlineWriteSample = 4 * time.Millisecond
-	inlinePause          = 200 * time.Millisecond
+	// If inline writes average more than slowInlineWriteThreshold, inline execution pauses for slowWriteInlinePause.
+	// One write counts for at most maxInlineWriteSample.
+	slowInlineWriteThreshold = time.Millisecond
+	maxInlineWriteSample     = 4 * time.Millisecond
+	slowWriteInlinePause     = 200 * time.Millisecond
 )
 
 // executor is a Device that can run an operation on any thread, see ring.Ring.Execute.
@@ -45,38 +45,40 @@ type inlineDisk struct {
 	ops      []*ring.Op
 	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
 	shardAsleep bool
-	// journalStepAt is when that goroutine must next call Journal.Step. wroteSinceStep is set if an inline turn has
-	// written since the last such call.
-	journalStepAt  time.Duration
-	wroteSinceStep bool
-	alarm          alarm
-	// averageWrite is the recent duration of inline writes. No turn runs inline before pausedUntil.
-	averageWrite, pausedUntil time.Duration
-	backlog                   socketBacklog
+	// journalStepAt is when that goroutine must next call Journal.Step. wroteSinceJournalStep is set if an inline turn
+	// has written since the last such call.
+	journalStepAt         time.Duration
+	wroteSinceJournalStep bool
+	alarm                 alarm
+	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
+	averageWriteTime, pausedUntil time.Duration
+	backlog                       socketBacklog
 	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
 	mustWakeCoordinator bool
-	// active is set while an inline turn runs; its thread checks the inbox again afterwards. It changes under turnMu.
-	active atomic.Bool
+	// turnRunning is set while an inline turn runs; its thread checks the inbox again afterwards. It changes under
+	// turnMu.
+	turnRunning atomic.Bool
 }
 
 // alarm is a sleeping goroutine's deadline, which other threads move without a lock. Moving it later costs no wake-up:
 // the sleeper finds out when its timer expires, and sleeps on.
 type alarm struct {
-	due         atomic.Int64
+	deadlineNs  atomic.Int64
 	nextCheckAt atomic.Int64 // when the sleeper looks at due next, at the latest
 }
 
-// move sets the deadline, and reports whether the sleeper must be woken to meet it.
-func (a *alarm) move(due time.Duration) (wake bool) {
-	a.due.Store(int64(due))
+// setDeadline sets the deadline, and reports whether the sleeper must be woken to meet it.
+func (a *alarm) setDeadline(due time.Duration) (wake bool) {
+	a.deadlineNs.Store(int64(due))
 	return int64(due) < a.nextCheckAt.Load()
 }
 
-// arm returns when the sleeper must wake. It reads due again in case a concurrent move saw the previous timer.
+// arm returns when the sleeper must wake. It reads deadlineNs again in case a concurrent setDeadline saw the previous
+// timer.
 func (a *alarm) arm() time.Duration {
-	due := a.due.Load()
+	due := a.deadlineNs.Load()
 	a.nextCheckAt.Store(due)
-	return time.Duration(min(due, a.due.Load()))
+	return time.Duration(min(due, a.deadlineNs.Load()))
 }
 
 func (d *inlineDisk) Submit(op *ring.Op) { d.ops = append(d.ops, op) }
@@ -93,7 +95,7 @@ func (d *inlineDisk) Poll() (n int) {
 // wait sleeps until a completion, a wake-up or next. Unless the shard waits for the disk, other threads may run its
 // turns meanwhile.
 func (s *Shard) wait(next time.Duration) error {
-	due := min(next, s.hold.deadline(s.cfg.Now()))
+	due := min(next, s.gatheringHold.deadline(s.cfg.Now()))
 	timeout := s.sleepTimeout(due)
 	allowInline := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
 		(s.repl == nil || s.repl.inSteadyState())
@@ -102,8 +104,8 @@ func (s *Shard) wait(next time.Duration) error {
 		return err
 	}
 	l := &s.inline
-	l.shardAsleep, l.journalStepAt, l.wroteSinceStep = true, next, false
-	l.alarm.move(due)
+	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
+	l.alarm.setDeadline(due)
 	s.turnMu.Unlock()
 	err := s.sleep()
 	s.turnMu.Lock()
@@ -139,7 +141,7 @@ func (s *Shard) runInline() (urgent bool) {
 			return urgent
 		}
 		if !s.turnMu.TryLock() {
-			if !s.inline.active.Load() {
+			if !s.inline.turnRunning.Load() {
 				s.inbox.Nudge()
 			}
 			return urgent
@@ -165,8 +167,8 @@ func (s *Shard) inlineTurn() (wake bool) {
 	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.active.Load() {
 		return true
 	}
-	l.active.Store(true)
-	defer l.active.Store(false)
+	l.turnRunning.Store(true)
+	defer l.turnRunning.Store(false)
 	s.drainInbox()
 	s.fillRound()
 	if !s.mayWriteInline() {
@@ -183,22 +185,22 @@ func (s *Shard) inlineTurn() (wake bool) {
 		l.recordWrite(now, now-began)
 		l.scheduleJournalStep(now, s.journal.Growing())
 	}
-	next := min(l.journalStepAt, s.hold.deadline(now))
+	next := min(l.journalStepAt, s.gatheringHold.deadline(now))
 	if s.repl != nil {
-		next = min(next, s.repl.afterPoll(now))
+		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
 	s.flushClients()
-	if s.wakeAt != 0 && now >= s.wakeAt {
+	if s.wakeCoordAndStoreAt != 0 && now >= s.wakeCoordAndStoreAt {
 		s.wakeCoordAndStore()
 	}
-	if s.wakeAt != 0 {
-		next = min(next, s.wakeAt)
+	if s.wakeCoordAndStoreAt != 0 {
+		next = min(next, s.wakeCoordAndStoreAt)
 	}
 	if wrote {
-		waited := s.cfg.contention.add(s.id, began, s.cfg.Now(), true)
+		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
 		l.backlog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
-	return l.alarm.move(next) || (!s.idle() && !s.hold.active) || s.mustPoll()
+	return l.alarm.setDeadline(next) || (!s.idle() && !s.gatheringHold.active) || s.mustPoll()
 }
 
 // mayWriteInline reports whether an inline turn may write what it has taken in, if anything.
@@ -210,26 +212,26 @@ func (s *Shard) mayWriteInline() bool {
 	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
 		return true // there is nothing to write, as after a follower's acknowledgement
 	}
-	return !s.cfg.contention.high.Load() && !s.inline.backlog.active()
+	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inline.backlog.active()
 }
 
 // scheduleJournalStep is called after an inline write, after which the shard's goroutine must step the journal within
 // maxWakeDelay. The first write may postpone a step that was due earlier, because the journal is no longer idle and
 // need not write its idle mark yet. A growing journal keeps the earlier step.
 func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
-	if l.wroteSinceStep || growing {
+	if l.wroteSinceJournalStep || growing {
 		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
 	} else {
 		l.journalStepAt = now + maxWakeDelay
 	}
-	l.wroteSinceStep = true
+	l.wroteSinceJournalStep = true
 }
 
 // recordWrite adds a write's duration to the average.
 func (l *inlineDisk) recordWrite(now, took time.Duration) {
-	l.averageWrite += (min(took, maxInlineWriteSample) - l.averageWrite) / 8
-	if l.averageWrite > slowInlineWrite {
-		l.averageWrite, l.pausedUntil = 0, now+inlinePause
+	l.averageWriteTime += (min(took, maxInlineWriteSample) - l.averageWriteTime) / 8
+	if l.averageWriteTime > slowInlineWriteThreshold {
+		l.averageWriteTime, l.pausedUntil = 0, now+slowWriteInlinePause
 	}
 }
 
@@ -248,8 +250,8 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	began, before := cfg.Now(), set.committedRounds()
 	set.runInline(control)
 	// Only writes lower the contention, so it is out of date once they have stopped.
-	writing := began-time.Duration(cfg.contention.lastEnded.Load()) < 2*interval+slowFlushThreshold
-	if set.committedRounds() == before && !(writing && cfg.contention.high.Load()) {
+	writing := began-time.Duration(cfg.contention.lastWriteEndedNs.Load()) < 2*interval+slowFlushThreshold
+	if set.committedRounds() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
@@ -295,7 +297,7 @@ func (set Set) committedRounds() (n uint64) {
 // inline, and the caller must call Set.RunInline soon.
 func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
 	// Under contention, the shard's thread writes anyway. Only a follower's acknowledgement needs no write.
-	wake := s.cfg.contention.high.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
+	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
 	if small && s.canInline() && !wake {
 		return s.inbox.Offer(m)
 	}

@@ -24,17 +24,17 @@ func TestLend_OneSlowWriteDoesNotPauseInlineTurns(t *testing.T) {
 
 func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
 	var a alarm
-	a.move(10)
+	a.setDeadline(10)
 	if got := a.arm(); got != 10 {
 		t.Fatalf("armed for %d, want 10", got)
 	}
-	if a.move(30) || a.move(20) {
+	if a.setDeadline(30) || a.setDeadline(20) {
 		t.Error("a deadline after the timer wakes the sleeper")
 	}
 	if got := a.arm(); got != 20 {
 		t.Errorf("rearmed for %d, want 20", got)
 	}
-	if !a.move(15) {
+	if !a.setDeadline(15) {
 		t.Error("a deadline before the timer does not wake the sleeper")
 	}
 }

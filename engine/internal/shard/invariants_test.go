@@ -33,7 +33,7 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 	for name, breakIt := range map[string]func(*Shard){
 		"shard.responses_match_round": func(s *Shard) {
 			s.repl = nil
-			s.inFlight.Push(pendingRound{number: 7})
+			s.inFlightRounds.Push(pendingRound{number: 7})
 			s.onRoundFlushed(&wal.Round{Number: 8}, nil)
 		},
 		"shard.sequences_contiguous": func(s *Shard) {
@@ -41,11 +41,11 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			s.markCommitted(&wal.Round{Entries: []wal.Entry{{Stream: partitionStream(1, 0), First: 2, Count: 1}}})
 		},
 		"shard.sequence_never_reused": func(s *Shard) {
-			s.partitionOf(1, 0).committed = 1
-			s.publish(&pubBatch{}, &pubRequest{topic: 1, count: 1}, nil)
+			s.partitionOf(1, 0).lastCommittedSeq = 1
+			s.publish(&pubBatch{}, &pubRequest{topic: 1, messageCount: 1}, nil)
 		},
 		"shard.ok_after_commit": func(s *Shard) {
-			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, count: 1}
+			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, messageCount: 1}
 			s.respondCommitted(&pendingRound{responses: []pendingResponse{a}})
 		},
 		"shard.local_ok_after_flush": func(s *Shard) {
@@ -57,7 +57,7 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 		"shard.handover_in_order": func(s *Shard) {
 			s.repl.historyStart = 3
 			s.repl.history.Push(historyRound{})
-			s.inFlight.Push(committedRound(5))
+			s.inFlightRounds.Push(committedRound(5))
 			s.repl.advanceCommit()
 		},
 		"shard.commit_never_decreases": func(s *Shard) {
@@ -66,12 +66,12 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			s.repl.advanceCommit()
 		},
 		"shard.rounds_contiguous": func(s *Shard) {
-			s.inFlight.Push(committedRound(5))
+			s.inFlightRounds.Push(committedRound(5))
 			s.repl.submitRound(replica.Point{Epoch: 2, Index: 7}, 1, nil)
 		},
 		"shard.committed_never_discarded": func(s *Shard) {
 			s.repl.logger = s.log
-			s.inFlight.Push(committedRound(5))
+			s.inFlightRounds.Push(committedRound(5))
 			s.repl.truncateFrom(5)
 		},
 	} {
@@ -87,11 +87,11 @@ func TestInvariants_AllowOKsBeyondTheCommittedSequence(t *testing.T) {
 	for name, cause := range map[string]func(*Shard, *pendingResponse){
 		"a lost original":   func(_ *Shard, a *pendingResponse) { a.flags = protocol.ResultFlagDeduplicated },
 		"a deleted topic":   func(s *Shard, _ *pendingResponse) { s.deletedTopics.add(1) },
-		"a reused topic id": func(s *Shard, _ *pendingResponse) { s.topics[1] = nil },
+		"a reused topic id": func(s *Shard, _ *pendingResponse) { s.partitionsByTopic[1] = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := followerShard(t)
-			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, count: 1}
+			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, messageCount: 1}
 			invarianttest.Want(t, "shard.ok_after_commit", func() { s.assertCommitted(&a) })
 			cause(s, &a)
 			s.assertCommitted(&a)

@@ -37,14 +37,14 @@ func (l *commitLatency) get() time.Duration { return time.Duration(l.ns.Load()) 
 
 // followerState is what a leading shard remembers of a follower.
 type followerState struct {
-	// unacked is set while the follower has not acknowledged all that it was sent. waitingSince is when that began,
-	// when acked last advanced, or when the rounds were last resent.
-	unacked      bool
-	waitingSince time.Duration
-	acked        replica.Index
-	// behind is set if it needs rounds that are no longer in memory. behindNotifiedAt is when it was last notified of
-	// that.
-	behind           bool
+	// hasUnackedRounds is set while the follower has not acknowledged all that it was sent. awaitingAckSince is when
+	// that began, when ackedIndex last advanced, or when the rounds were last resent.
+	hasUnackedRounds bool
+	awaitingAckSince time.Duration
+	ackedIndex       replica.Index
+	// needsCatchup is set if it needs rounds that are no longer in memory. behindNotifiedAt is when it was last
+	// notified of that.
+	needsCatchup     bool
 	behindNotifiedAt time.Duration
 	// lastSampledIndex is the newest round that was sampled for its flush latency. No round is sampled while it catches
 	// up.
@@ -55,12 +55,12 @@ type followerState struct {
 // stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
 // producer windows back to what is committed. The engine is then reopened, unless its disk has failed.
 func (r *replication) stepDown(f *port.Refusal) {
-	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onOpened, r.onProbed = false, false, false, nil, nil
+	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbed = false, false, false, nil, nil
 	r.notLeaderRefusal = f
 	r.s.journal.SetSlow(false)
 	r.s.refuseUncommitted(f)
 	r.s.journal.Discard()
-	r.s.hold.release()
+	r.s.gatheringHold.release()
 	r.s.rollBackDedup()
 }
 
@@ -77,17 +77,17 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 			"log", r.s.id, "last", last, "committed", commit)
 	}
 	r.epoch, r.leader, r.leading, r.needsOpeningRound = epoch, 0, true, true
-	r.onOpened = func() { opened(r.log.End()) }
+	r.onEpochOpened = func() { opened(r.log.End()) }
 	r.s.epoch = wal.Epoch(epoch)
 	// Rounds from earlier epochs commit with the opening round, so new messages must continue after their sequences.
-	for i := range r.s.inFlight.Len() {
+	for i := range r.s.inFlightRounds.Len() {
 		if mutant.Is("sequence-reused") {
 			break
 		}
-		r.s.applyPeerRound(r.s.inFlight.At(i).repl.round)
+		r.s.applyPeerRound(r.s.inFlightRounds.At(i).repl.round)
 	}
 	for i := range r.followers {
-		r.followers[i] = followerState{waitingSince: r.s.cfg.Now()}
+		r.followers[i] = followerState{awaitingAckSince: r.s.cfg.Now()}
 	}
 	return nil
 }
@@ -125,7 +125,7 @@ func (r *replication) maybeSealRound() {
 		r.onProbed(point.Index)
 	}
 	r.needsOpeningRound, r.needsProbeRound, r.onProbed = false, false, nil
-	s.hold.onSealed()
+	s.gatheringHold.onSealed()
 	r.submitRound(stamp.Point, stamp.Ticket, s.gatheringRound.responses)
 	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {
@@ -144,14 +144,14 @@ func (r *replication) maybeSealRound() {
 
 // throttled reports whether publishes must wait so that a follower can catch up.
 func (r *replication) throttled() bool {
-	return r.throttleRate > 0 && r.throttleBucket.Fill(r.s.cfg.Now(), r.throttleRate) <= 0
+	return r.throttleBytesPerSecond > 0 && r.throttleBucket.Fill(r.s.cfg.Now(), r.throttleBytesPerSecond) <= 0
 }
 
 // submitRound seals the stamped gathering round and tracks it as in flight.
 func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
 	s := r.s
 	// A shard that has failed may have skipped a round, because SealRound below returned nil.
-	if f := &s.inFlight; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
+	if f := &s.inFlightRounds; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
 		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
 	}
 	round := s.journal.SealRound()
@@ -162,10 +162,10 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	round.Retain()
 	r.writeTickets.Push(ticket)
 	r.sealedBytes += int64(round.Bytes())
-	s.inFlight.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
+	s.inFlightRounds.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
 		round: round, point: p, writeTicket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
 	}})
-	s.inFlight.Back().times = s.timer.onSealed(s.gatheringRound.times)
+	s.inFlightRounds.Back().times = s.timer.onSealed(s.gatheringRound.times)
 }
 
 // sendToFollowers sends each follower the rounds that it lacks, as far as the transport accepts them.
@@ -174,7 +174,7 @@ func (r *replication) sendToFollowers() {
 		for {
 			send, ok := r.log.Next(peer)
 			if !ok {
-				r.followers[i].behind = false
+				r.followers[i].needsCatchup = false
 				break
 			}
 			a := peerwire.Append{Log: uint16(r.s.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
@@ -191,7 +191,7 @@ func (r *replication) sendToFollowers() {
 				r.notifyBehind(i)
 				break
 			}
-			r.followers[i].behind = false
+			r.followers[i].needsCatchup = false
 			p, _ := round.Log()
 			a.Point = replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
 			if a.Point.Epoch < r.epoch && a.Point.Index > a.Commit {
@@ -210,38 +210,39 @@ func (r *replication) sendToFollowers() {
 // notifyBehind periodically tells a follower that it needs rounds that are no longer in memory.
 func (r *replication) notifyBehind(i int) {
 	h, now := &r.followers[i], r.s.cfg.Now()
-	if h.behind && now-h.behindNotifiedAt < resendAfter {
+	if h.needsCatchup && now-h.behindNotifiedAt < roundResendTimeout {
 		return
 	}
-	h.behind, h.behindNotifiedAt = true, now
+	h.needsCatchup, h.behindNotifiedAt = true, now
 	r.peers.Bulk(r.peerIDs[i], &peerwire.Behind{
 		Transfer: peerwire.Transfer{Log: uint16(r.s.id)}, Epoch: r.epoch, Base: r.pointBeforeMemory(),
 		Committed: r.commitPoint(),
 	}, nil, nil)
 }
 
-// resendUnacked repeats what a follower has not acknowledged for resendAfter, because the transport may have lost it.
+// resendUnacked repeats what a follower has not acknowledged for roundResendTimeout, because the transport may have
+// lost it.
 func (r *replication) resendUnacked(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for i, peer := range r.peerIDs {
 		h := &r.followers[i]
-		if h.behind {
-			next = min(next, h.behindNotifiedAt+resendAfter)
+		if h.needsCatchup {
+			next = min(next, h.behindNotifiedAt+roundResendTimeout)
 		}
 		acked, _ := r.log.PeerWindow(peer)
 		if !r.log.Unanswered(peer) {
-			h.unacked = false
+			h.hasUnackedRounds = false
 			continue
 		}
-		if !h.unacked || acked != h.acked {
-			h.unacked, h.acked, h.waitingSince = true, acked, now
+		if !h.hasUnackedRounds || acked != h.ackedIndex {
+			h.hasUnackedRounds, h.ackedIndex, h.awaitingAckSince = true, acked, now
 		}
-		if now-h.waitingSince >= resendAfter {
-			h.waitingSince = now
+		if now-h.awaitingAckSince >= roundResendTimeout {
+			h.awaitingAckSince = now
 			r.log.Resend(peer)
 			r.sendToFollowers()
 		}
-		next = min(next, h.waitingSince+resendAfter)
+		next = min(next, h.awaitingAckSince+roundResendTimeout)
 	}
 	return next
 }

@@ -18,7 +18,7 @@ func (s *Shard) Round(from replica.NodeID, a *peerwire.Append, payload peerwire.
 // Flushed queues a follower's acknowledgement.
 func (s *Shard) Flushed(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
 	pf := newFrame(frameFlushed, from, nil)
-	pf.flushed, pf.arrived = *f, s.cfg.Now()
+	pf.flushed, pf.arrivedAt = *f, s.cfg.Now()
 	return s.postFrame(pf, true)
 }
 

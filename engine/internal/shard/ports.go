@@ -16,8 +16,8 @@ func (set Set) Ports(
 
 // journalPort implements port.Log and its optional interfaces.
 type journalPort struct {
-	set   Set
-	place port.Placement
+	set              Set
+	shardOfPartition port.Placement
 }
 
 func (j *journalPort) ProposeMetadata(id uint64, value []byte) error {
@@ -33,12 +33,12 @@ func (j *journalPort) ProposeDeferrable(journal int, id uint64, value []byte) er
 }
 
 func (j *journalPort) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
-	s := j.set[j.place(topic, partition)]
+	s := j.set[j.shardOfPartition(topic, partition)]
 	return s.submitMessage(partitionStream(topic, partition), id, head, &wal.Record{Key: key, Value: value})
 }
 
 func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
-	return j.set[j.place(topic, partition)].submitMessage(partitionStream(topic, partition), id, nil, rec)
+	return j.set[j.shardOfPartition(topic, partition)].submitMessage(partitionStream(topic, partition), id, nil, rec)
 }
 
 func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
@@ -66,9 +66,9 @@ func (j *journalPort) FlushJournal(journal int) {
 
 // storePort implements port.Store and coord.Recycler.
 type storePort struct {
-	set    Set
-	place  port.Placement
-	onTrim func(wal.StreamID, uint64, wal.Sequence)
+	set              Set
+	shardOfPartition port.Placement
+	onTrim           func(wal.StreamID, uint64, wal.Sequence)
 }
 
 func (x *storePort) Read(journal int, req *wal.ReadRequest) { x.set[journal].Read(req) }
@@ -82,7 +82,7 @@ func (x *storePort) Expire(journal int, e *wal.Expiry) {
 }
 
 func (x *storePort) Trim(topic, partition uint16, first wal.Sequence) {
-	s, id := x.set[x.place(topic, partition)], partitionStream(topic, partition)
+	s, id := x.set[x.shardOfPartition(topic, partition)], partitionStream(topic, partition)
 	inc := s.coord.Incarnation(topic)
 	x.onTrim(id, inc, first)
 	s.store.post(func() { s.store.trim(id, inc, first) })
@@ -99,7 +99,7 @@ func (x *storePort) DropTopic(topic uint16) {
 func (x *storePort) DropIncarnation(journal int, topic uint16, inc uint64) {
 	s := x.set[journal]
 	s.post(func() {
-		if inc >= s.recycler.incarnationOf(topic) {
+		if inc >= s.topicRecycler.incarnationOf(topic) {
 			s.dropTopicState(topic)
 		}
 	})
@@ -108,7 +108,7 @@ func (x *storePort) DropIncarnation(journal int, topic uint16, inc uint64) {
 
 func (x *storePort) Announce(table incarnation.Table) {
 	for _, s := range x.set {
-		s.post(func() { s.recycler.startAnnouncement(table) })
+		s.post(func() { s.topicRecycler.startAnnouncement(table) })
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // sharedProgress is the state of a log that other goroutines read.
 type sharedProgress struct {
 	mu          sync.Mutex
-	log         replica.Progress
+	logProgress replica.Progress
 	changed     bool
 	sealedBytes int64 // replication.sealedBytes
 	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
@@ -35,8 +35,8 @@ func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Durati
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if changed = g.changed; changed {
-		peers := append(p.Peers[:0], g.log.Peers...)
-		*p = g.log
+		peers := append(p.Peers[:0], g.logProgress.Peers...)
+		*p = g.logProgress
 		p.Peers = peers
 		g.changed = false
 	}
@@ -57,7 +57,7 @@ func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, p := range g.log.Peers {
+	for _, p := range g.logProgress.Peers {
 		if p.Node == peer {
 			return p.Flushed
 		}
@@ -74,7 +74,7 @@ func (r *replication) publishProgress() {
 		q.LagBytes = r.bytesAfter(q.Flushed)
 	}
 	writingSince := time.Duration(0)
-	if f := &r.s.inFlight; f.Len() > 0 && !f.Back().repl.flushed {
+	if f := &r.s.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
 		writingSince = r.s.journal.WritingSince()
 		r.s.timer.stats.Flushing.Store(int64(writingSince)) // queued rounds start their write later than their seal
 	}
@@ -84,12 +84,12 @@ func (r *replication) publishProgress() {
 	defer g.mu.Unlock()
 	g.writingSince, g.sealedBytes = writingSince, r.sealedBytes
 	g.hasUnsealedRecords.Store(gathered > 0)
-	if sameProgress(p, &g.log) {
+	if sameProgress(p, &g.logProgress) {
 		return
 	}
-	peers := append(g.log.Peers[:0], p.Peers...)
-	g.log = *p
-	g.log.Peers, g.changed = peers, true
+	peers := append(g.logProgress.Peers[:0], p.Peers...)
+	g.logProgress = *p
+	g.logProgress.Peers, g.changed = peers, true
 }
 
 func sameProgress(a, b *replica.Progress) bool {

@@ -32,17 +32,17 @@ type proposal struct {
 }
 
 const (
-	// A sweep is requested after each 1/journalSweepDivisor of the journal, or later if sweeps have many files to
+	// A sweep is requested after each 1/sweepsPerJournalCycle of the journal, or later if sweeps have many files to
 	// flush.
-	journalSweepDivisor = 4
+	sweepsPerJournalCycle = 4
 	// maxPooledProposalBytes keeps a proposal that once held a huge message out of the pool.
 	maxPooledProposalBytes = 1 << 20
-	// The coordinator and the store are woken at most maxWakeDelay after a round is handed over, or once wakeAfterBytes
-	// have been.
-	maxWakeDelay   = 50 * time.Millisecond
-	wakeAfterBytes = 1 << 20
-	// freeSpaceWait is how long ledger and metadata records wait for a full journal on a full disk to be trimmed.
-	freeSpaceWait = time.Second
+	// The coordinator and the store are woken at most maxWakeDelay after a round is handed over, or once
+	// wakeAfterHandedOverBytes have been.
+	maxWakeDelay             = 50 * time.Millisecond
+	wakeAfterHandedOverBytes = 1 << 20
+	// journalTrimWait is how long ledger and metadata records wait for a full journal on a full disk to be trimmed.
+	journalTrimWait = time.Second
 )
 
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
@@ -108,7 +108,7 @@ func (s *Shard) appendBacklogs() {
 
 // appendPublishBacklog appends or refuses queued publishes, unless they have to wait. It appends no more than limit.
 func (s *Shard) appendPublishBacklog(limit int) {
-	if s.publishes.Len() == 0 {
+	if s.publishBacklog.Len() == 0 {
 		return
 	}
 	if f := s.publishRefusal(); f != nil {
@@ -116,16 +116,16 @@ func (s *Shard) appendPublishBacklog(limit int) {
 		return
 	}
 	full := s.spaceRefusal()
-	if full == nil && (s.store.pendingBytes.Load() > s.cfg.MaxPending || (s.repl != nil && s.repl.throttled())) {
+	if full == nil && (s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending || (s.repl != nil && s.repl.throttled())) {
 		return // writeback or a follower lags: publishes wait, and are refused once the queue is full
 	}
 	_, before := s.journal.Gathered()
 	s.appendPublishes(full, limit)
 	_, after := s.journal.Gathered()
 	if after > before {
-		s.hold.notePublish(s.cfg.Now())
+		s.gatheringHold.notePublish(s.cfg.Now())
 	}
-	if s.repl != nil && s.repl.throttleRate > 0 {
+	if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
 		s.repl.throttleBucket.Take(after - before)
 	}
 }
@@ -133,13 +133,13 @@ func (s *Shard) appendPublishBacklog(limit int) {
 // appendPublishes appends queued publishes while they fit the round, up to limit. If full is set, it refuses new
 // messages with that error.
 func (s *Shard) appendPublishes(full *port.Refusal, limit int) {
-	for s.publishes.Len() > 0 {
-		b := *s.publishes.Front()
-		for ; s.nextRequest < len(b.requests); s.nextRequest++ {
+	for s.publishBacklog.Len() > 0 {
+		b := *s.publishBacklog.Front()
+		for ; s.nextBacklogRequest < len(b.requests); s.nextBacklogRequest++ {
 			if limit--; limit < 0 {
 				return
 			}
-			if !s.publish(b, &b.requests[s.nextRequest], full) {
+			if !s.publish(b, &b.requests[s.nextBacklogRequest], full) {
 				return
 			}
 		}
@@ -154,8 +154,8 @@ func (s *Shard) finishBatch(b *pubBatch) {
 	}
 	s.queuedBytes.Add(-b.bytes)
 	b.recycle()
-	s.publishes.Pop()
-	s.nextRequest = 0
+	s.publishBacklog.Pop()
+	s.nextBacklogRequest = 0
 }
 
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
@@ -186,19 +186,19 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	s.journalFullSince = 0
 	*seq++
 	if p.deferrable {
-		s.hold.deferrableRecords++
+		s.gatheringHold.deferrableRecords++
 	}
 	return true
 }
 
-// keepWaitingForTrim reports whether the journal has been full for less than freeSpaceWait; the first call starts that
-// time. Until then the store may still trim the journal, as it does if it finds any disk space.
+// keepWaitingForTrim reports whether the journal has been full for less than journalTrimWait; the first call starts
+// that time. Until then the store may still trim the journal, as it does if it finds any disk space.
 func (s *Shard) keepWaitingForTrim() bool {
 	now := s.cfg.Now()
 	if s.journalFullSince == 0 {
 		s.journalFullSince = now
 	}
-	return now-s.journalFullSince < freeSpaceWait
+	return now-s.journalFullSince < journalTrimWait
 }
 
 // appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. One
@@ -219,7 +219,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	}
 	ms := max(s.nowMs, part.lastTimestampMs, p.minTimestampMs)
 	s.scratchRecord = wal.Record{
-		Sequence: part.last + 1, Flags: p.flags, ProducerSeq: p.sourceIncarnation, TimestampMs: ms,
+		Sequence: part.lastAppendedSeq + 1, Flags: p.flags, ProducerSeq: p.sourceIncarnation, TimestampMs: ms,
 		LeaderEpoch: s.epoch, Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],
 	}
 	if p.keyLen > 0 {
@@ -228,13 +228,13 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	err := s.journal.Append(part.stream, &s.scratchRecord)
 	switch {
 	case err == nil:
-		part.last++
+		part.lastAppendedSeq++
 		part.lastTimestampMs = ms
 		return true
 	case errors.Is(err, wal.ErrRoundFull):
 		return false
 	case errors.Is(err, wal.ErrJournalFull), errors.Is(err, wal.ErrNoMemory), errors.Is(err, wal.ErrRecordTooLarge):
-		s.requestCapacity(err)
+		s.requestSpaceOrMemory(err)
 		s.coord.Refused(p.id, err.Error())
 		return true
 	default:
@@ -246,7 +246,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 // publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. If full is set,
 // only duplicates succeed.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
-	if s.deletedTopics.has(r.topic) || r.incarnation != s.recycler.incarnationOf(r.topic) {
+	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicRecycler.incarnationOf(r.topic) {
 		s.refuse(r, protocol.CodeUnknownTopic, port.DeletedText)
 		b.release(r)
 		return true
@@ -262,11 +262,11 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		b.release(r)
 		return true
 	}
-	if r.appendReq != nil && r.count == 0 {
+	if r.appendReq != nil && r.messageCount == 0 {
 		finishAppend(r.appendReq, part, 0)
 		return true
 	}
-	if (part.gates != nil || r.appendReq != nil) && !s.enforceGate(part, r) {
+	if (part.openTxnProducers != nil || r.appendReq != nil) && !s.admitTxnPublish(part, r) {
 		b.release(r)
 		return true
 	}
@@ -279,7 +279,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		switch {
 		case r.appendReq != nil:
 			at := producer.Position{Epoch: r.appendReq.Producer.Epoch, Sequence: r.appendReq.Producer.Sequence}
-			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.cachedProducerWindow, key, at, uint64(r.count))
+			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.cachedProducerWindow, key, at, uint64(r.messageCount))
 			if w == nil && r.appendReq.FromZero && at.Sequence != 0 {
 				v = producer.Gap
 			}
@@ -288,12 +288,12 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 				r.appendReq.Doubt, r.appendReq.TimeMs = w.Doubt(r.producerSeq), part.lastTimestampMs
 			}
 		case r.op == protocol.OpPubBatch:
-			w, v, seq = s.dedup.CheckBatch(part.cachedProducerWindow, key, r.producerSeq, uint64(r.count))
+			w, v, seq = s.dedup.CheckBatch(part.cachedProducerWindow, key, r.producerSeq, uint64(r.messageCount))
 		default:
 			w, v, seq = s.dedup.Check(part.cachedProducerWindow, key, r.producerSeq)
 		}
-		if v == producer.Duplicate && r.count > 1 && mutant.Is("batch-not-deduplicated") {
-			v, w, key.Producer = producer.Accept, nil, ^uint64(part.last)
+		if v == producer.Duplicate && r.messageCount > 1 && mutant.Is("batch-not-deduplicated") {
+			v, w, key.Producer = producer.Accept, nil, ^uint64(part.lastAppendedSeq)
 		}
 		// On a full disk a gap may come from refusing the producer's earlier messages, so the full disk is reported.
 		if v != producer.Accept && (v != producer.Gap || full == nil) {
@@ -307,14 +307,14 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		b.release(r)
 		return true
 	}
-	if part.last < part.committed {
-		invariant.Fail("shard.sequence_never_reused", "stream", part.stream, "last", part.last,
-			"committed", part.committed)
+	if part.lastAppendedSeq < part.lastCommittedSeq {
+		invariant.Fail("shard.sequence_never_reused", "stream", part.stream, "last", part.lastAppendedSeq,
+			"committed", part.lastCommittedSeq)
 	}
 	keyBytes, value := b.payload(r)
 	ms, delayMs := part.dueTimes.timestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
 	s.scratchRecord = wal.Record{
-		Sequence: part.last + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
+		Sequence: part.lastAppendedSeq + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
 		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: delayMs, Key: keyBytes, Value: value,
 	}
 	if len(keyBytes) > 0 {
@@ -340,19 +340,19 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		s.handleAppendError(err)
 		return false
 	}
-	first := part.last + 1
-	part.last += wal.Sequence(r.count)
+	first := part.lastAppendedSeq + 1
+	part.lastAppendedSeq += wal.Sequence(r.messageCount)
 	part.lastTimestampMs = ms
 	switch {
 	case r.producerID == 0:
 	case r.op == protocol.OpPubBatch:
-		part.cachedProducerWindow = s.dedup.RecordBatch(w, key, r.producerSeq, uint64(r.count), first)
+		part.cachedProducerWindow = s.dedup.RecordBatch(w, key, r.producerSeq, uint64(r.messageCount), first)
 	default:
 		part.cachedProducerWindow = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
 	a := pendingResponse{
-		client: r.client, appendReq: r.appendReq, part: part, req: r.req, op: r.op, seq: first, count: 1,
+		client: r.client, appendReq: r.appendReq, part: part, requestID: r.requestID, op: r.op, seq: first, messageCount: 1,
 		durability: r.durability,
 	}
 	s.timer.onAppended(&s.gatheringRound.times, b.readAt, r.durability)
@@ -370,8 +370,8 @@ func (s *Shard) respondAfterCommit(a pendingResponse) {
 	if n := len(s.gatheringRound.responses); n > 0 && a.appendReq == nil {
 		l := &s.gatheringRound.responses[n-1]
 		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability &&
-			l.flags == a.flags && l.req+uint64(l.count) == a.req && l.seq+wal.Sequence(l.count) == a.seq {
-			l.count += a.count
+			l.flags == a.flags && l.requestID+uint64(l.messageCount) == a.requestID && l.seq+wal.Sequence(l.messageCount) == a.seq {
+			l.messageCount += a.messageCount
 			return
 		}
 	}
@@ -385,18 +385,18 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
 		a := pendingResponse{
-			client: r.client, appendReq: r.appendReq, part: part, req: r.req, op: r.op, seq: seq, count: 1,
+			client: r.client, appendReq: r.appendReq, part: part, requestID: r.requestID, op: r.op, seq: seq, messageCount: 1,
 			flags: protocol.ResultFlagDeduplicated, durability: r.durability,
 		}
-		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory ||
+		if seq+wal.Sequence(r.messageCount)-1 <= part.lastCommittedSeq || r.durability == protocol.DurabilityMemory ||
 			mutant.Is("duplicate-answered-early") {
 			s.respondOK(&a)
 			return
 		}
 		// The original is not committed yet, so this response must not precede those of its round.
 		s.log.Debug("publish resent while the original is in flight", logevent.DuplicateInFlight.Attr())
-		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.Len() > 0 {
-			last := s.inFlight.Back()
+		if records, _ := s.journal.Gathered(); records == 0 && s.inFlightRounds.Len() > 0 {
+			last := s.inFlightRounds.Back()
 			if s.repl != nil && last.repl.flushed && r.durability == protocol.DurabilityLocal {
 				s.respondOK(&a) // the original is flushed here and waits only for the followers
 				return
@@ -425,7 +425,7 @@ func (s *Shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 		return
 	}
 	s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], code, r.op, text)
-	r.client.Complete(r.req, s.scratchFrame)
+	r.client.Complete(r.requestID, s.scratchFrame)
 	s.markForFlush(r.client)
 }
 
@@ -439,7 +439,7 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 			continue
 		}
 		frame = protocol.AppendErr(frame[:0], code, r.op, text)
-		r.client.Complete(r.req, frame)
+		r.client.Complete(r.requestID, frame)
 		r.client.Flush()
 		b.release(r)
 	}
@@ -451,7 +451,7 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 func (s *Shard) publishRefusal() *port.Refusal {
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
-		f = s.repl.refusal()
+		f = s.repl.clusterPublishRefusal()
 	}
 	if f == nil && s.coord.Fenced() {
 		return fencedRefusal
@@ -461,11 +461,11 @@ func (s *Shard) publishRefusal() *port.Refusal {
 
 // refuseBacklog refuses the backlog of publishes.
 func (s *Shard) refuseBacklog(f *port.Refusal) {
-	for s.publishes.Len() > 0 {
-		b := *s.publishes.Front()
-		for ; s.nextRequest < len(b.requests); s.nextRequest++ {
-			s.refuse(&b.requests[s.nextRequest], f.Code, f.Text)
-			b.release(&b.requests[s.nextRequest])
+	for s.publishBacklog.Len() > 0 {
+		b := *s.publishBacklog.Front()
+		for ; s.nextBacklogRequest < len(b.requests); s.nextBacklogRequest++ {
+			s.refuse(&b.requests[s.nextBacklogRequest], f.Code, f.Text)
+			b.release(&b.requests[s.nextBacklogRequest])
 		}
 		s.finishBatch(b)
 	}

@@ -24,20 +24,20 @@ type catchupReceiver struct {
 	frames        container.Deque[queuedFrame]
 	partsReceived uint32 // number of parts received in this transfer
 	payloadOffset int    // bytes of the first frame's payload that are already handled
-	// awaitsStore is set while the store runs a Skip or an Install. pendingResets counts the store requests that must
-	// finish before the transfer starts.
-	awaitsStore   bool
-	pendingResets int
-	refill        *localRefill  // precedes the transfer, or nil
-	splicer       recordSplicer // keeps its fragments from one transfer to the next
-	// gatheredBytes counts the payloads whose last record is in the gathering round. sealedBytes has the same count for
-	// each round that is being written. They are acknowledged when their round is flushed.
-	gatheredBytes    int64
-	sealedBytes      container.Deque[int64]
-	ackedBytes       int64
-	partialSnapshots map[uint8][]byte
-	lastStoredRound  wal.RoundNumber // newest round that the store was given
-	finalRoundSealed bool            // the last round is being written
+	// awaitsStore is set while the store runs a Skip or an Install. pendingStoreResets counts the store requests that
+	// must finish before the transfer starts.
+	awaitsStore        bool
+	pendingStoreResets int
+	refill             *localRefill  // precedes the transfer, or nil
+	splicer            recordSplicer // keeps its fragments from one transfer to the next
+	// gatheringPayloadBytes counts the payloads whose last record is in the gathering round. payloadBytesPerRound has
+	// the same count for each round that is being written. They are acknowledged when their round is flushed.
+	gatheringPayloadBytes int64
+	payloadBytesPerRound  container.Deque[int64]
+	ackedBytes            int64
+	partialSnapshots      map[uint8][]byte
+	lastStoredRound       wal.RoundNumber // newest round that the store was given
+	finalRoundSealed      bool            // the last round is being written
 	// previousTransferEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that
 	// later catch-up rounds record.
 	previousTransferEnd replica.Index
@@ -48,11 +48,11 @@ type catchupReceiver struct {
 	// incarnationsMatch is set once the journal has the source's incarnations. purgedTopics is set if it had to drop
 	// topics to adopt them.
 	incarnationsMatch, purgedTopics bool
-	// wroteRound is set once a round of this catch-up is sealed. Such a round shows recovery that earlier uncommitted
-	// rounds were discarded.
-	wroteRound bool
-	err        error
-	done       func(error)
+	// hasSealedRound is set once a round of this catch-up is sealed. Such a round shows recovery that earlier
+	// uncommitted rounds were discarded.
+	hasSealedRound bool
+	err            error
+	done           func(error)
 }
 
 type queuedFrame struct {
@@ -83,7 +83,7 @@ func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 // Positions calls send with the sequence at which each stream would continue in a catch-up. It discards nothing.
 func (s *Shard) Positions(send func([]peerwire.Position)) {
 	s.post(func() {
-		s.repl.requestedPositions = s.nextPositions()
+		s.repl.requestedPositions = s.nextStreamPositions()
 		send(s.repl.requestedPositions)
 	})
 }
@@ -113,7 +113,7 @@ func (s *Shard) BeginCatchup(
 		f := r.resetReceiver(floor)
 		f.peer, f.transfer, f.ignoreFullDisk, f.done = from, t, small, done
 		if positions != nil {
-			f.refill = &localRefill{receiver: f, done: func() { positions(s.nextPositions()) }}
+			f.refill = &localRefill{receiver: f, done: func() { positions(s.nextStreamPositions()) }}
 		} else if err := r.checkRequestedPositions(); err != nil {
 			f.fail(err)
 		}
@@ -134,11 +134,11 @@ func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	}
 	f.dropFrames()
 	f.partialSnapshots = map[uint8][]byte{}
-	f.partsReceived, f.ackedBytes, f.gatheredBytes, f.finalRoundSealed, f.awaitsSpace, f.err =
+	f.partsReceived, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsSpace, f.err =
 		0, 0, 0, false, false, nil
 	f.incarnationsMatch, f.purgedTopics = false, false
-	for i := range f.sealedBytes.Len() {
-		*f.sealedBytes.At(i) = 0 // of the previous transfer
+	for i := range f.payloadBytesPerRound.Len() {
+		*f.payloadBytesPerRound.At(i) = 0 // of the previous transfer
 	}
 	return f
 }
@@ -148,16 +148,16 @@ func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 func (f *catchupReceiver) saveRecoveredRounds() {
 	s, found := f.r.s, false
 	var records wal.PendingRecords
-	for i := range s.inFlight.Len() {
-		if round := &s.inFlight.At(i).repl; round.recovered && round.point.Index > f.r.log.Commit() {
+	for i := range s.inFlightRounds.Len() {
+		if round := &s.inFlightRounds.At(i).repl; round.recovered && round.point.Index > f.r.log.Commit() {
 			records.Add(round.round)
 			found = true
 		}
 	}
 	if found {
-		f.pendingResets++
+		f.pendingStoreResets++
 		s.store.post(func() {
-			s.store.store.KeepPending(&records, func() { s.post(func() { f.pendingResets-- }) })
+			s.store.store.KeepPending(&records, func() { s.post(func() { f.pendingStoreResets-- }) })
 		})
 	}
 }
@@ -169,7 +169,7 @@ func (r *replication) checkRequestedPositions() error {
 		return errors.New("the engine was reopened after the catch-up request")
 	}
 	now := map[peerwire.Stream]uint64{}
-	for _, p := range r.s.nextPositions() {
+	for _, p := range r.s.nextStreamPositions() {
 		now[p.Stream] = p.Next
 	}
 	for _, p := range r.requestedPositions {
@@ -198,21 +198,21 @@ func (r *replication) discardUncommitted(floor replica.Point) {
 	r.log, r.epoch, r.leader = log, 0, 0
 }
 
-// nextPositions returns each stream's next sequence. 0 marks a damaged partition, which a catch-up rebuilds from the
-// start.
-func (s *Shard) nextPositions() []peerwire.Position {
+// nextStreamPositions returns each stream's next sequence. 0 marks a damaged partition, which a catch-up rebuilds from
+// the start.
+func (s *Shard) nextStreamPositions() []peerwire.Position {
 	list := []peerwire.Position{positionOf(wal.StreamID{Kind: wal.Ledger}, s.ledgerSeq+1)}
 	if s.id == 0 {
 		list = append(list, positionOf(wal.StreamID{Kind: wal.Metadata}, s.metaSeq+1))
 	}
-	for _, parts := range s.topics {
+	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			switch {
 			case p == nil:
 			case p.quarantineText != "":
 				list = append(list, positionOf(p.stream, 0))
-			case p.last > 0:
-				list = append(list, positionOf(p.stream, p.last+1))
+			case p.lastAppendedSeq > 0:
+				list = append(list, positionOf(p.stream, p.lastAppendedSeq+1))
 			}
 		}
 	}
@@ -222,15 +222,15 @@ func (s *Shard) nextPositions() []peerwire.Position {
 // resetDamagedPartitions empties the damaged partitions. The store keeps their segments until they are replaced.
 func (f *catchupReceiver) resetDamagedPartitions() {
 	s := f.r.s
-	for _, parts := range s.topics {
+	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p == nil || p.quarantineText == "" {
 				continue
 			}
-			p.last, p.committed, p.lastTimestampMs, p.quarantineText, p.endUnknown = 0, 0, 0, "", false
-			f.pendingResets++
-			s.store.inbox.Push(storeMessage{kind: storeReset, stream: p.stream, position: 1, done: func() {
-				s.post(func() { f.pendingResets-- })
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineText, p.endUnknown = 0, 0, 0, "", false
+			f.pendingStoreResets++
+			s.store.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, done: func() {
+				s.post(func() { f.pendingStoreResets-- })
 			}})
 		}
 	}
@@ -283,11 +283,11 @@ func (f *catchupReceiver) fail(err error) {
 
 func (f *catchupReceiver) step() {
 	s := f.r.s
-	if r := f.refill; r != nil && !f.awaitsStore && f.pendingResets == 0 && s.journal.Err() == nil && r.step() {
+	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreResets == 0 && s.journal.Err() == nil && r.step() {
 		f.payloadOffset, f.refill = 0, nil
 		r.done()
 	}
-	for !f.awaitsStore && f.pendingResets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
+	for !f.awaitsStore && f.pendingStoreResets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil &&
 		!f.finalRoundSealed {
 		fr := f.frames.Front()
 		ok, err := f.handleFrame(fr)
@@ -309,8 +309,8 @@ func (f *catchupReceiver) step() {
 	}
 	if f.allRecordsStored() {
 		// Snapshots and duplicate records are in no round, so no flush acknowledges them.
-		f.acknowledge(f.gatheredBytes)
-		f.gatheredBytes = 0
+		f.acknowledge(f.gatheringPayloadBytes)
+		f.gatheringPayloadBytes = 0
 		if f.awaitsSpace && f.sweepRequestedAtRound != f.lastStoredRound {
 			f.sweepRequestedAtRound = f.lastStoredRound
 			s.store.requestSweep() // a checkpoint releases the kept segments that these rounds replace
@@ -329,7 +329,7 @@ func (f *catchupReceiver) acknowledge(bytes int64) {
 // awaitsCapacity reports whether the transfer waits for journal space or writeback. The shard must poll for those.
 func (f *catchupReceiver) awaitsCapacity() bool {
 	pending := f.frames.Len() > 0 || (f.refill != nil && !f.refill.awaitsStore)
-	return pending && !f.awaitsStore && f.pendingResets == 0 && !f.awaitsSpace
+	return pending && !f.awaitsStore && f.pendingStoreResets == 0 && !f.awaitsSpace
 }
 
 // handleFrame handles the first queued frame. It returns false if the frame has to wait.
@@ -366,15 +366,15 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 			return false, err
 		}
 	}
-	r := &f.r.s.recycler
-	if (r.adopting || !r.saved.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
+	r := &f.r.s.topicRecycler
+	if (r.adoptingTable || !r.savedTopicIDs.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
 		f.purgedTopics = true
-		if !f.wroteRound {
+		if !f.hasSealedRound {
 			// Otherwise recovery could replay discarded rounds, with records of the old topics, after the purge.
 			f.seal(wal.LogPosition{Flags: wal.CatchupRound})
 			return false, nil
 		}
-		if !f.allRecordsStored() || f.r.s.inFlight.Len() > 0 || !r.tryAdopt(table) {
+		if !f.allRecordsStored() || f.r.s.inFlightRounds.Len() > 0 || !r.tryAdoptTable(table) {
 			return false, nil
 		}
 	}
@@ -399,7 +399,7 @@ func (f *catchupReceiver) handleRecords(frame *peerwire.Records, b []byte) (bool
 			return false, err
 		}
 	}
-	f.gatheredBytes += int64(len(b))
+	f.gatheringPayloadBytes += int64(len(b))
 	return true, nil
 }
 
@@ -416,7 +416,7 @@ func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (boo
 			return false, err
 		}
 	}
-	f.gatheredBytes += int64(len(b))
+	f.gatheringPayloadBytes += int64(len(b))
 	return true, nil
 }
 
@@ -431,12 +431,12 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 		switch {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
-		case rec.Sequence != p.last+1 && rec.Last() > p.last: // a gap, or a batch that straddles the end
+		case rec.Sequence != p.lastAppendedSeq+1 && rec.Last() > p.lastAppendedSeq: // a gap, or a batch that straddles the end
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
-				errTransferOrder, rec.Sequence, id, p.last+1)
-		case rec.Sequence == p.last+1:
+				errTransferOrder, rec.Sequence, id, p.lastAppendedSeq+1)
+		case rec.Sequence == p.lastAppendedSeq+1:
 			f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsFreeDiskSpace(n)
-			if f.awaitsSpace || s.store.pendingBytes.Load() > s.cfg.MaxPending {
+			if f.awaitsSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {
@@ -446,7 +446,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 				s.handleAppendError(err)
 				return false, nil
 			}
-			p.last, p.committed, p.lastTimestampMs = rec.Last(), rec.Last(), max(p.lastTimestampMs, rec.TimestampMs)
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = rec.Last(), rec.Last(), max(p.lastTimestampMs, rec.TimestampMs)
 			s.dedup.Replay(id, &rec)
 		}
 		f.payloadOffset += n
@@ -457,7 +457,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 // allRecordsStored reports whether all accepted records have reached the store.
 func (f *catchupReceiver) allRecordsStored() bool {
 	records, _ := f.r.s.journal.Gathered()
-	return records == 0 && f.sealedBytes.Len() == 0
+	return records == 0 && f.payloadBytesPerRound.Len() == 0
 }
 
 // handleSkip advances a partition past records that the source no longer has.
@@ -471,14 +471,14 @@ func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 		return true, nil
 	}
 	p := s.partitionOf(frame.Stream.Topic, frame.Stream.Partition)
-	if uint64(p.last)+1 >= frame.Next {
+	if uint64(p.lastAppendedSeq)+1 >= frame.Next {
 		return true, nil
 	}
 	if !f.allRecordsStored() {
 		return false, nil
 	}
-	p.last, p.committed = wal.Sequence(frame.Next-1), wal.Sequence(frame.Next-1)
-	f.callStore(storeMessage{kind: storeSkip, stream: p.stream, position: frame.Next})
+	p.lastAppendedSeq, p.lastCommittedSeq = wal.Sequence(frame.Next-1), wal.Sequence(frame.Next-1)
+	f.callStore(storeMessage{kind: storeSkipToSequence, stream: p.stream, position: frame.Next})
 	return true, nil
 }
 
@@ -513,7 +513,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 	}
 	have = append(have, b...)
 	f.partialSnapshots[frame.What] = have
-	f.gatheredBytes += int64(len(b))
+	f.gatheringPayloadBytes += int64(len(b))
 	if !complete {
 		return true, nil
 	}
@@ -523,7 +523,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 	}
 	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id,
 		"what", frame.What, "position", frame.Position)
-	m := storeMessage{kind: storeInstall, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
+	m := storeMessage{kind: storeInstallSnapshot, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
 	switch frame.What {
 	case peerwire.SnapshotMetadata:
 		m.snapshotKind = wal.SnapshotMetadata
@@ -537,7 +537,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows
-		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.lastStoredRound), s.recycler.saved.Wrap(have)
+		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.lastStoredRound), s.topicRecycler.savedTopicIDs.Wrap(have)
 	}
 	f.callStore(m)
 	return true, nil
@@ -579,21 +579,21 @@ func (f *catchupReceiver) seal(p wal.LogPosition) bool {
 		return false
 	}
 	f.r.writeTickets.Push(0)
-	f.sealedBytes.Push(f.gatheredBytes)
-	f.gatheredBytes, f.wroteRound = 0, true
+	f.payloadBytesPerRound.Push(f.gatheringPayloadBytes)
+	f.gatheringPayloadBytes, f.hasSealedRound = 0, true
 	return true
 }
 
 // onRoundFlushed passes a flushed round of the catch-up to the store. round is borrowed.
 func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
 	s := f.r.s
-	bytes := *f.sealedBytes.Front()
-	f.sealedBytes.Pop()
+	bytes := *f.payloadBytesPerRound.Front()
+	f.payloadBytesPerRound.Pop()
 	f.lastStoredRound = round.Number
 	round.Retain()
 	s.sendToStore(round)
 	s.store.inbox.Nudge()
-	if f.finalRoundSealed && f.sealedBytes.Len() == 0 {
+	if f.finalRoundSealed && f.payloadBytesPerRound.Len() == 0 {
 		f.err = errors.New("the catch-up has ended")
 		f.done(nil)
 		return

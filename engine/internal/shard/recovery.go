@@ -15,7 +15,7 @@ import (
 // and records go to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
 	s.dir, s.journalFileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
-	o.Deleted = s.recycler.isDeleted
+	o.Deleted = s.topicRecycler.isDeleted
 	open := func() (err error) {
 		s.journal, rec, err = s.store.open(o, replayer{s, h})
 		return err
@@ -40,7 +40,7 @@ func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 	if kind != wal.SnapshotDedup {
 		return h.nextHandler.Snapshot(kind, position, data)
 	}
-	h.s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data)
+	h.s.topicRecycler.savedTopicIDs, err = dedupsnap.DecodeTopicIDs(data)
 	if err != nil {
 		return err
 	}
@@ -58,10 +58,10 @@ func (h replayer) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error
 }
 
 func (h replayer) PurgedRound() wal.RoundNumber {
-	return wal.RoundNumber(h.s.recycler.saved.PurgedRound)
+	return wal.RoundNumber(h.s.topicRecycler.savedTopicIDs.PurgedRound)
 }
 
-func (h replayer) Purged(topic uint16) bool { return h.s.recycler.incarnationOf(topic) != 0 }
+func (h replayer) Purged(topic uint16) bool { return h.s.topicRecycler.incarnationOf(topic) != 0 }
 
 // Restore takes over the positions that Open found, once all journals are open. epoch is the highest of all journals.
 func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
@@ -77,7 +77,7 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 			s.metaSeq = last
 		case wal.Messages:
 			p := s.partitionOf(id.Topic, id.Partition)
-			p.last, p.committed, p.lastTimestampMs = last, last, rec.LastTimes[id]
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = last, last, rec.LastTimes[id]
 		case wal.Replica: // positions of rounds, not records
 		}
 	}
@@ -91,16 +91,16 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 		s.topicsWithoutFiles.add(topic)
 	}
 	s.dedup.Committed = s.committedSequence // until now, everything in the windows counted as committed
-	table := s.coord.RestoreIncarnations(s.id, s.recycler.saved.Incarnations)
-	s.recycler.saved.Incarnations, s.store.incarnations = table, table
+	table := s.coord.RestoreIncarnations(s.id, s.topicRecycler.savedTopicIDs.Incarnations)
+	s.topicRecycler.savedTopicIDs.Incarnations, s.store.incarnations = table, table
 }
 
 // DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still
 // arrive, because a catch-up's metadata snapshot can be newer than the rounds that follow it.
 func (s *Shard) DropDeleted(lastTopic uint16) {
-	s.dedup.DropTopics(s.recycler.isDeleted)
+	s.dedup.DropTopics(s.topicRecycler.isDeleted)
 	for topic := range int(lastTopic) {
-		if id := uint16(topic + 1); s.recycler.isDeleted(id) {
+		if id := uint16(topic + 1); s.topicRecycler.isDeleted(id) {
 			s.deletedTopics.add(id)
 			s.topicsWithoutFiles.add(id)
 			s.store.store.KnowDeleted(id)
@@ -112,7 +112,7 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 // did. If keep is set, its segments stay until they are trimmed.
 func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.partitionOf(topic, partition)
-	if p.last+1 >= first {
+	if p.lastAppendedSeq+1 >= first {
 		return false, nil
 	}
 	raise := s.store.store.Raise
@@ -120,7 +120,7 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (r
 		raise = s.store.store.RaiseKeeping
 	}
 	if raised, err = raise(p.stream, first); raised {
-		p.last, p.committed = first-1, first-1
+		p.lastAppendedSeq, p.lastCommittedSeq = first-1, first-1
 	}
 	return raised, err
 }
@@ -150,13 +150,13 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
 	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatency, len(c.Nodes))
 	for _, id := range r.peerIDs {
-		r.ackTimers = append(r.ackTimers, ackTimer{times: s.timer.stats.Follower(r.nameOf(id))})
+		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.timer.stats.Follower(r.nameOf(id))})
 	}
 	// These rounds are on disk but not known to be committed. They stay in flight until a leader commits or replaces
 	// them.
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
-		s.inFlight.Push(pendingRound{number: round.Number, repl: replicaRound{
+		s.inFlightRounds.Push(pendingRound{number: round.Number, repl: replicaRound{
 			round: round, point: points[i], cumulativeBytes: r.sealedBytes, flushed: true, recovered: true,
 		}})
 	}

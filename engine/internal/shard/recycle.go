@@ -22,16 +22,16 @@ import (
 //
 // Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
 type topicIDRecycler struct {
-	s     *Shard
-	saved dedupsnap.TopicIDs
-	// adopting is set while the store purges the old topics or saves the new table.
-	adopting bool
+	s             *Shard
+	savedTopicIDs dedupsnap.TopicIDs
+	// adoptingTable is set while the store purges the old topics or saves the new table.
+	adoptingTable bool
 
 	// On the leader, these hold the table to announce, the phase of the announcement, and the round that the present
 	// phase waits for.
-	target       incarnation.Table
-	phase        announcePhase
-	awaitedRound wal.RoundNumber
+	tableToAnnounce incarnation.Table
+	phase           announcePhase
+	awaitedRound    wal.RoundNumber
 }
 
 type announcePhase uint8
@@ -44,16 +44,18 @@ const (
 )
 
 // incarnationOf returns the incarnation that the journal's records under an id belong to.
-func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 { return r.saved.Incarnations.Of(topic) }
+func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 {
+	return r.savedTopicIDs.Incarnations.Of(topic)
+}
 
-// tryAdopt starts to switch the journal to a table, and reports whether the switch is complete; call it until it is.
-// The store must have every record of the old topics before the first call.
-func (r *topicIDRecycler) tryAdopt(table incarnation.Table) bool {
-	if r.adopting || r.saved.Incarnations.Equal(table) {
-		return !r.adopting
+// tryAdoptTable starts to switch the journal to a table, and reports whether the switch is complete; call it until it
+// is. The store must have every record of the old topics before the first call.
+func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
+	if r.adoptingTable || r.savedTopicIDs.Incarnations.Equal(table) {
+		return !r.adoptingTable
 	}
-	s, ids := r.s, r.saved.Incarnations.Diff(table)
-	r.adopting = true
+	s, ids := r.s, r.savedTopicIDs.Incarnations.Diff(table)
+	r.adoptingTable = true
 	s.dropTopicState(ids...)
 	s.store.post(func() {
 		s.store.store.Purge(ids, func(round wal.RoundNumber) {
@@ -66,7 +68,7 @@ func (r *topicIDRecycler) tryAdopt(table incarnation.Table) bool {
 // saveTable makes the table durable once its ids are purged, and then opens them to new records.
 func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
 	s := r.s
-	r.saved = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
+	r.savedTopicIDs = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
 	s.saveDedupSnapshot(max(s.lastHandedOverRound, purged))
 	s.store.post(func() {
 		s.store.store.Revive(func() {
@@ -82,15 +84,15 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 		s.deletedTopics.remove(id)
 		s.topicsWithoutFiles.remove(id)
 	}
-	r.adopting = false
-	s.coord.IncarnationsAdopted(s.id, r.saved.Incarnations)
+	r.adoptingTable = false
+	s.coord.IncarnationsAdopted(s.id, r.savedTopicIDs.Incarnations)
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
 // startAnnouncement starts the leader's part. The shard has already been told of the deletions, so later rounds hold no
 // record of the old topics.
 func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
-	r.target, r.phase, r.awaitedRound = table, announceDraining, r.lastRound()
+	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.lastRound()
 }
 
 func (r *topicIDRecycler) step() {
@@ -102,8 +104,8 @@ func (r *topicIDRecycler) step() {
 	if r.phase == announceDraining && r.awaitedRoundCommitted() {
 		r.phase = announceAdopting
 	}
-	if r.phase == announceAdopting && r.tryAdopt(r.target) {
-		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
+	if r.phase == announceAdopting && r.tryAdoptTable(r.tableToAnnounce) {
+		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.tableToAnnounce.Append(nil)}
 		if err := s.journal.Append(wal.ControlStream(), &rec); err != nil {
 			s.handleAppendError(err)
 			return
@@ -128,12 +130,12 @@ func (r *topicIDRecycler) lastRound() wal.RoundNumber {
 func (r *topicIDRecycler) awaitedRoundCommitted() bool {
 	s := r.s
 	return s.journal.NextRound() > r.awaitedRound &&
-		(s.inFlight.Len() == 0 || s.inFlight.Front().number > r.awaitedRound)
+		(s.inFlightRounds.Len() == 0 || s.inFlightRounds.Front().number > r.awaitedRound)
 }
 
-// adoptBeforeRound starts to adopt the table that the gathered round announces, if it is newer than the journal's. It
-// reports whether the round must wait for that. The round comes from another node, and follows prev in the log.
-func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
+// mustAdoptTableFirst starts to adopt the table that the gathered round announces, if it is newer than the journal's.
+// It reports whether the round must wait for that. The round comes from another node, and follows prev in the log.
+func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 	s := r.s
 	data := s.journal.GatheredRecords(wal.ControlStream())
 	if data == nil || mutant.Is("announcement-ignored") {
@@ -146,8 +148,8 @@ func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
 		s.fail(err)
 		return true
 	}
-	if r.adopting || table.Newest() <= r.saved.Incarnations.Newest() {
-		return r.adopting
+	if r.adoptingTable || table.Newest() <= r.savedTopicIDs.Incarnations.Newest() {
+		return r.adoptingTable
 	}
 	// The old topics' records were all committed when the round was sealed.
 	commit := replica.Index(s.journal.GatheredPosition().Commit)
@@ -155,7 +157,7 @@ func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
 		return false // the log will refuse the round
 	}
 	s.repl.advanceCommit()
-	return (s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit) || !r.tryAdopt(table)
+	return (s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().repl.point.Index <= commit) || !r.tryAdoptTable(table)
 }
 
 // isDeleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.

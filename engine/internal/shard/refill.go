@@ -27,7 +27,7 @@ func (r *localRefill) step() bool {
 			r.listPartitions()
 			break
 		}
-		if len(r.partitions) == 0 || s.recycler.adopting {
+		if len(r.partitions) == 0 || s.topicRecycler.adoptingTable {
 			return true
 		}
 		switch id := r.partitions[0]; {
@@ -61,7 +61,7 @@ func (r *localRefill) listPartitions() {
 // readKeptRecords asks the store for the records that continue a partition.
 func (r *localRefill) readKeptRecords(id wal.StreamID) {
 	s := r.receiver.r.s
-	next := s.partitionOf(id.Topic, id.Partition).last + 1
+	next := s.partitionOf(id.Topic, id.Partition).lastAppendedSeq + 1
 	r.awaitsStore = true
 	if r.firstSequence == 0 {
 		r.firstSequence = next

@@ -25,8 +25,8 @@ const (
 	maxIncomingRounds = 1 << 14
 	// maxIncomingRoundsDiskFull replaces maxIncomingRounds while the first incoming round waits for disk space.
 	maxIncomingRoundsDiskFull = 16
-	// resendAfter is how long a leader waits for an acknowledgement before it sends the rounds again.
-	resendAfter = time.Second
+	// roundResendTimeout is how long a leader waits for an acknowledgement before it sends the rounds again.
+	roundResendTimeout = time.Second
 	// spacePollInterval is how often a follower that waits for disk space checks for it.
 	spacePollInterval = 50 * time.Millisecond
 )
@@ -58,14 +58,14 @@ const (
 
 // peerFrame is a frame from another node on its way to a shard. It is pooled, and owns its payload.
 type peerFrame struct {
-	kind    frameKind
-	peer    replica.NodeID
-	append  peerwire.Append
-	flushed peerwire.Flushed
-	reject  peerwire.Reject
-	bulk    peerwire.BulkFrame
-	payload peerwire.Payload
-	arrived time.Duration // of a frameFlushed
+	kind      frameKind
+	peer      replica.NodeID
+	append    peerwire.Append
+	flushed   peerwire.Flushed
+	reject    peerwire.Reject
+	bulk      peerwire.BulkFrame
+	payload   peerwire.Payload
+	arrivedAt time.Duration // of a frameFlushed
 }
 
 var framePool = sync.Pool{New: func() any { return new(peerFrame) }}
@@ -98,8 +98,8 @@ func (pf *peerFrame) bytes() []byte {
 // replication is a shard's part in a cluster: which rounds the log has, who gets them, and what is committed. Except
 // for the atomics, its state belongs to the shard's goroutine.
 //
-// Rounds stay in Shard.inFlight, in log order, until they are both committed and flushed here. Then the newest are kept
-// in history, so that a follower that was briefly away gets them from memory.
+// Rounds stay in Shard.inFlightRounds, in log order, until they are both committed and flushed here. Then the newest
+// are kept in history, so that a follower that was briefly away gets them from memory.
 type replication struct {
 	s           *Shard
 	self        replica.NodeID
@@ -135,9 +135,9 @@ type replication struct {
 	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
 	loggedSlowDisk bool
 	heldAcks       heldFollowerAcks
-	// onOpened and onProbed are the callbacks of Lead and Probe.
-	onOpened func()
-	onProbed func(replica.Index)
+	// onEpochOpened and onProbed are the callbacks of Lead and Probe.
+	onEpochOpened func()
+	onProbed      func(replica.Index)
 
 	// pendingFetch is the rest of a peer's request for rounds, while the bulk connection to that peer is full.
 	pendingFetch *fetchRequest
@@ -148,17 +148,17 @@ type replication struct {
 	maxHistoryBytes int64
 	historyStart    replica.Index // index of the oldest round in history, if any
 	historyBytes    int64         // bytes of history
-	// The rounds from pinnedFrom on stay in history until pinnedUntil, for a follower that catches up.
-	pinnedFrom  replica.Index
-	pinnedUntil time.Duration
+	// The rounds from historyPinnedFrom on stay in history until historyPinnedUntil, for a follower that catches up.
+	historyPinnedFrom  replica.Index
+	historyPinnedUntil time.Duration
 	// topicDropRound is the index of a round that was gathering when a topic was dropped, and so may hold its records.
 	topicDropRound replica.Index
 	// sealedBytes adds up the bytes of all rounds of the log since the start.
 	sealedBytes int64
-	// throttleRate limits publishes, in bytes per second, unless it is 0. throttleBucket is its token bucket.
-	throttleRate   uint64
-	throttleBucket peerwire.Bucket
-	incomingRounds container.Deque[*peerFrame]
+	// throttleBytesPerSecond limits publishes, in bytes per second, unless it is 0. throttleBucket is its token bucket.
+	throttleBytesPerSecond uint64
+	throttleBucket         peerwire.Bucket
+	incomingRounds         container.Deque[*peerFrame]
 	// awaitsSpace is set while the first incoming round waits for disk space. The leader's commit index has been
 	// lastSeenLeaderCommit since leaderCommitSeenAt. Rounds up to quorumNeedsUpToIndex do not wait; see
 	// mustWaitForDiskSpace. highestOfferedIndex is the newest round that the leader has sent.
@@ -178,8 +178,8 @@ type replication struct {
 	scratchProgress replica.Progress
 }
 
-// refusal returns why the cluster takes no publishes here now, or nil.
-func (r *replication) refusal() *port.Refusal {
+// clusterPublishRefusal returns why the cluster takes no publishes here now, or nil.
+func (r *replication) clusterPublishRefusal() *port.Refusal {
 	if !r.leading {
 		return r.notLeaderRefusal
 	}
@@ -195,9 +195,9 @@ func (r *replication) handleFrame(pf *peerFrame) {
 	case frameFlushed:
 		f := &pf.flushed
 		if i := slices.Index(r.peerIDs, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
-			r.ackTimers[i].onAck(f.Index, pf.arrived, r.sealedAt)
+			r.ackTimers[i].onAck(f.Index, pf.arrivedAt, r.sealedAt)
 		}
-		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrived)
+		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrivedAt)
 		// After an isolated stall, give the local write a moment to finish first; see heldFollowerAcks.
 		if r.s.cfg.slowDisk.active.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
 			r.heldAcks.maybeHold(pf, r.s.journal.WritingSince()) {
@@ -223,8 +223,8 @@ func (r *replication) applyFollowerAck(pf *peerFrame) {
 	}
 }
 
-// releaseAcks counts the acknowledgements that have waited long enough for this node's write.
-func (r *replication) releaseAcks() {
+// applyHeldFollowerAcks counts the acknowledgements that have waited long enough for this node's write.
+func (r *replication) applyHeldFollowerAcks() {
 	for _, pf := range r.heldAcks.release(r.s.cfg.Now, r.s.journal.WritingSince()) {
 		r.applyFollowerAck(pf)
 		pf.recycle()
@@ -278,8 +278,8 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 		r.s.fail(err)
 		return
 	}
-	// The round is not in inFlight if it belongs to a catch-up, or was truncated during its write.
-	f, at := &r.s.inFlight, -1
+	// The round is not in inFlightRounds if it belongs to a catch-up, or was truncated during its write.
+	f, at := &r.s.inFlightRounds, -1
 	for i := range f.Len() {
 		if e := f.At(i); e.repl.writeTicket == ticket {
 			e.repl.flushed, at = true, i
@@ -308,10 +308,10 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	r.advanceCommit()
 }
 
-// respondedRoundCount returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave
+// respondedRoundCount returns how many rounds at the front of Shard.inFlightRounds are committed. A slow disk can leave
 // thousands there.
 func (r *replication) respondedRoundCount() int {
-	f := &r.s.inFlight
+	f := &r.s.inFlightRounds
 	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
 }
 
@@ -326,8 +326,8 @@ func (r *replication) advanceCommit() {
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := r.respondedRoundCount(); i < s.inFlight.Len(); i++ {
-		e := s.inFlight.At(i)
+	for i := r.respondedRoundCount(); i < s.inFlightRounds.Len(); i++ {
+		e := s.inFlightRounds.At(i)
 		if e.repl.point.Index > commit {
 			break
 		}
@@ -343,8 +343,8 @@ func (r *replication) advanceCommit() {
 		s.respondCommitted(e)
 	}
 	bytes, urgent := 0, false
-	for s.inFlight.Len() > 0 {
-		e := s.inFlight.Front()
+	for s.inFlightRounds.Len() > 0 {
+		e := s.inFlightRounds.Front()
 		if !e.repl.responded || !e.repl.flushed {
 			break
 		}
@@ -358,7 +358,7 @@ func (r *replication) advanceCommit() {
 		round.Retain() // handOverRound takes one, history keeps the other
 		urgent = s.handOverRound(round) || urgent
 		r.addToHistory(e.repl.point.Index, historyRound{round, e.repl.cumulativeBytes, e.repl.sealedAt})
-		s.inFlight.Pop()
+		s.inFlightRounds.Pop()
 	}
 	if s.hasAckedUnflushedRound.Load() && r.respondedRoundCount() == 0 {
 		s.hasAckedUnflushedRound.Store(false)
@@ -368,9 +368,9 @@ func (r *replication) advanceCommit() {
 		s.scheduleWakeups(bytes, urgent)
 	}
 	// Once the opening round is committed and flushed here, the coordinator has every round of earlier epochs.
-	if r.leading && r.onOpened != nil && commit >= r.log.Opening() && r.log.FlushedIndex() >= r.log.Opening() {
-		opened := r.onOpened
-		r.onOpened = nil
+	if r.leading && r.onEpochOpened != nil && commit >= r.log.Opening() && r.log.FlushedIndex() >= r.log.Opening() {
+		opened := r.onEpochOpened
+		r.onEpochOpened = nil
 		opened()
 	}
 	if r.fetchWaiter != nil {
@@ -378,9 +378,9 @@ func (r *replication) advanceCommit() {
 	}
 }
 
-// afterPoll runs after the disk is polled. It sends a leader's pending rounds or a follower's acknowledgement, and
-// returns when the next timer is due.
-func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
+// sendAfterDiskPoll runs after the disk is polled. It sends a leader's pending rounds or a follower's acknowledgement,
+// and returns when the next timer is due.
+func (r *replication) sendAfterDiskPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {
 		r.sendToFollowers()
@@ -405,7 +405,7 @@ func (r *replication) releaseRounds() {
 	if r.receiver != nil {
 		r.receiver.dropFrames()
 	}
-	for f := &r.s.inFlight; f.Len() > 0; f.Pop() {
+	for f := &r.s.inFlightRounds; f.Len() > 0; f.Pop() {
 		f.Front().repl.round.Release()
 	}
 	for ; r.history.Len() > 0; r.history.Pop() {

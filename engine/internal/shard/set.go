@@ -28,7 +28,7 @@ func (set Set) Start() error {
 		s.started = true
 	}
 	for _, s := range set {
-		s.store.start()
+		s.store.signalRecovered()
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func (set Set) Close(ctx context.Context) error {
 		s.refuseLateMessages()
 	}
 	for _, s := range set {
-		s.store.start()
+		s.store.signalRecovered()
 		s.store.inbox.Push(storeMessage{kind: storeClose})
 	}
 	for _, s := range set {
@@ -124,7 +124,7 @@ func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 		}
 		if s.nap.Ends(now, s.inbox, s.disk) {
 			more, at := s.turn()
-			at = min(at, s.hold.deadline(now))
+			at = min(at, s.gatheringHold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}
@@ -160,7 +160,7 @@ func (set Set) Settled() bool {
 	for _, s := range set {
 		queued, g := s.queuedBytes.Load() > 0, &s.repl.progress
 		g.mu.Lock()
-		open := g.hasUnsealedRecords.Load() || g.log.Commit < g.log.Last
+		open := g.hasUnsealedRecords.Load() || g.logProgress.Commit < g.logProgress.Last
 		g.mu.Unlock()
 		if queued || open {
 			return false

@@ -50,11 +50,11 @@ type message struct {
 // partition is a shard's state of one partition.
 type partition struct {
 	stream wal.StreamID
-	// last is the highest sequence appended, committed the highest that is durable and visible.
-	last, committed wal.Sequence
+	// lastAppendedSeq is the highest sequence appended, lastCommittedSeq the highest that is durable and visible.
+	lastAppendedSeq, lastCommittedSeq wal.Sequence
 	// lastTimestampMs is the timestamp of the last record; timestamps never decrease.
 	lastTimestampMs uint64
-	dueTimes        dueTimes
+	dueTimes        dueTimeAssigner
 	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
 	// producer.
 	cachedProducerWindow *producer.Window
@@ -62,8 +62,8 @@ type partition struct {
 	// without knowing where they end.
 	quarantineText string
 	// endUnknown is set if damage hides where the partition ends, so last and committed may be too low.
-	endUnknown bool
-	gates      txnGates
+	endUnknown       bool
+	openTxnProducers txnProducerEpochs
 }
 
 // damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one decides to keep
@@ -116,8 +116,8 @@ type Shard struct {
 	disk               runloop.Device
 	journal            *wal.Journal
 	dedup              *producer.Dedup
-	recycler           topicIDRecycler
-	topics             [][]*partition // by topic id, by partition
+	topicRecycler      topicIDRecycler
+	partitionsByTopic  [][]*partition // by topic id, by partition
 	deletedTopics      topicSet       // deleted topics, whose publishes and records may still arrive
 	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion is no longer known to be committed
 	ledgerSeq          wal.Sequence   // last appended of the ledger stream
@@ -133,29 +133,29 @@ type Shard struct {
 	lastUnwrittenRound wal.RoundNumber
 	// bytesSinceSweep were committed since the last sweep request.
 	bytesSinceSweep int64
-	// bytesSinceWake were handed to the coordinator and the store without waking them. wakeAt is when they must be
-	// woken, or 0.
-	bytesSinceWake int
-	wakeAt         time.Duration
+	// bytesSinceWake were handed to the coordinator and the store without waking them. wakeCoordAndStoreAt is when they
+	// must be woken, or 0.
+	bytesSinceWake      int
+	wakeCoordAndStoreAt time.Duration
 
-	publishes        container.Deque[*pubBatch] // backlog
-	nextRequest      int                        // the first batch's next request
-	proposals        container.Deque[*proposal] // backlog; served before publishes
-	journalFullSince time.Duration              // since when the first proposal has found the journal full, or 0
-	writes           writeQueue                 // backlog
-	spareMessages    []message
+	publishBacklog     container.Deque[*pubBatch] // backlog
+	nextBacklogRequest int                        // the first batch's next request
+	proposals          container.Deque[*proposal] // backlog; served before publishes
+	journalFullSince   time.Duration              // since when the first proposal has found the journal full, or 0
+	writeBacklog       writeQueue                 // backlog
+	spareMessages      []message
 
 	gatheringRound         pendingRound                  // the round being filled
-	inFlight               container.Deque[pendingRound] // sealed rounds that are not yet handed over
-	hasAckedUnflushedRound atomic.Bool                   // a round in inFlight is acknowledged but not flushed here
-	hold                   roundHold                     // of the gathering round
-	heldAppends            heldAppends                   // of committed rounds
+	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
+	hasAckedUnflushedRound atomic.Bool                   // a round in inFlightRounds is acknowledged but not flushed here
+	gatheringHold          roundHold                     // of the gathering round
+	heldTxnAppends         heldTxnAppends                // of committed rounds
 	nap                    runloop.Nap                   // of a stepped engine
 	timer                  publishTimer
 	// publishMissedRound is set if the next publish did not fit the round. It goes first in the next one.
 	publishMissedRound bool
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
-	pendingOKResponses responseRun         // OKs not yet passed to their client
+	pendingOKResponses okResponseBatch     // OKs not yet passed to their client
 	clientsToFlush     []port.Client       // clients with responses to flush
 	scratchFrame       []byte
 	scratchRecord      wal.Record
@@ -167,9 +167,9 @@ func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
-		hold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		gatheringHold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 	}
-	s.recycler.s, s.store = s, newStoreLoop(s)
+	s.topicRecycler.s, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.device.Wake)
 	return s
@@ -180,14 +180,14 @@ func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgRunFunc, fn: f}) 
 
 // partitionOf returns the state of a partition, created on first use.
 func (s *Shard) partitionOf(topic, index uint16) *partition {
-	for int(topic) >= len(s.topics) {
-		s.topics = append(s.topics, nil)
+	for int(topic) >= len(s.partitionsByTopic) {
+		s.partitionsByTopic = append(s.partitionsByTopic, nil)
 	}
-	parts := s.topics[topic]
+	parts := s.partitionsByTopic[topic]
 	for int(index) >= len(parts) {
 		parts = append(parts, nil)
 	}
-	s.topics[topic] = parts
+	s.partitionsByTopic[topic] = parts
 	p := parts[index]
 	if p == nil {
 		p = &partition{stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: index}}
@@ -267,7 +267,7 @@ func (s *Shard) refuseLateMessages() {
 	s.inbox.Close()
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
-		f = s.repl.refusal()
+		f = s.repl.clusterPublishRefusal()
 	}
 	if f == nil {
 		f = port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
@@ -305,18 +305,18 @@ func (s *Shard) loop() {
 // more to do at once, and otherwise when there will be, apart from the hold's deadline. The last turn sets ended.
 func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.drainInbox()
-	s.recycler.step()
+	s.topicRecycler.step()
 	s.fillRound()
 	s.submitRounds()
 	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
 	now := s.cfg.Now()
 	s.updateSpaceLimits(now)
 	next = s.journal.Step(now)
-	if s.wakeAt != 0 {
-		if now >= s.wakeAt {
+	if s.wakeCoordAndStoreAt != 0 {
+		if now >= s.wakeCoordAndStoreAt {
 			s.wakeCoordAndStore()
 		} else {
-			next = min(next, s.wakeAt)
+			next = min(next, s.wakeCoordAndStoreAt)
 		}
 	}
 	progress = s.disk.Poll() > 0
@@ -324,7 +324,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 		s.fail(err) // a write failed that no round waits for
 	}
 	if s.repl != nil {
-		next = min(next, s.repl.afterPoll(now))
+		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
 	s.flushClients()
 	if !progress && s.closing && s.idle() {
@@ -355,20 +355,20 @@ const pollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
-	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 ||
-		s.writes.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
+	return s.closing || s.topicRecycler.phase != announceIdle || s.publishBacklog.Len() > 0 || s.proposals.Len() > 0 ||
+		s.writeBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
 }
 
 func (s *Shard) idle() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && s.writes.Len() == 0 && records == 0 &&
+	return s.publishBacklog.Len() == 0 && s.proposals.Len() == 0 && s.writeBacklog.Len() == 0 && records == 0 &&
 		s.journal.InFlight() == 0
 }
 
 // drainInbox moves the inbox into the backlogs.
 func (s *Shard) drainInbox() {
 	if s.repl != nil {
-		s.repl.releaseAcks()
+		s.repl.applyHeldFollowerAcks()
 	}
 	s.pulse.Beat()
 	items := s.inbox.Drain(s.spareMessages)
@@ -376,11 +376,11 @@ func (s *Shard) drainInbox() {
 		m := &items[i]
 		switch m.kind {
 		case msgPublish:
-			s.publishes.Push(m.batch)
+			s.publishBacklog.Push(m.batch)
 		case msgPropose:
 			s.proposals.Push(m.proposal)
 		case msgWrite:
-			s.writes.Push(m.write)
+			s.writeBacklog.Push(m.write)
 		case msgTrim:
 			s.journal.Trim(m.round)
 		case msgReleaseRunFiles:
@@ -388,7 +388,7 @@ func (s *Shard) drainInbox() {
 		case msgDedupSnapshot:
 			s.saveDedupSnapshot(m.round)
 		case msgRunFunc:
-			s.hold.release() // a backup or a change of role may wait for the round
+			s.gatheringHold.release() // a backup or a change of role may wait for the round
 			m.fn()
 			s.pulse.Beat()
 		case msgQuarantine:
@@ -410,8 +410,8 @@ func (s *Shard) dropTopicState(topics ...uint16) {
 	for _, topic := range topics {
 		s.deletedTopics.add(topic)
 		s.topicsWithoutFiles.add(topic)
-		if int(topic) < len(s.topics) {
-			s.topics[topic] = nil
+		if int(topic) < len(s.partitionsByTopic) {
+			s.partitionsByTopic[topic] = nil
 		}
 	}
 	if s.repl != nil {
@@ -439,13 +439,13 @@ func (s *Shard) newDedup() *producer.Dedup {
 
 // committedSequence returns a partition's commit point.
 func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
-	return s.partitionOf(id.Topic, id.Partition).committed
+	return s.partitionOf(id.Topic, id.Partition).lastCommittedSeq
 }
 
 // saveDedupSnapshot gives the store the producer windows as of the last committed round. That is at least round,
 // because a sweep covers only committed rounds.
 func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
-	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.recycler.saved.Wrap(s.dedup.Snapshot(s.committedSequence)))
+	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.topicRecycler.savedTopicIDs.Wrap(s.dedup.Snapshot(s.committedSequence)))
 }
 
 func partitionStream(topic, partition uint16) wal.StreamID {

@@ -11,26 +11,26 @@ import (
 const (
 	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
 	slowFlushThreshold = 20 * time.Millisecond
-	// The disk then counts as slow until a fast write ends at least slowDiskPeriod after the last slow one. After an
-	// isolated stall, fastWritesToRecover fast writes are enough, so that a pause of the host costs little.
-	slowDiskPeriod      = 10 * time.Second
-	fastWritesToRecover = 100
+	// The disk then counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow one.
+	// After an isolated stall, fastWritesToRecover fast writes are enough, so that a pause of the host costs little.
+	slowDiskRecoveryDelay = 10 * time.Second
+	fastWritesToRecover   = 100
 )
 
-// slowDisk tracks whether the journals' writes are slow. No turn runs inline then, and a leader neither blocks in
-// its writes nor waits for them before the next round. The shards share it, because they usually share the disk and
+// slowDiskDetector tracks whether the journals' writes are slow. No turn runs inline then, and a leader neither blocks
+// in its writes nor waits for them before the next round. The shards share it, because they usually share the disk and
 // would otherwise each block once.
-type slowDisk struct {
+type slowDiskDetector struct {
 	active atomic.Bool
 
 	mu                    sync.Mutex
-	lastSlowEnded         time.Duration // when the last slow write ended, or 0
-	hadRepeatedSlowWrites bool          // another one preceded it within slowDiskPeriod
-	fastWrites            int           // fast writes since the last slow one
+	lastSlowWriteEndedAt  time.Duration // when the last slow write ended, or 0
+	hadRepeatedSlowWrites bool          // another one preceded it within slowDiskRecoveryDelay
+	fastWritesSinceSlow   int           // fast writes since the last slow one
 }
 
-// add records a finished write.
-func (d *slowDisk) add(began, ended time.Duration) {
+// recordWrite records a finished write.
+func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 	slow := ended-began > slowFlushThreshold
 	if !slow && !d.active.Load() {
 		return
@@ -38,15 +38,15 @@ func (d *slowDisk) add(began, ended time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if slow {
-		if began >= d.lastSlowEnded { // overlapping writes saw the same stall
-			d.hadRepeatedSlowWrites = d.lastSlowEnded != 0 && began-d.lastSlowEnded < slowDiskPeriod
+		if began >= d.lastSlowWriteEndedAt { // overlapping writes saw the same stall
+			d.hadRepeatedSlowWrites = d.lastSlowWriteEndedAt != 0 && began-d.lastSlowWriteEndedAt < slowDiskRecoveryDelay
 		}
-		d.lastSlowEnded, d.fastWrites = max(d.lastSlowEnded, ended), 0
+		d.lastSlowWriteEndedAt, d.fastWritesSinceSlow = max(d.lastSlowWriteEndedAt, ended), 0
 		d.active.Store(true)
 		return
 	}
-	d.fastWrites++
-	if ended-d.lastSlowEnded >= slowDiskPeriod || (!d.hadRepeatedSlowWrites && d.fastWrites >= fastWritesToRecover) {
+	d.fastWritesSinceSlow++
+	if ended-d.lastSlowWriteEndedAt >= slowDiskRecoveryDelay || (!d.hadRepeatedSlowWrites && d.fastWritesSinceSlow >= fastWritesToRecover) {
 		d.active.Store(false)
 	}
 }
@@ -64,7 +64,7 @@ type heldFollowerAcks struct {
 // or 0.
 func (a *heldFollowerAcks) maybeHold(pf *peerFrame, writing time.Duration) bool {
 	if len(a.frames) == 0 {
-		if writing == 0 || pf.arrived >= writing+slowFlushThreshold {
+		if writing == 0 || pf.arrivedAt >= writing+slowFlushThreshold {
 			return false
 		}
 		a.writeBegan = writing

@@ -6,13 +6,13 @@ import (
 )
 
 func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
-	var d slowDisk
+	var d slowDiskDetector
 	now := time.Second
 	write := func(what string, n int, takes time.Duration, want bool) {
 		t.Helper()
 		for range n {
 			now += takes
-			d.add(now-takes, now)
+			d.recordWrite(now-takes, now)
 		}
 		if d.active.Load() != want {
 			t.Fatalf("%s: slow is %t", what, !want)
@@ -25,6 +25,6 @@ func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
 	write("some fast writes", fastWritesToRecover-1, time.Millisecond, true)
 	write("enough of them", 1, time.Millisecond, false)
 	write("a second stall", 1, 2*slowFlushThreshold, true)
-	write("many fast writes", int(slowDiskPeriod/time.Millisecond)-1, time.Millisecond, true)
+	write("many fast writes", int(slowDiskRecoveryDelay/time.Millisecond)-1, time.Millisecond, true)
 	write("for long enough", 1, time.Millisecond, false)
 }

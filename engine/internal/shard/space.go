@@ -25,10 +25,10 @@ const noSpaceForAcksText = "the broker's disk is full and its journal has no spa
 var diskFullRefusal = port.Refused(protocol.CodeStorageHighWatermark,
 	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
-// freeSpaceForJournalUse returns how many more bytes of messages fit on the disk, given that this journal holds used
+// freeDiskBytesGivenJournal returns how many more bytes of messages fit on the disk, given that this journal holds used
 // bytes. The contents of all journals on the disk count, because they will be copied to segments. A negative result
 // means that the disk is nearly full.
-func (s *Shard) freeSpaceForJournalUse(used int64) int64 {
+func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 	free := s.store.freeBytes.Load()
 	if free < 0 {
 		return math.MaxInt64 // unknown
@@ -41,19 +41,19 @@ func (s *Shard) freeSpaceForJournalUse(used int64) int64 {
 // the free space is known only with a delay.
 const minFreeRunFiles = 16
 
-// journalUse returns the bytes in the journal that may still have to be copied to segments. Run files count in full, and
-// from before they are allocated, so that the shards of a disk see each other's.
-func (s *Shard) journalUse() int64 {
+// journalUsedBytes returns the bytes in the journal that may still have to be copied to segments. Run files count in
+// full, and from before they are allocated, so that the shards of a disk see each other's.
+func (s *Shard) journalUsedBytes() int64 {
 	used, _ := s.journal.Usage()
 	return used + s.journal.RunFileBytes()
 }
 
-// freeSpace is freeSpaceForJournalUse for the journal's current use. Only the shard's goroutine may call it.
-func (s *Shard) freeSpace() int64 {
-	return s.freeSpaceForJournalUse(s.journalUse())
+// freeDiskBytes is freeDiskBytesGivenJournal for the journal's current use. Only the shard's goroutine may call it.
+func (s *Shard) freeDiskBytes() int64 {
+	return s.freeDiskBytesGivenJournal(s.journalUsedBytes())
 }
 
-func (s *Shard) spaceLow() bool { return s.freeSpace() < 0 }
+func (s *Shard) spaceLow() bool { return s.freeDiskBytes() < 0 }
 
 // spaceRefusal returns the refusal for publishes if this node's disk, or a majority's, is nearly full, or nil.
 func (s *Shard) spaceRefusal() *port.Refusal {
@@ -73,14 +73,14 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 	for i := range w.Messages {
 		size += int64(len(w.Messages[i].Record.Value))
 	}
-	return s.freeSpace() >= size-s.cfg.SpaceReserve/2 && s.store.pendingBytes.Load() <= s.cfg.MaxPending
+	return s.freeDiskBytes() >= size-s.cfg.SpaceReserve/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxPending
 }
 
 // Space implements port.Disks. While the peers' disks are full, this node cannot see how much of their reserve is left,
 // so each journal gets an equal part of the usable half.
 func (j *journalPort) Space(journal int) port.Space {
 	s := j.set[journal]
-	room, half := min(s.lastFreeSpace(), port.AmpleSpace), s.cfg.SpaceReserve/2
+	room, half := min(s.lastFreeDiskBytes(), port.AmpleSpace), s.cfg.SpaceReserve/2
 	if s.repl != nil && s.repl.quorumFullRefusal.Load() != nil {
 		return port.Space{Room: min(room, -1), Spare: min(room+half, half/int64(len(j.set))), PeersFull: true}
 	}
@@ -94,20 +94,20 @@ func (j *journalPort) Budgets(journal int) *throttle.Device {
 
 // updateSpaceLimits publishes the journal's use, and keeps the journal from growing into the reserve.
 func (s *Shard) updateSpaceLimits(now time.Duration) {
-	used := s.journalUse()
+	used := s.journalUsedBytes()
 	if was := s.journalBytes.Load(); used != was {
 		s.deviceJournalBytes.Add(used - was)
 		s.journalBytes.Store(used)
 	}
-	free := s.freeSpaceForJournalUse(used)
+	free := s.freeDiskBytesGivenJournal(used)
 	s.journal.HoldGrowth(free < s.journalFileBytes)
 	// A follower that catches up needs the segments to reach the rounds in memory, so writeback must not wait then.
-	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes && (s.repl == nil || now >= s.repl.pinnedUntil) &&
+	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes && (s.repl == nil || now >= s.repl.historyPinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
-// lastFreeSpace is freeSpace as of the shard's last turn. Any goroutine may call it.
-func (s *Shard) lastFreeSpace() int64 { return s.freeSpaceForJournalUse(s.journalBytes.Load()) }
+// lastFreeDiskBytes is freeDiskBytes as of the shard's last turn. Any goroutine may call it.
+func (s *Shard) lastFreeDiskBytes() int64 { return s.freeDiskBytesGivenJournal(s.journalBytes.Load()) }
 
 // JournalUsed returns how many bytes of the journal are in use.
 func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
@@ -116,7 +116,7 @@ func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
 func (set Set) Room() int64 {
 	room := int64(math.MaxInt64)
 	for _, s := range set {
-		room = min(room, s.lastFreeSpace())
+		room = min(room, s.lastFreeDiskBytes())
 	}
 	return room
 }
@@ -143,7 +143,7 @@ func (set Set) shareDeviceCounters() {
 // of the reserve, which covers what a leader seals before it learns that the disk is nearly full. This node needs the
 // other half to start, lead and serve reads.
 func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
-	return r.s.freeSpace() < int64(bytes)-r.s.cfg.SpaceReserve/2
+	return r.s.freeDiskBytes() < int64(bytes)-r.s.cfg.SpaceReserve/2
 }
 
 // needsRound reports whether the log would accept a peer's round. It does not if it is behind or already has the round.

@@ -27,9 +27,9 @@ const (
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
-	storeSkip
-	storeReset
-	storeInstall
+	storeSkipToSequence
+	storeReplacePartition
+	storeInstallSnapshot
 	storeAbandonMetadata
 	storeExpire
 	storeClose
@@ -56,23 +56,23 @@ type storeLoop struct {
 	cfg   *Config
 	log   *slog.Logger
 	inbox *mpsc.Queue[storeMessage]
-	// start closes the channel recovered. It is called once all journals are recovered.
-	start     func()
-	recovered chan struct{}
-	done      chan struct{}
+	// signalRecovered closes the channel recovered. It is called once all journals are recovered.
+	signalRecovered func()
+	recovered       chan struct{}
+	done            chan struct{}
 
 	// Read by the shard.
-	lastWrittenRound atomic.Uint64 // the newest round that is in the segments
-	pendingBytes     atomic.Int64  // bytes committed and not yet written to segments
-	freeBytes        atomic.Int64  // bytes free on the file system, -1 if unknown
-	writtenOnceBytes atomic.Uint64 // bytes that were written only once
-	scrubStats       atomic.Pointer[wal.ScrubStats]
-	usage            diskUsage
-	pulse            loopwatch.Pulse
-	// minSweepBytes is the least number of committed bytes between sweep requests; see journalSweepDivisor.
+	lastWrittenRound      atomic.Uint64 // the newest round that is in the segments
+	pendingWritebackBytes atomic.Int64  // bytes committed and not yet written to segments
+	freeBytes             atomic.Int64  // bytes free on the file system, -1 if unknown
+	writtenOnceBytes      atomic.Uint64 // bytes that were written only once
+	scrubStats            atomic.Pointer[wal.ScrubStats]
+	usage                 diskUsage
+	pulse                 loopwatch.Pulse
+	// minSweepBytes is the least number of committed bytes between sweep requests; see sweepsPerJournalCycle.
 	minSweepBytes        atomic.Int64
 	sweepRequested       atomic.Bool // a sweep was requested and has not begun
-	memoryRequested      atomic.Bool // a storeFreeMemory is in the inbox
+	freeMemoryRequested  atomic.Bool // a storeFreeMemory is in the inbox
 	urgentSweepRequested atomic.Bool // the journal was reported full, and no sweep has ended since
 
 	device        runloop.DeviceRef
@@ -98,7 +98,7 @@ func newStoreLoop(s *Shard) *storeLoop {
 		shard: s, cfg: s.cfg, log: s.cfg.Log.With("store", s.id),
 		recovered: make(chan struct{}), done: make(chan struct{}), installedSnapshots: map[wal.SnapshotKind]uint64{},
 	}
-	l.start = sync.OnceFunc(func() { close(l.recovered) })
+	l.signalRecovered = sync.OnceFunc(func() { close(l.recovered) })
 	l.freeBytes.Store(-1)
 	l.scrubStats.Store(&wal.ScrubStats{})
 	l.inbox = mpsc.New[storeMessage](l.device.Wake)
@@ -109,7 +109,7 @@ func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFun
 
 // addRound hands over a committed round with one reference, without waking the store; see Shard.scheduleWakeups.
 func (l *storeLoop) addRound(r *wal.Round) {
-	l.pendingBytes.Add(int64(r.Bytes()))
+	l.pendingWritebackBytes.Add(int64(r.Bytes()))
 	if !l.inbox.PushQuietly(storeMessage{kind: storeAddRound, round: r}) {
 		r.Release()
 	}
@@ -137,7 +137,7 @@ func (l *storeLoop) requestUrgentSweep() {
 
 // requestWriteback asks for writeback at once, which frees the memory of committed rounds.
 func (l *storeLoop) requestWriteback() {
-	if l.memoryRequested.CompareAndSwap(false, true) {
+	if l.freeMemoryRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeFreeMemory})
 	}
 }
@@ -172,7 +172,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 		return nil, nil, err
 	}
 	l.store = store
-	l.pendingBytes.Store(store.PendingBytes())
+	l.pendingWritebackBytes.Store(store.PendingBytes())
 	l.freeBytes.Store(store.FreeBytes())
 	l.hiddenDamage.addReports(recovery.Quarantined...)
 	l.registerCallbacks()
@@ -186,7 +186,7 @@ func (l *storeLoop) keyIndexOptions() wal.KeyOptions {
 			t, ok := l.cfg.Coordinator.Registry().Topic(topic)
 			return ok && t.Index, ok
 		},
-		Room: l.shard.lastFreeSpace,
+		Room: l.shard.lastFreeDiskBytes,
 	}
 }
 
@@ -251,7 +251,7 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 		l.store.ReviewKeys()
 	}
 	next = l.store.Step(l.cfg.Now())
-	l.pendingBytes.Store(l.store.PendingBytes())
+	l.pendingWritebackBytes.Store(l.store.PendingBytes())
 	l.freeBytes.Store(l.store.FreeBytes())
 	l.writtenOnceBytes.Store(l.store.LinkedBytes())
 	l.minSweepBytes.Store(l.store.SweepBytes())
@@ -293,11 +293,11 @@ func (l *storeLoop) drainInbox() {
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
 		case storeRunFunc:
 			m.done()
-		case storeSkip:
+		case storeSkipToSequence:
 			l.store.Skip(m.stream, wal.Sequence(m.position), m.done)
-		case storeReset:
+		case storeReplacePartition:
 			l.store.Replace(m.stream, wal.Sequence(m.position), m.done)
-		case storeInstall:
+		case storeInstallSnapshot:
 			l.installedSnapshots[m.snapshotKind] = max(l.installedSnapshots[m.snapshotKind], m.position)
 			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)
 		case storeAbandonMetadata:
@@ -309,7 +309,7 @@ func (l *storeLoop) drainInbox() {
 		case storeUrgentSweep:
 			l.store.Hurry()
 		case storeFreeMemory:
-			l.memoryRequested.Store(false)
+			l.freeMemoryRequested.Store(false)
 			l.store.FreeMemory()
 		case storeClose:
 			l.closing = true

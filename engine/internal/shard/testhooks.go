@@ -30,14 +30,14 @@ func (h TestHooks) ForgiveStalls() { h.s.cfg.slowDisk.active.Store(false) }
 
 // Contend records as many overlapping writes as it takes to suspend inline writes for a while.
 func (h TestHooks) Contend() {
-	for shard := range contentionAverageWrites {
-		h.s.cfg.contention.add(shard, 0, slowInlineWrite, false)
+	for shard := range contentionWindowWrites {
+		h.s.cfg.contention.recordWrite(shard, 0, slowInlineWriteThreshold, false)
 	}
 }
 
 // HeldTrims returns how many partitions have trims that wait for a backup.
 func (h TestHooks) HeldTrims() int {
 	n, l := make(chan int), h.s.store
-	l.post(func() { n <- len(l.trims.waiting) })
+	l.post(func() { n <- len(l.trims.trimsByStream) })
 	return <-n
 }

@@ -27,7 +27,7 @@ type roundTimes struct {
 	// awaitingLocalFlush and awaitingQuorumCommit are the publishes that still wait for the round's flush and for its
 	// commit.
 	awaitingLocalFlush, awaitingQuorumCommit waitingPublishes
-	publishes                                uint32 // number of waiting publishes when the round was sealed
+	publishCount                             uint32 // number of waiting publishes when the round was sealed
 	sealedAt                                 time.Duration
 	flushTook                                time.Duration // from seal to flush, or 0 until the flush
 }
@@ -43,7 +43,7 @@ type publishTimer struct {
 	stats *stat.ShardLatency
 	// The OKs of these publishes are about to be handed to their connections.
 	memoryDurabilityPublishes waitingPublishes
-	durable                   []durablePublishes
+	awaitingResponse          []durablePublishes
 }
 
 // durablePublishes are publishes that became as durable as they asked for, at a given time.
@@ -72,7 +72,7 @@ func (t *publishTimer) onAppended(r *roundTimes, read time.Duration, durability 
 
 // onSealed returns the times of the gathering round r, which is on its way to the disk from now on.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
-	r.sealedAt, r.publishes = t.now(), r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count
+	r.sealedAt, r.publishCount = t.now(), r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count
 	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
 	return r
 }
@@ -83,7 +83,7 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 	r.flushTook = now - r.sealedAt
 	t.stats.Flushing.Store(0)
 	t.stats.Flush.Add(r.flushTook, 1)
-	t.stats.Stages[stat.StageFlush].Add(r.flushTook, r.publishes)
+	t.stats.Stages[stat.StageFlush].Add(r.flushTook, r.publishCount)
 	if r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count == 0 { // no response will report it
 		t.stats.Check(&stat.SlowCommit{Took: r.flushTook,
 			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushTook}})
@@ -111,7 +111,7 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quor
 	if w.count == 0 {
 		return
 	}
-	t.durable = append(t.durable, durablePublishes{*w, now, [stat.Stages]time.Duration{
+	t.awaitingResponse = append(t.awaitingResponse, durablePublishes{*w, now, [stat.Stages]time.Duration{
 		stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushTook, stat.StageQuorum: quorum,
 	}})
 	*w = waitingPublishes{}
@@ -119,29 +119,29 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quor
 
 // onResponded notes that every OK so far has been handed to its connection.
 func (t *publishTimer) onResponded() {
-	if len(t.durable) == 0 && t.memoryDurabilityPublishes.count == 0 {
+	if len(t.awaitingResponse) == 0 && t.memoryDurabilityPublishes.count == 0 {
 		return
 	}
 	now := t.now()
 	if m := t.memoryDurabilityPublishes; m.count > 0 { // all of their time is queueing
-		t.durable = append(t.durable,
+		t.awaitingResponse = append(t.awaitingResponse,
 			durablePublishes{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.oldestReadAt}})
 	}
-	for i := range t.durable {
-		w := &t.durable[i]
+	for i := range t.awaitingResponse {
+		w := &t.awaitingResponse[i]
 		w.stages[stat.StageResponse] = now - w.durableAt
 		t.stats.Stages[stat.StageQueue].Add(w.stages[stat.StageQueue], w.count)
 		t.stats.Stages[stat.StageResponse].Add(now-w.durableAt, w.count)
 		t.stats.Publish.Add(now-w.oldestReadAt, w.count)
 		t.stats.Check(&stat.SlowCommit{Publishes: w.count, Took: now - w.oldestReadAt, Stages: w.stages})
 	}
-	t.durable, t.memoryDurabilityPublishes = t.durable[:0], waitingPublishes{}
+	t.awaitingResponse, t.memoryDurabilityPublishes = t.awaitingResponse[:0], waitingPublishes{}
 }
 
 // ackTimer records how long one follower takes to acknowledge rounds.
 type ackTimer struct {
-	times *stat.Histogram
-	acked replica.Index
+	ackLatencies *stat.Histogram
+	ackedIndex   replica.Index
 }
 
 // maxTimedAcks bounds the work for one acknowledgement. Beyond that many rounds, each sample stands for several.
@@ -150,16 +150,16 @@ const maxTimedAcks = 16
 // onAck times every round up to index that is newly acknowledged. Timing only the last one would hide a
 // follower that stalls and then acknowledges many at once. sealedAt returns 0 for a round that has left memory.
 func (t *ackTimer) onAck(index replica.Index, now time.Duration, sealedAt func(replica.Index) time.Duration) {
-	if index <= t.acked {
+	if index <= t.ackedIndex {
 		return
 	}
-	if t.acked != 0 { // the first one may cover rounds of earlier leaders
-		step := (index-t.acked-1)/maxTimedAcks + 1
-		for i := t.acked + 1; i <= index; i += step {
+	if t.ackedIndex != 0 { // the first one may cover rounds of earlier leaders
+		step := (index-t.ackedIndex-1)/maxTimedAcks + 1
+		for i := t.ackedIndex + 1; i <= index; i += step {
 			if sealed := sealedAt(i); sealed != 0 {
-				t.times.Add(now-sealed, uint32(min(step, index-i+1)))
+				t.ackLatencies.Add(now-sealed, uint32(min(step, index-i+1)))
 			}
 		}
 	}
-	t.acked = index
+	t.ackedIndex = index
 }

@@ -88,12 +88,12 @@ func BenchmarkPublishTimer(b *testing.B) {
 
 func TestAckTimer_SeesEveryRoundOfAStall(t *testing.T) {
 	t.Parallel()
-	timer := ackTimer{times: new(stat.Histogram)}
+	timer := ackTimer{ackLatencies: new(stat.Histogram)}
 	sealedAt := func(i replica.Index) time.Duration { return time.Duration(i) * time.Millisecond }
 	for _, index := range []replica.Index{100, 400, 400, 399} {
 		timer.onAck(index, sealedAt(index+1), sealedAt)
 	}
-	if d := timer.times.Load(); d.Count() != 300 || d.Quantile(0.5).Round(50*time.Millisecond) != 150*time.Millisecond {
+	if d := timer.ackLatencies.Load(); d.Count() != 300 || d.Quantile(0.5).Round(50*time.Millisecond) != 150*time.Millisecond {
 		t.Errorf("%d rounds with a median of %v, want 300 with about 150ms", d.Count(), d.Quantile(0.5))
 	}
 }

@@ -10,9 +10,9 @@ const minSpaceToHoldTrims = 256 << 20
 // goroutine.
 type heldTrims struct {
 	activeBackups int
-	waiting       map[wal.StreamID]heldTrim
-	// deleted has the incarnations of deleted topics, by id.
-	deleted map[uint16]uint64
+	trimsByStream map[wal.StreamID]heldTrim
+	// deletedTopicIncarnations has the incarnations of deleted topics, by id.
+	deletedTopicIncarnations map[uint16]uint64
 }
 
 type heldTrim struct {
@@ -22,15 +22,15 @@ type heldTrim struct {
 
 // trim removes a partition's segments before first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
-	switch was := l.trims.waiting[id]; {
+	switch was := l.trims.trimsByStream[id]; {
 	// The trim is for another incarnation of this topic id, so it must not touch these segments.
 	case incarnation != l.incarnations.Of(id.Topic):
 	case !l.holdsTrims():
 		l.store.Trim(id, first)
-	case l.trims.waiting == nil:
-		l.trims.waiting = map[wal.StreamID]heldTrim{id: {incarnation, first}}
+	case l.trims.trimsByStream == nil:
+		l.trims.trimsByStream = map[wal.StreamID]heldTrim{id: {incarnation, first}}
 	case was.incarnation != incarnation || was.first < first:
-		l.trims.waiting[id] = heldTrim{incarnation, first}
+		l.trims.trimsByStream[id] = heldTrim{incarnation, first}
 	}
 }
 
@@ -42,24 +42,24 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	case incarnation < l.incarnations.Of(topic):
 	case !l.holdsTrims():
 		l.store.DropTopic(topic)
-	case l.trims.deleted == nil:
-		l.trims.deleted = map[uint16]uint64{topic: incarnation}
+	case l.trims.deletedTopicIncarnations == nil:
+		l.trims.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
 	default:
-		l.trims.deleted[topic] = max(l.trims.deleted[topic], incarnation)
+		l.trims.deletedTopicIncarnations[topic] = max(l.trims.deletedTopicIncarnations[topic], incarnation)
 	}
 }
 
 func (l *storeLoop) holdsTrims() bool {
-	return l.trims.activeBackups > 0 && l.shard.lastFreeSpace() >= minSpaceToHoldTrims
+	return l.trims.activeBackups > 0 && l.shard.lastFreeDiskBytes() >= minSpaceToHoldTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.
 func (l *storeLoop) resumeTrims() {
-	waiting, deleted := l.trims.waiting, l.trims.deleted
+	waiting, deleted := l.trims.trimsByStream, l.trims.deletedTopicIncarnations
 	if (waiting == nil && deleted == nil) || l.holdsTrims() {
 		return
 	}
-	l.trims.waiting, l.trims.deleted = nil, nil
+	l.trims.trimsByStream, l.trims.deletedTopicIncarnations = nil, nil
 	for topic, incarnation := range deleted {
 		l.dropTopic(topic, incarnation)
 	}

@@ -19,8 +19,8 @@ const diskUsageTimeout = 500 * time.Millisecond
 type diskUsage struct {
 	measuring atomic.Bool
 
-	mu     sync.Mutex
-	latest map[uint16]int64 // by topic; without the empty ones
+	mu           sync.Mutex
+	bytesByTopic map[uint16]int64 // by topic; without the empty ones
 }
 
 // TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
@@ -36,7 +36,7 @@ func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for i, topic := range topics {
-		sizes[i] = u.latest[topic]
+		sizes[i] = u.bytesByTopic[topic]
 	}
 	return sizes
 }
@@ -60,14 +60,14 @@ func (u *diskUsage) refresh(ctx context.Context, l *storeLoop, topics []uint16) 
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.latest == nil {
-		u.latest = map[uint16]int64{}
+	if u.bytesByTopic == nil {
+		u.bytesByTopic = map[uint16]int64{}
 	}
 	for i, topic := range topics {
 		if sizes[i] == 0 {
-			delete(u.latest, topic)
+			delete(u.bytesByTopic, topic)
 		} else {
-			u.latest[topic] = sizes[i]
+			u.bytesByTopic[topic] = sizes[i]
 		}
 	}
 	return files

@@ -15,16 +15,16 @@ import (
 // refused like publishes, so they never hold up acknowledgements.
 type writeQueue struct {
 	container.Deque[*port.Write]
-	// missedRound is set if the first write did not fit the last round. It goes first in the next one.
-	missedRound bool
-	appends     []wal.Append // scratch
+	// firstMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
+	firstMissedLastRound bool
+	appends              []wal.Append // scratch
 }
 
 // fillRound fills the gathering round from all backlogs.
 func (s *Shard) fillRound() {
-	if s.writes.missedRound {
+	if s.writeBacklog.firstMissedLastRound {
 		if records, _ := s.journal.Gathered(); records == 0 {
-			s.writes.missedRound = false
+			s.writeBacklog.firstMissedLastRound = false
 			s.appendWrites()
 		}
 	}
@@ -34,13 +34,13 @@ func (s *Shard) fillRound() {
 
 // appendWrites appends or refuses writes until one has to wait.
 func (s *Shard) appendWrites() {
-	for s.writes.Len() > 0 && !(s.writes.missedRound && mutant.Is("write-split")) {
-		w := *s.writes.Front()
+	for s.writeBacklog.Len() > 0 && !(s.writeBacklog.firstMissedLastRound && mutant.Is("write-split")) {
+		w := *s.writeBacklog.Front()
 		refusal, wait := s.appendWrite(w)
 		if wait {
 			return
 		}
-		s.writes.Pop()
+		s.writeBacklog.Pop()
 		if refusal != nil {
 			w.Refuse(refusal)
 		}
@@ -63,21 +63,21 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 		}
 	case full != nil:
 		return full, false
-	case s.store.pendingBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
+	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
 	err := s.appendWriteRecords(w)
 	switch {
 	case err == nil:
-		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.throttleRate > 0 {
+		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
 			s.repl.throttleBucket.Take(after - before)
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
 		return port.Refused(protocol.CodeInternal, err.Error()), false
 	}
-	s.writes.missedRound = errors.Is(err, wal.ErrRoundFull)
+	s.writeBacklog.firstMissedLastRound = errors.Is(err, wal.ErrRoundFull)
 	s.handleAppendError(err)
 	if full != nil && errors.Is(err, wal.ErrJournalFull) {
 		return full, false
@@ -106,11 +106,11 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 
 // checkPartition returns why a partition takes no records, or 0.
 func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
-	if s.deletedTopics.has(topic) || incarnation != s.recycler.incarnationOf(topic) {
+	if s.deletedTopics.has(topic) || incarnation != s.topicRecycler.incarnationOf(topic) {
 		return protocol.CodeUnknownTopic, port.DeletedText
 	}
 	switch text := s.partitionOf(topic, partition).quarantineText; {
-	case text == "", s.store.hiddenDamage.suspectBefore(topic) != 0:
+	case text == "", s.store.hiddenDamage.suspectSequenceBound(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText
@@ -121,13 +121,13 @@ func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (pro
 
 // appendWriteRecords assigns sequences to the records of w and appends them. On an error it rolls the sequences back.
 func (s *Shard) appendWriteRecords(w *port.Write) error {
-	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
+	list, value, nowMs := s.writeBacklog.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
 		part.lastTimestampMs = max(part.lastTimestampMs, nowMs)
-		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.last+1, part.lastTimestampMs, s.epoch
-		part.last = rec.Last()
+		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.lastAppendedSeq+1, part.lastTimestampMs, s.epoch
+		part.lastAppendedSeq = rec.Last()
 		if m.SequenceAt != 0 {
 			binary.BigEndian.PutUint64(value[m.SequenceAt:], uint64(rec.Sequence))
 		}
@@ -145,15 +145,15 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	if err == nil {
 		s.ledgerSeq++
 		for i := range w.Stamps {
-			s.setGate(&w.Stamps[i].Gate, w.Stamps[i].Opens)
+			s.setTxnGate(&w.Stamps[i].Gate, w.Stamps[i].Opens)
 		}
 	} else {
 		for i := range w.Messages {
 			m := &w.Messages[i]
-			s.partitionOf(m.Topic, m.Partition).last -= wal.Sequence(m.Record.Count())
+			s.partitionOf(m.Topic, m.Partition).lastAppendedSeq -= wal.Sequence(m.Record.Count())
 		}
 	}
 	clear(list)
-	s.writes.appends = list
+	s.writeBacklog.appends = list
 	return err
 }

@@ -23,15 +23,15 @@ type SlotFile struct {
 	generation uint64
 	Err        error
 
-	// Current is the state that was saved last or is being saved. If hasNext is set, next is the state to save after
-	// it.
-	Current, next [format.StateUsed]byte
-	hasNext       bool
-	Busy          bool
-	slot          int // index of the slot being written
-	op            ring.Op
-	// currentWaiters are called when Current is durable, and nextWaiters when next is.
-	currentWaiters, nextWaiters []func(error)
+	// Current is the state that was saved last or is being saved. If hasQueuedState is set, queuedState is the state to
+	// save after it.
+	Current, queuedState [format.StateUsed]byte
+	hasQueuedState       bool
+	Busy                 bool
+	slotBeingWritten     int // index of the slot being written
+	op                   ring.Op
+	// currentWaiters are called when Current is durable, and queuedStateWaiters when queuedState is.
+	currentWaiters, queuedStateWaiters []func(error)
 }
 
 // OpenSlotFile opens the file at path, or creates it with the state initial, and loads its state into Current. Both
@@ -167,8 +167,8 @@ func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
 	case f.Err != nil:
 		done(f.Err)
 	case f.Busy:
-		f.next, f.hasNext = *state, true
-		f.nextWaiters = append(f.nextWaiters, done)
+		f.queuedState, f.hasQueuedState = *state, true
+		f.queuedStateWaiters = append(f.queuedStateWaiters, done)
 	default:
 		f.currentWaiters = append(f.currentWaiters, done)
 		f.beginSave(state)
@@ -176,7 +176,7 @@ func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
 }
 
 func (f *SlotFile) beginSave(state *[format.StateUsed]byte) {
-	f.Current, f.Busy, f.slot = *state, true, 0
+	f.Current, f.Busy, f.slotBeingWritten = *state, true, 0
 	f.generation++
 	f.format.Seal(f.Current[:], f.generation)
 	b := f.slab.Bytes()[:format.StateSlotLen]
@@ -186,7 +186,7 @@ func (f *SlotFile) beginSave(state *[format.StateUsed]byte) {
 }
 
 func (f *SlotFile) writeSlot() {
-	f.op.Kind, f.op.FD, f.op.Off, f.op.Buf = ring.WriteSync, f.fd, int64(f.slot)*format.StateSlotLen, f.slab.Bytes()[:format.StateSlotLen]
+	f.op.Kind, f.op.FD, f.op.Off, f.op.Buf = ring.WriteSync, f.fd, int64(f.slotBeingWritten)*format.StateSlotLen, f.slab.Bytes()[:format.StateSlotLen]
 	f.Disk.Submit(&f.op)
 }
 
@@ -195,21 +195,21 @@ func (f *SlotFile) writeSlot() {
 func (f *SlotFile) onSlotWritten(op *ring.Op) {
 	if op.Err != nil {
 		f.Err = &format.FailedError{Op: "write", Path: f.path, Err: op.Err}
-		f.currentWaiters = append(f.currentWaiters, f.nextWaiters...)
-		f.nextWaiters, f.hasNext = nil, false
+		f.currentWaiters = append(f.currentWaiters, f.queuedStateWaiters...)
+		f.queuedStateWaiters, f.hasQueuedState = nil, false
 	} else {
-		f.slot++
-		if f.slot < format.StateSlots {
+		f.slotBeingWritten++
+		if f.slotBeingWritten < format.StateSlots {
 			f.writeSlot()
 			return
 		}
 	}
 	f.Busy = false
 	waiters := f.currentWaiters
-	f.currentWaiters, f.nextWaiters = f.nextWaiters, nil
-	if f.hasNext {
-		f.hasNext = false
-		next := f.next
+	f.currentWaiters, f.queuedStateWaiters = f.queuedStateWaiters, nil
+	if f.hasQueuedState {
+		f.hasQueuedState = false
+		next := f.queuedState
 		f.beginSave(&next)
 	}
 	for _, done := range waiters {

@@ -18,9 +18,9 @@ import "encoding/binary"
 const (
 	CatchupFile = "catchup.mmcup"
 
-	catchupFlagMetadata = 1 << 0
-	catchupFlagCursors  = 1 << 1
-	catchupFlagWindows  = 1 << 2
+	catchupFlagMetadata        = 1 << 0
+	catchupFlagCursors         = 1 << 1
+	catchupFlagProducerWindows = 1 << 2
 )
 
 var CatchupFormat = StateFormat{Magic: "MMCUP", Version: 1}
@@ -49,7 +49,7 @@ func EncodeCatchupState(s CatchupState, b *[StateUsed]byte) {
 	for _, f := range [...]struct {
 		set bool
 		bit byte
-	}{{s.Metadata, catchupFlagMetadata}, {s.Cursors, catchupFlagCursors}, {s.Windows, catchupFlagWindows}} {
+	}{{s.Metadata, catchupFlagMetadata}, {s.Cursors, catchupFlagCursors}, {s.Windows, catchupFlagProducerWindows}} {
 		if f.set {
 			b[6] |= f.bit
 		}
@@ -76,11 +76,11 @@ func DecodeCatchupState(b []byte) (s CatchupState, err error) {
 		From:    LogPoint{Epoch: Epoch(u32(24)), Index: LogIndex(u64(32))},
 		Target:  LogPoint{Epoch: Epoch(u32(40)), Index: LogIndex(u64(48))},
 		BegunMs: u64(56), Streams: u32(64), StreamsDone: u32(68), Records: u64(72), Bytes: u64(80),
-		Metadata: b[6]&catchupFlagMetadata != 0, Cursors: b[6]&catchupFlagCursors != 0, Windows: b[6]&catchupFlagWindows != 0,
+		Metadata: b[6]&catchupFlagMetadata != 0, Cursors: b[6]&catchupFlagCursors != 0, Windows: b[6]&catchupFlagProducerWindows != 0,
 	}
-	if b[6]&^(catchupFlagMetadata|catchupFlagCursors|catchupFlagWindows) != 0 || b[7] != 0 || b[18] != 0 || b[19] != 0 || u32(28) != 0 ||
+	if b[6]&^(catchupFlagMetadata|catchupFlagCursors|catchupFlagProducerWindows) != 0 || b[7] != 0 || b[18] != 0 || b[19] != 0 || u32(28) != 0 ||
 		u32(44) != 0 || !AllZero(b[88:StateSumOffset]) {
-		return s, &CorruptionError{Cause: errStateValue}
+		return s, &CorruptionError{Cause: errImpossibleState}
 	}
 	return s, nil
 }

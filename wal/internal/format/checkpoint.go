@@ -130,8 +130,8 @@ const (
 	MaxTableRows = (ring.MaxSlab - TableHeaderLen) / TableRowLen
 )
 
-// maxRowMs is the largest timestamp that a row can hold.
-const maxRowMs = 1<<48 - 1
+// maxRowTimestampMs is the largest timestamp that a row can hold.
+const maxRowTimestampMs = 1<<48 - 1
 
 var MagicTable = [4]byte{'M', 'M', 'C', 'K'}
 
@@ -199,7 +199,7 @@ func PutTableHeader(dst []byte, t *Table, rows int) {
 
 // PutTableRow encodes one row into the first TableRowLen bytes of dst.
 func PutTableRow(dst []byte, id StreamID, c Checkpoint) {
-	lastMs := min(c.LastMs, maxRowMs)
+	lastMs := min(c.LastMs, maxRowTimestampMs)
 	dst = dst[:TableRowLen]
 	dst[0], dst[1] = uint8(id.Kind), rowKindCheckpoint
 	binary.BigEndian.PutUint16(dst[2:], id.Topic)
@@ -223,10 +223,10 @@ func SealTable(b []byte) {
 }
 
 var (
-	ErrTableRows    = errors.New("the table's rows don't fit its slot")
-	errTableRow     = errors.New("a row of the table is malformed")
-	errTablePoint   = errors.New("the table's point in the replicated log is impossible")
-	errTableJournal = errors.New("the table belongs to another journal")
+	ErrTableRows         = errors.New("the table's rows don't fit its slot")
+	errTableRow          = errors.New("a row of the table is malformed")
+	errTableLogPoint     = errors.New("the table's point in the replicated log is impossible")
+	errTableWrongJournal = errors.New("the table belongs to another journal")
 )
 
 // DecodeTable decodes one slot. ok is false, without an error, where the slot was never written. Errors are a
@@ -262,11 +262,11 @@ func DecodeTable(b []byte, journal int) (t Table, ok bool, err error) {
 	t.Point.Log = LogPoint{Epoch: Epoch(binary.BigEndian.Uint32(b[52:])), Index: LogIndex(binary.BigEndian.Uint64(b[56:]))}
 	switch {
 	case t.Journal != journal:
-		return t, false, &CorruptionError{Cause: errTableJournal}
+		return t, false, &CorruptionError{Cause: errTableWrongJournal}
 	case b[5] != 0 || binary.BigEndian.Uint32(b[28:]) != 0:
 		return t, false, &CorruptionError{Cause: errHeaderReserved}
 	case (t.Point.Log.Epoch == 0) != (t.Point.Log.Index == 0):
-		return t, false, &CorruptionError{Cause: errTablePoint}
+		return t, false, &CorruptionError{Cause: errTableLogPoint}
 	}
 	t.Rows = make([]tableRow, 0, n)
 	for off := TableHeaderLen; off < len(b); off += TableRowLen {

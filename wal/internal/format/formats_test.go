@@ -119,7 +119,7 @@ func TestFormats_DecodeWhatWasEncoded(t *testing.T) {
 		t.Errorf("index: %+v, %v", got, err)
 	}
 	rows := []tableRow{{Stream: frozenHeader.Stream, Checkpoint: frozenCheckpoint}, {Stream: le, Checkpoint: frozenCheckpoint}}
-	rows[1].LastMs = maxRowMs
+	rows[1].LastMs = maxRowTimestampMs
 	slot, ok, err := DecodeTable(encodeTable(9, rows...), 5)
 	if c, ok, err := DecodeTable(encodeClusterTable(), 5); err != nil || !ok || len(c.Rows) != 1 || c.Point.Log != (LogPoint{Epoch: 0x05060708,
 		Index: 0x090a0b0c0d0e0f10}) || !slices.Equal(c.Begins, []TableBegin{{frozenHeader.Stream, 0x1112131415161718}, {p0, 1}}) {

@@ -114,8 +114,8 @@ type IndexBuilder struct {
 	digest xxhash.Digest
 	// nextUnindexedBlock is the first block that has no entry yet.
 	nextUnindexedBlock int64
-	// sumUnknown is set if the builder did not see the start of the current block, and so cannot compute its sum.
-	sumUnknown bool
+	// blockStartUnseen is set if the builder did not see the start of the current block, and so cannot compute its sum.
+	blockStartUnseen bool
 }
 
 // Start prepares the builder for the segment's bytes from off on. Earlier bytes get no entries, and unknown sums.
@@ -128,7 +128,7 @@ func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
 	for range off / IndexBlock {
 		b.Sums = append(b.Sums, 0)
 	}
-	b.sumUnknown = off%IndexBlock != 0
+	b.blockStartUnseen = off%IndexBlock != 0
 	b.digest.ResetWithSeed(BlockSeed(id, base, off))
 }
 
@@ -136,7 +136,7 @@ func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
 func (b *IndexBuilder) Write(p []byte) {
 	for len(p) > 0 {
 		n := min(int(IndexBlock-b.Off%IndexBlock), len(p))
-		if !b.sumUnknown {
+		if !b.blockStartUnseen {
 			_, _ = b.digest.Write(p[:n])
 		}
 		b.Off += int64(n)
@@ -150,13 +150,13 @@ func (b *IndexBuilder) Write(p []byte) {
 
 func (b *IndexBuilder) endBlock() {
 	b.Sums = append(b.Sums, b.BlockSum())
-	b.sumUnknown = false
+	b.blockStartUnseen = false
 	b.digest.ResetWithSeed(BlockSeed(b.id, b.base, b.Off))
 }
 
 // BlockSum returns the checksum of the current block so far, or 0 if it is unknown.
 func (b *IndexBuilder) BlockSum() uint64 {
-	if b.sumUnknown {
+	if b.blockStartUnseen {
 		return 0
 	}
 	return max(b.digest.Sum64(), 1)
@@ -231,7 +231,7 @@ var (
 	errIndexLen          = errors.New("the index's length disagrees with its counts")
 	errIndexWrongSegment = errors.New("the index belongs to another segment")
 	errIndexOrder        = errors.New("index entries are not in order or out of bounds")
-	errIndexBlocks       = errors.New("the index's sums don't cover the segment")
+	errIndexSumCoverage  = errors.New("the index's sums don't cover the segment")
 )
 
 // DecodeIndex decodes the index file of the segment (id, base). Errors are a *VersionError or a *CorruptionError
@@ -256,7 +256,7 @@ func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
 		Sequence(binary.BigEndian.Uint64(b[16:])) != base:
 		return nil, &CorruptionError{Cause: errIndexWrongSegment}
 	case covered > 1<<32 || m != (int64(covered)+IndexBlock-1)/IndexBlock:
-		return nil, &CorruptionError{Cause: errIndexBlocks}
+		return nil, &CorruptionError{Cause: errIndexSumCoverage}
 	case b[5] != 0 || binary.BigEndian.Uint16(b[10:]) != 0 || !AllZero(b[40:IndexHeaderLen]):
 		return nil, &CorruptionError{Cause: errHeaderReserved}
 	}

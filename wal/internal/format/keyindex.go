@@ -37,15 +37,15 @@ const (
 	KeySlotLen      = 16
 	KeyEntryLen     = 8
 
-	keyOffsetBits = 24
-	keyOffsetMask = 1<<keyOffsetBits - 1
-	// keyBucketEntries bounds the average number of entries in a bucket.
-	keyBucketEntries = 256
-	// A table is full at fullKeyEntries, which leaves its run below 2 MiB, or at fullKeyBytes of records. One batch may
-	// overshoot both.
-	fullKeyEntries = 240 << 10
-	fullKeyBytes   = 64 << 20
-	maxKeyEntries  = fullKeyEntries + 2*batch.MaxCount
+	sequenceDeltaBits = 24
+	sequenceDeltaMask = 1<<sequenceDeltaBits - 1
+	// maxAvgBucketEntries bounds the average number of entries in a bucket.
+	maxAvgBucketEntries = 256
+	// A table is full at keyTableFullEntries, which leaves its run below 2 MiB, or at keyTableFullRecordBytes of
+	// records. One batch may overshoot both.
+	keyTableFullEntries     = 240 << 10
+	keyTableFullRecordBytes = 64 << 20
+	maxKeyEntries           = keyTableFullEntries + 2*batch.MaxCount
 )
 
 var (
@@ -80,7 +80,7 @@ type KeyTable struct {
 
 // Full reports whether the table must take no further record.
 func (t *KeyTable) Full() bool {
-	return len(t.entries) >= fullKeyEntries || t.recordBytes >= fullKeyBytes || t.Next-t.First > keyOffsetMask-batch.MaxCount
+	return len(t.entries) >= keyTableFullEntries || t.recordBytes >= keyTableFullRecordBytes || t.Next-t.First > sequenceDeltaMask-batch.MaxCount
 }
 
 // Len returns the number of entries.
@@ -143,13 +143,13 @@ func (t *KeyTable) add(hash uint64, seq Sequence) {
 	if n := len(t.entries); n == cap(t.entries) { // append would grow a large table in small steps
 		t.entries = append(make([]uint64, 0, max(2*n, 16)), t.entries...)
 	}
-	t.entries = append(t.entries, hash&^keyOffsetMask|uint64(seq-t.First))
+	t.entries = append(t.entries, hash&^sequenceDeltaMask|uint64(seq-t.First))
 }
 
 // Find appends the sequences at or after from that may have the hash, in order, until dst has limit elements.
 func (t *KeyTable) Find(dst []Sequence, hash uint64, from Sequence, limit int) []Sequence {
 	for _, e := range t.entries {
-		if (e^hash)>>keyOffsetBits == 0 {
+		if (e^hash)>>sequenceDeltaBits == 0 {
 			if dst = t.appendIfInRange(dst, e, from); len(dst) >= limit {
 				break
 			}
@@ -159,7 +159,7 @@ func (t *KeyTable) Find(dst []Sequence, hash uint64, from Sequence, limit int) [
 }
 
 func (s *KeySpan) appendIfInRange(dst []Sequence, entry uint64, from Sequence) []Sequence {
-	if seq := s.First + Sequence(entry&keyOffsetMask); seq >= from && seq < s.Next {
+	if seq := s.First + Sequence(entry&sequenceDeltaMask); seq >= from && seq < s.Next {
 		return append(dst, seq)
 	}
 	return dst
@@ -176,7 +176,7 @@ type KeyRun struct {
 	Offset int64
 }
 
-func (r *KeyRun) bucketBits() int { return bits.Len(uint(max(r.Entries-1, 0) / keyBucketEntries)) }
+func (r *KeyRun) bucketBits() int { return bits.Len(uint(max(r.Entries-1, 0) / maxAvgBucketEntries)) }
 
 // Buckets returns the number of buckets.
 func (r *KeyRun) Buckets() int { return 1 << r.bucketBits() }
@@ -265,7 +265,7 @@ func DecodeKeyRun(b []byte, offset int64) (KeyRun, error) {
 		return corrupt(&ChecksumError{Want: r.Sum, Got: sum})
 	case b[4] != KeyIndexVersion:
 		return KeyRun{}, &VersionError{Version: b[4], Supported: KeyIndexVersion, Intact: true}
-	case r.Entries > maxKeyEntries, int(b[5]) != r.bucketBits(), be.Uint16(b[10:]) != 0, r.First >= r.Next, r.Next-r.First > keyOffsetMask+1:
+	case r.Entries > maxKeyEntries, int(b[5]) != r.bucketBits(), be.Uint16(b[10:]) != 0, r.First >= r.Next, r.Next-r.First > sequenceDeltaMask+1:
 		return corrupt(errKeyRunHeader)
 	}
 	return r, nil
@@ -313,7 +313,7 @@ func (r *KeyRun) Verify(b KeyBucket, entries []byte) error {
 // Find is KeyTable.Find for the verified entries of the hash's bucket.
 func (r *KeyRun) Find(dst []Sequence, entries []byte, hash uint64, from Sequence, limit int) []Sequence {
 	for ; len(entries) >= KeyEntryLen && len(dst) < limit; entries = entries[KeyEntryLen:] {
-		if e := binary.BigEndian.Uint64(entries); (e^hash)>>keyOffsetBits == 0 {
+		if e := binary.BigEndian.Uint64(entries); (e^hash)>>sequenceDeltaBits == 0 {
 			dst = r.appendIfInRange(dst, e, from)
 		}
 	}

@@ -89,7 +89,7 @@ func DecodeReplicaState(b []byte) (s ReplicaState, err error) {
 	}
 	if b[5]&^(stateFlagForming|stateFlagLearner|stateFlagSuspect|stateFlagAlone|stateFlagDiverged) != 0 || !AllZero(b[42:StateSumOffset]) || s.Node == 0 ||
 		s.Level == 1 || (s.Level > 1) != (b[4] > 1) {
-		return s, &CorruptionError{Cause: errStateValue}
+		return s, &CorruptionError{Cause: errImpossibleState}
 	}
 	return s, nil
 }

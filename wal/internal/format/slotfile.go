@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-var errStateValue = errors.New("the state is impossible")
+var errImpossibleState = errors.New("the state is impossible")
 
 // A slot file holds one small state twice, in two slots of 4096 bytes. A save durably writes one slot and then the
 // other. An interrupted save therefore leaves at least the previous state, and a completed save survives the loss of

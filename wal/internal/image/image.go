@@ -73,14 +73,14 @@ func (s Shard) Commit(state *State) error {
 	dirs := dirSet{}
 	dirs.add(s.Dir, journalDir)
 	dirs.add(s.Dir, topics)
-	var t table
+	var t checkpointTable
 	for _, p := range state.Partitions {
 		if p.Newest != (Segment{}) {
 			t.add(p.ID, p.Newest)
 			dirs.add(s.Dir, format.StreamDir(s.Dir, s.Journal, p.ID))
 		}
 		if p.First > format.FirstSequence {
-			t.begins = append(t.begins, format.TableBegin{Stream: p.ID, First: p.First})
+			t.firstSequences = append(t.firstSequences, format.TableBegin{Stream: p.ID, First: p.First})
 		}
 	}
 	logs := []snapshotLog{{format.Ledger, format.SnapshotCursors, format.CursorFile, state.Cursors}}
@@ -134,7 +134,7 @@ type snapshotLog struct {
 	Snapshot
 }
 
-func (s Shard) writeSnapshotLog(l snapshotLog, epoch format.Epoch, t *table, dirs dirSet) error {
+func (s Shard) writeSnapshotLog(l snapshotLog, epoch format.Epoch, t *checkpointTable, dirs dirSet) error {
 	id := format.StreamID{Kind: l.stream}
 	dir := format.StreamDir(s.Dir, s.Journal, id)
 	if err := errors.Join(clearDir(dir), os.MkdirAll(dir, 0o750)); err != nil {
@@ -164,13 +164,13 @@ func writeSnapshot(path string, h *format.SnapshotHeader, data []byte) error {
 	return writeFile(path, header[:], data)
 }
 
-// table collects the rows of a checkpoint table.
-type table struct {
-	rows   []byte
-	begins []format.TableBegin
+// checkpointTable collects the rows of a checkpoint table.
+type checkpointTable struct {
+	rows           []byte
+	firstSequences []format.TableBegin
 }
 
-func (t *table) add(id format.StreamID, newest Segment) {
+func (t *checkpointTable) add(id format.StreamID, newest Segment) {
 	var row [format.TableRowLen]byte
 	format.PutTableRow(row[:], id, newest.checkpoint())
 	t.rows = append(t.rows, row[:]...)
@@ -178,15 +178,15 @@ func (t *table) add(id format.StreamID, newest Segment) {
 
 // write writes the same content into both slots. It leaves space for the second row that a partition gets when it is
 // trimmed.
-func (t *table) write(path string, journal int, point format.JournalPoint) error {
-	n := len(t.rows)/format.TableRowLen + len(t.begins)
+func (t *checkpointTable) write(path string, journal int, point format.JournalPoint) error {
+	n := len(t.rows)/format.TableRowLen + len(t.firstSequences)
 	if n > format.MaxTableRows {
 		return fmt.Errorf("%s: %w", path, format.ErrTableRows)
 	}
 	slot := make([]byte, format.TableSlotBytes(min(max(3*n, format.MinTableRows), format.MaxTableRows)))
 	format.PutTableHeader(slot, &format.Table{Journal: journal, Generation: 1, SlotBytes: len(slot), Point: point}, n)
 	end := format.TableHeaderLen + copy(slot[format.TableHeaderLen:], t.rows)
-	for _, b := range t.begins {
+	for _, b := range t.firstSequences {
 		format.PutTableBegin(slot[end:], b)
 		end += format.TableRowLen
 	}

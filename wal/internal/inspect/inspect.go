@@ -166,17 +166,17 @@ func (*Damage) finding()          {}
 const (
 	// MaxInspectSnapshot is the largest snapshot whose data Inspect hands over, in bytes. Larger ones are only checked.
 	MaxInspectSnapshot = 64 << 20
-	// maxInspectIndex bounds the size of an index file. The largest segment's index takes less than half of it.
-	maxInspectIndex = 8 << 20
-	// inspectWindow is how much is read at a time.
-	inspectWindow = 1 << 20
+	// maxIndexFileBytes bounds the size of an index file. The largest segment's index takes less than half of it.
+	maxIndexFileBytes = 8 << 20
+	// readWindowBytes is how much is read at a time.
+	readWindowBytes = 1 << 20
 )
 
 var (
 	// ErrUnknownFormat is the cause of the Damage if neither a file's name nor its content matches a known format.
 	ErrUnknownFormat = errors.New("neither name nor content is one of this broker's formats")
 
-	errInspectLarge = errors.New("the file is larger than its format allows")
+	errFileTooLarge = errors.New("the file is larger than its format allows")
 	errSlotDamaged  = errors.New("the slot is torn or damaged")
 )
 
@@ -197,7 +197,7 @@ func Inspect(path string, visit func(Finding) error) error {
 	if !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
 	}
-	return (&inspector{path: path, r: f, size: info.Size(), visit: visit, onDisk: true}).run()
+	return (&inspector{path: path, r: f, size: info.Size(), visit: visit, isRealFile: true}).run()
 }
 
 // InspectReader is Inspect for size bytes of r. path is used in errors. If it looks like a path in a data directory,
@@ -272,8 +272,8 @@ type inspector struct {
 	r     io.ReaderAt
 	size  int64
 	visit func(Finding) error
-	// onDisk is set if path is a real file, so that related files can be read from its directory.
-	onDisk bool
+	// isRealFile is set if path is a real file, so that related files can be read from its directory.
+	isRealFile bool
 
 	buf       []byte
 	bufOffset int64 // where in the file buf starts
@@ -288,7 +288,7 @@ func (in *inspector) readAt(off int64, n int) ([]byte, error) {
 		n = int(in.size - off)
 	}
 	if off < in.bufOffset || off+int64(n) > in.bufOffset+int64(len(in.buf)) {
-		want := int(min(int64(max(n, inspectWindow)), in.size-off))
+		want := int(min(int64(max(n, readWindowBytes)), in.size-off))
 		if cap(in.buf) < want {
 			in.buf = make([]byte, want)
 		}
@@ -338,7 +338,7 @@ func (in *inspector) reportUnrecognized() error {
 	cause := format.ErrMagic
 	switch {
 	case in.size == 0 && (isSegment || isMetadata || name == format.LedgerActive):
-		cause = errUnwritten
+		cause = errEmptyLogFile
 	case in.size == 0:
 		cause = format.ErrHeaderShort
 	case isJournal:
@@ -364,8 +364,8 @@ func (in *inspector) inspectCheckpoint() error {
 
 // inspectIndex inspects a segment index (MMIX).
 func (in *inspector) inspectIndex() error {
-	if in.size > maxInspectIndex {
-		return in.reportDamage(maxInspectIndex, in.size, errInspectLarge)
+	if in.size > maxIndexFileBytes {
+		return in.reportDamage(maxIndexFileBytes, in.size, errFileTooLarge)
 	}
 	b, err := in.readAt(0, int(in.size))
 	if err != nil {
@@ -387,15 +387,15 @@ func (in *inspector) inspectIndex() error {
 	if err := in.visit(found); err != nil {
 		return err
 	}
-	if err := in.checkPathMatches(id, base, format.IndexSuffix); err != nil || !in.onDisk {
+	if err := in.checkPathMatches(id, base, format.IndexSuffix); err != nil || !in.isRealFile {
 		return err
 	}
-	return in.checkSums(id, base, x)
+	return in.verifySegmentBlockSums(id, base, x)
 }
 
-// checkSums verifies the index's segment, if it exists, against the index's block checksums. This finds misplaced bytes
-// that are well-formed records.
-func (in *inspector) checkSums(id format.StreamID, base format.Sequence, x *format.SegIndex) error {
+// verifySegmentBlockSums verifies the index's segment, if it exists, against the index's block checksums. This finds
+// misplaced bytes that are well-formed records.
+func (in *inspector) verifySegmentBlockSums(id format.StreamID, base format.Sequence, x *format.SegIndex) error {
 	path := strings.TrimSuffix(in.path, format.IndexSuffix) + format.SegmentSuffix
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -546,7 +546,7 @@ func (in *inspector) inspectMark() error {
 		}
 	}
 	if end := int64(journal.MarkSlots * journal.MarkSlotLen); in.size > end {
-		return in.reportDamage(end, in.size-end, errInspectLarge)
+		return in.reportDamage(end, in.size-end, errFileTooLarge)
 	}
 	return nil
 }
@@ -599,7 +599,7 @@ func (in *inspector) inspectSnapshot(kind format.SnapshotKind) error {
 		found.Data = make([]byte, 0, h.Length)
 	}
 	for off := int64(format.SnapshotHeaderLen); off < in.size; {
-		b, err := in.readAt(off, inspectWindow)
+		b, err := in.readAt(off, readWindowBytes)
 		if err != nil {
 			return err
 		}

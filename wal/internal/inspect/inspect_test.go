@@ -397,7 +397,7 @@ func TestInspect_IndexIsComparedWithItsSegment(t *testing.T) {
 func TestInspect_LargeRecordsCrossTheWindow(t *testing.T) {
 	b := make([]byte, format.SegmentHeaderLen, 16<<20)
 	format.PutSegmentHeader(b, &format.SegmentHeader{Stream: inspectStream, Base: 1})
-	sizes := []int{10, 3 << 20, 5, inspectWindow, 7 << 20}
+	sizes := []int{10, 3 << 20, 5, readWindowBytes, 7 << 20}
 	for i, n := range sizes {
 		at := len(b)
 		b = append(b, make([]byte, format.RecordSize(0, n))...)
@@ -456,7 +456,7 @@ func FuzzInspect(f *testing.F) {
 					t.Fatalf("record at %d+%d of %d bytes", found.Offset, found.Length, size)
 				}
 			case *Damage:
-				if found.Err == nil || found.Offset < 0 || found.Offset > max(size, maxInspectIndex) {
+				if found.Err == nil || found.Offset < 0 || found.Offset > max(size, maxIndexFileBytes) {
 					t.Fatalf("damage at %d of %d bytes: %v", found.Offset, size, found.Err)
 				}
 			}

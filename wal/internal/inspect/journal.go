@@ -54,15 +54,15 @@ type UnusedFound struct {
 // roundScan is a walk over the rounds of a journal file.
 type roundScan struct {
 	*inspector
-	file      *journal.File
-	journalID int
-	off       int64
-	newest    *journal.RoundHeader
+	file              *journal.File
+	journalID         int
+	off               int64
+	newestRoundHeader *journal.RoundHeader
 	// nextRoundOff is where the round after the newest one starts.
 	nextRoundOff int64
-	unused       UnusedFound
-	// removedUpTo is a round up to which run files are known to be gone.
-	removedUpTo format.RoundNumber
+	unusedRange  UnusedFound
+	// runFilesRemovedUpTo is a round up to which run files are known to be gone.
+	runFilesRemovedUpTo format.RoundNumber
 }
 
 // inspectJournal inspects a journal file (MMJL).
@@ -122,7 +122,7 @@ func (s *roundScan) run() error {
 			return err
 		}
 	}
-	return s.endUnused()
+	return s.reportUnusedRange()
 }
 
 // handleInvalidHeader handles a block at off without a valid round header. That is damage only if the next round is
@@ -131,12 +131,12 @@ func (s *roundScan) handleInvalidHeader(b []byte, bad error) error {
 	if errors.Is(bad, journal.ErrRoundMarker) || s.off != s.nextRoundOff {
 		return s.skipUnused(b, ring.BlockSize)
 	}
-	if err := s.endUnused(); err != nil {
+	if err := s.reportUnusedRange(); err != nil {
 		return err
 	}
 	at := s.off
 	s.off += ring.BlockSize
-	return s.reportDamage(at, ring.BlockSize, s.incompleteRoundError(at, nextRoundNumber(s.newest), bad))
+	return s.reportDamage(at, ring.BlockSize, s.incompleteRoundError(at, nextRoundNumber(s.newestRoundHeader), bad))
 }
 
 func nextRoundNumber(r *journal.RoundHeader) format.RoundNumber {
@@ -167,12 +167,12 @@ func (s *roundScan) roundError(n format.RoundNumber, cause error) error {
 
 // inspectRound inspects the round at off, whose header is valid.
 func (s *roundScan) inspectRound(h *journal.RoundHeader) error {
-	if err := s.endUnused(); err != nil {
+	if err := s.reportUnusedRange(); err != nil {
 		return err
 	}
 	at := s.off
 	padded := int64(format.BlockAlign(h.Size))
-	stale := s.newest != nil && (h.Epoch < s.newest.Epoch || h.Number <= s.newest.Number)
+	stale := s.newestRoundHeader != nil && (h.Epoch < s.newestRoundHeader.Epoch || h.Number <= s.newestRoundHeader.Number)
 	b, err := s.readAt(at, int(padded))
 	if err != nil {
 		return err
@@ -193,7 +193,7 @@ func (s *roundScan) inspectRound(h *journal.RoundHeader) error {
 		if err := s.checkRuns(r.Number, runs, at); err != nil {
 			return err
 		}
-		s.newest, s.nextRoundOff = h, s.off
+		s.newestRoundHeader, s.nextRoundOff = h, s.off
 	}
 	found := &RoundFound{Offset: at, Length: padded, Number: r.Number, Epoch: r.Epoch, Start: r.Start, Flushed: r.Flushed,
 		Committed: r.Committed, Entries: r.Entries, Runs: runsFound(runs), Records: r.Records(), Stale: stale}
@@ -209,12 +209,12 @@ func (s *roundScan) inspectRound(h *journal.RoundHeader) error {
 // checkChain compares a round with the one before it in the file.
 func (s *roundScan) checkChain(r *journal.Round, h *journal.RoundHeader, at int64) error {
 	switch {
-	case s.newest == nil:
+	case s.newestRoundHeader == nil:
 		return nil
-	case r.Number > s.newest.Number+1:
-		err := fmt.Errorf("the rounds from %d to %d are missing before this one", s.newest.Number+1, r.Number-1)
+	case r.Number > s.newestRoundHeader.Number+1:
+		err := fmt.Errorf("the rounds from %d to %d are missing before this one", s.newestRoundHeader.Number+1, r.Number-1)
 		return s.reportDamage(at, 0, s.roundError(r.Number, err))
-	case h.Prev != s.newest.Sum:
+	case h.Prev != s.newestRoundHeader.Sum:
 		return s.reportDamage(at, 0, s.roundError(r.Number, errors.New("it doesn't carry the checksum of the round before: the chain breaks here")))
 	}
 	return nil
@@ -241,24 +241,24 @@ func (s *roundScan) reportRecords(r *journal.Round, at int64) error {
 func (s *roundScan) skipUnused(b []byte, n int64) error {
 	n = min(n, s.size-s.off)
 	zero := format.AllZero(b[:min(int64(len(b)), n)])
-	if s.unused.Length > 0 && s.unused.Zero != zero {
-		if err := s.endUnused(); err != nil {
+	if s.unusedRange.Length > 0 && s.unusedRange.Zero != zero {
+		if err := s.reportUnusedRange(); err != nil {
 			return err
 		}
 	}
-	if s.unused.Length == 0 {
-		s.unused = UnusedFound{Offset: s.off, Zero: zero}
+	if s.unusedRange.Length == 0 {
+		s.unusedRange = UnusedFound{Offset: s.off, Zero: zero}
 	}
-	s.unused.Length += n
+	s.unusedRange.Length += n
 	s.off += n
 	return nil
 }
 
-func (s *roundScan) endUnused() error {
-	if s.unused.Length == 0 {
+func (s *roundScan) reportUnusedRange() error {
+	if s.unusedRange.Length == 0 {
 		return nil
 	}
-	found := s.unused
-	s.unused = UnusedFound{}
+	found := s.unusedRange
+	s.unusedRange = UnusedFound{}
 	return s.visit(&found)
 }

@@ -13,8 +13,8 @@ import (
 var (
 	errPadding = errors.New("the padding up to the next block is not zero")
 	// Writeback creates a file some time before it writes to it.
-	errUnwritten = errors.New("the file is empty: what belongs there is in the journal, if the broker was killed before it was written out")
-	errTornTail  = errors.New("the file ends inside a record: a torn tail, if nothing beyond it was durable")
+	errEmptyLogFile = errors.New("the file is empty: what belongs there is in the journal, if the broker was killed before it was written out")
+	errTornTail     = errors.New("the file ends inside a record: a torn tail, if nothing beyond it was durable")
 )
 
 // logScan is a walk over the records of a log file.
@@ -26,9 +26,9 @@ type logScan struct {
 	off          int64
 	// paddingStart is where the padding that ends at off began, or -1 if there is none.
 	paddingStart int64
-	// searchBudget is how many more bytes may be checked in search of a record after damage. It bounds the time that a
-	// malformed file can take.
-	searchBudget int64
+	// searchBudgetBytes is how many more bytes may be checked in search of a record after damage. It bounds the time
+	// that a malformed file can take.
+	searchBudgetBytes int64
 }
 
 // inspectLog inspects a segment, ledger or metadata log (MMQS, MMLQ or MMML).
@@ -37,7 +37,7 @@ func (in *inspector) inspectLog(kind format.StreamKind) error {
 	if err != nil {
 		return err
 	}
-	s := logScan{inspector: in, stream: format.StreamID{Kind: kind}, off: format.SegmentHeaderLen, paddingStart: -1, searchBudget: 4*in.size + format.MaxRecordLen}
+	s := logScan{inspector: in, stream: format.StreamID{Kind: kind}, off: format.SegmentHeaderLen, paddingStart: -1, searchBudgetBytes: 4*in.size + format.MaxRecordLen}
 	h, err := format.DecodeSegmentHeader(head, kind)
 	var version *format.VersionError
 	switch {
@@ -107,7 +107,7 @@ func (s *logScan) run() error {
 			return err
 		}
 	}
-	return s.endPadding()
+	return s.reportPadding()
 }
 
 // decodeRecord decodes the record at off. On an error, n is the length that the record claims, or 0 if that is out of
@@ -135,7 +135,7 @@ func (s *logScan) decodeRecord(rec *format.Record) (n int64, err error) {
 }
 
 func (s *logScan) reportRecord(rec *format.Record, n int64) error {
-	if err := s.endPadding(); err != nil {
+	if err := s.reportPadding(); err != nil {
 		return err
 	}
 	if s.nextSequence != 0 && rec.Sequence != s.nextSequence {
@@ -170,7 +170,7 @@ func (s *logScan) skipPadding() error {
 	s.off = end
 	for i, c := range b {
 		if c != 0 {
-			if err := s.endPadding(); err != nil {
+			if err := s.reportPadding(); err != nil {
 				return err
 			}
 			return s.reportDamage(start+int64(i), end-start-int64(i), errPadding)
@@ -179,7 +179,7 @@ func (s *logScan) skipPadding() error {
 	return nil
 }
 
-func (s *logScan) endPadding() error {
+func (s *logScan) reportPadding() error {
 	if s.paddingStart < 0 {
 		return nil
 	}
@@ -191,7 +191,7 @@ func (s *logScan) endPadding() error {
 // skipDamage reports that no record can be read at off, and advances to the next intact one. It tries the end that the
 // damaged record claims, and then each block boundary. If it finds none, the scan ends.
 func (s *logScan) skipDamage(claimed int64, cause error) error {
-	if err := s.endPadding(); err != nil {
+	if err := s.reportPadding(); err != nil {
 		return err
 	}
 	at := s.off
@@ -205,7 +205,7 @@ func (s *logScan) skipDamage(claimed int64, cause error) error {
 	}
 	for block := format.NextBlock(at); !ok; block += ring.BlockSize {
 		s.off = block
-		if block >= s.size || s.searchBudget < 0 {
+		if block >= s.size || s.searchBudgetBytes < 0 {
 			s.off = s.size
 			break
 		}
@@ -227,7 +227,7 @@ func (s *logScan) skipDamage(claimed int64, cause error) error {
 }
 
 // atIntactRecord reports whether an intact record starts at off whose sequence is not below the expected one. It
-// charges the check to searchBudget.
+// charges the check to searchBudgetBytes.
 func (s *logScan) atIntactRecord() (bool, error) {
 	b, err := s.readAt(s.off, format.RecordHeaderLen)
 	if err != nil || len(b) < format.RecordHeaderLen {
@@ -238,7 +238,7 @@ func (s *logScan) atIntactRecord() (bool, error) {
 	if n > format.MaxRecordLen || n != format.RecordHeaderLen+keyLen+valueLen || n > s.size-s.off {
 		return false, nil
 	}
-	s.searchBudget -= n
+	s.searchBudgetBytes -= n
 	var rec format.Record
 	_, err = s.decodeRecord(&rec)
 	var corrupt *format.CorruptionError

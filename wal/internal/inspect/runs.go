@@ -74,7 +74,7 @@ func (in *inspector) inspectRunFile() error {
 // checkRuns verifies that the run files hold the records of round n, which begins at the offset at. It skips a round
 // whose run files may have been removed after a checkpoint.
 func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64) error {
-	if !s.onDisk || len(runs) == 0 || n <= s.removedUpTo {
+	if !s.isRealFile || len(runs) == 0 || n <= s.runFilesRemovedUpTo {
 		return nil
 	}
 	dir := filepath.Dir(s.path)
@@ -87,8 +87,8 @@ func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64
 			continue
 		}
 		// Read the removal record only now, because a running broker may just have removed the file.
-		s.removedUpTo, err = runsRemovedUpTo(dir)
-		if err != nil || n <= s.removedUpTo {
+		s.runFilesRemovedUpTo, err = runsRemovedUpTo(dir)
+		if err != nil || n <= s.runFilesRemovedUpTo {
 			return err
 		}
 		return s.reportDamage(at, 0, s.incompleteRoundError(at, n, bad))

@@ -13,9 +13,9 @@ import (
 const (
 	// arenaBytes is the size of an arena, a slab that consecutive rounds share.
 	arenaBytes = 2 << 20
-	// minArenaSpace is how much an arena must have left for another round to start in it. A round that outgrows the
+	// minArenaFreeBytes is how much an arena must have left for another round to start in it. A round that outgrows the
 	// rest moves to the next arena, so this only trades copying against unused memory.
-	minArenaSpace = 64 << 10
+	minArenaFreeBytes = 64 << 10
 )
 
 // Append encodes a record of stream s into the gathering round. Key and value are copied. Consecutive sequences of one
@@ -25,7 +25,7 @@ const (
 // ErrNoMemory, ErrRecordTooLarge and the sticky *FailedError. Append panics for a record that recovery would reject:
 // one without a sequence, with unknown flags, or for a stream that does not exist or that only Stamp may write.
 func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
-	return j.appendWith(format.PutRecord, s, rec)
+	return j.appendEncodedBy(format.PutRecord, s, rec)
 }
 
 // AppendVerified is Append for a record that is being published. If it is a batch, the caller must have verified the
@@ -35,10 +35,10 @@ func (j *Journal) AppendVerified(s format.StreamID, rec *format.Record) error {
 	if rec.Flags&format.FlagBatch == 0 {
 		return j.Append(s, rec)
 	}
-	return j.appendWith(format.PutVerifiedBatch, s, rec)
+	return j.appendEncodedBy(format.PutVerifiedBatch, s, rec)
 }
 
-func (j *Journal) appendWith(put recordEncoder, s format.StreamID, rec *format.Record) error {
+func (j *Journal) appendEncodedBy(put recordEncoder, s format.StreamID, rec *format.Record) error {
 	if j.err != nil {
 		return j.err
 	}
@@ -46,15 +46,15 @@ func (j *Journal) appendWith(put recordEncoder, s format.StreamID, rec *format.R
 		return err
 	}
 	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.positionReserveBytes
-	if j.gathering == nil || !j.gathering.extendsLastEntry(s, rec.Sequence) {
+	if j.gatheringRound == nil || !j.gatheringRound.extendsLastEntry(s, rec.Sequence) {
 		size += entryHeaderLen
 	}
 	if err := j.ensureSpace(s.Kind, size); err != nil {
 		return err
 	}
-	r := j.gathering
-	r.appendWith(put, s, rec)
-	if j.runs.isBusy(s) {
+	r := j.gatheringRound
+	r.appendEncodedBy(put, s, rec)
+	if j.splitter.isBusy(s) {
 		last := len(r.Entries) - 1
 		r.runSums.extend(last, r.Data(&r.Entries[last]))
 	}
@@ -76,11 +76,11 @@ func checkRecord(s format.StreamID, rec *format.Record) error {
 
 // ensureSpace makes sure that there is a gathering round and that it can grow by size bytes.
 func (j *Journal) ensureSpace(kind format.StreamKind, size int) error {
-	r := j.gathering
+	r := j.gatheringRound
 	if r == nil {
 		return j.beginGathering(kind, RoundHeaderLen+size)
 	}
-	if size += r.size; r.hasPosition || size > j.opts.MaxRoundBytes {
+	if size += r.encodedBytes; r.hasPosition || size > j.opts.MaxRoundBytes {
 		return format.ErrRoundFull
 	}
 	if err := j.admitRound(kind, size); err != nil {
@@ -93,7 +93,7 @@ func (j *Journal) ensureSpace(kind format.StreamKind, size int) error {
 }
 
 // beginGathering opens a round with space for size bytes, which includes its future log position. A round that fits no
-// file is refused until a larger file exists; see needsFileForRefused.
+// file is refused until a larger file exists; see refusedRoundNeedsFile.
 func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	if size > maxRoundLen {
 		return ErrRecordTooLarge
@@ -101,8 +101,8 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	if err := j.admitRound(kind, size); err != nil {
 		return err
 	}
-	j.gathering = j.newRound(size)
-	if j.gathering == nil {
+	j.gatheringRound = j.newRound(size)
+	if j.gatheringRound == nil {
 		return format.ErrNoMemory
 	}
 	return nil
@@ -113,16 +113,16 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 // elected on a full disk.
 func (j *Journal) admitRound(kind format.StreamKind, size int) error {
 	padded := int64(format.BlockAlign(size))
-	reserve := max(ring.BlockSize, j.capacity/startReserveDivisor)
+	reserve := max(ring.BlockSize, j.capacityBytes/startReserveDivisor)
 	switch kind {
 	case format.Messages:
-		reserve = j.capacity / ledgerReserveDivisor
+		reserve = j.capacityBytes / ledgerReserveDivisor
 	case format.Replica:
 		reserve = 0
 	case format.Ledger, format.Metadata:
 	}
 	if j.freeBytesAfter(padded, j.freeFiles, j.freeBytes) < reserve {
-		j.largestRefused = max(j.largestRefused, padded)
+		j.largestRefusedRoundBytes = max(j.largestRefusedRoundBytes, padded)
 		return format.ErrJournalFull
 	}
 	return nil
@@ -131,7 +131,7 @@ func (j *Journal) admitRound(kind format.StreamKind, size int) error {
 // freeBytesAfter returns the space that would be left after writing a round of padded bytes. It counts the current file
 // and the files in free, whose usable size is freeBytes. It returns -1 if the round fits none of them.
 func (j *Journal) freeBytesAfter(padded int64, free []*File, freeBytes int64) int64 {
-	if here := j.cur.Size - j.curOff; padded <= here {
+	if here := j.currentFile.Size - j.writeOffset; padded <= here {
 		return freeBytes + here - padded
 	}
 	if firstFileThatFits(free, padded) < 0 {
@@ -140,16 +140,16 @@ func (j *Journal) freeBytesAfter(padded int64, free []*File, freeBytes int64) in
 	return freeBytes - padded
 }
 
-// needsFileForRefused reports whether a refused round would not fit even if everything were trimmed. If it would fit,
+// refusedRoundNeedsFile reports whether a refused round would not fit even if everything were trimmed. If it would fit,
 // the refusal is forgotten.
-func (j *Journal) needsFileForRefused() bool {
-	if j.largestRefused == 0 {
+func (j *Journal) refusedRoundNeedsFile() bool {
+	if j.largestRefusedRoundBytes == 0 {
 		return false
 	}
-	if j.freeBytesAfter(j.largestRefused, slices.Concat(j.fullFiles, j.freeFiles), j.capacity-j.cur.usableBytes()) >= j.capacity/ledgerReserveDivisor {
-		j.largestRefused = 0
+	if j.freeBytesAfter(j.largestRefusedRoundBytes, slices.Concat(j.fullFiles, j.freeFiles), j.capacityBytes-j.currentFile.usableBytes()) >= j.capacityBytes/ledgerReserveDivisor {
+		j.largestRefusedRoundBytes = 0
 	}
-	return j.largestRefused > 0
+	return j.largestRefusedRoundBytes > 0
 }
 
 // firstFileThatFits returns the index of the first file that can hold a round of padded bytes, or -1. Files differ in
@@ -168,7 +168,7 @@ func (j *Journal) newRound(size int) *Round {
 		}
 		return j.openRound(slab, slab.Bytes()[:need])
 	}
-	if j.arenaLeft() < max(need, minArenaSpace, j.lastRoundBytes) && !j.newArena() && j.arenaLeft() < need {
+	if j.arenaBytesLeft() < max(need, minArenaFreeBytes, j.lastRoundBytes) && !j.newArena() && j.arenaBytesLeft() < need {
 		return nil
 	}
 	j.arena.Retain()
@@ -177,13 +177,13 @@ func (j *Journal) newRound(size int) *Round {
 
 // openRound returns an empty round whose buffer is buf, a part of slab. It takes over the caller's reference to slab.
 func (j *Journal) openRound(slab *ring.Slab, buf []byte) *Round {
-	r := j.rounds.get()
+	r := j.roundPool.get()
 	r.slab, r.buf, r.journal = slab, buf, j
 	r.beginEncoding()
 	return r
 }
 
-func (j *Journal) arenaLeft() int {
+func (j *Journal) arenaBytesLeft() int {
 	if j.arena == nil {
 		return 0
 	}
@@ -223,10 +223,10 @@ func (j *Journal) moveToNewArena() bool {
 	if !j.newArena() {
 		return false
 	}
-	r := j.gathering
+	r := j.gatheringRound
 	j.arena.Retain()
 	buf := j.arenaBuffer()
-	copy(buf, r.buf[:r.size])
+	copy(buf, r.buf[:r.encodedBytes])
 	r.slab.Release()
 	r.slab, r.buf = j.arena, buf
 	return true
@@ -238,69 +238,69 @@ func (j *Journal) Seal() format.RoundNumber {
 	if !j.CanSeal() {
 		return 0
 	}
-	r := j.gathering
+	r := j.gatheringRound
 	if j.opts.Stamped && !r.hasPosition {
 		panic("wal: a round of a replicated log is sealed without its position")
 	}
-	j.gathering = nil
-	j.submit(r, false)
+	j.gatheringRound = nil
+	j.sealAndQueue(r, false)
 	return r.Number
 }
 
-// submit seals r and queues its write, in the next file if it does not fit the current one. admitRound has made sure
-// that there is such a file.
-func (j *Journal) submit(r *Round, start bool) {
-	j.runs.splitIfWorthwhile(r, j.nextRound)
-	stored := r.buf[:format.BlockAlign(r.size)]
+// sealAndQueue seals r and queues its write, in the next file if it does not fit the current one. admitRound has made
+// sure that there is such a file.
+func (j *Journal) sealAndQueue(r *Round, start bool) {
+	j.splitter.splitIfWorthwhile(r, j.nextRound)
+	stored := r.buf[:format.BlockAlign(r.encodedBytes)]
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
-		r.runsPending = true
+		r.runWritesUnsubmitted = true
 		if !j.DeviceFull() {
-			j.submitRuns(r) // the device works while the checksums are computed
+			j.submitRunFileWrites(r) // the device works while the checksums are computed
 		}
 	}
 	padded := int64(len(stored))
-	if padded > j.cur.Size-j.curOff || (j.cur.retireRequested.Load() && j.canRotate(padded)) {
-		j.rotate(padded)
+	if padded > j.currentFile.Size-j.writeOffset || (j.currentFile.retireRequested.Load() && j.canRotateFile(padded)) {
+		j.rotateFile(padded)
 	}
 	j.assertWritable(padded)
 	// Flushed lets a later recovery prove that the rounds up to it were durable; see findDurabilityProof.
 	r.seal(RoundSeal{
-		Journal: j.opts.ID, Number: j.nextRound, Epoch: j.epoch, Start: start, Nonce: j.nonce, Prev: j.lastSum,
-		Flushed: j.flushed, Committed: j.committed, Key: j.cur.Key,
+		Journal: j.opts.ID, Number: j.nextRound, Epoch: j.epoch, Start: start, Nonce: j.nonce, Prev: j.lastRoundChecksum,
+		Flushed: j.flushedRound, Committed: j.committedRound, Key: j.currentFile.Key,
 	})
 	if r.slab == j.arena {
-		j.arenaOff += r.padded
-		j.lastRoundBytes = r.padded
+		j.arenaOff += r.paddedBytes
+		j.lastRoundBytes = r.paddedBytes
 	}
 	j.nextRound++
-	j.lastSum = r.sum
+	j.lastRoundChecksum = r.sum
 
-	r.file = j.cur
-	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.cur.fd, j.curOff, stored
-	j.curOff += padded
+	r.file = j.currentFile
+	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.currentFile.fd, j.writeOffset, stored
+	j.writeOffset += padded
 	j.queueWrite(r)
-	j.dispatchIfFree()
+	j.submitIfDeviceFree()
 }
 
-// canRotate reports whether a round of padded bytes can begin another file without using the reserve.
-func (j *Journal) canRotate(padded int64) bool {
-	return firstFileThatFits(j.freeFiles, padded) >= 0 && j.freeBytes-padded >= j.capacity/ledgerReserveDivisor
+// canRotateFile reports whether a round of padded bytes can begin another file without using the reserve.
+func (j *Journal) canRotateFile(padded int64) bool {
+	return firstFileThatFits(j.freeFiles, padded) >= 0 && j.freeBytes-padded >= j.capacityBytes/ledgerReserveDivisor
 }
 
-// rotate switches to the first free file that can hold padded bytes.
-func (j *Journal) rotate(padded int64) {
+// rotateFile switches to the first free file that can hold padded bytes.
+func (j *Journal) rotateFile(padded int64) {
 	i := firstFileThatFits(j.freeFiles, padded)
 	j.assertReusable(j.freeFiles[i])
-	j.cur.lastRound = j.nextRound - 1
-	j.fullFiles = append(j.fullFiles, j.cur)
-	j.cur.firstRound.Store(0)
-	j.cur = j.freeFiles[i]
-	j.cur.firstRound.Store(uint64(j.nextRound))
-	j.cur.retireRequested.Store(false)
+	j.currentFile.lastRound = j.nextRound - 1
+	j.fullFiles = append(j.fullFiles, j.currentFile)
+	j.currentFile.firstRound.Store(0)
+	j.currentFile = j.freeFiles[i]
+	j.currentFile.firstRound.Store(uint64(j.nextRound))
+	j.currentFile.retireRequested.Store(false)
 	j.freeFiles = append(j.freeFiles[:i], j.freeFiles[i+1:]...)
-	j.freeBytes -= j.cur.usableBytes()
-	j.curOff = FileHeaderLen
+	j.freeBytes -= j.currentFile.usableBytes()
+	j.writeOffset = FileHeaderLen
 }
 
 // onWriteDone is the completion callback of a round's writes. Writes complete in any order, but a round is reported
@@ -320,8 +320,8 @@ func (r *Round) onWriteDone(op *ring.Op) {
 		r.op.Err = nil
 	}
 	for _, o := range j.unflushed {
-		if o == r || o.writeHead == r {
-			o.writeDone, o.op.Err, o.writeHead = true, r.op.Err, nil
+		if o == r || o.firstRoundOfWrite == r {
+			o.writeDone, o.op.Err, o.firstRoundOfWrite = true, r.op.Err, nil
 		}
 	}
 	if r.op.Err != nil {
@@ -330,10 +330,10 @@ func (r *Round) onWriteDone(op *ring.Op) {
 	for len(j.unflushed) > 0 && j.unflushed[0].writeDone {
 		first := j.unflushed[0]
 		j.unflushed = append(j.unflushed[:0], j.unflushed[1:]...)
-		j.unflushedBytes -= first.padded
+		j.unflushedBytes -= first.paddedBytes
 		j.reportFlushed(first)
 	}
-	j.dispatchIfFree()
+	j.submitIfDeviceFree()
 }
 
 // reportFlushed passes a round whose write has finished to the OnFlushed callback, along with the journal's reference.
@@ -346,9 +346,9 @@ func (j *Journal) reportFlushed(r *Round) {
 		err = j.err
 	} else {
 		j.assertDurable(r)
-		j.flushed = r.Number
-		j.mark.flushedSum = r.sum
-		j.recycle()
+		j.flushedRound = r.Number
+		j.mark.flushedRoundChecksum = r.sum
+		j.recycleTrimmedFiles()
 	}
 	if j.onFlushed == nil {
 		r.Release()
@@ -364,14 +364,15 @@ func (j *Journal) reportFlushed(r *Round) {
 // records upTo, its epoch and the commit position. Recovery starts from that checkpoint and does not need earlier
 // rounds.
 func (j *Journal) Trim(upTo format.RoundNumber) {
-	j.trimmed = max(j.trimmed, min(upTo, j.flushed))
-	j.recycle()
+	j.trimmedUpTo = max(j.trimmedUpTo, min(upTo, j.flushedRound))
+	j.recycleTrimmedFiles()
 }
 
-// recycle moves trimmed files to the free list. A file must also be followed by a durable round in a later file. If the
-// later rounds were only in flight, a power cut could lose them after the newest durable round had been overwritten.
-func (j *Journal) recycle() {
-	for len(j.fullFiles) > 0 && j.fullFiles[0].lastRound <= j.trimmed && (j.fullFiles[0].lastRound < j.flushed || mutant.Is("newest-file-recycled")) {
+// recycleTrimmedFiles moves trimmed files to the free list. A file must also be followed by a durable round in a later
+// file. If the later rounds were only in flight, a power cut could lose them after the newest durable round had been
+// overwritten.
+func (j *Journal) recycleTrimmedFiles() {
+	for len(j.fullFiles) > 0 && j.fullFiles[0].lastRound <= j.trimmedUpTo && (j.fullFiles[0].lastRound < j.flushedRound || mutant.Is("newest-file-recycled")) {
 		f := j.fullFiles[0]
 		j.fullFiles = append(j.fullFiles[:0], j.fullFiles[1:]...)
 		j.freeFiles = append(j.freeFiles, f)

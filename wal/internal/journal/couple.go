@@ -17,12 +17,12 @@ const maxBacklogBytes = 16 << 20
 
 // Couple holds back the rounds that are sealed until Uncouple, so that they can share a write. A write that the next
 // round cannot join is submitted at once. Unless SetSlow is in effect, at most MaxRoundsInFlight rounds can wait.
-func (j *Journal) Couple() { j.coupling = true }
+func (j *Journal) Couple() { j.holdingWrites = true }
 
 // Uncouple ends the effect of Couple and submits the waiting rounds.
 func (j *Journal) Uncouple() {
-	j.coupling = false
-	j.dispatch()
+	j.holdingWrites = false
+	j.submitQueuedWrites()
 }
 
 // SetSlow keeps a slow device from holding up the journal's goroutine. While it is set, no write is done inline, and up
@@ -34,41 +34,45 @@ func (j *Journal) SetClock(now func() time.Duration) { j.now = now }
 
 // Submitted returns when a flushed round was submitted to the device, and the total size of the rounds that were
 // submitted at that time.
-func (r *Round) Submitted() (at time.Duration, bytes int) { return r.submittedAt, r.submittedBytes }
+func (r *Round) Submitted() (at time.Duration, bytes int) {
+	return r.submittedAt, r.submittedGroupBytes
+}
 
 // WritingSince returns when the oldest round that is being written was submitted, or 0 if there is none.
 func (j *Journal) WritingSince() time.Duration {
-	if len(j.unflushed) == j.numQueued {
+	if len(j.unflushed) == j.unsubmittedRounds {
 		return 0
 	}
 	return j.unflushed[0].submittedAt
 }
 
 // DeviceFull reports whether the device has as many rounds as MaxInFlight allows.
-func (j *Journal) DeviceFull() bool { return len(j.unflushed)-j.numQueued >= j.opts.MaxInFlight }
+func (j *Journal) DeviceFull() bool {
+	return len(j.unflushed)-j.unsubmittedRounds >= j.opts.MaxInFlight
+}
 
 // Busy reports whether too many rounds are unflushed for another to be sealed.
 func (j *Journal) Busy() bool {
 	if j.slowDevice {
 		return j.DeviceFull() && j.unflushedBytes >= maxBacklogBytes
 	}
-	return j.DeviceFull() || j.numQueued >= MaxRoundsInFlight
+	return j.DeviceFull() || j.unsubmittedRounds >= MaxRoundsInFlight
 }
 
 // queueWrite adds r, whose place in memory and in the file is fixed, to the last queued write, or begins another one.
 func (j *Journal) queueWrite(r *Round) {
-	if first := j.lastWriteHead; first != nil && first.canShareWrite(r) {
-		first.op.Buf = first.op.Buf[:len(first.op.Buf)+r.padded]
-		r.writeHead = first
+	if first := j.queuedWriteFirstRound; first != nil && first.canShareWrite(r) {
+		first.op.Buf = first.op.Buf[:len(first.op.Buf)+r.paddedBytes]
+		r.firstRoundOfWrite = first
 	} else {
-		if j.coupling {
-			j.dispatch() // the previous write cannot grow any more
+		if j.holdingWrites {
+			j.submitQueuedWrites() // the previous write cannot grow any more
 		}
-		j.lastWriteHead = r
+		j.queuedWriteFirstRound = r
 	}
 	j.unflushed = append(j.unflushed, r)
-	j.unflushedBytes += r.padded
-	j.numQueued++
+	j.unflushedBytes += r.paddedBytes
+	j.unsubmittedRounds++
 }
 
 // canShareWrite reports whether next can join the write of r: it must begin where that write ends, both in memory and
@@ -76,48 +80,48 @@ func (j *Journal) queueWrite(r *Round) {
 func (r *Round) canShareWrite(next *Round) bool {
 	buf, n := r.op.Buf, len(r.op.Buf)
 	return !next.isSplit() && next.file == r.file && next.op.Off == r.op.Off+int64(n) &&
-		cap(buf)-n >= next.padded && &buf[:n+1][n] == &next.buf[0]
+		cap(buf)-n >= next.paddedBytes && &buf[:n+1][n] == &next.buf[0]
 }
 
-// dispatchIfFree submits the queued writes, unless Couple is in effect or the device is full.
-func (j *Journal) dispatchIfFree() {
-	if !j.coupling && !j.DeviceFull() {
-		j.dispatch()
+// submitIfDeviceFree submits the queued writes, unless Couple is in effect or the device is full.
+func (j *Journal) submitIfDeviceFree() {
+	if !j.holdingWrites && !j.DeviceFull() {
+		j.submitQueuedWrites()
 	}
 }
 
-// dispatch submits the queued writes.
-func (j *Journal) dispatch() {
-	if j.numQueued == 0 {
+// submitQueuedWrites submits the queued writes.
+func (j *Journal) submitQueuedWrites() {
+	if j.unsubmittedRounds == 0 {
 		return
 	}
-	rounds := j.unflushed[len(j.unflushed)-j.numQueued:]
-	j.lastWriteHead, j.numQueued = nil, 0
+	rounds := j.unflushed[len(j.unflushed)-j.unsubmittedRounds:]
+	j.queuedWriteFirstRound, j.unsubmittedRounds = nil, 0
 	now, bytes := time.Duration(0), 0
 	if j.now != nil {
 		now = j.now()
 	}
 	for _, r := range rounds {
-		bytes += r.padded
+		bytes += r.paddedBytes
 	}
 	for _, r := range rounds {
-		r.submittedAt, r.submittedBytes = now, bytes
-		if r.writeHead != nil {
+		r.submittedAt, r.submittedGroupBytes = now, bytes
+		if r.firstRoundOfWrite != nil {
 			continue
 		}
-		j.submitRuns(r)
+		j.submitRunFileWrites(r)
 		// A small write with no earlier round in flight runs inline, because the owner would only wait for it.
 		r.op.Inline = !j.slowDevice && len(r.op.Buf) <= j.opts.InlineRoundBytes && j.unflushed[0] == r && !r.isSplit()
 		j.disk.Submit(&r.op)
 	}
 }
 
-// submitRuns submits a split round's writes to its run files, unless they have already been submitted.
-func (j *Journal) submitRuns(r *Round) {
-	if !r.runsPending {
+// submitRunFileWrites submits a split round's writes to its run files, unless they have already been submitted.
+func (j *Journal) submitRunFileWrites(r *Round) {
+	if !r.runWritesUnsubmitted {
 		return
 	}
-	r.runsPending = false
+	r.runWritesUnsubmitted = false
 	for i := range r.split.ops {
 		if mutant.Is("run-not-flushed") {
 			r.split.ops[i].Kind = ring.Write

@@ -42,7 +42,7 @@ func writeJournal(t testing.TB, opts JournalOptions, sizes ...int) *storedJourna
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.rounds = append(s.rounds, roundLocation{r.Number, r.file.path, r.op.Off, int64(r.size)})
+		s.rounds = append(s.rounds, roundLocation{r.Number, r.file.path, r.op.Off, int64(r.encodedBytes)})
 		s.list = append(s.list, roundRecords(r)...)
 		r.Release()
 	})
@@ -302,7 +302,7 @@ func TestRecoverJournal_TornMarkFallsBackToOlderSlot(t *testing.T) {
 	w := newWriter(t, d, j)
 	for i := range 4 {
 		w.round(10, testStreams[0])
-		damaged, off := j.Flushed(), j.curOff-4096
+		damaged, off := j.Flushed(), j.writeOffset-4096
 		j.writeMark()
 		d.Poll()
 		w.round(10, testStreams[0])
@@ -310,8 +310,8 @@ func TestRecoverJournal_TornMarkFallsBackToOlderSlot(t *testing.T) {
 		left := d.Crash(nil)
 		left.Damage(path.Join(testJournalDir, MarkName), j.mark.op.Off+20, 1)
 		// Without the round that says so too.
-		left.Damage(j.cur.path, off+100, 1)
-		left.Damage(j.cur.path, j.curOff-4096, 1)
+		left.Damage(j.currentFile.path, off+100, 1)
+		left.Damage(j.currentFile.path, j.writeOffset-4096, 1)
 		_, _, _, err := tryJournal(left, smallJournal(pool), 0)
 		var corrupt *format.CorruptionError
 		if !errors.As(err, &corrupt) || corrupt.Round != damaged {
@@ -372,7 +372,7 @@ func TestRoundHeader_EveryBitIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	for bit := range RoundHeaderLen * 8 {
-		if bit/8 >= offRoundSum && bit/8 < offRoundPrev {
+		if bit/8 >= offRoundSum && bit/8 < offRoundPrevSum {
 			continue // the round's own checksum
 		}
 		b := bytes.Clone(r.buf)
@@ -419,14 +419,14 @@ func TestRecoverJournal_ForgedRoundInAValueDoesNotPass(t *testing.T) {
 	w := newWriter(t, d, j)
 	w.round(100, testStreams[0])
 	keep := slices.Clone(w.flushed)
-	key := j.cur.Key
+	key := j.currentFile.Key
 
 	// The forged round would follow, and says that everything before it was durable.
 	forge := func(key uint64, number format.RoundNumber) []byte {
 		r := NewTestRound(pool, j.epoch, number, TestRun{testStreams[0], []format.Record{{Sequence: 2, Value: []byte("forged")}}})
 		defer r.Release()
-		r.seal(RoundSeal{Number: number, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastSum, Flushed: number - 1, Key: key})
-		return bytes.Clone(r.buf[:r.padded])
+		r.seal(RoundSeal{Number: number, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastRoundChecksum, Flushed: number - 1, Key: key})
+		return bytes.Clone(r.buf[:r.paddedBytes])
 	}
 	victim := func(key uint64) *simdisk.Disk {
 		// The value starts so that the forged bytes are block aligned.
@@ -435,13 +435,13 @@ func TestRecoverJournal_ForgedRoundInAValueDoesNotPass(t *testing.T) {
 		value = append(value, forge(key, j.nextRound)...)
 		value = append(value, forge(key, j.nextRound+1)...)
 		d2 := d.Clone()
-		b := d2.ReadFile(j.cur.path)
+		b := d2.ReadFile(j.currentFile.path)
 		r := NewTestRound(pool, j.epoch, j.nextRound, TestRun{testStreams[0], []format.Record{{Sequence: 2, Value: value}}})
 		defer r.Release()
-		r.seal(RoundSeal{Number: j.nextRound, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastSum, Flushed: j.flushed, Key: j.cur.Key})
-		copy(b[j.curOff:], r.buf[:r.padded])
-		b[j.curOff+90] ^= 1 // torn
-		d2.WriteFile(j.cur.path, b)
+		r.seal(RoundSeal{Number: j.nextRound, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastRoundChecksum, Flushed: j.flushedRound, Key: j.currentFile.Key})
+		copy(b[j.writeOffset:], r.buf[:r.paddedBytes])
+		b[j.writeOffset+90] ^= 1 // torn
+		d2.WriteFile(j.currentFile.path, b)
 		return d2
 	}
 	j2, _, list := openJournal(t, victim(key^1), smallJournal(pool), 0)
@@ -464,14 +464,14 @@ func TestRecoverJournal_RoundsOfACutEpochProveNothing(t *testing.T) {
 	j, _, _ := openJournal(t, s.d, smallJournal(pool), 0) // epoch 2
 	w := newWriter(t, s.d, j)
 	w.round(10, testStreams[0])
-	b := s.d.ReadFile(j.cur.path)
+	b := s.d.ReadFile(j.currentFile.path)
 	for i, epoch := range []format.Epoch{1, 2, 3} {
 		r := NewTestRound(pool, epoch, j.nextRound+9, TestRun{testStreams[0], []format.Record{{Sequence: 1}}})
-		r.seal(RoundSeal{Number: j.nextRound + 9, Epoch: epoch, Nonce: j.nonce + 1, Flushed: j.nextRound + 8, Key: j.cur.Key})
+		r.seal(RoundSeal{Number: j.nextRound + 9, Epoch: epoch, Nonce: j.nonce + 1, Flushed: j.nextRound + 8, Key: j.currentFile.Key})
 		d := s.d.Clone()
 		damaged := bytes.Clone(b)
-		copy(damaged[j.curOff+8192:], r.buf[:r.padded])
-		d.WriteFile(j.cur.path, damaged)
+		copy(damaged[j.writeOffset+8192:], r.buf[:r.paddedBytes])
+		d.WriteFile(j.currentFile.path, damaged)
 		r.Release()
 		j2, _, _, err := tryJournal(d, smallJournal(pool), 0)
 		if wantErr := i == 2; errors.Is(err, format.ErrCorrupt) != wantErr {

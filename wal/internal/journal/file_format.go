@@ -48,8 +48,9 @@ type File struct {
 	// lastRound is the newest round written since the file was last recycled. It is valid once the file is full.
 	lastRound format.RoundNumber
 
-	// Scrub uses the remaining fields from another goroutine. older links the list that Journal.newestFile heads.
-	older *File
+	// Scrub uses the remaining fields from another goroutine. nextOlderFile links the list that Journal.newestFile
+	// heads.
+	nextOlderFile *File
 	// firstRound is the file's first round while the journal is writing to it, and otherwise 0.
 	firstRound atomic.Uint64
 	// retireRequested asks the journal to switch to another file before this one is full; see Scrub.Retire.
@@ -93,9 +94,9 @@ func PutFileHeader(b []byte, journal int, f *File) {
 }
 
 var (
-	ErrFileMagic    = errors.New("it does not start with the journal's magic " + Magic)
-	errFileReserved = errors.New("reserved bytes of the header are not zero")
-	errFileSize     = errors.New("the header's file size is out of range")
+	ErrFileMagic       = errors.New("it does not start with the journal's magic " + Magic)
+	errReservedNotZero = errors.New("reserved bytes of the header are not zero")
+	errFileSize        = errors.New("the header's file size is out of range")
 )
 
 // DecodeFileHeader decodes the header block of the journal file at path. It checks the version right after the magic,
@@ -126,7 +127,7 @@ func DecodeFileHeader(path string, b []byte, journal int, number uint32) (*File,
 	id := int(binary.BigEndian.Uint16(b[6:]))
 	switch {
 	case b[4] == 0 || b[5] != 0 || !format.AllZero(b[12:16]) || !format.AllZero(b[32:40]) || !format.AllZero(b[fileHeaderUsedBytes:FileHeaderLen]):
-		return nil, corrupt(errFileReserved)
+		return nil, corrupt(errReservedNotZero)
 	case id != journal:
 		return nil, corrupt(fmt.Errorf("it belongs to journal %d, not %d", id, journal))
 	case f.Number != number:

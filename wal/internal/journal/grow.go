@@ -14,7 +14,7 @@ import (
 const (
 	// makerBufferBytes is the size of a fileMaker's buffer: zeros, followed by one block for the file's header.
 	makerBufferBytes = 256 << 10
-	zeroChunk        = makerBufferBytes - FileHeaderLen
+	zeroChunkBytes   = makerBufferBytes - FileHeaderLen
 	// growRetryDelay is how long the journal waits after it failed to create a file, usually for lack of space.
 	growRetryDelay = 10 * time.Second
 	// growThresholdDivisor sets when to add a file: when the space left for messages is less than
@@ -46,14 +46,14 @@ const (
 // temporary file or a complete, unused one. The zeros are needed because a write to blocks that are merely allocated
 // costs a commit of the file system's own journal.
 type fileMaker struct {
-	file      *File
-	journalID int
-	tmp       string
-	slab      *ring.Slab
-	op        ring.Op
-	state     fileMakerStep
-	busy      bool
-	zeroed    int64
+	file        *File
+	journalID   int
+	tempPath    string
+	slab        *ring.Slab
+	op          ring.Op
+	nextStep    fileMakerStep
+	opInFlight  bool
+	zeroedBytes int64
 	// err is the first failure. The steps after it only clean up.
 	err error
 }
@@ -68,66 +68,68 @@ func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
 	m := &fileMaker{
 		file:      &File{path: path, Number: number, fd: -1, Size: size, Key: opts.Random()},
 		journalID: opts.ID,
-		tmp:       path + format.TmpSuffix,
+		tempPath:  path + format.TmpSuffix,
 		slab:      slab,
 	}
-	clear(slab.Bytes()[:zeroChunk])
-	PutFileHeader(slab.Bytes()[zeroChunk:makerBufferBytes], opts.ID, m.file)
+	clear(slab.Bytes()[:zeroChunkBytes])
+	PutFileHeader(slab.Bytes()[zeroChunkBytes:makerBufferBytes], opts.ID, m.file)
 	m.op.Done = m.onStepDone
 	return m
 }
 
 // finished reports whether the file is ready or, if err is set, has been abandoned and cleaned up.
-func (m *fileMaker) finished() bool { return m.state == stepFileReady || m.state == stepFileAbandoned }
+func (m *fileMaker) finished() bool {
+	return m.nextStep == stepFileReady || m.nextStep == stepFileAbandoned
+}
 
 // step submits the next operation. It must not be called while m is busy, or after it has finished.
 func (m *fileMaker) step(d diskio.Disk) {
 	op := &m.op
 	op.FD, op.Off, op.Size, op.Flags, op.Buf, op.Path, op.Path2 = m.file.fd, 0, 0, 0, nil, "", ""
-	switch m.state {
+	switch m.nextStep {
 	case stepOpenFile:
-		op.Kind, op.Path, op.Flags = ring.Open, m.tmp, ring.Create|ring.Direct|ring.InPlace
+		op.Kind, op.Path, op.Flags = ring.Open, m.tempPath, ring.Create|ring.Direct|ring.InPlace
 	case stepAllocateFile:
 		op.Kind, op.Size = ring.Allocate, m.file.Size
 	case stepZeroFile:
-		op.Kind, op.Off = ring.Write, m.zeroed
-		op.Buf = m.slab.Bytes()[:min(zeroChunk, m.file.Size-m.zeroed)]
+		op.Kind, op.Off = ring.Write, m.zeroedBytes
+		op.Buf = m.slab.Bytes()[:min(zeroChunkBytes, m.file.Size-m.zeroedBytes)]
 	case stepWriteHeader:
-		op.Kind, op.Buf = ring.Write, m.slab.Bytes()[zeroChunk:makerBufferBytes]
+		op.Kind, op.Buf = ring.Write, m.slab.Bytes()[zeroChunkBytes:makerBufferBytes]
 	case stepSyncFile:
 		op.Kind = ring.Sync
 	case stepRenameFile:
-		op.Kind, op.Path, op.Path2 = ring.Rename, m.tmp, m.file.path
+		op.Kind, op.Path, op.Path2 = ring.Rename, m.tempPath, m.file.path
 	case stepSyncDir:
-		op.Kind, op.Path = ring.SyncDir, filepath.Dir(m.tmp)
+		op.Kind, op.Path = ring.SyncDir, filepath.Dir(m.tempPath)
 	case stepCloseUnfinishedFile:
 		op.Kind = ring.Close
 	case stepRemoveUnfinishedFile:
-		op.Kind, op.Path = ring.Remove, m.tmp
+		op.Kind, op.Path = ring.Remove, m.tempPath
 	case stepRemoveRenamedFile:
 		op.Kind, op.Path = ring.Remove, m.file.path
 	case stepFileReady, stepFileAbandoned:
 		panic("wal: step of a journal file after its end")
 	}
-	m.busy = true
+	m.opInFlight = true
 	d.Submit(op)
 }
 
 // onStepDone is the completion callback of every step.
 func (m *fileMaker) onStepDone(op *ring.Op) {
-	m.busy = false
-	switch m.state {
+	m.opInFlight = false
+	switch m.nextStep {
 	case stepCloseUnfinishedFile, stepRemoveUnfinishedFile, stepRemoveRenamedFile:
 		// Cleanup is best effort. The next start removes a leftover temporary file, and treats a renamed one as free.
-		m.state++
+		m.nextStep++
 	case stepOpenFile:
 		if op.Err == nil {
 			m.file.fd = op.FD
 		}
 		m.advance(op.Err)
 	case stepZeroFile:
-		m.zeroed += int64(len(op.Buf))
-		if op.Err == nil && m.zeroed < m.file.Size {
+		m.zeroedBytes += int64(len(op.Buf))
+		if op.Err == nil && m.zeroedBytes < m.file.Size {
 			return
 		}
 		m.advance(op.Err)
@@ -149,11 +151,11 @@ func (m *fileMaker) onStepDone(op *ring.Op) {
 func (m *fileMaker) advance(err error) {
 	switch {
 	case err == nil:
-		m.state++
+		m.nextStep++
 	case m.file.fd < 0:
-		m.err, m.state = err, stepFileAbandoned
+		m.err, m.nextStep = err, stepFileAbandoned
 	default:
-		m.err, m.state = err, stepCloseUnfinishedFile
+		m.err, m.nextStep = err, stepCloseUnfinishedFile
 	}
 }
 
@@ -162,70 +164,70 @@ type grower struct {
 	maker *fileMaker
 	// nextZeroAt is when the next zeros may be written, and retryAt when another attempt may start.
 	nextZeroAt, retryAt time.Duration
-	// initialSpace is the space that was left for messages when the maker started, or 0 if a refused round needs the
-	// file.
-	initialSpace int64
-	held         bool // see HoldGrowth
+	// freeBytesAtStart is the space that was left for messages when the maker started, or 0 if a refused round needs
+	// the file.
+	freeBytesAtStart int64
+	growthHeld       bool // see HoldGrowth
 }
 
-func (g *grower) busy() bool { return g.maker != nil && g.maker.busy }
+func (g *grower) busy() bool { return g.maker != nil && g.maker.opInFlight }
 
 // HoldGrowth stops or resumes the creation of further files, so that a nearly full disk keeps its space for segments. A
 // file is still created if a refused round could never be appended without it.
-func (j *Journal) HoldGrowth(held bool) { j.grow.held = held }
+func (j *Journal) HoldGrowth(held bool) { j.grower.growthHeld = held }
 
 // stepGrow adds a file when the space for messages runs low, or when a round was refused that trimming cannot make
 // space for.
 func (j *Journal) stepGrow(now time.Duration) time.Duration {
-	g := &j.grow
+	g := &j.grower
 	if g.maker == nil {
-		needsFile := j.needsFileForRefused()
-		if !needsFile && (g.held || j.messageSpace() >= j.capacity/growThresholdDivisor || j.fileCount() >= j.opts.MaxFiles) {
+		needsFile := j.refusedRoundNeedsFile()
+		if !needsFile && (g.growthHeld || j.freeBytesForMessages() >= j.capacityBytes/growThresholdDivisor || j.fileCount() >= j.opts.MaxFiles) {
 			return Never
 		}
 		if now < g.retryAt {
 			return g.retryAt
 		}
 		// The refused round may be larger than the configured file size.
-		size := max(j.opts.FileBytes, j.largestRefused+FileHeaderLen)
+		size := max(j.opts.FileBytes, j.largestRefusedRoundBytes+FileHeaderLen)
 		g.maker = newFileMaker(&j.opts, j.lastFileNumber+1, size)
 		if g.maker == nil {
 			g.retryAt = now + growRetryDelay
 			return g.retryAt
 		}
-		g.nextZeroAt, g.initialSpace = now, j.messageSpace()
+		g.nextZeroAt, g.freeBytesAtStart = now, j.freeBytesForMessages()
 		if needsFile {
-			g.initialSpace = 0 // publishers are waiting, so do not pace the zeroing
+			g.freeBytesAtStart = 0 // publishers are waiting, so do not pace the zeroing
 		}
 	}
 	m := g.maker
 	switch {
-	case m.busy:
+	case m.opInFlight:
 		return Never
 	case m.finished():
 		return j.finishGrowth(now)
-	case m.state == stepZeroFile && now < g.nextZeroAt && !j.growthLagging():
+	case m.nextStep == stepZeroFile && now < g.nextZeroAt && !j.growthLagging():
 		return g.nextZeroAt
 	}
-	if m.state == stepZeroFile {
-		g.nextZeroAt = max(g.nextZeroAt, now) + time.Duration(zeroChunk*int64(time.Second)/j.opts.ZeroBytesPerSec)
+	if m.nextStep == stepZeroFile {
+		g.nextZeroAt = max(g.nextZeroAt, now) + time.Duration(zeroChunkBytes*int64(time.Second)/j.opts.ZeroBytesPerSec)
 	}
 	m.step(j.disk)
 	return Never
 }
 
 // Growing reports whether a new file is being prepared. That makes progress only if Step is called on time.
-func (j *Journal) Growing() bool { return j.grow.maker != nil }
+func (j *Journal) Growing() bool { return j.grower.maker != nil }
 
 // finishGrowth adds the new file to the free list, or schedules another attempt if its creation failed.
 func (j *Journal) finishGrowth(now time.Duration) time.Duration {
-	m := j.grow.maker
-	j.grow.maker = nil
+	m := j.grower.maker
+	j.grower.maker = nil
 	if m.err != nil {
-		j.grow.retryAt = now + growRetryDelay
+		j.grower.retryAt = now + growRetryDelay
 		j.opts.Logger.Warn("cannot create another journal file; publishers may wait for checkpoints", logevent.JournalGrowFailed.Attr(),
 			"journal", j.opts.ID, "path", m.file.path, "error", m.err, "retry_in", growRetryDelay)
-		return j.grow.retryAt
+		return j.grower.retryAt
 	}
 	j.registerFile(m.file)
 	j.freeFiles = append(j.freeFiles, m.file)
@@ -235,27 +237,27 @@ func (j *Journal) finishGrowth(now time.Duration) time.Duration {
 
 // registerFile adds f to the journal's capacity and to the list of all files.
 func (j *Journal) registerFile(f *File) {
-	j.capacity += f.usableBytes()
+	j.capacityBytes += f.usableBytes()
 	j.lastFileNumber = max(j.lastFileNumber, f.Number)
-	f.older = j.newestFile.Load()
+	f.nextOlderFile = j.newestFile.Load()
 	j.newestFile.Store(f)
 }
 
 // fileCount returns how many files the journal has.
 func (j *Journal) fileCount() int { return len(j.fullFiles) + 1 + len(j.freeFiles) }
 
-// messageSpace returns how many bytes of rounds fit before messages are refused.
-func (j *Journal) messageSpace() int64 {
-	return j.freeBytes + j.cur.Size - j.curOff - j.capacity/ledgerReserveDivisor
+// freeBytesForMessages returns how many bytes of rounds fit before messages are refused.
+func (j *Journal) freeBytesForMessages() int64 {
+	return j.freeBytes + j.currentFile.Size - j.writeOffset - j.capacityBytes/ledgerReserveDivisor
 }
 
 // growthLagging reports whether messages use up space faster than the new file is zeroed. The file should be ready by
 // the time half of the initial space is used. If it lags, zeroing runs unpaced: slow commits are better than refused
 // ones.
 func (j *Journal) growthLagging() bool {
-	g := &j.grow
-	used := g.initialSpace - j.messageSpace()
-	return g.initialSpace <= 0 || 2*float64(used)*float64(g.maker.file.Size) > float64(g.maker.zeroed)*float64(g.initialSpace)
+	g := &j.grower
+	used := g.freeBytesAtStart - j.freeBytesForMessages()
+	return g.freeBytesAtStart <= 0 || 2*float64(used)*float64(g.maker.file.Size) > float64(g.maker.zeroedBytes)*float64(g.freeBytesAtStart)
 }
 
 // Step does the journal's background work: it writes the mark after 10 ms without a write, adds files when the space
@@ -265,18 +267,18 @@ func (j *Journal) Step(now time.Duration) (next time.Duration) {
 	if j.err != nil {
 		return Never
 	}
-	return min(j.stepMark(now), j.stepGrow(now), j.stepRuns(now))
+	return min(j.stepMark(now), j.stepGrow(now), j.stepRunFiles(now))
 }
 
 // abandon cancels the creation of the file, so that the remaining steps only clean up. A complete file is kept.
 func (m *fileMaker) abandon() {
 	switch {
-	case m.finished() || m.state > stepFileReady:
+	case m.finished() || m.nextStep > stepFileReady:
 	case m.file.fd < 0:
-		m.err, m.state = errClosed, stepFileAbandoned
+		m.err, m.nextStep = errClosed, stepFileAbandoned
 		m.slab.Release()
 		m.slab = nil
 	default:
-		m.err, m.state = errClosed, stepCloseUnfinishedFile
+		m.err, m.nextStep = errClosed, stepCloseUnfinishedFile
 	}
 }

@@ -139,23 +139,24 @@ func (o JournalOptions) withDefaults() (JournalOptions, error) {
 // then seals the round, and can fill the next one while the first is being written. The OnFlushed callback is called
 // exactly once for every sealed round, in order.
 type Journal struct {
-	opts   JournalOptions
-	disk   diskio.Disk
-	rounds roundPool
+	opts      JournalOptions
+	disk      diskio.Disk
+	roundPool roundPool
 
 	// epoch and nonce identify this start in every round that it writes.
-	epoch     format.Epoch
-	nonce     uint64
-	nextRound format.RoundNumber
-	lastSum   uint64
-	flushed   format.RoundNumber
-	committed format.RoundNumber
-	trimmed   format.RoundNumber
-	onFlushed func(*Round, error)
+	epoch             format.Epoch
+	nonce             uint64
+	nextRound         format.RoundNumber
+	lastRoundChecksum uint64
+	flushedRound      format.RoundNumber
+	committedRound    format.RoundNumber
+	trimmedUpTo       format.RoundNumber
+	onFlushed         func(*Round, error)
 
-	// gathering is the unsealed round, or nil. Unless it is oversized, its buffer is part of arena, a slab that is used
-	// up to arenaOff. lastRoundBytes is the size of the previous round in the arena, and the estimate for the next one.
-	gathering      *Round
+	// gatheringRound is the unsealed round, or nil. Unless it is oversized, its buffer is part of arena, a slab that is
+	// used up to arenaOff. lastRoundBytes is the size of the previous round in the arena, and the estimate for the next
+	// one.
+	gatheringRound *Round
 	arena          *ring.Slab
 	arenaOff       int
 	lastRoundBytes int
@@ -164,38 +165,39 @@ type Journal struct {
 	// standalone broker.
 	positionReserveBytes int
 
-	// unflushed holds the sealed rounds that are not durable yet, oldest first. The last numQueued of them have not
-	// been submitted. lastWriteHead is the first round of the last queued write, which later rounds may join.
-	unflushed      []*Round
-	unflushedBytes int
-	numQueued      int
-	lastWriteHead  *Round
+	// unflushed holds the sealed rounds that are not durable yet, oldest first. The last unsubmittedRounds of them have
+	// not been submitted. queuedWriteFirstRound is the first round of the last queued write, which later rounds may
+	// join.
+	unflushed             []*Round
+	unflushedBytes        int
+	unsubmittedRounds     int
+	queuedWriteFirstRound *Round
 	// See Couple, SetSlow and SetClock.
-	coupling, slowDevice bool
-	now                  func() time.Duration
+	holdingWrites, slowDevice bool
+	now                       func() time.Duration
 	// roundFailed is set once a round could not be made durable. No later round is reported durable.
 	roundFailed bool
 	err         error
 
-	// cur is the file being written, at curOff. fullFiles holds the earlier files, oldest first, and freeFiles those
-	// available for writing, in order of use.
-	cur                  *File
-	curOff               int64
+	// currentFile is the file being written, at writeOffset. fullFiles holds the earlier files, oldest first, and
+	// freeFiles those available for writing, in order of use.
+	currentFile          *File
+	writeOffset          int64
 	fullFiles, freeFiles []*File
 	freeBytes            int64
-	capacity             int64
-	// largestRefused is the size of the largest round refused for lack of space. needsFileForRefused resets it if
-	// trimming would free enough.
-	largestRefused int64
+	capacityBytes        int64
+	// largestRefusedRoundBytes is the size of the largest round refused for lack of space. refusedRoundNeedsFile resets
+	// it if trimming would free enough.
+	largestRefusedRoundBytes int64
 
 	// lastFileNumber is the highest file number in use.
 	lastFileNumber uint32
 	// newestFile heads the linked list of all files, which Scrubs reads from other goroutines.
 	newestFile atomic.Pointer[File]
 
-	mark markWriter
-	grow grower
-	runs splitter
+	mark     markWriter
+	grower   grower
+	splitter splitter
 }
 
 // fail records the first I/O error, after which the journal refuses all writes.
@@ -223,12 +225,12 @@ func (j *Journal) OnFlushed(f func(r *Round, err error)) { j.onFlushed = f }
 func (j *Journal) Epoch() format.Epoch { return j.epoch }
 
 // Flushed returns the number of the newest durable round.
-func (j *Journal) Flushed() format.RoundNumber { return j.flushed }
+func (j *Journal) Flushed() format.RoundNumber { return j.flushedRound }
 
 // SetCommitted records that the rounds up to n are committed. Later rounds carry that number in their headers. It never
 // decreases, and is capped at the newest durable round.
 func (j *Journal) SetCommitted(n format.RoundNumber) {
-	j.committed = max(j.committed, min(n, j.flushed))
+	j.committedRound = max(j.committedRound, min(n, j.flushedRound))
 }
 
 // NextRound returns the number that the gathering round will get.
@@ -239,21 +241,21 @@ func (j *Journal) InFlight() int { return len(j.unflushed) }
 
 // Gathered returns the number of sequences and of bytes, including headers, in the gathering round.
 func (j *Journal) Gathered() (records, bytes int) {
-	if j.gathering == nil {
+	if j.gatheringRound == nil {
 		return 0, 0
 	}
-	return j.gathering.records, j.gathering.size
+	return j.gatheringRound.sequenceCount, j.gatheringRound.encodedBytes
 }
 
 // GatheredRecords returns the encoded records of the first entry of stream s in the gathering round, or nil. They are
 // valid until the round is sealed, discarded or appended to, since an append may move it to other memory.
 func (j *Journal) GatheredRecords(s format.StreamID) []byte {
-	if j.gathering == nil {
+	if j.gatheringRound == nil {
 		return nil
 	}
-	for i := range j.gathering.Entries {
-		if e := &j.gathering.Entries[i]; e.Stream == s {
-			return j.gathering.Data(e)
+	for i := range j.gatheringRound.Entries {
+		if e := &j.gatheringRound.Entries[i]; e.Stream == s {
+			return j.gatheringRound.Data(e)
 		}
 	}
 	return nil
@@ -261,24 +263,24 @@ func (j *Journal) GatheredRecords(s format.StreamID) []byte {
 
 // GatheredMessages reports whether the gathering round has any records of a partition.
 func (j *Journal) GatheredMessages() bool {
-	return j.gathering != nil && slices.ContainsFunc(j.gathering.Entries, func(e format.Entry) bool { return e.Stream.Kind == format.Messages })
+	return j.gatheringRound != nil && slices.ContainsFunc(j.gatheringRound.Entries, func(e format.Entry) bool { return e.Stream.Kind == format.Messages })
 }
 
 // CanSeal reports whether Seal would succeed: a round is gathering, the journal is not Busy, and no write has failed.
 func (j *Journal) CanSeal() bool {
-	return j.gathering != nil && !j.Busy() && j.err == nil
+	return j.gatheringRound != nil && !j.Busy() && j.err == nil
 }
 
 // Idle reports whether the journal has no disk operation outstanding.
 func (j *Journal) Idle() bool {
-	return len(j.unflushed) == 0 && !j.mark.busy && !j.grow.busy() && !j.runs.files.busy
+	return len(j.unflushed) == 0 && !j.mark.writeInFlight && !j.grower.busy() && !j.splitter.files.opInFlight
 }
 
 // RunFileBytes returns the bytes that are allocated to run files, which Usage does not count.
-func (j *Journal) RunFileBytes() int64 { return j.runs.files.bytes }
+func (j *Journal) RunFileBytes() int64 { return j.splitter.files.allocatedBytes }
 
 // Usage returns the bytes in use and the total capacity of the journal's files. Trimmed files count as free, and the
 // current file counts as used up to the write offset.
 func (j *Journal) Usage() (used, capacity int64) {
-	return j.capacity - j.freeBytes - (j.cur.Size - j.curOff), j.capacity
+	return j.capacityBytes - j.freeBytes - (j.currentFile.Size - j.writeOffset), j.capacityBytes
 }

@@ -399,10 +399,10 @@ func TestJournal_WriteErrorIsFinal(t *testing.T) {
 			t.Fatal(err)
 		}
 		// They complete in any order; the one before the failed one still counts.
-		d.Hold(func(op *ring.Op) bool { return op.Kind == ring.WriteSync && op.Off < j.curOff-3*4096 })
+		d.Hold(func(op *ring.Op) bool { return op.Kind == ring.WriteSync && op.Off < j.writeOffset-3*4096 })
 		d.Poll()
 		var failed *format.FailedError
-		if !errors.As(j.Err(), &failed) || !errors.Is(j.Err(), errno) || failed.Path != j.cur.path {
+		if !errors.As(j.Err(), &failed) || !errors.Is(j.Err(), errno) || failed.Path != j.currentFile.path {
 			t.Fatalf("Err() = %v", j.Err())
 		}
 		if len(w.flushed) != 1 || len(w.failed) != 0 {
@@ -490,14 +490,14 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 			}
 		}
 	}
-	for j.messageSpace() >= 120<<10/growThresholdDivisor {
-		if j.Step(now); j.grow.maker != nil {
+	for j.freeBytesForMessages() >= 120<<10/growThresholdDivisor {
+		if j.Step(now); j.grower.maker != nil {
 			t.Fatal("another file is made though there is room")
 		}
 		w.round(3000, testStreams[2])
 	}
 	j.HoldGrowth(true)
-	if settle(); j.grow.maker != nil || j.fileCount() != 2 {
+	if settle(); j.grower.maker != nil || j.fileCount() != 2 {
 		t.Fatal("another file is made though the journal was told not to grow")
 	}
 	j.HoldGrowth(false)
@@ -520,7 +520,7 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 	if _, capacity := j.Usage(); capacity != 3*60<<10 || len(j.freeFiles) != 1 {
 		t.Fatalf("capacity %d, %d free files", capacity, len(j.freeFiles))
 	}
-	for len(j.freeFiles) > 0 || j.messageSpace() > 0 {
+	for len(j.freeFiles) > 0 || j.freeBytesForMessages() > 0 {
 		w.round(10000, testStreams[2])
 	}
 	settle()
@@ -581,7 +581,7 @@ func TestJournal_LargeRecordsAlwaysFindRoomAgain(t *testing.T) {
 				t.Errorf("%d files, want %d", j.fileCount(), c.want)
 			}
 			w.close()
-			j, _, list := openJournal(t, d.Crash(nil), opts, j.trimmed)
+			j, _, list := openJournal(t, d.Crash(nil), opts, j.trimmedUpTo)
 			if len(list) == 0 || list[len(list)-1] != w.flushed[19] {
 				t.Error("recovered something else")
 			}
@@ -595,10 +595,10 @@ func TestJournal_ZeroesAtItsPaceUnlessRoomRunsOut(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{SectorBytes: 4096})
 	opts := smallJournal(pool)
-	opts.FileBytes, opts.MaxRoundBytes, opts.ZeroBytesPerSec, opts.MaxFiles = 16*zeroChunk, 64<<10, zeroChunk, 3
+	opts.FileBytes, opts.MaxRoundBytes, opts.ZeroBytesPerSec, opts.MaxFiles = 16*zeroChunkBytes, 64<<10, zeroChunkBytes, 3
 	j, _, _ := openJournal(t, d, opts, 0)
 	w := newWriter(t, d, j)
-	for j.messageSpace() >= 2*(16*zeroChunk-FileHeaderLen)/growThresholdDivisor {
+	for j.freeBytesForMessages() >= 2*(16*zeroChunkBytes-FileHeaderLen)/growThresholdDivisor {
 		w.round(60<<10, testStreams[2])
 	}
 	now := time.Duration(0)
@@ -611,13 +611,13 @@ func TestJournal_ZeroesAtItsPaceUnlessRoomRunsOut(t *testing.T) {
 		}
 	}
 	run(5 * time.Second)
-	if j.grow.maker == nil {
+	if j.grower.maker == nil {
 		t.Fatal("no further file is being made")
 	}
-	if z := j.grow.maker.zeroed; z < 5*zeroChunk || z > 7*zeroChunk {
-		t.Fatalf("%d chunks were zeroed in 5 s at a pace of one per second", z/zeroChunk)
+	if z := j.grower.maker.zeroedBytes; z < 5*zeroChunkBytes || z > 7*zeroChunkBytes {
+		t.Fatalf("%d chunks were zeroed in 5 s at a pace of one per second", z/zeroChunkBytes)
 	}
-	for j.messageSpace() > 0 {
+	for j.freeBytesForMessages() > 0 {
 		w.round(60<<10, testStreams[2])
 	}
 	for range 100 {
@@ -753,7 +753,7 @@ func TestJournalFormat_FrozenBytes(t *testing.T) {
 		TestRun{format.StreamID{Kind: format.Ledger}, []format.Record{{Sequence: 1, Value: []byte("event")}}})
 	r.seal(RoundSeal{Journal: 7, Number: 0x51, Epoch: 5, Nonce: 0x4142434445464748, Prev: 0x6162636465666768,
 		Flushed: 0x50, Committed: 0x4F, Key: f.Key})
-	checkGolden(t, "round", r.buf[:r.size], goldenRound)
+	checkGolden(t, "round", r.buf[:r.encodedBytes], goldenRound)
 	r.Release()
 }
 

@@ -15,18 +15,19 @@ const markIdleDelay = 10 * time.Millisecond
 // markWriter maintains the mark file, which records the newest durable round. No later round proves that the last round
 // before a pause was durable. Without the mark, recovery would take damage to it for a torn tail.
 type markWriter struct {
-	fd   int
-	path string
-	slab *ring.Slab
-	op   ring.Op
-	busy bool
+	fd            int
+	path          string
+	slab          *ring.Slab
+	op            ring.Op
+	writeInFlight bool
 	// written is the content of the newest slot, and pending is the mark being written.
 	written, pending Mark
-	// flushedSum is the checksum of the newest flushed round.
-	flushedSum uint64
-	// seenRound is the newest flushed round that Step has seen, and idleSince is when Step last saw activity.
-	seenRound format.RoundNumber
-	idleSince time.Duration
+	// flushedRoundChecksum is the checksum of the newest flushed round.
+	flushedRoundChecksum uint64
+	// lastSeenFlushedRound is the newest flushed round that Step has seen, and idleSince is when Step last saw
+	// activity.
+	lastSeenFlushedRound format.RoundNumber
+	idleSince            time.Duration
 }
 
 func markPath(dir string) string { return filepath.Join(dir, MarkName) }
@@ -34,10 +35,10 @@ func markPath(dir string) string { return filepath.Join(dir, MarkName) }
 // stepMark writes the mark once the journal has been idle long enough. It returns when to call it again.
 func (j *Journal) stepMark(now time.Duration) time.Duration {
 	m := &j.mark
-	if m.seenRound != j.flushed || len(j.unflushed) > 0 || j.gathering != nil {
-		m.seenRound, m.idleSince = j.flushed, now
+	if m.lastSeenFlushedRound != j.flushedRound || len(j.unflushed) > 0 || j.gatheringRound != nil {
+		m.lastSeenFlushedRound, m.idleSince = j.flushedRound, now
 	}
-	if m.busy || j.flushed == m.written.Round {
+	if m.writeInFlight || j.flushedRound == m.written.Round {
 		return Never
 	}
 	if due := m.idleSince + markIdleDelay; now < due {
@@ -51,11 +52,11 @@ func (j *Journal) stepMark(now time.Duration) time.Duration {
 func (j *Journal) writeMark() {
 	m := &j.mark
 	m.pending = Mark{
-		Generation: m.written.Generation + 1, Round: j.flushed, Epoch: j.epoch, Sum: m.flushedSum, Nonce: j.nonce,
+		Generation: m.written.Generation + 1, Round: j.flushedRound, Epoch: j.epoch, Sum: m.flushedRoundChecksum, Nonce: j.nonce,
 	}
 	b := m.slab.Bytes()[:MarkSlotLen]
 	PutMark(b, j.opts.ID, &m.pending)
-	m.busy = true
+	m.writeInFlight = true
 	m.op.Kind, m.op.FD, m.op.Buf = ring.WriteSync, m.fd, b
 	m.op.Off = int64(m.pending.Generation%MarkSlots) * MarkSlotLen
 	j.disk.Submit(&m.op)
@@ -63,7 +64,7 @@ func (j *Journal) writeMark() {
 
 func (j *Journal) onMarkWritten(op *ring.Op) {
 	m := &j.mark
-	m.busy = false
+	m.writeInFlight = false
 	if op.Err != nil {
 		j.fail("write mark to", m.path, op.Err)
 		return

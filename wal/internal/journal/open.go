@@ -31,7 +31,7 @@ func (rc *recoverer) openMark() error {
 	}
 	m.fd = op.FD
 	var previous []byte
-	for range 3 { // until two reads agree, as in roundReader.readConfirmed
+	for range 3 { // until two reads agree, as in roundReader.readUntilTwoAgree
 		if op, err = rc.io.Run(ring.Op{Kind: ring.Read, FD: m.fd, Buf: b}); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (rc *recoverer) openEpoch() error {
 		}
 	}
 	j.fullFiles = slices.Clone(rc.chainFiles[:len(rc.chainFiles)-1])
-	j.cur, j.curOff = t.file, t.off
+	j.currentFile, j.writeOffset = t.file, t.off
 	for _, f := range rc.files {
 		if !slices.Contains(rc.chainFiles, f) {
 			j.freeFiles = append(j.freeFiles, f)
@@ -123,19 +123,19 @@ func (rc *recoverer) openEpoch() error {
 	// without the checkpoint table needs.
 	slices.SortStableFunc(j.freeFiles, func(a, b *File) int { return cmp.Compare(rc.firstRounds[a].Number, rc.firstRounds[b].Number) })
 	j.epoch, j.nonce = t.epoch+1, rc.opts.Random()
-	j.nextRound, j.lastSum = t.number+1, t.sum
+	j.nextRound, j.lastRoundChecksum = t.number+1, t.sum
 	first := j.nextRound
 	if t.off > FileHeaderLen {
 		first = rc.firstRounds[t.file].Number
 	}
-	j.cur.firstRound.Store(uint64(first))
-	j.flushed, j.committed, j.trimmed = t.number, t.number, rc.From
+	j.currentFile.firstRound.Store(uint64(first))
+	j.flushedRound, j.committedRound, j.trimmedUpTo = t.number, t.number, rc.From
 	if rc.Committed != nil {
-		j.committed = min(rc.Committed(), t.number)
+		j.committedRound = min(rc.Committed(), t.number)
 	}
-	rc.result.RunFiles = len(rc.runs.files) > 0
-	rc.runs.handOver(&j.runs.files, t.number)
-	return rc.writeStart()
+	rc.result.RunFiles = len(rc.runReader.files) > 0
+	rc.runReader.handOverRunFiles(&j.splitter.files, t.number)
+	return rc.writeStartRound()
 }
 
 // flushRecovered flushes the files that were read and their directory. A killed process leaves its last writes in a
@@ -143,13 +143,13 @@ func (rc *recoverer) openEpoch() error {
 // enough: on some devices that covers only its own write.
 func (rc *recoverer) flushRecovered() error {
 	keep := 1
-	if len(rc.firstRounds) == 0 || rc.tail.number < rc.runs.removedUpTo() {
+	if len(rc.firstRounds) == 0 || rc.tail.number < rc.runReader.removedUpTo() {
 		keep = 0 // the removal record covers round numbers that are about to be reused
 	}
-	if err := rc.runs.deleteRemovalRecords(keep); err != nil {
+	if err := rc.runReader.deleteRemovalRecords(keep); err != nil {
 		return err
 	}
-	if err := rc.runs.flush(); err != nil {
+	if err := rc.runReader.flush(); err != nil {
 		return err
 	}
 	if _, err := rc.io.Run(ring.Op{Kind: ring.SyncDir, Path: rc.opts.Dir}); err != nil {
@@ -164,7 +164,7 @@ func (rc *recoverer) flushRecovered() error {
 }
 
 // eraseDiscardedRounds zeroes the first block of each file's first round if that round is newer than the tail. Such a
-// round follows a torn or corrupt one and is not part of the chain, but a later findStart could choose it.
+// round follows a torn or corrupt one and is not part of the chain, but a later findReplayStart could choose it.
 func (rc *recoverer) eraseDiscardedRounds() error {
 	var slab *ring.Slab
 	for _, f := range rc.files {
@@ -195,7 +195,7 @@ func (rc *recoverer) makeFile() error {
 	}
 	for !m.finished() {
 		m.step(rc.disk)
-		if err := rc.io.WaitFor(func() bool { return !m.busy }); err != nil {
+		if err := rc.io.WaitFor(func() bool { return !m.opInFlight }); err != nil {
 			return err
 		}
 	}
@@ -207,14 +207,14 @@ func (rc *recoverer) makeFile() error {
 	return nil
 }
 
-// writeStart writes the START round and waits until it is durable.
-func (rc *recoverer) writeStart() error {
+// writeStartRound writes the START round and waits until it is durable.
+func (rc *recoverer) writeStartRound() error {
 	j := rc.j
 	r := j.newRound(RoundHeaderLen)
 	if r == nil {
 		return format.ErrNoMemory
 	}
-	j.submit(r, true)
+	j.sealAndQueue(r, true)
 	if err := rc.io.WaitFor(func() bool { return len(j.unflushed) == 0 }); err != nil {
 		return err
 	}
@@ -240,13 +240,13 @@ func (j *Journal) Close(w diskio.Waiter) error {
 	if err := io.WaitFor(j.Idle); err != nil {
 		return err
 	}
-	if j.err == nil && j.flushed != j.mark.written.Round {
+	if j.err == nil && j.flushedRound != j.mark.written.Round {
 		j.writeMark()
 		if err := io.WaitFor(j.Idle); err != nil {
 			return err
 		}
 	}
-	if m := j.grow.maker; m != nil {
+	if m := j.grower.maker; m != nil {
 		m.abandon()
 		for !m.finished() {
 			m.step(w)
@@ -254,14 +254,14 @@ func (j *Journal) Close(w diskio.Waiter) error {
 				return err
 			}
 		}
-		if m.state == stepFileReady {
+		if m.nextStep == stepFileReady {
 			j.freeFiles = append(j.freeFiles, m.file)
 		}
-		j.grow.maker = nil
+		j.grower.maker = nil
 	}
-	j.runs.stop(j.nextRound - 1)
-	err := cmp.Or(j.err, j.runs.files.close(w))
-	for _, f := range append(append(j.fullFiles, j.cur), j.freeFiles...) {
+	j.splitter.endWindowAndUnwatch(j.nextRound - 1)
+	err := cmp.Or(j.err, j.splitter.files.close(w))
+	for _, f := range append(append(j.fullFiles, j.currentFile), j.freeFiles...) {
 		if _, cerr := io.Run(ring.Op{Kind: ring.Close, FD: f.fd}); err == nil {
 			err = cerr
 		}
@@ -277,9 +277,9 @@ func (j *Journal) Close(w diskio.Waiter) error {
 }
 
 func (j *Journal) releaseMemory() {
-	if j.gathering != nil {
-		j.gathering.Release()
-		j.gathering = nil
+	if j.gatheringRound != nil {
+		j.gatheringRound.Release()
+		j.gatheringRound = nil
 	}
 	j.dropArena()
 	if j.mark.slab != nil {

@@ -58,10 +58,10 @@ type LogPosition struct {
 
 // Errors for position records that are malformed, misplaced, missing or unexpected.
 var (
-	errPositionValue = errors.New("the round's position in its log is malformed")
-	errPositionPlace = errors.New("a round has one position in its log at most, as its last entry")
-	ErrNoPosition    = errors.New("the round has no position in a replicated log: a standalone broker wrote it")
-	ErrPosition      = errors.New("the round has a position in a replicated log: a cluster node wrote it, " +
+	errPositionMalformed = errors.New("the round's position in its log is malformed")
+	errPositionNotLast   = errors.New("a round has one position in its log at most, as its last entry")
+	ErrNoPosition        = errors.New("the round has no position in a replicated log: a standalone broker wrote it")
+	ErrPosition          = errors.New("the round has a position in a replicated log: a cluster node wrote it, " +
 		"and only a cluster node can open it")
 )
 
@@ -77,7 +77,7 @@ func (p *LogPosition) validate() error {
 		ok = false
 	}
 	if !ok {
-		return errPositionValue
+		return errPositionMalformed
 	}
 	return nil
 }
@@ -94,16 +94,16 @@ func putPosition(dst []byte, p *LogPosition) {
 // decodePosition decodes the data of an entry of the stream Replica, whose record has been checked.
 func decodePosition(b []byte) (p LogPosition, err error) {
 	if len(b) != positionLen {
-		return p, errPositionValue
+		return p, errPositionMalformed
 	}
 	var r format.Record
 	if n := format.PeekRecord(b, &r); n != positionLen {
-		return p, errPositionValue
+		return p, errPositionMalformed
 	}
 	switch v := r.Value; {
 	case len(r.Key) > 0, r.Flags != 0, r.ProducerID != 0, r.ProducerSeq != 0, r.TimestampMs != 0, r.ReplFlags != 0,
 		v[0] != positionVersion, v[2] != 0, v[3] != 0:
-		return p, errPositionValue
+		return p, errPositionMalformed
 	default:
 		p = LogPosition{
 			Point:  format.LogPoint{Epoch: r.LeaderEpoch, Index: format.LogIndex(r.Sequence)},
@@ -134,23 +134,23 @@ func (r *Round) LogPrev() format.Epoch { return r.position.Prev }
 // Payload returns the encoded entries of a sealed round, including their headers and the position record. The leader
 // sends these bytes to its followers, which pass them to AppendPayload. They are immutable, and valid as long as the
 // caller holds a reference.
-func (r *Round) Payload() []byte { return r.buf[RoundHeaderLen:r.size:r.size] }
+func (r *Round) Payload() []byte { return r.buf[RoundHeaderLen:r.encodedBytes:r.encodedBytes] }
 
 // appendPosition appends the position record. The caller has validated p and made sure that buf has space.
 func (r *Round) appendPosition(p *LogPosition) {
-	r.size += entryHeaderLen
+	r.encodedBytes += entryHeaderLen
 	r.Entries = append(r.Entries, format.Entry{
-		Stream: replicaStream, First: format.Sequence(p.Point.Index), Count: 1, Off: uint32(r.size), Len: positionLen,
+		Stream: replicaStream, First: format.Sequence(p.Point.Index), Count: 1, Off: uint32(r.encodedBytes), Len: positionLen,
 	})
-	putPosition(r.buf[r.size:], p)
-	r.size += positionLen
+	putPosition(r.buf[r.encodedBytes:], p)
+	r.encodedBytes += positionLen
 	r.position, r.hasPosition = *p, true
 }
 
 // loadPosition decodes the round's log position from its entry e.
 func (r *Round) loadPosition(e *format.Entry) error {
 	if e.Count != 1 {
-		return errPositionPlace
+		return errPositionNotLast
 	}
 	p, err := decodePosition(r.Data(e))
 	if err != nil {
@@ -171,10 +171,10 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 		return j.err
 	}
 	p := LogPosition{Point: point, Prev: prev, Commit: commit, Flags: flags}
-	if err := p.validate(); err != nil || !j.opts.Stamped || (j.gathering != nil && j.gathering.hasPosition) {
+	if err := p.validate(); err != nil || !j.opts.Stamped || (j.gatheringRound != nil && j.gatheringRound.hasPosition) {
 		panic(fmt.Sprintf("wal: a round can't be stamped with %+v: %v", p, err))
 	}
-	if j.gathering == nil {
+	if j.gatheringRound == nil {
 		const size = RoundHeaderLen + positionEntryLen
 		if err := j.admitRound(format.Replica, size); err != nil {
 			return err
@@ -183,9 +183,9 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 		if r == nil {
 			return format.ErrNoMemory
 		}
-		j.gathering = r
+		j.gatheringRound = r
 	}
-	j.gathering.appendPosition(&p)
+	j.gatheringRound.appendPosition(&p)
 	return nil
 }
 
@@ -201,7 +201,7 @@ func (j *Journal) AppendPayload(payload []byte) error {
 		return j.err
 	case !j.opts.Stamped:
 		panic("wal: AppendPayload to a journal without Stamped")
-	case j.gathering != nil:
+	case j.gatheringRound != nil:
 		return format.ErrRoundFull
 	}
 	size := RoundHeaderLen + len(payload)
@@ -222,7 +222,7 @@ func (j *Journal) AppendPayload(payload []byte) error {
 	if r == nil {
 		return format.ErrNoMemory
 	}
-	r.size += copy(r.buf[r.size:], payload)
+	r.encodedBytes += copy(r.buf[r.encodedBytes:], payload)
 	err := r.loadEntries()
 	if err == nil && !r.hasPosition {
 		err = ErrNoPosition
@@ -231,7 +231,7 @@ func (j *Journal) AppendPayload(payload []byte) error {
 		r.Release()
 		return &payloadError{err}
 	}
-	j.gathering = r
+	j.gatheringRound = r
 	return nil
 }
 

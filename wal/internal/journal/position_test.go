@@ -149,8 +149,8 @@ func TestJournal_StampingAllocatesNothing(t *testing.T) {
 	} {
 		once := func() {
 			work(add)
-			r := j.gathering
-			j.gathering = nil
+			r := j.gatheringRound
+			j.gatheringRound = nil
 			r.Release()
 		}
 		for range 10 {
@@ -345,8 +345,8 @@ func FuzzAppendPayload(f *testing.F) {
 			}
 			return
 		}
-		r := j.gathering
-		j.gathering = nil
+		r := j.gatheringRound
+		j.gatheringRound = nil
 		defer r.Release()
 		// What is taken is what a journal writes: encoded again it is the same.
 		p, ok := r.Position()

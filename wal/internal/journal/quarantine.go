@@ -60,7 +60,7 @@ func (k roundQuarantine) laterRounds(f *File) (rounds []extent, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if v.invalid != nil {
+		if v.invalidReason != nil {
 			off += ring.BlockSize
 			continue
 		}
@@ -131,7 +131,7 @@ func (k roundQuarantine) copyParts(f *File, fd int, parts []extent) error {
 // linkRunFiles saves the run files too, because they may hold records of the saved rounds. It copies them if the file
 // system has no hard links.
 func (k roundQuarantine) linkRunFiles() error {
-	for _, f := range k.recovery.runs.sortedFiles() {
+	for _, f := range k.recovery.runReader.sortedFiles() {
 		_, err := k.recovery.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})
 		if diskio.NoLinks(err) {
 			err = k.copyRunFile(f.Path)

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// readWindow is how much of a journal file is read at a time. smallWindow is the fallback if the pool is low on
-	// memory.
-	readWindow  = 4 << 20
-	smallWindow = 256 << 10
+	// readWindowBytes is how much of a journal file is read at a time. fallbackWindowBytes is the fallback if the pool
+	// is low on memory.
+	readWindowBytes     = 4 << 20
+	fallbackWindowBytes = 256 << 10
 )
 
 // roundReader reads rounds out of journal files, through a window that it moves over one file at a time. The window's
@@ -20,8 +20,8 @@ type roundReader struct {
 	pool      *ring.Pool
 	journalID int
 
-	// readAhead is the minimum size of a read, as far as the file and the pool allow.
-	readAhead int
+	// readAheadBytes is the minimum size of a read, as far as the file and the pool allow.
+	readAheadBytes int
 
 	slab *ring.Slab
 	file *File
@@ -35,17 +35,17 @@ type readResult struct {
 	RoundHeader
 	// buf is the padded round. It is valid until the reader's next call, or longer if the window's slab is retained.
 	buf []byte
-	// invalid says why the bytes are not an intact round. It is nil if they are.
-	invalid error
+	// invalidReason says why the bytes are not an intact round. It is nil if they are.
+	invalidReason error
 	// reassembled is set for a split round once it has been reassembled from its run files. It has one reference.
 	reassembled *Round
 }
 
 // readAt reads and verifies the round at off in f. Bytes that are not an intact round are reported in the result's
-// invalid field. The error is for failures to read or to allocate.
+// invalidReason field. The error is for failures to read or to allocate.
 func (rd *roundReader) readAt(f *File, off int64) (readResult, error) {
 	if off+ring.BlockSize > f.Size {
-		return readResult{invalid: errRoundShort}, nil
+		return readResult{invalidReason: errRoundTruncated}, nil
 	}
 	b, err := rd.window(f, off, ring.BlockSize)
 	if err != nil {
@@ -53,21 +53,21 @@ func (rd *roundReader) readAt(f *File, off int64) (readResult, error) {
 	}
 	h, invalid := PeekRoundHeader(b, rd.journalID, f.Key)
 	if invalid != nil {
-		return readResult{invalid: invalid}, nil
+		return readResult{invalidReason: invalid}, nil
 	}
 	padded := format.BlockAlign(h.Size)
 	if off+int64(padded) > f.Size {
-		return readResult{invalid: errRoundShort}, nil
+		return readResult{invalidReason: errRoundTruncated}, nil
 	}
 	if b, err = rd.window(f, off, padded); err != nil {
 		return readResult{}, err
 	}
-	return readResult{RoundHeader: h, buf: b, invalid: verifyRound(b, &h, f.Key)}, nil
+	return readResult{RoundHeader: h, buf: b, invalidReason: verifyRound(b, &h, f.Key)}, nil
 }
 
-// readConfirmed repeats readAt until two consecutive reads agree, three reads at most, because a disk can return
+// readUntilTwoAgree repeats readAt until two consecutive reads agree, three reads at most, because a disk can return
 // misdirected or stale bytes.
-func (rd *roundReader) readConfirmed(f *File, off int64) (readResult, error) {
+func (rd *roundReader) readUntilTwoAgree(f *File, off int64) (readResult, error) {
 	last, err := rd.readAt(f, off)
 	for range 2 {
 		if err != nil {
@@ -75,7 +75,7 @@ func (rd *roundReader) readConfirmed(f *File, off int64) (readResult, error) {
 		}
 		rd.dropWindow()
 		previous := last
-		if last, err = rd.readAt(f, off); err == nil && (last.invalid == nil) == (previous.invalid == nil) && last.Sum == previous.Sum {
+		if last, err = rd.readAt(f, off); err == nil && (last.invalidReason == nil) == (previous.invalidReason == nil) && last.Sum == previous.Sum {
 			break
 		}
 	}
@@ -89,10 +89,10 @@ func (rd *roundReader) window(f *File, off int64, n int) ([]byte, error) {
 		return rd.slab.Bytes()[at : at+n : at+n], nil
 	}
 	rd.dropWindow()
-	rest := int(min(f.Size-off, int64(rd.readAhead)))
+	rest := int(min(f.Size-off, int64(rd.readAheadBytes)))
 	slab := rd.pool.Get(max(n, rest))
 	if slab == nil {
-		slab = rd.pool.Get(max(n, min(rest, smallWindow)))
+		slab = rd.pool.Get(max(n, min(rest, fallbackWindowBytes)))
 	}
 	if slab == nil {
 		return nil, format.ErrNoMemory

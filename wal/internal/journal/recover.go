@@ -113,10 +113,10 @@ func Recover(disk diskio.Waiter, opts JournalOptions, p Replay) (*Journal, *Reco
 		rc.j.positionReserveBytes = positionEntryLen
 	}
 	rc.reader = &roundReader{io: rc.io, pool: opts.Pool, journalID: opts.ID}
-	rc.j.runs.opts, rc.j.runs.files.opts = &rc.j.opts, &rc.j.opts
+	rc.j.splitter.opts, rc.j.splitter.files.opts = &rc.j.opts, &rc.j.opts
 	err = rc.recover()
 	rc.reader.dropWindow()
-	rc.runs.close()
+	rc.runReader.close()
 	if err != nil {
 		rc.releaseOnFailure()
 		return nil, nil, fmt.Errorf("recover journal %d: %w", opts.ID, err)
@@ -136,11 +136,11 @@ type chainTail struct {
 
 // recoverer holds the state of one call of Recover.
 type recoverer struct {
-	opts   JournalOptions
-	disk   diskio.Waiter
-	io     *diskio.Blocking
-	reader *roundReader
-	runs   runReader
+	opts      JournalOptions
+	disk      diskio.Waiter
+	io        *diskio.Blocking
+	reader    *roundReader
+	runReader runReader
 	Replay
 
 	j      *Journal
@@ -169,10 +169,10 @@ func (rc *recoverer) recover() error {
 	if err := rc.reportRemovedRunFiles(); err != nil {
 		return err
 	}
-	if err := rc.findStart(); err != nil {
+	if err := rc.findReplayStart(); err != nil {
 		return err
 	}
-	rc.reader.readAhead = readWindow
+	rc.reader.readAheadBytes = readWindowBytes
 	endReason, err := rc.replayChain()
 	if err != nil {
 		return err
@@ -211,9 +211,9 @@ func (rc *recoverer) openFiles() error {
 	if err != nil {
 		return err
 	}
-	rc.runs = runReader{opts: &rc.opts, io: rc.io, files: map[string]*RunFile{}}
+	rc.runReader = runReader{opts: &rc.opts, io: rc.io, files: map[string]*RunFile{}}
 	for _, name := range op.Names {
-		rc.runs.noteDirEntry(name)
+		rc.runReader.noteDirEntry(name)
 		path := filepath.Join(rc.opts.Dir, name)
 		if base, tmp := strings.CutSuffix(name, format.TmpSuffix); tmp {
 			if _, ours := ParseFileName(base); ours || base == MarkName {
@@ -290,11 +290,11 @@ func (rc *recoverer) readFileHeader(path string, fd int, number uint32) (*File, 
 func (rc *recoverer) readFirstRounds() error {
 	rc.firstRounds = make(map[*File]RoundHeader, len(rc.files))
 	for _, f := range rc.files {
-		v, err := rc.reader.readConfirmed(f, FileHeaderLen)
+		v, err := rc.reader.readUntilTwoAgree(f, FileHeaderLen)
 		if err != nil {
 			return err
 		}
-		if v.invalid == nil {
+		if v.invalidReason == nil {
 			rc.firstRounds[f] = v.RoundHeader
 		}
 	}
@@ -304,16 +304,16 @@ func (rc *recoverer) readFirstRounds() error {
 // reportRemovedRunFiles tells the caller up to which round run files were removed. If the journal has no round at all,
 // the removal record is left over from a lost journal and is ignored.
 func (rc *recoverer) reportRemovedRunFiles() error {
-	if len(rc.firstRounds) == 0 || rc.runs.removedUpTo() == 0 || rc.Removed == nil {
+	if len(rc.firstRounds) == 0 || rc.runReader.removedUpTo() == 0 || rc.Removed == nil {
 		return nil
 	}
-	return rc.Removed(rc.runs.removedUpTo())
+	return rc.Removed(rc.runReader.removedUpTo())
 }
 
-// findStart picks the file in which the replay begins: the one that holds the round after the checkpoint. The numbers
-// of the files' first rounds give their order in the chain, because eraseDiscardedRounds removes any first round that
-// is not part of it before the chain grows.
-func (rc *recoverer) findStart() error {
+// findReplayStart picks the file in which the replay begins: the one that holds the round after the checkpoint. The
+// numbers of the files' first rounds give their order in the chain, because eraseDiscardedRounds removes any first
+// round that is not part of it before the chain grows.
+func (rc *recoverer) findReplayStart() error {
 	var start, oldest *File
 	for _, f := range rc.files {
 		h, ok := rc.firstRounds[f]
@@ -370,16 +370,16 @@ func (rc *recoverer) replayChain() (endReason error, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if v.invalid == nil {
-			v.invalid = t.checkNext(&v.RoundHeader)
+		if v.invalidReason == nil {
+			v.invalidReason = t.checkNext(&v.RoundHeader)
 		}
-		if v.invalid == nil && v.Split && v.Number > rc.From {
-			v.reassembled, v.invalid, err = rc.runs.reassemble(&rc.j.rounds, &v)
+		if v.invalidReason == nil && v.Split && v.Number > rc.From {
+			v.reassembled, v.invalidReason, err = rc.runReader.reassemble(&rc.j.roundPool, &v)
 			if err != nil {
 				return nil, err
 			}
 		}
-		if v.invalid != nil && !reread {
+		if v.invalidReason != nil && !reread {
 			// A read can return stale or misdirected bytes. Drop the buffer and read again, so that one bad read cannot
 			// discard rounds that this node has acknowledged as durable.
 			reread = true
@@ -387,11 +387,11 @@ func (rc *recoverer) replayChain() (endReason error, err error) {
 			continue
 		}
 		reread = false
-		if v.invalid != nil {
+		if v.invalidReason != nil {
 			// The writer may have moved to another file here, leaving the rest of this one unused.
 			next := rc.nextFile()
 			if next == nil {
-				return v.invalid, nil
+				return v.invalidReason, nil
 			}
 			t.file.lastRound = t.number
 			t.file, t.off = next, FileHeaderLen
@@ -450,7 +450,7 @@ func (rc *recoverer) acceptRound(v *readResult) error {
 		return corrupt(errMarkMismatch)
 	}
 	if v.Number > rc.From {
-		r, err := rc.reader.load(&rc.j.rounds, v)
+		r, err := rc.reader.load(&rc.j.roundPool, v)
 		if err != nil {
 			// The checksum matched, so the write was complete: malformed contents are not a torn tail.
 			return corrupt(err)
@@ -492,8 +492,8 @@ func (rc *recoverer) classifyTail(endReason error) error {
 		return lost(rc.From, "the checkpoint table")
 	}
 	// Proof 2: run files are removed only after a checkpoint, so this holds even if the checkpoint table was lost.
-	if len(rc.firstRounds) > 0 && t.number < rc.runs.removedUpTo() {
-		return lost(rc.runs.removedUpTo(), "the record of removed run files")
+	if len(rc.firstRounds) > 0 && t.number < rc.runReader.removedUpTo() {
+		return lost(rc.runReader.removedUpTo(), "the record of removed run files")
 	}
 	// Proof 3: a crash can tear a run file's contents, but cannot remove or shorten the file.
 	if errors.Is(endReason, errRunFileGone) && !mutant.Is("missing-run-file-cut") {
@@ -527,7 +527,7 @@ func (rc *recoverer) classifyTail(endReason error) error {
 	rc.result.Created = t.number == 0
 	// Bytes without a round marker, the end of the file and a stale round are what follows a clean end. Anything else
 	// is reported as a torn write.
-	if t.file != nil && !errors.Is(endReason, ErrRoundMarker) && !errors.Is(endReason, errRoundShort) && !errors.Is(endReason, errStaleRound) {
+	if t.file != nil && !errors.Is(endReason, ErrRoundMarker) && !errors.Is(endReason, errRoundTruncated) && !errors.Is(endReason, errStaleRound) {
 		rc.result.Torn = &format.CorruptionError{Path: t.file.path, Offset: t.off, Round: t.number + 1, Cause: endReason}
 	}
 	return nil
@@ -543,7 +543,7 @@ func (rc *recoverer) findDurabilityProof(f *File, off int64) (*RoundHeader, erro
 		if err != nil {
 			return nil, err
 		}
-		if v.invalid != nil {
+		if v.invalidReason != nil {
 			off += ring.BlockSize
 			continue
 		}
@@ -607,7 +607,7 @@ func (rc *recoverer) newestEpoch() (format.Epoch, error) {
 			if err != nil {
 				return 0, err
 			}
-			if v.invalid != nil {
+			if v.invalidReason != nil {
 				off += ring.BlockSize
 				continue
 			}
@@ -637,7 +637,7 @@ func OldestRound(disk diskio.Waiter, opts JournalOptions) (oldest format.RoundNu
 		}
 	}
 	if oldest != 0 {
-		oldest = max(oldest, rc.runs.removedUpTo()+1)
+		oldest = max(oldest, rc.runReader.removedUpTo()+1)
 	}
 	return oldest, err
 }

@@ -27,11 +27,11 @@ type Round struct {
 	prevSum, sum uint64
 
 	slab *ring.Slab
-	// buf is the part of slab that is reserved for the round. buf[:size] is the encoded round. Once it is sealed,
-	// buf[:padded] is written to the device, unless the round is split.
-	buf          []byte
-	size, padded int
-	records      int
+	// buf is the part of slab that is reserved for the round. buf[:encodedBytes] is the encoded round. Once it is
+	// sealed, buf[:paddedBytes] is written to the device, unless the round is split.
+	buf                       []byte
+	encodedBytes, paddedBytes int
+	sequenceCount             int
 	// position is the round's place in the replicated log. It is valid if hasPosition is set.
 	position    LogPosition
 	hasPosition bool
@@ -39,17 +39,17 @@ type Round struct {
 	refs atomic.Int32
 	pool *roundPool
 
-	// These fields track the round's write; see submit and onWriteDone in append.go.
-	op        ring.Op
-	journal   *Journal
-	file      *File
-	writeHead *Round // the earlier round whose write includes this one, or nil
-	writeDone bool
-	// runsPending is set until the round's writes to run files are submitted.
-	runsPending bool
+	// These fields track the round's write; see sealAndQueue and onWriteDone in append.go.
+	op                ring.Op
+	journal           *Journal
+	file              *File
+	firstRoundOfWrite *Round // the earlier round whose write includes this one, or nil
+	writeDone         bool
+	// runWritesUnsubmitted is set until the round's writes to run files are submitted.
+	runWritesUnsubmitted bool
 	// See Submitted.
-	submittedAt    time.Duration
-	submittedBytes int
+	submittedAt         time.Duration
+	submittedGroupBytes int
 
 	// See split.go.
 	split   *splitWrites
@@ -66,10 +66,10 @@ func (r *Round) Data(e *format.Entry) []byte {
 
 // Bytes returns the round's padded length, for memory accounting. Small rounds share a slab, which is freed only with
 // the last of them.
-func (r *Round) Bytes() int { return r.padded }
+func (r *Round) Bytes() int { return r.paddedBytes }
 
 // Records returns the number of sequences in all entries, without the position's.
-func (r *Round) Records() int { return r.records }
+func (r *Round) Records() int { return r.sequenceCount }
 
 // Retain adds a reference. The caller must hold one already.
 func (r *Round) Retain() {
@@ -121,9 +121,9 @@ func (p *roundPool) put(r *Round) {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = 0, 0, false, 0, 0
 	r.Entries = r.Entries[:0]
 	r.prevSum, r.sum = 0, 0
-	r.slab, r.buf, r.size, r.padded, r.records = nil, nil, 0, 0, 0
+	r.slab, r.buf, r.encodedBytes, r.paddedBytes, r.sequenceCount = nil, nil, 0, 0, 0
 	r.position, r.hasPosition = LogPosition{}, false
-	r.op.Buf, r.op.Err, r.journal, r.file, r.writeHead, r.writeDone = nil, nil, nil, nil, nil, false
+	r.op.Buf, r.op.Err, r.journal, r.file, r.firstRoundOfWrite, r.writeDone = nil, nil, nil, nil, nil, false
 	r.window = nil
 	r.runSums.reset()
 	if r.split != nil {

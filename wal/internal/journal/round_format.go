@@ -20,20 +20,20 @@ const (
 	roundTypeSplit = 3
 
 	// Offsets in a round's header.
-	offRoundMarker    = 0
-	offRoundType      = 4
-	offRoundJournal   = 6
-	offRoundLen       = 8
-	offRoundEntries   = 12
-	offRoundNumber    = 16
-	offRoundSum       = 24
-	offRoundPrev      = 32
-	offRoundNonce     = 40
-	offRoundEpoch     = 48
-	offRoundReserved  = 52
-	offRoundFlushed   = 56
-	offRoundCommitted = 64
-	offRoundHeadSum   = 72
+	offRoundMarker     = 0
+	offRoundType       = 4
+	offRoundJournal    = 6
+	offRoundLen        = 8
+	offRoundEntryCount = 12
+	offRoundNumber     = 16
+	offRoundSum        = 24
+	offRoundPrevSum    = 32
+	offRoundNonce      = 40
+	offRoundEpoch      = 48
+	offRoundReserved   = 52
+	offRoundFlushed    = 56
+	offRoundCommitted  = 64
+	offRoundHeadSum    = 72
 )
 
 // RoundSeal holds the fields of a round's header that do not follow from its entries.
@@ -49,7 +49,7 @@ type RoundSeal struct {
 }
 
 // beginEncoding reserves the space for the header at the start of buf.
-func (r *Round) beginEncoding() { r.size = RoundHeaderLen }
+func (r *Round) beginEncoding() { r.encodedBytes = RoundHeaderLen }
 
 // extendsLastEntry reports whether the record of stream s at seq can join the round's last entry.
 func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
@@ -62,22 +62,24 @@ func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
 
 // append encodes one record. The caller has made sure that buf has space for it and, unless it extends the last entry,
 // for an entry header.
-func (r *Round) append(s format.StreamID, rec *format.Record) { r.appendWith(format.PutRecord, s, rec) }
+func (r *Round) append(s format.StreamID, rec *format.Record) {
+	r.appendEncodedBy(format.PutRecord, s, rec)
+}
 
 // recordEncoder is format.PutRecord or format.PutVerifiedBatch.
 type recordEncoder func(dst []byte, rec *format.Record) int
 
-func (r *Round) appendWith(put recordEncoder, s format.StreamID, rec *format.Record) {
+func (r *Round) appendEncodedBy(put recordEncoder, s format.StreamID, rec *format.Record) {
 	if !r.extendsLastEntry(s, rec.Sequence) {
-		r.size += entryHeaderLen
-		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.size)})
+		r.encodedBytes += entryHeaderLen
+		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.encodedBytes)})
 	}
-	n := put(r.buf[r.size:], rec)
+	n := put(r.buf[r.encodedBytes:], rec)
 	e := &r.Entries[len(r.Entries)-1]
 	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)
-	r.size += n
-	r.records += rec.Count()
+	r.encodedBytes += n
+	r.sequenceCount += rec.Count()
 }
 
 // seal writes the headers and the padding. The round is immutable from here on.
@@ -87,10 +89,10 @@ func (r *Round) seal(s RoundSeal) {
 	}
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = s.Number, s.Epoch, s.Start, s.Flushed, s.Committed
 	r.prevSum = s.Prev
-	r.padded = format.BlockAlign(r.size)
-	clear(r.buf[r.size:r.padded])
+	r.paddedBytes = format.BlockAlign(r.encodedBytes)
+	clear(r.buf[r.encodedBytes:r.paddedBytes])
 
-	h, kind := r.buf[:r.size], byte(roundTypeData)
+	h, kind := r.buf[:r.encodedBytes], byte(roundTypeData)
 	switch {
 	case s.Start:
 		kind = roundTypeStart
@@ -101,9 +103,9 @@ func (r *Round) seal(s RoundSeal) {
 	h[offRoundType], h[offRoundType+1] = kind, 0
 	binary.BigEndian.PutUint16(h[offRoundJournal:], uint16(s.Journal))
 	binary.BigEndian.PutUint32(h[offRoundLen:], uint32(len(h)))
-	binary.BigEndian.PutUint32(h[offRoundEntries:], uint32(len(r.Entries)))
+	binary.BigEndian.PutUint32(h[offRoundEntryCount:], uint32(len(r.Entries)))
 	binary.BigEndian.PutUint64(h[offRoundNumber:], uint64(s.Number))
-	binary.BigEndian.PutUint64(h[offRoundPrev:], s.Prev)
+	binary.BigEndian.PutUint64(h[offRoundPrevSum:], s.Prev)
 	binary.BigEndian.PutUint64(h[offRoundNonce:], s.Nonce)
 	binary.BigEndian.PutUint32(h[offRoundEpoch:], uint32(s.Epoch))
 	binary.BigEndian.PutUint32(h[offRoundReserved:], 0)
@@ -142,12 +144,12 @@ func putEntry(b []byte, e *format.Entry) {
 
 // Reasons why bytes are not a valid round.
 var (
-	ErrRoundMarker  = errors.New("no round starts here")
-	errRoundHeader  = errors.New("the round's header contradicts itself")
-	errRoundLength  = errors.New("the round's length is out of range")
-	errRoundJournal = errors.New("the round belongs to another journal")
-	errRoundEntries = errors.New("the round's entries contradict its header")
-	errRoundShort   = errors.New("the file ends inside the round")
+	ErrRoundMarker       = errors.New("no round starts here")
+	errRoundHeader       = errors.New("the round's header contradicts itself")
+	errRoundLength       = errors.New("the round's length is out of range")
+	errRoundWrongJournal = errors.New("the round belongs to another journal")
+	errRoundEntries      = errors.New("the round's entries contradict its header")
+	errRoundTruncated    = errors.New("the file ends inside the round")
 )
 
 // RoundHeader is a round's decoded header. Having one does not mean that the round's payload has been verified.
@@ -173,10 +175,10 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 		Start:     b[offRoundType] == roundTypeStart,
 		Split:     b[offRoundType] == roundTypeSplit,
 		Size:      int(binary.BigEndian.Uint32(b[offRoundLen:])),
-		Entries:   int(binary.BigEndian.Uint32(b[offRoundEntries:])),
+		Entries:   int(binary.BigEndian.Uint32(b[offRoundEntryCount:])),
 		Number:    format.RoundNumber(binary.BigEndian.Uint64(b[offRoundNumber:])),
 		Sum:       binary.BigEndian.Uint64(b[offRoundSum:]),
-		Prev:      binary.BigEndian.Uint64(b[offRoundPrev:]),
+		Prev:      binary.BigEndian.Uint64(b[offRoundPrevSum:]),
 		Nonce:     binary.BigEndian.Uint64(b[offRoundNonce:]),
 		Epoch:     format.Epoch(binary.BigEndian.Uint32(b[offRoundEpoch:])),
 		Flushed:   format.RoundNumber(binary.BigEndian.Uint64(b[offRoundFlushed:])),
@@ -184,11 +186,11 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 	}
 	minEntryLen := entryHeaderLen + format.RecordHeaderLen
 	if h.Split {
-		minEntryLen = entryHeaderLen + placeLen
+		minEntryLen = entryHeaderLen + runLocationLen
 	}
 	switch {
 	case int(binary.BigEndian.Uint16(b[offRoundJournal:])) != journal:
-		return h, errRoundJournal
+		return h, errRoundWrongJournal
 	case h.Size < RoundHeaderLen || h.Size > maxRoundLen:
 		return h, errRoundLength
 	case b[offRoundType] != roundTypeData && !h.Start && !h.Split, b[offRoundType+1] != 0,
@@ -213,7 +215,7 @@ func verifyRound(b []byte, h *RoundHeader, key uint64) error {
 // load fills in r from its header h and from r.buf, which holds the verified and padded round.
 func (r *Round) load(h *RoundHeader) error {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = h.Number, h.Epoch, h.Start, h.Flushed, h.Committed
-	r.prevSum, r.sum, r.size, r.padded = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
+	r.prevSum, r.sum, r.encodedBytes, r.paddedBytes = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
 	if err := r.loadEntries(); err != nil {
 		return err
 	}
@@ -223,15 +225,15 @@ func (r *Round) load(h *RoundHeader) error {
 	return nil
 }
 
-// loadEntries decodes the entries in r.buf[:r.size]. It verifies every record, so that later readers can use
+// loadEntries decodes the entries in r.buf[:r.encodedBytes]. It verifies every record, so that later readers can use
 // PeekRecord.
 func (r *Round) loadEntries() error {
-	for off := RoundHeaderLen; off < r.size; {
-		if r.size-off < entryHeaderLen {
+	for off := RoundHeaderLen; off < r.encodedBytes; {
+		if r.encodedBytes-off < entryHeaderLen {
 			return errRoundEntries
 		}
 		if r.hasPosition {
-			return errPositionPlace
+			return errPositionNotLast
 		}
 		e, err := decodeEntry(r.buf[off:])
 		if err != nil {
@@ -239,7 +241,7 @@ func (r *Round) loadEntries() error {
 		}
 		off += entryHeaderLen
 		e.Off = uint32(off)
-		if int64(e.Len) > int64(r.size-off) {
+		if int64(e.Len) > int64(r.encodedBytes-off) {
 			return errRoundEntries
 		}
 		if err := checkEntry(r.buf[off:off+int(e.Len)], &e); err != nil {
@@ -248,7 +250,7 @@ func (r *Round) loadEntries() error {
 		off += int(e.Len)
 		r.Entries = append(r.Entries, e)
 		if e.Stream.Kind != format.Replica {
-			r.records += int(e.Count)
+			r.sequenceCount += int(e.Count)
 		} else if err := r.loadPosition(&e); err != nil {
 			return err
 		}
@@ -311,7 +313,7 @@ func checkEntry(b []byte, e *format.Entry) error {
 // It lacks the entries whose records lie in run files, which are returned as runs.
 func DecodeRound(b []byte, h *RoundHeader, key uint64) (*Round, []Run, error) {
 	if len(b) < h.Size {
-		return nil, nil, errRoundShort
+		return nil, nil, errRoundTruncated
 	}
 	if err := verifyRound(b, h, key); err != nil {
 		return nil, nil, err

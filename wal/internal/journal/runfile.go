@@ -52,10 +52,10 @@ type RunFile struct {
 	Header     format.SegmentHeader
 	End, Bytes int64
 
-	number uint32
-	size   int64 // allocated bytes; 0 for a file that recovery found
-	fd     int   // -1 if it is not open
-	window *Window
+	number         uint32
+	allocatedBytes int64 // allocated bytes; 0 for a file that recovery found
+	fd             int   // -1 if it is not open
+	window         *Window
 }
 
 // Linkable reports whether the file is finished, and large enough to become a segment. Any goroutine may call it.
@@ -63,18 +63,18 @@ func (f *RunFile) Linkable() bool { return f.window.Last() != 0 && f.Bytes >= f.
 
 // CannotLink tells the journal that its run files cannot become segments, so that it makes no more. Any goroutine may
 // call it.
-func (f *RunFile) CannotLink() { f.window.noLinks.Store(true) }
+func (f *RunFile) CannotLink() { f.window.linkingFailed.Store(true) }
 
 // Window is a span of rounds whose run files are finished, and later removed, together.
 type Window struct {
-	last         atomic.Uint64
-	minLinkBytes int64 // RunOptions.BusyBytes
-	noLinks      *atomic.Bool
-	files        []*RunFile
+	lastRound     atomic.Uint64
+	minLinkBytes  int64 // a file with fewer bytes of records is too small to become a segment
+	linkingFailed *atomic.Bool
+	files         []*RunFile
 }
 
 // Last returns the window's last round, or 0 while it has not ended. Any goroutine may call it.
-func (w *Window) Last() format.RoundNumber { return format.RoundNumber(w.last.Load()) }
+func (w *Window) Last() format.RoundNumber { return format.RoundNumber(w.lastRound.Load()) }
 
 // runFiles prepares and removes a journal's run files, one operation at a time.
 type runFiles struct {
@@ -82,30 +82,30 @@ type runFiles struct {
 	// spareFiles are ready for use. endedWindows wait for a checkpoint, oldest first.
 	spareFiles   []*RunFile
 	endedWindows []*Window
-	// lastNumber is the highest run file number so far. removedUpTo is the round in the name of the removal record, or
-	// 0.
-	lastNumber  uint32
-	removedUpTo format.RoundNumber
+	// lastFileNumber is the highest run file number so far. removedUpTo is the round in the name of the removal record,
+	// or 0.
+	lastFileNumber uint32
+	removedUpTo    format.RoundNumber
 	// releasedUpTo is the round up to which run files are no longer needed.
 	releasedUpTo format.RoundNumber
-	// bytes is the space that is allocated, or about to be, to the run files that were created since this start and
-	// have not been removed.
-	bytes int64
+	// allocatedBytes is the space that is allocated, or about to be, to the run files that were created since this
+	// start and have not been removed.
+	allocatedBytes int64
 
-	busy bool
-	// failed is set if the last task failed. The next one then waits until retryAt.
-	failed  bool
-	retryAt time.Duration
+	opInFlight bool
+	// lastTaskFailed is set if the last task failed. The next one then waits until retryAt.
+	lastTaskFailed bool
+	retryAt        time.Duration
 }
 
 // step starts the next task: removing the files of a released window, or bringing the number of spare files to want.
 func (rf *runFiles) step(disk diskio.Disk, now time.Duration, want int) time.Duration {
-	if rf.failed {
-		rf.failed, rf.retryAt = false, now+growRetryDelay
+	if rf.lastTaskFailed {
+		rf.lastTaskFailed, rf.retryAt = false, now+growRetryDelay
 	}
 	covered := len(rf.endedWindows) > 0 && (rf.endedWindows[0].Last() <= rf.releasedUpTo || mutant.Is("run-file-removed-early"))
 	switch {
-	case rf.busy:
+	case rf.opInFlight:
 	case len(rf.spareFiles) > want:
 		rf.dropSpare(disk)
 	case !covered && len(rf.spareFiles) == want:
@@ -121,40 +121,40 @@ func (rf *runFiles) step(disk diskio.Disk, now time.Duration, want int) time.Dur
 
 // runInOrder submits ops in turn until one fails, and then calls done.
 func (rf *runFiles) runInOrder(disk diskio.Disk, ops []ring.Op, done func(last *ring.Op)) {
-	rf.busy = true
+	rf.opInFlight = true
 	ops[0].Done = func(op *ring.Op) {
 		if op.Err == nil && len(ops) > 1 {
 			rf.runInOrder(disk, ops[1:], done)
 			return
 		}
-		rf.busy = false
+		rf.opInFlight = false
 		done(op)
 	}
 	disk.Submit(&ops[0])
 }
 
 func (rf *runFiles) fail(err error) {
-	rf.failed = true
+	rf.lastTaskFailed = true
 	rf.opts.Logger.Warn("cannot create or remove a run file; large runs go through the journal meanwhile",
 		logevent.RunFileFailed.Attr(), "journal", rf.opts.ID, "error", err, "retry_in", growRetryDelay)
 }
 
 // createSpare makes a spare file: new, allocated, flushed, and with a durable name.
 func (rf *runFiles) createSpare(disk diskio.Disk) {
-	rf.lastNumber++
-	f := &RunFile{Path: filepath.Join(rf.opts.Dir, runFileName(rf.lastNumber)), number: rf.lastNumber}
-	f.size = rf.opts.Runs.FileBytes
-	rf.bytes += f.size
+	rf.lastFileNumber++
+	f := &RunFile{Path: filepath.Join(rf.opts.Dir, runFileName(rf.lastFileNumber)), number: rf.lastFileNumber}
+	f.allocatedBytes = rf.opts.Runs.FileBytes
+	rf.allocatedBytes += f.allocatedBytes
 	create := ring.Op{Kind: ring.Open, Path: f.Path, Flags: ring.Create | ring.Exclusive | ring.Direct}
 	rf.runInOrder(disk, []ring.Op{create}, func(op *ring.Op) {
 		if op.Err != nil {
-			rf.bytes -= f.size
+			rf.allocatedBytes -= f.allocatedBytes
 			rf.fail(op.Err)
 			return
 		}
 		f.fd = op.FD
 		ops := []ring.Op{
-			{Kind: ring.Allocate, FD: f.fd, Size: f.size},
+			{Kind: ring.Allocate, FD: f.fd, Size: f.allocatedBytes},
 			{Kind: ring.Sync, FD: f.fd},
 			{Kind: ring.SyncDir, Path: rf.opts.Dir},
 		}
@@ -240,7 +240,7 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			rf.fail(op.Err)
 		}
-		rf.bytes -= f.size
+		rf.allocatedBytes -= f.allocatedBytes
 		rf.remove(disk, files[1:])
 	})
 }
@@ -250,7 +250,7 @@ func (rf *runFiles) close(w diskio.Waiter) error {
 	io := diskio.NewBlocking(w)
 	rf.remove(w, rf.spareFiles)
 	rf.spareFiles = nil
-	err := io.WaitFor(func() bool { return !rf.busy })
+	err := io.WaitFor(func() bool { return !rf.opInFlight })
 	for _, window := range rf.endedWindows {
 		for _, f := range window.files {
 			if f.fd >= 0 && err == nil {

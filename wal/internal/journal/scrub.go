@@ -26,7 +26,7 @@ type Scrub struct {
 
 // Scrubs returns a Scrub for each of the journal's files. Any goroutine may call it.
 func Scrubs(j *Journal) (list []*Scrub) {
-	for f := j.newestFile.Load(); f != nil; f = f.older {
+	for f := j.newestFile.Load(); f != nil; f = f.nextOlderFile {
 		list = append(list, &Scrub{journalID: j.opts.ID, file: f})
 	}
 	return list
@@ -95,7 +95,7 @@ func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 		}
 		size := int64(format.BlockAlign(h.Size))
 		if t.off+size > s.file.Size {
-			return errRoundShort
+			return errRoundTruncated
 		}
 		if size > int64(len(b)) {
 			s.nextRoundBytes = size

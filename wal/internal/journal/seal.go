@@ -11,17 +11,17 @@ func (j *Journal) SealRound() *Round {
 
 // Discard drops the unsealed round, for example a replicated payload that the caller has rejected.
 func (j *Journal) Discard() {
-	if j.gathering != nil {
-		j.gathering.Release()
-		j.gathering = nil
+	if j.gatheringRound != nil {
+		j.gatheringRound.Release()
+		j.gatheringRound = nil
 	}
 }
 
 // GatheredPosition returns the log position of the unsealed round, as set by Stamp or AppendPayload, or zero if it has
 // none.
 func (j *Journal) GatheredPosition() LogPosition {
-	if j.gathering == nil {
+	if j.gatheringRound == nil {
 		return LogPosition{}
 	}
-	return j.gathering.position
+	return j.gatheringRound.position
 }

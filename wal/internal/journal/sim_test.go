@@ -161,7 +161,7 @@ func TestJournal_FileNamesOfAKilledStartAreFlushed(t *testing.T) {
 	compareRecovered(t, "killed", list, list, sealed)
 	w = newWriter(t, killed, j)
 	w.next[testStreams[2]] = format.Sequence(len(list))
-	for i := 0; j.fileCount() < 3 || j.cur.Number < 3; i++ {
+	for i := 0; j.fileCount() < 3 || j.currentFile.Number < 3; i++ {
 		if i > 100 {
 			t.Fatal("the file is never written to")
 		}

@@ -43,68 +43,70 @@ const (
 
 // partitionTraffic holds one partition's statistics for the current window.
 type partitionTraffic struct {
-	stream        format.StreamID
-	bytes, rounds int64
+	stream                    format.StreamID
+	windowBytes, windowRounds int64
 	// busy is set if the partition was busy in the previous window. file is its run file in this window, or nil. Once
 	// file is set, all the partition's records go there until the window ends.
 	busy bool
 	file *RunFile
-	// roundBytes counts its bytes in the round that is being sealed.
-	roundBytes int
+	// currentRoundBytes counts its bytes in the round that is being sealed.
+	currentRoundBytes int
 }
 
 // splitter decides which records go to run files.
 type splitter struct {
-	opts    *JournalOptions
-	files   runFiles
-	allowed bool
-	noLinks atomic.Bool
+	opts            *JournalOptions
+	files           runFiles
+	runFilesAllowed bool
+	linkingFailed   atomic.Bool
 
-	watched []partitionTraffic
-	numBusy int // how many watched partitions are busy
-	// windowBytes counts the bytes of the window's rounds, and unsplitBytes those since the last split round.
-	windowBytes, unsplitBytes int64
-	// windowEnd is when the window ends. It is 0 until the next step sets it.
-	windowEnd time.Duration
-	now       time.Duration // of the last step
+	watched           []partitionTraffic
+	numBusyPartitions int // how many watched partitions are busy
+	// windowBytes counts the bytes of the window's rounds, and bytesSinceLastSplit those since the last split round.
+	windowBytes, bytesSinceLastSplit int64
+	// windowDeadline is when the window ends. It is 0 until the next step sets it.
+	windowDeadline time.Duration
+	now            time.Duration // of the last step
 	// window is nil until a run file is in use.
 	window *Window
 }
 
 // AllowRunFiles turns the use of run files on or off. The owner turns it on if the feature level permits them and the
 // disk has ample space.
-func (j *Journal) AllowRunFiles(allowed bool) { j.runs.allowed = allowed }
+func (j *Journal) AllowRunFiles(allowed bool) { j.splitter.runFilesAllowed = allowed }
 
 // ReleaseRunFiles lets the journal remove the run files of rounds up to upTo. Both slots of the checkpoint table must
 // cover that round, because recovery may use either.
 func (j *Journal) ReleaseRunFiles(upTo format.RoundNumber) {
-	j.runs.files.releasedUpTo = max(j.runs.files.releasedUpTo, upTo)
+	j.splitter.files.releasedUpTo = max(j.splitter.files.releasedUpTo, upTo)
 }
 
-func (s *splitter) enabled() bool { return s.allowed && s.opts.Runs.FileBytes > 0 && !s.noLinks.Load() }
+func (s *splitter) enabled() bool {
+	return s.runFilesAllowed && s.opts.Runs.FileBytes > 0 && !s.linkingFailed.Load()
+}
 
-// stepRuns ends a window that is too old, and keeps a spare file for each busy partition.
-func (j *Journal) stepRuns(now time.Duration) time.Duration {
-	s, next := &j.runs, Never
+// stepRunFiles ends a window that is too old, and keeps a spare file for each busy partition.
+func (j *Journal) stepRunFiles(now time.Duration) time.Duration {
+	s, next := &j.splitter, Never
 	s.now = now
 	switch {
 	case len(s.watched) == 0:
 	case !s.enabled():
-		s.stop(j.nextRound - 1)
-	case s.windowEnd != 0 && now >= s.windowEnd:
+		s.endWindowAndUnwatch(j.nextRound - 1)
+	case s.windowDeadline != 0 && now >= s.windowDeadline:
 		s.endWindow(j.nextRound - 1)
 	}
 	if len(s.watched) > 0 {
-		if s.windowEnd == 0 {
-			s.windowEnd = now + WindowAge
+		if s.windowDeadline == 0 {
+			s.windowDeadline = now + WindowAge
 		}
-		next = s.windowEnd
+		next = s.windowDeadline
 	}
-	return min(next, s.files.step(j.disk, now, s.numBusy))
+	return min(next, s.files.step(j.disk, now, s.numBusyPartitions))
 }
 
-// stop ends the window and forgets all traffic.
-func (s *splitter) stop(last format.RoundNumber) {
+// endWindowAndUnwatch ends the window and forgets all traffic.
+func (s *splitter) endWindowAndUnwatch(last format.RoundNumber) {
 	s.watched = s.watched[:0]
 	s.endWindow(last)
 }
@@ -112,38 +114,38 @@ func (s *splitter) stop(last format.RoundNumber) {
 // endWindow finishes the run files, and finds the partitions that are busy in the next window.
 func (s *splitter) endWindow(last format.RoundNumber) {
 	if w := s.window; w != nil {
-		w.last.Store(uint64(last))
+		w.lastRound.Store(uint64(last))
 		s.files.endedWindows = append(s.files.endedWindows, w)
 	}
 	o, busy, busyBytes := &s.opts.Runs, s.watched[:0], int64(0)
 	// If the window ends early, scale BusyBytes down to the fraction of its size or time that was used.
 	fraction := float64(s.windowBytes) / float64(max(o.WindowBytes, 1))
-	if s.windowEnd != 0 {
-		fraction = max(fraction, float64(s.now-(s.windowEnd-WindowAge))/float64(WindowAge))
+	if s.windowDeadline != 0 {
+		fraction = max(fraction, float64(s.now-(s.windowDeadline-WindowAge))/float64(WindowAge))
 	}
 	minBytes := max(int64(float64(o.BusyBytes)*min(fraction, 1)), s.windowBytes/busyShareDivisor, 1)
 	for _, t := range s.watched {
-		if len(busy) < maxBusyPartitions && t.bytes >= minBytes && t.bytes >= t.rounds*int64(o.RunBytes) {
+		if len(busy) < maxBusyPartitions && t.windowBytes >= minBytes && t.windowBytes >= t.windowRounds*int64(o.RunBytes) {
 			busy = append(busy, partitionTraffic{stream: t.stream, busy: true})
-			busyBytes += t.bytes
+			busyBytes += t.windowBytes
 		}
 	}
 	if 100*busyBytes < o.BusyPercent*s.windowBytes {
 		busy = busy[:0]
 	}
-	s.watched, s.numBusy, s.windowBytes, s.unsplitBytes, s.windowEnd, s.window = busy, len(busy), 0, 0, 0, nil
+	s.watched, s.numBusyPartitions, s.windowBytes, s.bytesSinceLastSplit, s.windowDeadline, s.window = busy, len(busy), 0, 0, 0, nil
 }
 
 // isBusy reports whether a stream's records are likely to go to a run file.
 func (s *splitter) isBusy(id format.StreamID) bool {
-	if s.numBusy == 0 {
+	if s.numBusyPartitions == 0 {
 		return false
 	}
-	t := s.find(id)
+	t := s.trafficOf(id)
 	return t != nil && t.busy
 }
 
-func (s *splitter) find(id format.StreamID) *partitionTraffic {
+func (s *splitter) trafficOf(id format.StreamID) *partitionTraffic {
 	for i := range s.watched {
 		if s.watched[i].stream == id {
 			return &s.watched[i]
@@ -152,18 +154,19 @@ func (s *splitter) find(id format.StreamID) *partitionTraffic {
 	return nil
 }
 
-// countRound sets roundBytes for each watched partition, and starts to watch those that have large entries in r.
-func (s *splitter) countRound(r *Round) {
+// countPartitionBytes sets currentRoundBytes for each watched partition, and starts to watch those that have large
+// entries in r.
+func (s *splitter) countPartitionBytes(r *Round) {
 	for i := range s.watched {
-		s.watched[i].roundBytes = 0
+		s.watched[i].currentRoundBytes = 0
 	}
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		switch t := s.find(e.Stream); {
+		switch t := s.trafficOf(e.Stream); {
 		case t != nil:
-			t.roundBytes += int(e.Len)
+			t.currentRoundBytes += int(e.Len)
 		case e.Stream.Kind == format.Messages && int(e.Len) >= s.opts.Runs.RunBytes && len(s.watched) < maxWatchedPartitions:
-			s.watched = append(s.watched, partitionTraffic{stream: e.Stream, roundBytes: int(e.Len)})
+			s.watched = append(s.watched, partitionTraffic{stream: e.Stream, currentRoundBytes: int(e.Len)})
 		}
 	}
 }
@@ -176,16 +179,16 @@ func runWriteLen(end int64, n int) int {
 	return n + format.PadLen(int64(n))
 }
 
-func (s *splitter) fits(end int64, n int) bool {
+func (s *splitter) fitsRunFile(end int64, n int) bool {
 	return end+int64(runWriteLen(end, n)) <= s.opts.Runs.FileBytes
 }
 
-// windowFull reports whether r must begin another window. countRound must have been called for r. A window that does
-// not use run files ends early, so that a partition that becomes busy is soon noticed.
+// windowFull reports whether r must begin another window. countPartitionBytes must have been called for r. A window
+// that does not use run files ends early, so that a partition that becomes busy is soon noticed.
 func (s *splitter) windowFull(r *Round) bool {
 	o := &s.opts.Runs
-	overflows := func(t partitionTraffic) bool { return t.file != nil && !s.fits(t.file.End, t.roundBytes) }
-	return s.windowBytes+int64(r.size) > o.WindowBytes || s.unsplitBytes >= 2*o.BusyBytes ||
+	overflows := func(t partitionTraffic) bool { return t.file != nil && !s.fitsRunFile(t.file.End, t.currentRoundBytes) }
+	return s.windowBytes+int64(r.encodedBytes) > o.WindowBytes || s.bytesSinceLastSplit >= 2*o.BusyBytes ||
 		slices.ContainsFunc(s.watched, overflows)
 }
 
@@ -193,37 +196,37 @@ func (s *splitter) windowFull(r *Round) bool {
 // partitions are written to their run files instead of the journal file. It also updates the statistics and ends a full
 // window.
 func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
-	if (len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
+	if (len(s.watched) == 0 && r.encodedBytes < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
 		return
 	}
-	if !s.enabled() || r.position.Flags&CatchupRound != 0 || r.size > maxSplitBytes {
-		s.stop(number - 1)
+	if !s.enabled() || r.position.Flags&CatchupRound != 0 || r.encodedBytes > maxSplitBytes {
+		s.endWindowAndUnwatch(number - 1)
 		return
 	}
-	if s.countRound(r); s.windowFull(r) {
+	if s.countPartitionBytes(r); s.windowFull(r) {
 		s.endWindow(number - 1)
-		s.countRound(r)
+		s.countPartitionBytes(r)
 	}
 	if len(s.watched) == 0 {
 		return
 	}
-	s.windowBytes += int64(r.size)
-	s.unsplitBytes += int64(r.size)
+	s.windowBytes += int64(r.encodedBytes)
+	s.bytesSinceLastSplit += int64(r.encodedBytes)
 	var targets [maxBusyPartitions]*partitionTraffic
 	n, spare, size := 0, len(s.files.spareFiles), 0
 	for i := range s.watched {
 		t := &s.watched[i]
-		if t.roundBytes == 0 {
+		if t.currentRoundBytes == 0 {
 			continue
 		}
-		t.bytes += int64(t.roundBytes)
-		t.rounds++
+		t.windowBytes += int64(t.currentRoundBytes)
+		t.windowRounds++
 		switch {
 		case t.file != nil:
-			size += runWriteLen(t.file.End, t.roundBytes)
-		case t.busy && spare > 0 && len(s.files.endedWindows) < maxEndedWindows && s.fits(0, t.roundBytes):
+			size += runWriteLen(t.file.End, t.currentRoundBytes)
+		case t.busy && spare > 0 && len(s.files.endedWindows) < maxEndedWindows && s.fitsRunFile(0, t.currentRoundBytes):
 			spare--
-			size += runWriteLen(0, t.roundBytes)
+			size += runWriteLen(0, t.currentRoundBytes)
 		default:
 			continue
 		}
@@ -239,10 +242,10 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 // split moves the records of targets from the journal write of r to run file writes, which take size bytes in total. It
 // returns false if there is no memory for them.
 func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
-	stub := r.size
+	stub := r.encodedBytes
 	for i := range r.Entries {
 		if e := &r.Entries[i]; slices.ContainsFunc(targets, func(t *partitionTraffic) bool { return t.stream == e.Stream }) {
-			stub -= int(e.Len) - placeLen
+			stub -= int(e.Len) - runLocationLen
 		}
 	}
 	slab := s.opts.Pool.Get(format.BlockAlign(stub) + size)
@@ -250,7 +253,7 @@ func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 		return false
 	}
 	if s.window == nil {
-		s.window = &Window{minLinkBytes: s.opts.Runs.BusyBytes, noLinks: &s.noLinks}
+		s.window = &Window{minLinkBytes: s.opts.Runs.BusyBytes, linkingFailed: &s.linkingFailed}
 	}
 	buf := r.beginSplit(slab, stub)
 	for _, t := range targets {
@@ -259,10 +262,10 @@ func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
 			s.window.files = append(s.window.files, t.file)
 		}
-		n := runWriteLen(t.file.End, t.roundBytes)
-		r.moveRuns(t.file, buf[:n:n])
+		n := runWriteLen(t.file.End, t.currentRoundBytes)
+		r.moveRecordsToRunFile(t.file, buf[:n:n])
 		buf = buf[n:]
 	}
-	s.unsplitBytes = 0
+	s.bytesSinceLastSplit = 0
 	return true
 }

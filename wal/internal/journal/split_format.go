@@ -20,8 +20,8 @@ import (
 //	4  u32 offset of the records in it
 //	8  u64 xxhash64 of the records
 const (
-	placeLen      = 16
-	offEntryMoved = 1
+	runLocationLen    = 16
+	offEntryInRunFile = 1
 )
 
 // Place locates an entry's records in a run file. File is nil if they are in the journal file.
@@ -48,9 +48,9 @@ type splitWrites struct {
 	slab *ring.Slab
 	stub []byte
 	ops  []ring.Op
-	// pending counts the unfinished writes, including the stub's. err is the first failure.
-	pending int
-	err     error
+	// pendingWrites counts the unfinished writes, including the stub's. err is the first failure.
+	pendingWrites int
+	err           error
 }
 
 func (r *Round) isSplit() bool { return r.split != nil && len(r.split.places) > 0 }
@@ -62,13 +62,14 @@ func (r *Round) beginSplit(slab *ring.Slab, stub int) []byte {
 		r.split = &splitWrites{ops: make([]ring.Op, 0, maxBusyPartitions)}
 	}
 	w, padded := r.split, format.BlockAlign(stub)
-	w.slab, w.stub, w.ops, w.pending, w.err = slab, slab.Bytes()[:stub:padded], w.ops[:0], 1, nil
+	w.slab, w.stub, w.ops, w.pendingWrites, w.err = slab, slab.Bytes()[:stub:padded], w.ops[:0], 1, nil
 	w.places = slices.Grow(w.places, len(r.Entries))[:len(r.Entries)]
 	return slab.Bytes()[padded:]
 }
 
-// moveRuns fills buf, a whole number of blocks, with the round's records for f and makes it the next write to f.
-func (r *Round) moveRuns(f *RunFile, buf []byte) {
+// moveRecordsToRunFile fills buf, a whole number of blocks, with the round's records for f and makes it the next write
+// to f.
+func (r *Round) moveRecordsToRunFile(f *RunFile, buf []byte) {
 	w, n := r.split, 0
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -88,7 +89,7 @@ func (r *Round) moveRuns(f *RunFile, buf []byte) {
 	}
 	clear(buf[n:])
 	w.ops = append(w.ops, ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: f.End, Buf: buf, Done: r.op.Done})
-	w.pending++
+	w.pendingWrites++
 	f.End += int64(len(buf))
 	if mutant.Is("run-block-shared") && len(buf) > ring.BlockSize {
 		f.End -= ring.BlockSize
@@ -106,11 +107,11 @@ func (r *Round) encodeStub() []byte {
 			b = b[entryHeaderLen+copy(b[entryHeaderLen:], r.Data(e)):]
 			continue
 		}
-		b[offEntryMoved] = 1
+		b[offEntryInRunFile] = 1
 		binary.BigEndian.PutUint32(b[entryHeaderLen:], p.File.number)
 		binary.BigEndian.PutUint32(b[entryHeaderLen+4:], uint32(p.Off))
 		binary.BigEndian.PutUint64(b[entryHeaderLen+8:], r.runSums.checksum(i, r.Data(e)))
-		b = b[entryHeaderLen+placeLen:]
+		b = b[entryHeaderLen+runLocationLen:]
 	}
 	clear(b)
 	return w.stub
@@ -121,8 +122,8 @@ func (w *splitWrites) completeWrite(op *ring.Op) bool {
 	if w.err == nil {
 		w.err = op.Err
 	}
-	w.pending--
-	if w.pending > 0 {
+	w.pendingWrites--
+	if w.pendingWrites > 0 {
 		return false
 	}
 	w.slab.Release()
@@ -158,9 +159,9 @@ func walkStub(stub []byte, visit func(encoded []byte, run *Run)) error {
 			return errRoundEntries
 		}
 		head := [entryHeaderLen]byte(b)
-		moved := head[offEntryMoved] == 1
+		moved := head[offEntryInRunFile] == 1
 		if moved {
-			head[offEntryMoved] = 0
+			head[offEntryInRunFile] = 0
 		}
 		e, err := decodeEntry(head[:])
 		if err != nil {
@@ -170,7 +171,7 @@ func walkStub(stub []byte, visit func(encoded []byte, run *Run)) error {
 		whole += entryHeaderLen + int64(e.Len)
 		n := entryHeaderLen + int64(e.Len)
 		if moved {
-			n = entryHeaderLen + placeLen
+			n = entryHeaderLen + runLocationLen
 		}
 		if whole > maxRoundLen || n > int64(len(b)) || (moved && e.Stream.Kind != format.Messages) {
 			return errRoundEntries

@@ -22,15 +22,16 @@ type runReader struct {
 	io   *diskio.Blocking
 	// files holds the run files in the journal's directory, by name. Those that have been read are open.
 	files map[string]*RunFile
-	// removals are the rounds in the names of removal records. There is more than one only after a power cut.
-	removals []format.RoundNumber
+	// removalRecordRounds are the rounds in the names of removal records. There is more than one only after a power
+	// cut.
+	removalRecordRounds []format.RoundNumber
 }
 
 // noteDirEntry records a name from the journal's directory if it is a run file or a removal record.
 func (rr *runReader) noteDirEntry(name string) {
 	if upTo, ok := ParseRemovedName(name); ok {
-		rr.removals = append(rr.removals, upTo)
-		slices.Sort(rr.removals)
+		rr.removalRecordRounds = append(rr.removalRecordRounds, upTo)
+		slices.Sort(rr.removalRecordRounds)
 	}
 	if number, ok := ParseRunFileName(name); ok {
 		rr.files[name] = &RunFile{Path: filepath.Join(rr.opts.Dir, name), number: number, fd: -1}
@@ -39,10 +40,10 @@ func (rr *runReader) noteDirEntry(name string) {
 
 // removedUpTo returns the round up to which run files may be gone, or 0.
 func (rr *runReader) removedUpTo() format.RoundNumber {
-	if len(rr.removals) == 0 {
+	if len(rr.removalRecordRounds) == 0 {
 		return 0
 	}
-	return rr.removals[len(rr.removals)-1]
+	return rr.removalRecordRounds[len(rr.removalRecordRounds)-1]
 }
 
 // reassemble builds the whole round from a verified stub and its run files, and returns it with one reference. It
@@ -59,7 +60,7 @@ func (rr *runReader) reassemble(rounds *roundPool, v *readResult) (r *Round, inv
 		runs = nil
 	}
 	for i := range runs {
-		h.Size += int(runs[i].Len) - placeLen
+		h.Size += int(runs[i].Len) - runLocationLen
 	}
 	slab := rr.opts.Pool.Get(format.BlockAlign(h.Size))
 	if slab == nil {
@@ -148,8 +149,8 @@ func (rr *runReader) sortedFiles() []*RunFile {
 // deleteRemovalRecords deletes the oldest removal records until at most keep are left. The caller flushes the
 // directory.
 func (rr *runReader) deleteRemovalRecords(keep int) error {
-	for ; len(rr.removals) > keep; rr.removals = rr.removals[1:] {
-		path := filepath.Join(rr.opts.Dir, removalRecordName(rr.removals[0]))
+	for ; len(rr.removalRecordRounds) > keep; rr.removalRecordRounds = rr.removalRecordRounds[1:] {
+		path := filepath.Join(rr.opts.Dir, removalRecordName(rr.removalRecordRounds[0]))
 		if _, err := rr.io.Run(ring.Op{Kind: ring.Remove, Path: path}); err != nil {
 			return err
 		}
@@ -170,17 +171,17 @@ func (rr *runReader) flush() error {
 	return nil
 }
 
-// handOver passes the run files that were found to rf, as one window that ends with the round last.
-func (rr *runReader) handOver(rf *runFiles, last format.RoundNumber) {
+// handOverRunFiles passes the run files that were found to rf, as one window that ends with the round last.
+func (rr *runReader) handOverRunFiles(rf *runFiles, last format.RoundNumber) {
 	rf.removedUpTo = rr.removedUpTo()
 	if len(rr.files) == 0 {
 		return
 	}
 	w := &Window{files: rr.sortedFiles()}
-	w.last.Store(uint64(last))
+	w.lastRound.Store(uint64(last))
 	rf.endedWindows = append(rf.endedWindows, w)
 	for _, f := range w.files {
-		rf.lastNumber = max(rf.lastNumber, f.number)
+		rf.lastFileNumber = max(rf.lastFileNumber, f.number)
 	}
 }
 

@@ -72,7 +72,7 @@ func PutTestRound(b []byte, seal RoundSeal, position *LogPosition, stream format
 
 // LocateRound returns where a round was written.
 func LocateRound(r *Round) (path string, off, size int64) {
-	return r.file.path, r.op.Off, int64(r.size)
+	return r.file.path, r.op.Off, int64(r.encodedBytes)
 }
 
 // Kill frees a journal's memory without writing anything, as if its process had died.
