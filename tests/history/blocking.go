@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -42,4 +43,12 @@ func (r *run) heldByHog(ctx context.Context, g *groupPlan) (held uint64, err err
 		return e.Key == hog.Key && e.At.Partition == hog.At.Partition && e.At.Sequence > hog.At.Sequence
 	})
 	return 1 + uint64(len(behind)), nil
+}
+
+// mayHaveResumed reports whether a hog may still hold its message although another worker got it. A leader that is
+// stepping down can make a delivery that is never committed, and the hog then resumes its lease at the next leader.
+func mayHaveResumed(redelivered *check.Job, disturbances []check.Disturbance) bool {
+	return redelivered.Acknowledged == 0 && slices.ContainsFunc(disturbances, func(d check.Disturbance) bool {
+		return d.RoleChange && d.From <= redelivered.Started && redelivered.Started <= d.To
+	})
 }

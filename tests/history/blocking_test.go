@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
 func TestPlan_GroupsCombineTheirFeatures(t *testing.T) {
@@ -26,5 +28,23 @@ func TestPlan_GroupsCombineTheirFeatures(t *testing.T) {
 	}
 	for name := range missing {
 		t.Errorf("no group has %s", name)
+	}
+}
+
+func TestHog_LosesItsMessageUnlessItWasRedeliveredDuringARoleChange(t *testing.T) {
+	disturbances := []check.Disturbance{{From: 10, To: 20, RoleChange: true}, {From: 30, To: 40}}
+	for _, c := range []struct {
+		name string
+		job  check.Job
+		want bool
+	}{
+		{"during a role change", check.Job{Started: 15}, true},
+		{"during a role change, with a confirmed ACK", check.Job{Started: 15, Acknowledged: 16}, false},
+		{"after a role change", check.Job{Started: 21}, false},
+		{"during another fault", check.Job{Started: 35}, false},
+	} {
+		if got := mayHaveResumed(&c.job, disturbances); got != c.want {
+			t.Errorf("redelivered %s: the hog may have resumed: %v, want %v", c.name, got, c.want)
+		}
 	}
 }

@@ -32,8 +32,9 @@ type workers struct {
 	current []*session
 	runs    map[string]int // by message id
 	hog     *session
-	// hogged is the hog's job, until its position is delivered again. A duplicate of its message has another.
-	hogged *check.Job
+	// hogged is the hog's job, and redelivered the latest job for the same position. A duplicate of its message has
+	// another position.
+	hogged, redelivered *check.Job
 	// repaired handlers succeed with every message.
 	repaired bool
 	// straddle, if set, takes the next job with its key.
@@ -154,8 +155,13 @@ func (w *workers) using(p port) []*session {
 // hoggingJob returns the job that cannot finish before release, or nil.
 func (w *workers) hoggingJob() *check.Job {
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	return when(w.hogging.Err() == nil, w.hogged)
+	hogged, redelivered := w.hogged, w.redelivered
+	w.mu.Unlock()
+	holds := w.hogging.Err() == nil
+	if holds && redelivered != nil {
+		w.rec.update(func(h *check.History) { holds = mayHaveResumed(redelivered, h.Disturbances) })
+	}
+	return when(holds, hogged)
 }
 
 func (w *workers) listen(s *session, fields []string) (err error) {
@@ -216,7 +222,7 @@ func (w *workers) work(s *session, j *check.Job) check.Result {
 	if b == hogs && first {
 		w.hog, w.hogged = s, j
 	} else if b == hogs && w.hogged != nil && w.hogged.At == j.At {
-		w.hogged = nil
+		w.redelivered = j
 	}
 	w.mu.Unlock()
 	if b == crashes {
