@@ -42,6 +42,8 @@ type wallClock struct {
 	// boots counts the reboots. stored stands in for the file in which the node keeps its time.
 	boots  int
 	stored []byte
+	// lacksRecord is set if the host rebooted before its node had ever stored the time.
+	lacksRecord bool
 }
 
 func (c *wallClock) errorAt(now time.Duration) time.Duration {
@@ -124,6 +126,7 @@ func (c *clockHistory) started(h *host) {
 	if h.clock.informed { // otherwise it may have stored a wrong time
 		h.clock.informed, h.clock.ahead, h.clock.behind = false, 0, 0
 	}
+	h.clock.lacksRecord = h.clock.boots > 0 && h.clock.stored == nil && !h.wiped
 	c.apartAt[h.id%3], c.apartAt[(h.id+1)%3] = h.w.now, h.w.now
 	c.observe(h.w)
 }
@@ -154,11 +157,13 @@ func (c *clockHistory) observe(w *world) {
 func (c *clockHistory) observeDoubt(w *world) {
 	var uninformed int
 	var ahead, behind time.Duration
+	allStored := true
 	for _, h := range w.hosts {
 		if h.node == nil || h.clock.informed {
 			continue
 		}
 		uninformed++
+		allStored = allStored && !h.clock.lacksRecord
 		ahead, behind = max(ahead, h.clock.ahead), max(behind, h.clock.behind)
 		if h.alone {
 			c.admit(min(h.clock.ahead, longestCountedStop), w.now)
@@ -171,7 +176,11 @@ func (c *clockHistory) observeDoubt(w *world) {
 		w.count(restartedInDoubt)
 	}
 	// They take the earlier clock, but no time before the last one that they stored, which is within the run.
-	c.admit(min(behind, w.now), w.now)
+	// A node that lost power before it first stored the time has no such bound.
+	if allStored {
+		behind = min(behind, w.now)
+	}
+	c.admit(behind, w.now)
 }
 
 func (c *clockHistory) admit(doubt, now time.Duration) {

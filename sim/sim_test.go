@@ -62,6 +62,14 @@ func TestSim_ASurvivorServesTheMessagesAfterAHole(t *testing.T) {
 	}
 }
 
+// This seed once gave a run in which a node loses power before it has stored the time, and then forms a quorum with a
+// node whose clock is behind.
+func TestSim_ANodeWithoutAStoredTimeTakesTheEarlierClock(t *testing.T) {
+	if r := Run(Options{Seed: 7002851, Logs: -1}); r.Failure != "" {
+		t.Error(r.Trace)
+	}
+}
+
 // TestSim_SeveralLogs has two journals on each node.
 func TestSim_SeveralLogs(t *testing.T) {
 	o := ManyOptions{First: 1, Count: seedsHere / 2, Run: Options{Logs: 2}}
