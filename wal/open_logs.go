@@ -395,7 +395,7 @@ func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 	var result error
 	done := false
 	c := &segmentScanner{s: s, seg: seg, endOffset: end}
-	c.onRecord = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
+	c.visitRecord = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			if diskio.NotExist(err) {

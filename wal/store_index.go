@@ -193,8 +193,8 @@ type segmentScanner struct {
 	size int64
 	slab *ring.Slab
 	then func(error)
-	// onRecord, if set, gets every record; its error ends the scan.
-	onRecord        func(*Record) error
+	// visitRecord, if set, gets every record; its error ends the scan.
+	visitRecord     func(*Record) error
 	lastTimestampMs uint64
 	epoch           Epoch // the highest leader epoch seen
 	// correctBitFlips lets the scan continue past a record with one flipped bit, which still quarantines the partition.
@@ -318,8 +318,8 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			c.failCorrupt(c.off, err)
 			return
 		}
-		if c.onRecord != nil {
-			if err := c.onRecord(&r); err != nil {
+		if c.visitRecord != nil {
+			if err := c.visitRecord(&r); err != nil {
 				c.finish(err)
 				return
 			}
