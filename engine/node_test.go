@@ -27,27 +27,34 @@ type mesh struct {
 	mu    sync.Mutex
 	nodes map[replica.NodeID]*Node
 	cut   map[[2]replica.NodeID]bool // from, to
-	pipes map[[2]replica.NodeID]chan func(*Node)
+	pipes map[pipeKey]chan func(*Node)
 	wg    sync.WaitGroup
 	// loses selects the frames that are lost, and full those that are refused for lack of capacity.
 	loses, full func(peerwire.BulkFrame) bool
 }
 
-func newMesh() *mesh {
-	return &mesh{nodes: map[replica.NodeID]*Node{}, cut: map[[2]replica.NodeID]bool{}, pipes: map[[2]replica.NodeID]chan func(*Node){}}
+// pipeKey names one direction of a lane. As in the real transport, each has its own reader: the reader of the log lane
+// may run a loop's turn, and must not hold up heartbeats if that blocks.
+type pipeKey struct {
+	from, to replica.NodeID
+	lane     peerwire.Lane
 }
 
-func (m *mesh) deliver(from, to replica.NodeID, f func(*Node)) bool {
+func newMesh() *mesh {
+	return &mesh{nodes: map[replica.NodeID]*Node{}, cut: map[[2]replica.NodeID]bool{}, pipes: map[pipeKey]chan func(*Node){}}
+}
+
+func (m *mesh) deliver(from, to replica.NodeID, lane peerwire.Lane, f func(*Node)) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	k := [2]replica.NodeID{from, to}
 	if m.cut[k] {
 		return false
 	}
-	p := m.pipes[k]
+	p := m.pipes[pipeKey{from, to, lane}]
 	if p == nil {
 		p = make(chan func(*Node), 1<<16)
-		m.pipes[k] = p
+		m.pipes[pipeKey{from, to, lane}] = p
 		m.wg.Add(1)
 		go func() {
 			defer m.wg.Done()
@@ -144,7 +151,7 @@ func (m *mesh) isolate(id replica.NodeID, on bool) {
 // connect notifies a node that a peer has connected.
 func (m *mesh) connect(from, to replica.NodeID) {
 	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
-		m.deliver(from, to, func(n *Node) {
+		m.deliver(from, to, lane, func(n *Node) {
 			if n != nil {
 				n.Connected(from, lane)
 			}
@@ -155,7 +162,7 @@ func (m *mesh) connect(from, to replica.NodeID) {
 // disconnect notifies a node that a peer has disconnected.
 func (m *mesh) disconnect(from, to replica.NodeID) {
 	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
-		m.deliver(from, to, func(n *Node) {
+		m.deliver(from, to, lane, func(n *Node) {
 			if n != nil {
 				n.Disconnected(from, lane)
 			}
@@ -194,7 +201,7 @@ func copied(b []byte) peerwire.Payload {
 func (p meshPeers) Message(to replica.NodeID, msg *replica.Message) bool {
 	c := *msg
 	c.Ends, c.Commits = append([]replica.End(nil), msg.Ends...), append([]replica.Index(nil), msg.Commits...)
-	return p.m.deliver(p.self, to, func(n *Node) {
+	return p.m.deliver(p.self, to, peerwire.Control, func(n *Node) {
 		if n != nil {
 			n.Message(p.self, &c)
 		}
@@ -202,7 +209,7 @@ func (p meshPeers) Message(to replica.NodeID, msg *replica.Message) bool {
 }
 
 func (p meshPeers) Clock(to replica.NodeID, c peerwire.Clock) {
-	p.m.deliver(p.self, to, func(n *Node) {
+	p.m.deliver(p.self, to, peerwire.Control, func(n *Node) {
 		if n != nil {
 			n.Clock(p.self, c)
 		}
@@ -211,7 +218,7 @@ func (p meshPeers) Clock(to replica.NodeID, c peerwire.Clock) {
 
 func (p meshPeers) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	frame, b := *a, copied(payload)
-	ok := p.m.deliver(p.self, to, func(n *Node) {
+	ok := p.m.deliver(p.self, to, peerwire.Log, func(n *Node) {
 		if n != nil {
 			n.Append(p.self, &frame, b)
 		}
@@ -224,7 +231,7 @@ func (p meshPeers) Append(to replica.NodeID, a *peerwire.Append, payload []byte,
 
 func (p meshPeers) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	c := *f
-	return p.m.deliver(p.self, to, func(n *Node) {
+	return p.m.deliver(p.self, to, peerwire.Log, func(n *Node) {
 		if n != nil {
 			n.Flushed(p.self, &c)
 		}
@@ -233,7 +240,7 @@ func (p meshPeers) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 
 func (p meshPeers) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	c := *r
-	return p.m.deliver(p.self, to, func(n *Node) {
+	return p.m.deliver(p.self, to, peerwire.Log, func(n *Node) {
 		if n != nil {
 			n.Reject(p.self, &c)
 		}
@@ -242,7 +249,7 @@ func (p meshPeers) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 
 func (p meshPeers) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool {
 	if p.m.refuses(f) {
-		p.m.deliver(to, p.self, func(n *Node) {
+		p.m.deliver(to, p.self, peerwire.Bulk, func(n *Node) {
 			if n != nil {
 				n.Writable(to, peerwire.Bulk)
 			}
@@ -251,7 +258,7 @@ func (p meshPeers) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte,
 	}
 	b := copied(payload)
 	lost := p.m.lost(f)
-	ok := p.m.deliver(p.self, to, func(n *Node) {
+	ok := p.m.deliver(p.self, to, peerwire.Bulk, func(n *Node) {
 		if n != nil && !lost {
 			n.Bulk(p.self, f, b)
 		}
