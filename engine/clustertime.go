@@ -57,8 +57,9 @@ func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
 // step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
-	if hasLeader && !t.latestStatus.Load().Confirmed && t.clock.MarkInUse() {
-		t.tickSoon() // stores the mark, which must survive a crash
+	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || hasLeader && t.clock.MarkInUse()) {
+		// The node is about to store messages. After a crash, only the stored time shows that its clock has jumped.
+		t.tickSoon()
 	}
 	if t.stepped {
 		t.tickIfDue(now, e)

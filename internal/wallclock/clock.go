@@ -122,6 +122,9 @@ func (c *Clock) Confirmed() time.Time {
 	return time.Unix(0, int64(wall))
 }
 
+// IsConfirmed reports whether two nodes have agreed on the time at some point.
+func (c *Clock) IsConfirmed() bool { return c.published.Load().confirmed }
+
 // AgingMs returns the time in Unix milliseconds by which data ages that is kept for the given time. It equals Ms unless
 // the time has recently stepped forward, or the nodes disagree about it.
 func (c *Clock) AgingMs(kept time.Duration) uint64 {
