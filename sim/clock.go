@@ -86,6 +86,34 @@ type clockHistory struct {
 	doubt, doubtUntil time.Duration
 	// apartAt is when each pair of hosts was last out of contact, by the index of the third host.
 	apartAt [3]time.Duration
+	// disputes are the periods in which a clock was wrong and no two nodes with right clocks were in contact. Nothing
+	// ages then. agreedAt is the last time outside one.
+	disputes []period
+	agreedAt time.Duration
+}
+
+type period struct{ from, until time.Duration }
+
+// agedUntil returns the time up to which data must have aged at the time at.
+func (c *clockHistory) agedUntil(at time.Duration) time.Duration {
+	for _, d := range c.disputes {
+		if d.from <= at && at <= d.until {
+			return d.from
+		}
+	}
+	return at
+}
+
+// observeDispute extends the current dispute, or begins one, unless two nodes agree.
+func (c *clockHistory) observeDispute(now time.Duration, agreed bool) {
+	switch last := len(c.disputes) - 1; {
+	case agreed || !c.disturbed:
+		c.agreedAt = now
+	case last >= 0 && c.disputes[last].from == c.agreedAt:
+		c.disputes[last].until = now + exchangeTime
+	default:
+		c.disputes = append(c.disputes, period{c.agreedAt, now + exchangeTime})
+	}
 }
 
 // tolerance returns by how much the broker may misjudge the time of something that began at since. It is 0 unless a
@@ -133,7 +161,7 @@ func (c *clockHistory) started(h *host) {
 
 // observe brings the history up to date. The monitor calls it regularly.
 func (c *clockHistory) observe(w *world) {
-	recovered := true
+	recovered, agreed := true, false
 	for i, h := range w.hosts {
 		off := h.clock.errorAt(w.now)
 		h.clock.ahead, h.clock.behind = max(h.clock.ahead, off), max(h.clock.behind, -off)
@@ -145,11 +173,13 @@ func (c *clockHistory) observe(w *world) {
 		if steady >= exchangeTime && (a.clock.informed || b.clock.informed || !a.clock.wrong() && !b.clock.wrong()) {
 			a.clock.informed, b.clock.informed = true, true
 		}
+		agreed = agreed || w.net.inContact(a, b) && !a.clock.wrong() && !b.clock.wrong()
 		recovered = recovered && steady >= recoveryTime && !h.clock.wrong()
 	}
 	if c.disturbed && recovered {
 		c.disturbed, c.disturbedUntil = false, w.now
 	}
+	c.observeDispute(w.now, agreed)
 	c.observeDoubt(w)
 }
 

@@ -42,6 +42,26 @@ func TestTolerance_IsBoundedAndEndsAfterTheFault(t *testing.T) {
 	}
 }
 
+func TestAgedUntil_StopsOnlyWhileNoTwoRightClocksAreInContact(t *testing.T) {
+	w := formed(t).w
+	newMonitor(w).run()
+	expect := func(when string, stopped bool) {
+		t.Helper()
+		began := w.now
+		w.run(w.now+2*time.Second, nil)
+		got := w.clocks.agedUntil(w.now)
+		if stopped && (got-began).Abs() > exchangeTime || !stopped && got != w.now {
+			t.Errorf("%s from %v to %v, data must have aged until %v", when, began, w.now, got)
+		}
+	}
+	w.hosts[0].kill()
+	expect("with a node down", false)
+	w.hosts[1].setClock(year, 0)
+	expect("with a node down and a wrong clock", true)
+	w.hosts[0].start()
+	expect("with a wrong clock", false)
+}
+
 // clockRun has no clients, and so affords many more faults than a whole run. It compares each node's time with the true
 // time directly. It also checks that no leader would age the earliest timestamp of any leader too fast. That rule
 // allows only clockError, even after two nodes have restarted in doubt.

@@ -94,6 +94,28 @@ func TestMissing_ExcusesOnlyWhatIsReplacedOrPurged(t *testing.T) {
 	expect("a purge includes it", false)
 }
 
+func TestWithinLimits_CountsOnlySuccessorsInThePartition(t *testing.T) {
+	s := &scenario{w: &world{}}
+	r := newRecord(s.w)
+	s.producers = []*producer{{r: r, id: 1}, {r: r, id: 2}, {r: r, id: 3, partition: 1}}
+	kept := func() bool { return s.withinLimits(r, place{1, 0, 1}, [2]uint64{1, 1}) }
+	r.published(1, 1)
+	for seq := range uint64(agingBurst) {
+		r.published(3, seq+1)
+		if !kept() {
+			t.Fatalf("a young message with %d successors may be removed", seq)
+		}
+		r.published(2, seq+1)
+	}
+	if kept() {
+		t.Error("another producer's messages do not count toward the size limit")
+	}
+	s.w.agesOnly = true
+	if !kept() {
+		t.Error("a young message may be removed although the topic has no size limit")
+	}
+}
+
 func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	s := formedFrom(t, writeOnceRuns)
 	w := s.w

@@ -58,22 +58,28 @@ func (s *scenario) needed(m place) bool {
 	case s.compacted.topic:
 		return m.seq >= s.compacted.purgeAsked
 	case s.short.topic:
-		return awaits(s.short.group) || s.withinLimits(s.short.r, s.short.group.messages[m].id)
+		return awaits(s.short.group) || s.withinLimits(s.short.r, m, s.short.group.messages[m].id)
 	case s.resized.topic:
 		x := &s.resized
 		if m.seq < x.asked[m.partition] {
 			return false
 		}
 		return !x.ages || slices.ContainsFunc(x.groups, awaits) ||
-			len(x.groups) > 0 && s.withinLimits(x.r, x.groups[0].messages[m].id)
+			len(x.groups) > 0 && s.withinLimits(x.r, m, x.groups[0].messages[m].id)
 	}
 	return s.created[m.topic] != "" && s.created[m.topic] != purgedTopic
 }
 
 // withinLimits reports whether a message is too young, by true time, and has too few successors for agingSettings to
-// remove it.
-func (s *scenario) withinLimits(r *record, id [2]uint64) bool {
-	crowded := !s.w.agesOnly && r.sent([2]uint64{id[0], id[1] + agingBurst})
+// remove it. Its successors may come from any producer of its partition.
+func (s *scenario) withinLimits(r *record, m place, id [2]uint64) bool {
+	var sent uint64
+	for _, p := range s.producers {
+		if p.r == r && p.partition == m.partition {
+			sent += r.sentBy[p.id]
+		}
+	}
+	crowded := !s.w.agesOnly && sent >= m.seq+agingBurst
 	return !crowded && s.w.early(s.w.now, r.first[id], agingLife)
 }
 

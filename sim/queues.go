@@ -269,7 +269,7 @@ func (q *queues) youngDelivery(c *consumer, m protocol.Msg, sent sending) {
 	const slack = 100 * time.Millisecond
 	w, seq := c.w, m.ProducerSeq
 	latest := q.delay(seq) + queueMaxAge + slack + w.tolerance(q.r.first[[2]uint64{queueProducer, seq}])
-	if by := q.storedBy[seq]; by != 0 && sent.at > by+latest {
+	if by := q.storedBy[seq]; by != 0 && w.clocks.agedUntil(sent.at) > by+latest {
 		w.fail("group %s gets message %d, %v after it was due", youngGroup, seq, sent.at-by-q.delay(seq))
 	}
 	if q.forYoungOnly(seq) {

@@ -12,6 +12,8 @@ type record struct {
 	// first is when each message was sent for the first time.
 	first    map[[2]uint64]time.Duration
 	framings map[[2]uint64]framing
+	// sentBy is how many distinct messages each producer has sent.
+	sentBy map[uint64]uint64
 	// at is where each message was acknowledged, who which message has a sequence.
 	at  map[[2]uint64]uint64
 	who map[place][2]uint64
@@ -46,6 +48,7 @@ func newRecord(w *world) *record {
 	return &record{
 		w: w, first: map[[2]uint64]time.Duration{}, at: map[[2]uint64]uint64{}, who: map[place][2]uint64{},
 		commits: map[uint16]uint64{}, reads: map[place]read{}, framings: map[[2]uint64]framing{},
+		sentBy: map[uint64]uint64{},
 	}
 }
 
@@ -73,6 +76,7 @@ func (r *record) sent(id [2]uint64) bool { _, ok := r.first[id]; return ok }
 func (r *record) published(producer, seq uint64) {
 	if id := [2]uint64{producer, seq}; !r.sent(id) {
 		r.first[id] = r.w.now
+		r.sentBy[producer]++
 	}
 }
 

@@ -101,6 +101,9 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		2986:     "just after a catch-up, a survivor has the rows of parcels but not their records",
 		1080142:  "a lost journal had the parcels of messages that are still in their segments",
 		47000296: "the check misses parcels in a survivor's timer store, which has the id of a lost topic",
+		7010470:  "the check expects a size limit to spare the last messages of one of several producers",
+		7015383:  "a node that is killed before it stores the time takes a jump of its clock for the true time",
+		7019917:  "the check expects messages to age while the only two nodes disagree about the time",
 		7118081:  "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
