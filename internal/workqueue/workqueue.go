@@ -68,10 +68,12 @@ type Outcome uint8
 const (
 	// Accepted finishes the message.
 	Accepted Outcome = iota
-	// Released, Expired and Lost are failed attempts: the client said so, its lock ran out, or its connection broke.
+	// Released, Expired, Lost and Abandoned are failed attempts: the client said so, its lock ran out, its connection
+	// broke, or it closed without acknowledging.
 	Released
 	Expired
 	Lost
+	Abandoned
 	// Rejected makes the message a dead letter.
 	Rejected
 	// Renewed continues the delivery.

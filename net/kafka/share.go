@@ -11,7 +11,7 @@ import (
 func (s *Server) startShareGroups() {
 	s.shares = share.New(s.ctx, share.Options{
 		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.directory.name,
-		DefaultLease: s.opts.DefaultLease,
+		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
 	s.groups.SetShares(s.shares)
 	if s.opts.Queues != nil {
@@ -38,6 +38,6 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	})
 }
 
-// PrepareTransfer withholds records with order per key from share consumers for the next few seconds. It returns an
-// error while they still hold some, because a change of leader could then reorder a key. It does not block.
+// PrepareTransfer recalls the records with order per key from share consumers. It returns an error while it waits for
+// some, because a change of leader could then reorder a key. It does not block, and must be called repeatedly.
 func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }

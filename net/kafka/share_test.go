@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
@@ -105,6 +107,63 @@ func TestShareGroups_NeedGrantsOnTheirTopics(t *testing.T) {
 	deletion := &kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}
 	c.expectError(deletion, kerr.GroupAuthorizationFailed)
 	admin.expectError(deletion, kerr.NonEmptyGroup)
+}
+
+func TestShareGroups_KeepOutUsersOfOtherTopics(t *testing.T) {
+	b := startBroker(t, Options{Access: access.New(access.Options{
+		Logger: slog.New(slog.DiscardHandler), Rules: rules(map[string]string{
+			"owner":    `"consume":["orders"],"admin":["orders"]`,
+			"intruder": `"consume":["own"],"admin":["own"]`,
+		}),
+	})})
+	owner, intruder := b.dial().logIn("owner"), b.dial().logIn("intruder")
+	owner.create("orders", 1)
+	own := ask[*kmsg.CreateTopicsResponse](intruder, createRequest("own", 1)).Topics[0].TopicID
+	for _, epoch := range []int32{0, -1} { // with and without a member
+		beat, join := shareJoinRequest("orders"), shareJoinRequest("own")
+		beat.MemberEpoch, join.MemberID = epoch, "other"
+		owner.expectError(beat, nil)
+		intruder.expectError(join, kerr.GroupAuthorizationFailed)
+		intruder.expectError(shareFetchRequest("other", 0, own), kerr.TopicAuthorizationFailed)
+	}
+	intruder.expectError(&kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: "billing", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: "own"}},
+	}, kerr.GroupAuthorizationFailed)
+	owner.expectError(&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"billing"}}, nil)
+	owner.expectError(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}, nil)
+}
+
+func TestShareGroups_RefuseTooManyGroupsWithAReason(t *testing.T) {
+	c, offsets := startBroker(t, Options{}).dial(), kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	describe := &kmsg.ShareGroupDescribeRequest{Version: 1}
+	for i := range 1025 {
+		name := fmt.Sprint("g", i)
+		describe.GroupIDs = append(describe.GroupIDs, name)
+		offsets.Groups = append(offsets.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name})
+	}
+	c.expectError(offsets, kerr.InvalidRequest)
+	described := ask[*kmsg.ShareGroupDescribeResponse](c, describe).Groups
+	if described[1023].ErrorCode != kerr.GroupIDNotFound.Code || described[1024].ErrorCode != kerr.InvalidRequest.Code {
+		t.Errorf("the last two groups are %+v", described[1023:])
+	}
+}
+
+func TestShareGroups_AreNotEmptyUntilMembersCouldHaveReturned(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, deletion := b.dial(), &kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}
+	setTimeout := func(ms string) {
+		req := editRequest("billing", kmsg.IncrementalAlterConfigOpSet, "share.session.timeout.ms", ms)
+		req.Resources[0].ResourceType = kmsg.ConfigResourceTypeGroupConfig
+		c.expectError(req, nil)
+	}
+	setTimeout("3600000")
+	c.expectError(shareJoinRequest("orders"), nil)
+	b.distort.Store(new(func(v *engine.View) { v.Epoch++ }))
+	c.expectError(deletion, kerr.NonEmptyGroup)
+	setTimeout("1001")
+	await.Equal(t, "the deletion's error code", 0, func() int16 {
+		return ask[*kmsg.DeleteGroupsResponse](c, deletion).Groups[0].ErrorCode
+	})
 }
 
 func TestShareSessions_EndWithTheTerm(t *testing.T) {

@@ -53,6 +53,7 @@ func TestInteropShareGroup_LibrdkafkaThroughChangesOfLeader(t *testing.T) {
 func TestInteropShareGroup_SameScenarioAsKafka(t *testing.T) {
 	t.Parallel()
 	const round = "[bad#1, flaky#1, flaky#2, good#1, poison#1, poison#2, poison#3, slow#1, slow#1]\n"
+	const want = round + round + "[a, b, crash#1, crash#2, crash#3]\n"
 	program, err := jvm.Compile(t.Context(), "testdata/ShareScenario.java")
 	check(t, err)
 	for name, start := range map[string]func(*testing.T) string{
@@ -64,8 +65,8 @@ func TestInteropShareGroup_SameScenarioAsKafka(t *testing.T) {
 			ctx, addr := longContext(t), start(t)
 			createTopic(ctx, t, kadm.NewClient(newClient(t, addr)), shareTopic, 1)
 			got, err := program.Output(ctx, addr)
-			if check(t, err); got != round+round {
-				t.Errorf("the deliveries were\n%swant twice\n%s", got, round)
+			if check(t, err); got != want {
+				t.Errorf("the deliveries were\n%swant\n%s", got, want)
 			}
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -258,6 +259,90 @@ func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
 	busy.acknowledge(nil, 0, kgo.AckAccept)
 	cli("leader", "transfer", strconv.Itoa(to))
 	workerAt(f.Leader()).acquire("1#1")
+}
+
+func TestShareGroup_ARenewedJobStopsNeitherOtherQueuesNorTheTransfer(t *testing.T) {
+	t.Parallel()
+	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"delivery_lease_ms": 3_600_000}})
+	f.Start().AwaitFeatures()
+	ctx, from := longContext(t), f.Leader()
+	to := (from + 1) % harness.ClusterSize
+	at := func(node int) *broker { return &broker{f, t, ctx, f.Nodes[node].KafkaAddr} }
+	for _, topic := range []string{shareTopic, "other"} {
+		runCLI(ctx, t, f.Node(from), "topics", "create", topic, "--partitions", "1")
+		runCLI(ctx, t, f.Node(from), "groups", "create", shareGroup, "--topic", topic, "--shared", "--ordered")
+		runCLI(ctx, t, f.Node(from), "pub", topic, "--key", "alice", "first", "second")
+	}
+	busy, other := at(from).wireWorker(), at(from).wireWorkerOn("other")
+	busy.acquire("0#1")
+	other.acquire("0#1")
+	f.AwaitHealthy()
+
+	// With this backoff, the client returns the first refusal.
+	admin := site.Dial(t, f.Node(from).ClientAddr, client.WithBackoff(time.Hour, time.Hour))
+	await.Until(t, "a refusal names a member", func() error {
+		switch _, err := admin.TransferLeader(ctx, to); {
+		case err == nil:
+			return await.Permanent(errors.New("the transfer did not wait"))
+		case !strings.Contains(err.Error(), "still holds records"):
+			return err // a follower that stalls is refused first
+		}
+		return nil
+	})
+	other.acknowledge(nil, 0, kgo.AckAccept)
+	other.acquire("1#1")
+	other.acknowledge(nil, 1, kgo.AckAccept)
+	busy.acknowledge(nil, 0, kgo.AckRenew)
+	runCLI(ctx, t, f.Node(from), "leader", "transfer", strconv.Itoa(to))
+	at(f.Leader()).wireWorker().acquire("0#1")
+}
+
+func TestShareGroup_KeepsTheProducersCompression(t *testing.T) {
+	const orders = 4000
+	b := startJobs(t)
+	b.dial(t).configureGroup("share.auto.offset.reset", "earliest", nil)
+	order := func(i int64) string {
+		return fmt.Sprintf(`{"order":%d,"items":[%s{}]}`, i, strings.Repeat(`{"sku":"A-17","count":2},`, 20))
+	}
+	for topic, codec := range map[string]kgo.CompressionCodec{
+		"plain": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
+		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+	} {
+		b.createTopic(topic, 1)
+		var records []*kgo.Record
+		for i := range int64(orders) {
+			records = append(records, &kgo.Record{Topic: topic, Value: []byte(order(i))})
+		}
+		producer := newClient(t, b.addr, kgo.ProducerBatchCompression(codec))
+		check(t, producer.ProduceSync(b.ctx, records...).FirstErr())
+
+		var fetched, shared fetchedBytes
+		for size, opts := range map[*fetchedBytes][]kgo.Opt{&fetched: nil, &shared: {kgo.ShareGroup(shareGroup)}} {
+			c := newClient(t, b.addr, append(opts, kgo.ConsumeTopics(topic), kgo.WithHooks(size))...)
+			for n := 0; n < orders; {
+				fetches := c.PollFetches(b.ctx)
+				check(t, fetches.Err())
+				for _, r := range fetches.Records() {
+					if n++; string(r.Value) != order(r.Offset) {
+						t.Fatalf("offset %d of %s is %q", r.Offset, topic, r.Value)
+					}
+				}
+			}
+		}
+		if got, want := shared.Load(), fetched.Load(); got > 2*want || got < want/2 {
+			t.Errorf("%s: ShareFetch took %d bytes, and Fetch %d", topic, got, want)
+		}
+		t.Log(topic, shared.Load(), fetched.Load())
+	}
+}
+
+// fetchedBytes counts the responses to Fetch and ShareFetch.
+type fetchedBytes struct{ atomic.Int64 }
+
+func (n *fetchedBytes) OnBrokerRead(_ kgo.BrokerMetadata, key int16, bytes int, _, _ time.Duration, _ error) {
+	if key == int16(kmsg.Fetch) || key == int16(kmsg.ShareFetch) {
+		n.Add(int64(bytes))
+	}
 }
 
 // seenRecords describes records by their positions.

@@ -32,10 +32,12 @@ func (w *wire) shareBeat(member string, epoch int32, topics ...string) *kmsg.Sha
 	}).(*kmsg.ShareGroupHeartbeatResponse)
 }
 
-func (b *broker) wireWorker() *wireWorker {
+func (b *broker) wireWorker() *wireWorker { return b.wireWorkerOn(shareTopic) }
+
+func (b *broker) wireWorkerOn(topic string) *wireWorker {
 	b.t.Helper()
 	w := &wireWorker{wire: b.dial(b.t), id: rand.Text()}
-	joined := w.shareBeat(w.id, 0, shareTopic)
+	joined := w.shareBeat(w.id, 0, topic)
 	w.code(joined.ErrorCode, nil)
 	w.topic = joined.Assignment.TopicPartitions[0].TopicID
 	return w
@@ -110,7 +112,8 @@ func (w *wireWorker) acknowledge(want *kerr.Error, first int64, statuses ...kgo.
 	partitions := []kmsg.ShareAcknowledgeRequestTopicPartition{{AcknowledgementBatches: []batch{b}}}
 	resp := w.do(&kmsg.ShareAcknowledgeRequest{
 		Version: 2, GroupID: new(shareGroup), MemberID: &w.id, ShareSessionEpoch: w.epoch,
-		Topics: []kmsg.ShareAcknowledgeRequestTopic{{TopicID: w.topic, Partitions: partitions}},
+		IsRenewAck: slices.Contains(statuses, kgo.AckRenew),
+		Topics:     []kmsg.ShareAcknowledgeRequestTopic{{TopicID: w.topic, Partitions: partitions}},
 	}).(*kmsg.ShareAcknowledgeResponse)
 	w.epoch++
 	w.code(resp.ErrorCode, nil)
@@ -141,27 +144,63 @@ func TestShareGroup_WhatUsesAnAttempt(t *testing.T) {
 	w := b.wireWorker()
 	b.cli("pub", shareTopic, "good", "bad")
 	w.acquire("1#1", "2#1")
-	w.epoch = -1 // a clean close uses none
+	w.configureGroup("share.delivery.count.limit", "9", nil)
+	w.epoch = -1 // a clean close uses one
 	w.acknowledge(nil, 1, kgo.AckAccept)
 	w = b.wireWorker()
-	w.acquire("2#1")
-	w.epoch = 0 // nor does a new session
-	w.acquire("2#1")
-	w.acknowledge(nil, 2, kgo.AckRelease)
 	w.acquire("2#2")
+	w.epoch = 0 // a new session does not
+	w.acquire("2#2")
+	w.acknowledge(nil, 2, kgo.AckRelease)
+	w.acquire("2#3")
 	check(t, w.conn.Close())
 
 	slow := b.wireWorker()
 	slow.configureGroup("share.record.lock.duration.ms", "1000", nil)
-	slow.acquire("2#3")
+	slow.acquire("2#4")
 	slow.configureGroup("share.record.lock.duration.ms", "3600000", nil)
-	slow.configureGroup("share.delivery.count.limit", "4", nil)
+	slow.configureGroup("share.delivery.count.limit", "5", nil)
 	w = b.wireWorker()
-	w.acquire("2#4")
+	w.acquire("2#5")
 	slow.acknowledge(kerr.InvalidRecordState, 2, kgo.AckAccept)
 	w.acknowledge(nil, 2, kgo.AckRelease)
 	b.awaitOutput("released by a share consumer", "dlq", "show", shareGroup, "1")
 	w.equal(b.Metrics(0).Sum("mortarmq_kafka_share_released_records_total"), 2.0)
+}
+
+func TestShareGroup_ACloseChargesOnlySentRecordsAndSkipsTheBackoff(t *testing.T) {
+	b := startJobs(t)
+	b.cli("groups", "create", shareGroup, "--topic", shareTopic, "--shared", "--retry", "1h", "--max-attempts", "2")
+	b.cli("pub", shareTopic, "good", "bad", "unsent")
+	w := b.wireWorker()
+	w.acquire("0#1", "1#1")
+	w.epoch = -1
+	w.acknowledge(nil, 0, kgo.AckAccept)
+	w = b.wireWorker()
+	w.acquire("1#2", "2#1")
+	w.epoch = -1
+	w.acknowledge(nil, 2, kgo.AckAccept)
+	b.awaitOutput("closed without acknowledging", "dlq", "show", shareGroup, "1")
+}
+
+func TestShareGroup_TheLastAttemptComesAloneUnderTheBrokersLimit(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, site.Config{"delivery_lease_ms": 3_600_000, "delivery_max_attempts": 3})
+	b.createTopic(shareTopic, 1)
+	b.cli("groups", "create", shareGroup, "--topic", shareTopic, "--shared", "--retry", "10ms")
+	b.cli("pub", shareTopic, "a", "b", "c")
+	w := b.wireWorker()
+	for range 2 {
+		w.acquireAny(3, 1<<20)
+		w.acknowledge(nil, 0, kgo.AckRelease, kgo.AckRelease, kgo.AckRelease)
+	}
+	for seen := 0; seen < 3; {
+		got := w.fetchOnce(500, 1<<20)
+		if len(got) > 1 {
+			t.Fatalf("one fetch acquired %v", got)
+		}
+		seen += len(got)
+	}
 }
 
 func TestShareGroup_DelaysRedriveAndRestore(t *testing.T) {

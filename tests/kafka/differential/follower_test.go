@@ -29,7 +29,8 @@ var (
 
 // compareCluster plays share groups and the consumer protocol on three nodes with TLS, asking a follower first.
 func compareCluster(t *testing.T, kafka *broker, seed uint64) {
-	s := &suite{kafka: kafka, ours: startCluster(t), sent: map[[2]int16]int{}, excused: map[*pattern]bool{}}
+	ours, nodes := startCluster(t)
+	s := &suite{kafka: kafka, ours: ours, sent: map[[2]int16]int{}, excused: map[*pattern]bool{}}
 	r := s.newRun(t, seed)
 	defer r.cleanUp()
 	r.setUpTopics()
@@ -43,9 +44,12 @@ func compareCluster(t *testing.T, kafka *broker, seed uint64) {
 			t.Errorf("the follower referred no %s to the leader", key.Name())
 		}
 	}
+	r.shareWorkerClosesOnBadRecord()
+	r.shareWorkerReleasesWholeBatches()
+	r.shareGroupOutlivesTransfer(nodes) // last, because the leader epochs differ afterward
 }
 
-func startCluster(t *testing.T) *broker {
+func startCluster(t *testing.T) (*broker, *site.Fixture) {
 	ca := testca.New(t)
 	f := site.Prepare(t, site.Options{
 		Nodes: harness.ClusterSize, Kafka: true, Config: site.Config{"shards": 2, "kafka_auto_create": true},
@@ -59,7 +63,7 @@ func startCluster(t *testing.T) *broker {
 	return meet(t, &broker{
 		addr: f.Nodes[leader].KafkaAddr, follower: f.Nodes[(leader+1)%harness.ClusterSize].KafkaAddr,
 		tls: &tls.Config{RootCAs: ca.Pool, ServerName: f.Site.Host},
-	})
+	}), f
 }
 
 // route returns the client that sends a request to mortard. In a cluster, a follower must forward the requests about

@@ -43,9 +43,9 @@ var knownOfShareGroups = []knownDifference{
 	},
 	{
 		what: "ShareFetch", kafka: "the stored batches that contain the acquired records",
-		ours: "only the acquired records, uncompressed and without a leader epoch",
+		ours: "only the acquired records, without a leader epoch, and compressed again if they are many",
 		reason: "Clients drop the records that they have not acquired. The test compares the others one by one. " +
-			"**Cost:** more traffic for compressed topics.",
+			"Workers that divide a large batch do not each receive all of it.",
 		patterns: []pattern{{
 			api: "ShareFetch", kafka: ".*", ours: ".*",
 			field: batchesField + ".(FirstOffset|LastOffset|LeaderEpoch|Attributes|Timestamp|Messages.*)",
@@ -64,8 +64,9 @@ var knownOfShareGroups = []knownDifference{
 		what:  "ShareAcknowledge of a record that the member does not hold",
 		kafka: "success below the start offset, INVALID_REQUEST above the acquired records",
 		ours:  "INVALID_RECORD_STATE",
-		reason: "Clients report the error to the application and continue. **Cost:** the partition's other " +
-			"acknowledgements in that request fail too, so their records are delivered again.",
+		reason: "A worker whose lock has expired learns that its record went to another one or became a dead " +
+			"letter. Clients report the error and continue. **Cost:** the partition's other acknowledgements in " +
+			"that request fail too, as they do in Kafka while the record is unfinished, and are delivered again.",
 		patterns: []pattern{
 			{api: "ShareAcknowledge", situation: finishedRecord, field: partitionCode, kafka: "0", ours: "121"},
 			{api: "ShareAcknowledge", situation: neverAcquired, field: partitionCode, kafka: "42", ours: "121"},

@@ -50,6 +50,7 @@ public final class ShareScenario {
             work(consumer, 9);
         }
         group("--describe --state", "Empty 0");
+        crashOnBadJob();
         group("--delete-offsets --topic jobs", "jobs Successful");
         group("--delete", "was successful");
     }
@@ -76,6 +77,31 @@ public final class ShareScenario {
                 seen.add(delivery);
             }
             consumer.commitSync().values().forEach(error -> error.ifPresent(OUT::println));
+        }
+        OUT.println(seen.stream().sorted().toList());
+    }
+
+    /** Restarts a worker whose handler throws, until the bad job has used its attempts and the others are done. */
+    private static void crashOnBadJob() throws Exception {
+        Map<String, Object> config = Map.of("bootstrap.servers", broker, "linger.ms", "1000");
+        try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
+            List.of("crash", "a", "b").forEach(job -> producer.send(new ProducerRecord<>("jobs", job)));
+        }
+        List<String> seen = new ArrayList<>();
+        while (seen.size() < 5) {
+            try (var consumer = join()) {
+                while (seen.size() < 5) {
+                    for (var job : consumer.poll(Duration.ofMillis(100))) {
+                        if (job.value().equals("crash")) {
+                            throw new IllegalArgumentException("crash#" + job.deliveryCount().orElseThrow());
+                        }
+                        seen.add(job.value());
+                        consumer.acknowledge(job);
+                    }
+                }
+            } catch (IllegalArgumentException e) {
+                seen.add(e.getMessage());
+            }
         }
         OUT.println(seen.stream().sorted().toList());
     }

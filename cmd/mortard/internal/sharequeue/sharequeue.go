@@ -137,10 +137,11 @@ func (w *worker) DropContent(records []workqueue.Record) {
 
 // failures has the NACK of each outcome that needs one. Traces and dead letters show the texts.
 var failures = map[workqueue.Outcome]client.NackOptions{
-	workqueue.Released: {Error: "released by a share consumer"},
-	workqueue.Rejected: {Error: "rejected by a share consumer", Reason: protocol.NackReject},
-	workqueue.Expired:  {Error: "the acquisition lock expired", Reason: protocol.NackRetryNow, Lost: true},
-	workqueue.Lost:     {Error: "the share consumer's connection was lost", Lost: true},
+	workqueue.Released:  {Error: "released by a share consumer"},
+	workqueue.Rejected:  {Error: "rejected by a share consumer", Reason: protocol.NackReject},
+	workqueue.Expired:   {Error: "the acquisition lock expired", Reason: protocol.NackRetryNow, Lost: true},
+	workqueue.Lost:      {Error: "the share consumer's connection was lost", Lost: true},
+	workqueue.Abandoned: {Error: "a share consumer closed without acknowledging", Reason: protocol.NackRetryNow},
 }
 
 func (w *worker) Settle(verdicts []workqueue.Verdict) func(context.Context) error {

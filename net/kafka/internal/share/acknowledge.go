@@ -59,6 +59,9 @@ func (x *exchange) settle(at partitionID, t *coord.Topic, r refusal, ranges []ac
 		return settlement{refused: r}
 	}
 	if f := x.session.feed(at.topic); f != nil && f.locks != nil {
+		if renews {
+			f.renews.Store(true)
+		}
 		if wait := f.locks.acknowledge(at.index, ranges, f.lease); wait != nil {
 			return settlement{wait: wait}
 		}
@@ -103,7 +106,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	if r.code != 0 {
 		return resp
 	}
-	defer x.session.unlock(req.ShareSessionEpoch == finalEpoch)
+	defer x.session.unlock(req.ShareSessionEpoch)
 	var sent []settlement
 	for _, asked := range req.Topics {
 		topic, r := x.topic(asked.TopicID)

@@ -3,7 +3,7 @@ package share
 import (
 	"context"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -27,6 +27,8 @@ type groupSnapshot struct {
 	queues  []coord.GroupStats
 	// topics have a work queue or a subscriber.
 	topics []string
+	// graceLeft is how much longer members of an earlier term may return.
+	graceLeft time.Duration
 }
 
 func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refusal) {
@@ -36,6 +38,9 @@ func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refu
 	}
 	s.exists, s.configs = stored.Share, stored.Configs
 	s.epoch, s.members = t.members.list(q.group)
+	if s.exists {
+		s.graceLeft = t.grace.left(q.group, s.configs.duration(sessionTimeout))
+	}
 	s.queues, r = q.list(false)
 	for i := range s.queues {
 		s.topics = append(s.topics, s.queues[i].Topic)
@@ -48,7 +53,7 @@ func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refu
 	return s, r
 }
 
-// withSurvey calls f with a group's state, if this node coordinates it.
+// withGroupSnapshot calls f with a group's state, if this node coordinates it.
 func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queues, *groupSnapshot) refusal) refusal {
 	t, r := co.enter(c, group)
 	if r.code != 0 {
@@ -63,7 +68,7 @@ func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queue
 	return f(q, &s)
 }
 
-// checkEmpty refuses a group with members, or with workers of any protocol on the topics.
+// checkEmpty refuses a group that has or may have members, or has workers of any protocol on the topics.
 func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	if len(s.members) > 0 {
 		return refuse(codeNonEmptyGroup, "the group has %d members: stop them first", len(s.members))
@@ -74,11 +79,16 @@ func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 				g.Topic, len(g.Members))
 		}
 	}
+	if s.graceLeft > 0 {
+		return refuse(codeNonEmptyGroup, "the leader has changed, and the group's members may still return: "+
+			"try again in %v", s.graceLeft.Truncate(time.Second)+time.Second)
+	}
 	return refusal{}
 }
 
-func stateOf(members []member) string {
-	if len(members) == 0 {
+// state returns Kafka's name for it. Tools delete groups that are called empty, so one in its grace period is not.
+func (s *groupSnapshot) state() string {
+	if len(s.members) == 0 && s.graceLeft == 0 {
 		return "Empty"
 	}
 	return "Stable"
@@ -91,7 +101,7 @@ func notFound(group string) refusal {
 // Summary implements groups.Shares.
 func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics []string, code int16) {
 	r := co.withGroupSnapshot(c, group, func(_ queues, s *groupSnapshot) refusal {
-		state, topics = stateOf(s.members), s.topics
+		state, topics = s.state(), s.topics
 		return refusal{}
 	})
 	return state, topics, r.code
@@ -108,21 +118,34 @@ func (co *Coordinator) Delete(c *api.Call, group string) int16 {
 		for i := 0; i < len(s.queues) && r.code == 0; i++ {
 			r = q.explain(q.delete(s.queues[i].Topic))
 		}
+		if r.code == 0 {
+			q.term.grace.groupDeleted(group)
+		}
 		return r
 	}).code
 }
 
-func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest) kmsg.Response {
-	if len(req.GroupIDs) > maxAdminEntries {
-		return nil
+// checkGroupCount refuses the nth group of a request if that is one too many. Only the first refusal has a text.
+func checkGroupCount(n int) refusal {
+	switch {
+	case n <= maxAdminEntries:
+		return refusal{}
+	case n == maxAdminEntries+1:
+		return refuse(api.ErrInvalidRequest, "name at most %d groups in one request", maxAdminEntries)
 	}
+	return refusal{code: api.ErrInvalidRequest}
+}
+
+func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest) kmsg.Response {
 	resp, room := kmsg.NewPtrShareGroupDescribeResponse(), maxDescribedBytes
-	for i, group := range req.GroupIDs {
-		if slices.Contains(req.GroupIDs[:i], group) {
+	seen := map[string]bool{}
+	for _, group := range req.GroupIDs {
+		if seen[group] {
 			continue
 		}
+		seen[group] = true
 		out := kmsg.NewShareGroupDescribeResponseGroup()
-		r := co.withGroupSnapshot(c, group, func(_ queues, s *groupSnapshot) refusal {
+		fill := func(_ queues, s *groupSnapshot) refusal {
 			if !groups.MayAccess(c, access.DescribeGroup, group, s.topics) {
 				return errGroupDenied
 			} else if !s.exists {
@@ -138,7 +161,11 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
 			}
 			return refusal{}
-		})
+		}
+		r := checkGroupCount(len(seen))
+		if r.code == 0 {
+			r = co.withGroupSnapshot(c, group, fill)
+		}
 		out.GroupID, out.ErrorCode, out.ErrorMessage = group, r.code, r.text
 		resp.Groups = append(resp.Groups, out)
 	}
@@ -160,7 +187,7 @@ func (s *groupSnapshot) describedBytes() (n int) {
 }
 
 func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
-	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = stateOf(s.members), s.epoch, s.epoch, assignor
+	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = s.state(), s.epoch, s.epoch, assignor
 	indexes := map[uint16][]int32{} // shared among the members
 	for _, m := range s.members {
 		described := kmsg.ShareGroupDescribeResponseGroupMember{
@@ -208,7 +235,13 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 		}
 		if t != nil {
 			epoch, members := t.members.list(name)
-			g.Generation, g.State = epoch, strings.ToLower(stateOf(members))
+			g.Generation, g.State = epoch, "stable"
+			if len(members) == 0 {
+				g.State = "empty"
+				if t.grace.left(name, configs{}.duration(sessionTimeout)) > 0 { // the group's own needs a request
+					g.State = "rebalancing"
+				}
+			}
 			for _, m := range members {
 				listed := stat.KafkaMember{ID: m.id, ClientID: m.clientID, Host: m.host, User: m.user}
 				g.Members = append(g.Members, listed)

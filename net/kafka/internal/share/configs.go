@@ -226,7 +226,7 @@ type ConfigChange struct {
 func (co *Coordinator) AlterConfigs(ctx context.Context, c *api.Call, ch ConfigChange) (code int16, message *string) {
 	t, r := co.serving(c)
 	if r.code == 0 {
-		r = co.alterConfigs(t, queues{ctx, c, ch.Group}, ch)
+		r = co.alterConfigs(t, queues{ctx, c, ch.Group, t}, ch)
 	}
 	return r.forConfigs()
 }

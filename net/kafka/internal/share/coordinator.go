@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,6 +83,7 @@ type Options struct {
 	TopicName func(c *api.Call, id [16]byte) string
 	// DefaultLease is that of a work queue which sets none.
 	DefaultLease time.Duration
+	Logger       *slog.Logger
 }
 
 // Coordinator serves share groups while this node leads. Its methods are safe for concurrent use.
@@ -107,6 +109,9 @@ type term struct {
 	members  roster
 	sessions sessionTable
 	recall   recall
+	grace    gracePeriod
+	// defaultAttempts is the broker's delivery_max_attempts, or 0 until a work queue needs it.
+	defaultAttempts atomic.Int64
 }
 
 // New returns a coordinator that serves until ctx ends. Run must be called too.
@@ -154,6 +159,7 @@ func (co *Coordinator) current() *term {
 	}
 	if leads && co.term == nil {
 		co.term = &term{engine: v.Engine, epoch: v.Epoch}
+		co.term.grace.began, co.term.recall.log = time.Now(), co.opts.Logger
 		co.term.ctx, co.term.end = context.WithCancel(co.ctx)
 	}
 	return co.term
@@ -179,13 +185,15 @@ func (co *Coordinator) serving(c *api.Call) (*term, refusal) {
 }
 
 // claim makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
-func (co *Coordinator) claim(c *api.Call, group string) (configs, refusal) {
-	s, code := co.opts.Groups.Settings(c, group)
+func (co *Coordinator) claim(q queues) (configs, refusal) {
+	s, code := co.opts.Groups.Settings(q.call, q.group)
 	if code == 0 && !s.Share {
-		code = co.opts.Groups.ClaimShare(c, group)
+		if code = co.opts.Groups.ClaimShare(q.call, q.group); code == 0 {
+			q.term.grace.groupCreated(q.group)
+		}
 	}
 	if code == codeGroupIDNotFound {
-		return nil, refuse(code, "group %q is not a share group: use another id, or delete that group", group)
+		return nil, refuse(code, "group %q is not a share group: use another id, or delete that group", q.group)
 	}
 	return s.Configs, refusal{code: code}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -12,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// leaseRefresh is how soon new locks follow a change of their work queue's lease.
-const leaseRefresh = time.Second
+// settingsRefresh is how soon a feed follows a change of its work queue's settings.
+const settingsRefresh = time.Second
 
 // feed is one topic of a share session. The session's mutex guards it.
 type feed struct {
@@ -24,14 +25,19 @@ type feed struct {
 
 	// recall is nil unless the work queue has order per key.
 	recall *recall
+	// renews is set once the client has renewed a lock, and slow once a recall has had to wait long for it. Neither
+	// needs the session's mutex.
+	renews, slow atomic.Bool
 	// worker and locks are nil until it has joined the work queue.
 	worker workqueue.Worker
 	locks  *locks
 	lease  time.Duration
-	// leaseAt is when lease was read, and sentAt when the client last got records.
-	leaseAt, sentAt time.Time
+	// settingsAt is when the queue's settings were read, and sentAt when the client last got records.
+	settingsAt, sentAt time.Time
 	// recordBytes is the mean size of the latest records.
 	recordBytes int
+	retries     retryLimiter
+	compression compression
 }
 
 func (f *feed) want(partition int32, wanted bool) {
@@ -55,9 +61,10 @@ func (f *feed) held() int {
 	return f.locks.len()
 }
 
-func (f *feed) leave(lost bool) {
+// leave ends the membership in the work queue. The records that the client holds get the outcome.
+func (f *feed) leave(outcome workqueue.Outcome) {
 	if f.worker != nil {
-		f.locks.drop(lost)
+		f.locks.drop(outcome)
 		f.worker.Close()
 		f.worker, f.locks = nil, nil
 	}
@@ -66,20 +73,29 @@ func (f *feed) leave(lost bool) {
 	}
 }
 
-func (f *feed) recalled() bool { return f.recall != nil && f.recall.active() }
+// allowance returns how many records a fetch may get in view of a recall.
+func (f *feed) allowance() int {
+	if f.recall == nil {
+		return workqueue.MaxHeld
+	}
+	return f.recall.allowance(f)
+}
+
+func (f *feed) recalled() bool { return f.allowance() == 0 }
 
 // receives reports whether a fetch may get records from it.
 func (f *feed) receives() bool {
 	return f.worker != nil && f.complete() && f.held() < workqueue.MaxHeld && !f.recalled()
 }
 
-// refreshLease reads the work queue's lease, unless that was done recently. After a failure the last one stays.
-func (f *feed) refreshLease(q queues, fallback time.Duration) {
-	if time.Since(f.leaseAt) < leaseRefresh {
+// refreshSettings reads the work queue's settings, unless that was done recently. After a failure the last ones stay.
+func (f *feed) refreshSettings(q queues, defaultLease time.Duration) {
+	if time.Since(f.settingsAt) < settingsRefresh {
 		return
 	}
 	if s, err := q.settings(f.topic.Name); err == nil {
-		f.lease, f.leaseAt = cmp.Or(s.Lease, fallback), time.Now()
+		f.lease, f.settingsAt = cmp.Or(s.Lease, defaultLease), time.Now()
+		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
 	}
 }
 
@@ -97,6 +113,7 @@ var hauls = sync.Pool{New: func() any { return new(haul) }}
 func newHaul(f *feed, limit budget) *haul {
 	h := hauls.Get().(*haul)
 	h.feed, h.most = f, min(limit.records, workqueue.MaxHeld-f.held(), max(limit.bytes/max(f.recordBytes, 1), 1))
+	h.most = max(min(h.most, f.allowance(), f.retries.nextFetch()), 1)
 	return h
 }
 
@@ -148,6 +165,24 @@ func receiveAny(ctx context.Context, all []*haul, most int) {
 	}
 }
 
+// keepOnly returns the other records to the queue.
+func (h *haul) keepOnly(keep func(*workqueue.Record) bool) {
+	var back []workqueue.Verdict
+	kept := h.records[:0]
+	for i := range h.records {
+		if r := &h.records[i]; keep(r) {
+			kept = append(kept, *r)
+		} else {
+			back = append(back, workqueue.Verdict{Delivery: r.Delivery, Outcome: workqueue.Returned})
+		}
+	}
+	if len(back) > 0 {
+		h.worker.Settle(back)
+	}
+	clear(h.records[len(kept):])
+	h.records = kept
+}
+
 // budget is what is left of a response's limits. Its first record may exceed the bytes.
 type budget struct {
 	records, bytes int
@@ -157,27 +192,20 @@ type budget struct {
 // trim keeps the records that the client has asked for and that fit, and returns the most that they take when encoded.
 // The others go back to the queue.
 func (h *haul) trim(left *budget) (size int) {
-	var back []workqueue.Verdict
-	kept, total := h.records[:0], 0
-	for i := range h.records {
-		r := &h.records[i]
+	count, total := len(h.records), 0
+	h.keepOnly(func(r *workqueue.Record) bool {
 		n := record.MaxAcquiredLen(&r.Stored)
 		total += n
 		stray := int(r.Partition) >= len(h.wanted) // the partition was added during this fetch
 		if stray || left.records == 0 || left.started && n > left.bytes || !r.Delivery.Active() {
-			back = append(back, workqueue.Verdict{Delivery: r.Delivery, Outcome: workqueue.Returned})
-			continue
+			return false
 		}
 		*left = budget{left.records - 1, left.bytes - n, true}
-		kept, size = append(kept, *r), size+n
+		size += n
+		return true
+	})
+	if count > 0 {
+		h.recordBytes = total / count
 	}
-	if total > 0 {
-		h.recordBytes = total / len(h.records)
-	}
-	if len(back) > 0 {
-		h.worker.Settle(back)
-	}
-	clear(h.records[len(kept):])
-	h.records = kept
 	return size
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -42,7 +44,10 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 	if r.code == 0 {
 		r = f.serve()
 		resp.AcquisitionLockTimeoutMillis = f.lockMillis()
-		f.session.unlock(r.code != 0 || req.ShareSessionEpoch == finalEpoch)
+		f.session.unlock(req.ShareSessionEpoch)
+		if r.code != 0 {
+			f.session.close(nil)
+		}
 	} else if r == errNoSession && req.ShareSessionEpoch == firstEpoch {
 		r, resp.AcquisitionLockTimeoutMillis = refusal{}, int32(co.opts.DefaultLease.Milliseconds())
 		f.redirect()
@@ -231,8 +236,14 @@ func (f *fetch) connect(to *feed) refusal {
 		return refusal{}
 	}
 	unlock := f.co.changes.lock(f.queues.group)
-	settings, r := f.co.prepare(f.queues, assigned{name: topic.Name})
-	if unlock(); r.code != 0 {
+	var settings metadata.GroupSettings
+	if r = f.co.checkNewTopics(f.queues, access.Join, topic.Name); r.code == 0 {
+		settings, r = f.co.prepare(f.queues, assigned{name: topic.Name})
+	}
+	unlock()
+	if r.code == errGroupDenied.code {
+		return refusal{errTopicDenied.code, r.text} // clients expect no error about the group in a partition
+	} else if r.code != 0 {
 		return f.unavailable(r.text)
 	}
 	to.recall = nil
@@ -249,10 +260,11 @@ func (f *fetch) connect(to *feed) refusal {
 	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)
 	} else if err != nil {
+		to.leave(workqueue.Returned) // or a recall would wait for it
 		return f.unavailable(new(err.Error()))
 	}
 	to.worker, to.locks = worker, newLocks(worker, &f.co.Counters)
-	to.refreshLease(f.queues, f.co.opts.DefaultLease)
+	to.refreshSettings(f.queues, f.co.opts.DefaultLease)
 	return refusal{}
 }
 
@@ -267,14 +279,14 @@ func (f *fetch) unavailable(why *string) refusal {
 // fail reports a feed's error and leaves its work queue. The next fetch joins again, unless the topic is gone.
 func (f *fetch) fail(from *feed, r refusal) {
 	f.out.failFeed(from, r)
-	if from.leave(false); r.code == api.ErrUnknownTopicID {
+	from.leave(workqueue.Returned)
+	if r.code == api.ErrUnknownTopicID {
 		from.wanted = nil
 	}
 }
 
 // deliver puts received records in the response, as far as they fit.
 func (f *fetch) deliver(all []*haul, limit budget) {
-	size := 0
 	for _, h := range all {
 		_, r := f.topic(h.id) // the grant may have been withdrawn during the wait
 		if r.code == 0 && h.err != nil {
@@ -284,6 +296,13 @@ func (f *fetch) deliver(all []*haul, limit budget) {
 			h.trim(&budget{})
 			f.fail(h.feed, r)
 		}
+		if len(h.records) > 0 {
+			h.refreshSettings(f.queues, f.co.opts.DefaultLease)
+		}
+	}
+	throttle(all)
+	size := 0
+	for _, h := range all {
 		size += h.trim(&limit)
 	}
 	buf := f.reserve(size)
@@ -296,7 +315,7 @@ func (f *fetch) deliver(all []*haul, limit budget) {
 	}
 	for _, h := range all {
 		if len(h.records) > 0 {
-			h.refreshLease(f.queues, f.co.opts.DefaultLease)
+			h.compression.observe(f.call.View.Engine, h.topic, h.records)
 			buf, h.sentAt = f.out.addRecords(buf, h), time.Now()
 			h.locks.acquire(h.records, h.lease)
 		}

@@ -117,10 +117,16 @@ func (co *Coordinator) beat(
 	if r.code != 0 {
 		return r
 	}
-	if !known || !slices.Equal(m.assignment, was.assignment) {
+	if !known || !slices.Equal(m.topics, was.topics) || !slices.Equal(m.assignment, was.assignment) {
 		defer co.changes.lock(req.GroupID)() // until the member is listed, so that a reset or deletion sees it
 		q, cancel := t.queues(c, req.GroupID)
 		defer cancel()
+		if !known {
+			r = checkNewMember(q)
+		}
+		if r = cmp.Or(r, co.checkNewTopics(q, access.Join, m.topics...)); r.code != 0 {
+			return r
+		}
 		if _, r = co.prepare(q, m.assignment...); r.code != 0 {
 			return r
 		}
@@ -166,7 +172,7 @@ func (co *Coordinator) prepare(q queues, topics ...assigned) (settings metadata.
 			return settings, q.explain(err)
 		}
 	}
-	set, r := co.claim(q.call, q.group)
+	set, r := co.claim(q)
 	for i := 0; i < len(topics) && r.code == 0; i++ {
 		s, err := q.ensure(topics[i].name, set)
 		settings, r = s, q.explain(err)

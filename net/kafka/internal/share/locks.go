@@ -180,14 +180,14 @@ func (l *locks) expire() {
 	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
 }
 
-// drop ends all locks. With lost, their records use an attempt.
-func (l *locks) drop(lost bool) {
+// drop ends all locks with an outcome. Closing the worker, which must follow, is what returns records.
+func (l *locks) drop(outcome workqueue.Outcome) {
 	defer l.edit()()
 	l.timer.Stop()
-	if lost {
+	if outcome != workqueue.Returned {
 		verdicts := make([]workqueue.Verdict, 0, l.held.len)
 		for _, k := range l.held.all() {
-			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: workqueue.Lost})
+			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcome})
 		}
 		l.worker.Settle(verdicts)
 	}

@@ -19,14 +19,15 @@ type (
 )
 
 func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroupOffsetsRequest) kmsg.Response {
-	if len(req.Groups) > maxAdminEntries {
-		return nil
-	}
 	resp, seen := kmsg.NewPtrDescribeShareGroupOffsetsResponse(), map[string]bool{}
 	for _, g := range req.Groups {
 		if !seen[g.GroupID] {
 			seen[g.GroupID] = true
-			topics, r := co.offsetsOf(c, g.GroupID, g.Topics)
+			var topics []describedOffsets
+			r := checkGroupCount(len(seen))
+			if r.code == 0 {
+				topics, r = co.offsetsOf(c, g.GroupID, g.Topics)
+			}
 			resp.Groups = append(resp.Groups, kmsg.DescribeShareGroupOffsetsResponseGroup{
 				GroupID: g.GroupID, Topics: topics, ErrorCode: r.code, ErrorMessage: r.text,
 			})
@@ -114,6 +115,7 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 	}
 	resp := kmsg.NewPtrAlterShareGroupOffsetsResponse()
 	r := co.changeOffsets(c, req.GroupID, names, func(q queues, _ *groupSnapshot) (r refusal) {
+		r = co.checkNewTopics(q, access.ManageGroup, names...)
 		resp.Topics = make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
 		for i := 0; i < len(req.Topics) && r.code == 0; i++ {
 			r = co.alterTopic(q, &req.Topics[i], &resp.Topics[i])

@@ -30,11 +30,12 @@ type queues struct {
 	ctx   context.Context
 	call  *api.Call
 	group string
+	term  *term
 }
 
 func (t *term) queues(c *api.Call, group string) (queues, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
-	return queues{ctx, c, group}, cancel
+	return queues{ctx, c, group, t}, cancel
 }
 
 // listQueues returns the work queues that q selects and whose topics Kafka clients can use, sorted by topic.
@@ -113,6 +114,23 @@ func (q queues) settings(topic string) (s metadata.GroupSettings, err error) {
 		err = fmt.Errorf("consumer group %q of topic %q %w", q.group, topic, errNotShared)
 	}
 	return s, err
+}
+
+// maxAttempts returns how many attempts a work queue with the settings s gives a record, or 0 if that is unknown.
+func (q queues) maxAttempts(topic string, s *metadata.GroupSettings) int {
+	if n := s.Attempts(int(q.term.defaultAttempts.Load())); n > 0 {
+		return n
+	}
+	// The queue uses the broker's default, which the statistics report.
+	list, err := listQueues(q.ctx, q.term.engine, coord.Query{Topic: topic, Group: q.group})
+	if err != nil || len(list) == 0 {
+		return 0
+	}
+	n := list[0].Settings.MaxAttempts
+	if after, err := q.settings(topic); err == nil && after.Equal(s) { // or n may be the queue's own new limit
+		q.term.defaultAttempts.Store(int64(n))
+	}
+	return n
 }
 
 // ensure creates a missing work queue, and returns the queue's settings. The caller holds the group's lock.

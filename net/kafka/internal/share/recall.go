@@ -2,8 +2,12 @@ package share
 
 import (
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
 const (
@@ -11,17 +15,37 @@ const (
 	recallFor = 6 * time.Second
 	// remindEvery is how often a recall visits the sessions.
 	remindEvery = 20 * time.Millisecond
+	// maxRenewingWait is how long a recall waits for a client that renews its locks, since those may never expire. It
+	// is below the default timeout of 'mortarmq leader transfer'.
+	maxRenewingWait = 8 * time.Second
+	// slowAfter is the wait after which a feed counts as slow.
+	slowAfter = time.Second
 )
 
-// recall takes the workers out of the queues with order per key before a planned transfer. They get no more records,
-// and each leaves when it holds none. The zero value is ready to use.
+// recall takes the workers out of the queues with order per key before a planned transfer. A recalled feed gets no
+// more records, and leaves its queue when it holds none.
 //
 // Their locks cannot move to the next leader as native leases do. Kafka's clients drop the acknowledgements of a former
 // leader's records but keep processing them, so that leader could not learn when a key is free.
+//
+// A recall has two rounds, so that one long job does not stop all queues. In the first, a feed that has left may join
+// again. The final round begins when every feed has left once or is overdue, and lets none back in. It is short,
+// because the slow feeds have had only one record at a time since the first.
 type recall struct {
+	log *slog.Logger
+
 	mu                sync.Mutex
 	until, remindedAt time.Time
-	feeds             map[*feed]*session // in such a queue, or joining one
+	final             bool
+	feeds             map[*feed]*orderedFeed
+}
+
+// orderedFeed is a feed that is in a queue with order per key, or is joining one.
+type orderedFeed struct {
+	session *session
+	// recalledAt is zero if the feed has joined since the round began.
+	recalledAt time.Time
+	overdue    bool
 }
 
 // PrepareTransfer starts or prolongs a recall, and returns nil once it is complete. It does not block.
@@ -36,42 +60,97 @@ func (r *recall) request() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	r.until = now.Add(recallFor)
-	if now.Sub(r.remindedAt) >= remindEvery {
-		r.remindedAt = now
-		for _, s := range r.feeds {
-			s.pruneSoon()
+	if !now.Before(r.until) {
+		r.final = false
+		for f, o := range r.feeds {
+			f.slow.Store(false)
+			o.recalledAt, o.overdue = now, false
 		}
 	}
-	for _, s := range r.feeds {
+	r.until = now.Add(recallFor)
+	awaited := r.advance(now)
+	if now.Sub(r.remindedAt) >= remindEvery {
+		r.remindedAt = now
+		for _, o := range r.feeds {
+			if !o.recalledAt.IsZero() {
+				o.session.pruneSoon()
+			}
+		}
+	}
+	if awaited != nil {
 		return fmt.Errorf("member %q of share group %q still holds records with order per key",
-			s.key.member, s.key.group)
+			awaited.key.member, awaited.key.group)
 	}
 	return nil
 }
 
-func (r *recall) active() bool {
+// advance begins the final round if the first is over. It returns a session that the recall waits for, or nil.
+func (r *recall) advance(now time.Time) *session {
+	if s := r.awaited(now); s != nil || r.final {
+		return s
+	}
+	r.final = true
+	for _, o := range r.feeds {
+		if o.recalledAt.IsZero() {
+			o.recalledAt = now
+		}
+	}
+	return r.awaited(now)
+}
+
+// awaited returns a session that the current round waits for, or nil. It gives up on those that are overdue.
+func (r *recall) awaited(now time.Time) *session {
+	for f, o := range r.feeds {
+		if o.recalledAt.IsZero() || o.overdue {
+			continue
+		}
+		if !f.renews.Load() || now.Sub(o.recalledAt) < maxRenewingWait {
+			return o.session
+		}
+		o.overdue = true
+		r.log.Warn("the leader transfer no longer waits for a share consumer that keeps renewing its records",
+			logevent.KafkaRecallOverdue.Attr(),
+			slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
+	}
+	return nil
+}
+
+// allowance returns how many records a feed may get in one fetch.
+func (r *recall) allowance(f *feed) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return time.Now().Before(r.until)
+	switch o := r.feeds[f]; {
+	case !time.Now().Before(r.until):
+	case r.final || o != nil && !o.recalledAt.IsZero():
+		return 0
+	case f.slow.Load():
+		return 1
+	}
+	return workqueue.MaxHeld
 }
 
 // admit reports whether a feed may join a queue with order per key. If so, it counts until forget.
 func (r *recall) admit(f *feed, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Now().Before(r.until) {
-		return false
+	if now := time.Now(); now.Before(r.until) {
+		r.advance(now) // the last feed to leave must not start another job
+		if r.final {
+			return false
+		}
 	}
 	if r.feeds == nil {
-		r.feeds = map[*feed]*session{}
+		r.feeds = map[*feed]*orderedFeed{}
 	}
-	r.feeds[f] = s
+	r.feeds[f] = &orderedFeed{session: s}
 	return true
 }
 
 func (r *recall) forget(f *feed) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if o := r.feeds[f]; o != nil && !o.recalledAt.IsZero() {
+		f.slow.Store(time.Since(o.recalledAt) >= slowAfter)
+	}
 	delete(r.feeds, f)
 }

@@ -63,7 +63,7 @@ func (b *response) failFeed(f *feed, r refusal) {
 	}
 }
 
-var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
+var encoders = sync.Pool{New: func() any { return new(record.AcquiredEncoder) }}
 
 // addRecords encodes a topic's records into buf, and returns what is left of it.
 func (b *response) addRecords(buf []byte, h *haul) []byte {
@@ -74,14 +74,15 @@ func (b *response) addRecords(buf []byte, h *haul) []byte {
 	slices.SortFunc(sorted, func(a, b *workqueue.Record) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Sequence, b.Sequence))
 	})
-	e := encoders.Get().(*record.Encoder)
+	e := encoders.Get().(*record.AcquiredEncoder)
 	defer encoders.Put(e)
 	e.AppendTime = h.topic.Settings.Kafka.Get(metadata.ConfigTimestampType) == "LogAppendTime"
+	e.Codec = h.compression.codec
 	for len(sorted) > 0 {
 		index := sorted[0].Partition
 		p := b.partition(partitionID{h.id, int32(index)})
 		for ; len(sorted) > 0 && sorted[0].Partition == index; sorted = sorted[1:] {
-			buf, p.AcquiredRecords = e.AppendAcquired(buf, &sorted[0].Stored), acquired(p.AcquiredRecords, sorted[0])
+			buf, p.AcquiredRecords = e.Add(buf, &sorted[0].Stored), acquired(p.AcquiredRecords, sorted[0])
 		}
 		p.Records = e.Flush(buf)
 		buf = p.Records[len(p.Records):]

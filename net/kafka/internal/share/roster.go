@@ -132,3 +132,18 @@ func (r *roster) expire(now time.Time) {
 		}
 	}
 }
+
+// topics returns the sorted topics to which a group's members subscribe.
+func (r *roster) topics(group string) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	names := map[string]bool{}
+	if g := r.groups[group]; g != nil {
+		for _, m := range g.members {
+			for _, name := range m.topics {
+				names[name] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}

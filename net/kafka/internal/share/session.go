@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -16,7 +17,9 @@ type sessionKey struct{ user, group, member string }
 
 var (
 	// errLost ends a session whose connection has broken.
-	errLost      = errors.New("the client's connection has ended")
+	errLost = errors.New("the client's connection has ended")
+	// errClosed ends a session at its client's request.
+	errClosed    = errors.New("the client has closed the session")
 	errNoSession = refusal{code: codeSessionNotFound}
 )
 
@@ -67,7 +70,7 @@ func (co *Coordinator) identify(c *api.Call, group, member *string) (t *term, ke
 // open starts a session in place of the member's previous one, and locks it.
 func (co *Coordinator) open(c *api.Call, t *term, key sessionKey) (*session, refusal) {
 	if previous := t.sessions.find(key); previous != nil {
-		previous.close()
+		previous.close(nil)
 	}
 	if held, ok := t.sessions.shares.Acquire(key.user, maxSessions); !ok {
 		return nil, refuse(codeSessionLimitReached, "user %q has %d share sessions, which is its share of the "+
@@ -124,28 +127,38 @@ func (s *session) endWait() {
 	}
 }
 
-// unlock ends a request, and after the last one the session.
-func (s *session) unlock(last bool) {
-	if s.mu.Unlock(); last {
-		s.close()
+// unlock ends the request with the given epoch, and after the final one the session.
+func (s *session) unlock(epoch int32) {
+	s.mu.Unlock()
+	if epoch == finalEpoch {
+		s.close(errClosed)
 	}
 }
 
 // close ends the session, and waits until its records are available to others.
-func (s *session) close() {
-	s.end(nil)
+func (s *session) close(cause error) {
+	s.end(cause)
 	select {
 	case <-s.closed:
 	case <-s.term.ctx.Done():
 	}
 }
 
+// leave gives up the records that the client holds. They use an attempt if the client has ended the session, because
+// one of them may be the reason. They use none if the broker has.
 func (s *session) leave() {
+	outcome := workqueue.Returned
+	switch cause := context.Cause(s.ctx); {
+	case errors.Is(cause, errLost):
+		outcome = workqueue.Lost
+	case errors.Is(cause, errClosed):
+		outcome = workqueue.Abandoned
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var leaving sync.WaitGroup
 	for _, f := range s.feeds {
-		leaving.Go(func() { f.leave(errors.Is(context.Cause(s.ctx), errLost)) })
+		leaving.Go(func() { f.leave(outcome) })
 	}
 	leaving.Wait()
 }
@@ -163,7 +176,7 @@ func (s *session) prune() {
 	s.feeds = slices.DeleteFunc(s.feeds, func(f *feed) bool {
 		unused := !slices.Contains(f.wanted, true) && f.held() == 0
 		if unused || f.recalled() && f.held() == 0 {
-			f.leave(false)
+			f.leave(workqueue.Returned)
 		}
 		return unused
 	})

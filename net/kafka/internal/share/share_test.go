@@ -85,7 +85,7 @@ func TestLocks_ApplyAllOfAPartitionOrNothing(t *testing.T) {
 		}
 	}
 	w.expect(t, nil)
-	l.drop(true)
+	l.drop(workqueue.Lost)
 	w.expect(t, settled{testDelivery(0): workqueue.Lost, testDelivery(1): workqueue.Lost})
 }
 
@@ -137,29 +137,6 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 }
 
 func (*testWorker) Close() {}
-
-func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var r recall
-		l, w := holding(1)
-		f := &feed{wanted: []bool{true}, recall: &r, worker: w, locks: l}
-		s := &session{feeds: []*feed{f}}
-		r.admit(f, s)
-		began := time.Now()
-		for r.request() != nil {
-			time.Sleep(time.Second)
-		}
-		if waited := time.Since(began).Truncate(10 * time.Second); waited != time.Minute {
-			t.Errorf("it waited %v for a lock of a minute", waited)
-		}
-		if r.admit(f, s) {
-			t.Error("a worker joined during the recall")
-		}
-		if time.Sleep(recallFor); !r.admit(f, s) {
-			t.Error("the recall outlasts a transfer that was given up")
-		}
-	})
-}
 
 func TestRoster_LimitsEachUserAndForgetsSilentMembers(t *testing.T) {
 	var r roster

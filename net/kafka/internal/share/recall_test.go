@@ -1,0 +1,75 @@
+package share
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+)
+
+// joinOrdered returns a session with one feed, whose client holds some records for a minute.
+func joinOrdered(r *recall, held int) (*feed, *session) {
+	l, w := holding(held)
+	f := &feed{wanted: []bool{true}, recall: r, worker: w, locks: l}
+	s := &session{feeds: []*feed{f}}
+	r.admit(f, s)
+	return f, s
+}
+
+// requestFor repeats the request until the recall is complete or limit has passed, and returns how long that took.
+func requestFor(r *recall, limit time.Duration) time.Duration {
+	began := time.Now()
+	for r.request() != nil && time.Since(began) < limit {
+		time.Sleep(time.Second)
+	}
+	synctest.Wait()
+	return time.Since(began)
+}
+
+func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r recall
+		f, s := joinOrdered(&r, 1)
+		if waited := requestFor(&r, time.Hour).Truncate(10 * time.Second); waited != time.Minute {
+			t.Errorf("it waited %v for a lock of a minute", waited)
+		}
+		if r.admit(f, s) {
+			t.Error("a worker joined during the final round")
+		}
+		if time.Sleep(recallFor); !r.admit(f, s) {
+			t.Error("the recall outlasts a transfer that was given up")
+		}
+	})
+}
+
+func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		r := recall{log: slog.New(slog.NewTextHandler(&log, nil))}
+		renewing, _ := joinOrdered(&r, 1)
+		renewing.renews.Store(true)
+		fast, fastSession := joinOrdered(&r, 0)
+		slow, slowSession := joinOrdered(&r, 1)
+		waited := requestFor(&r, 2*slowAfter)
+		slow.locks.acknowledge(0, []ackRange{{0, 0, []int8{ackAccept}}}, time.Minute)
+		waited += requestFor(&r, time.Second)
+
+		if !r.admit(fast, fastSession) || !r.admit(slow, slowSession) {
+			t.Fatal("a feed that has left cannot join again during the first round")
+		}
+		got := [...]int{renewing.allowance(), fast.allowance(), slow.allowance()}
+		if want := [...]int{0, workqueue.MaxHeld, 1}; got != want {
+			t.Errorf("the feeds may get %v records, want %v", got, want)
+		}
+		waited += requestFor(&r, time.Hour)
+		if waited < maxRenewingWait || waited > maxRenewingWait+time.Second {
+			t.Errorf("it waited %v", waited)
+		}
+		if len(r.feeds) != 1 || fast.allowance() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
+			t.Errorf("%d feeds are left, and the log is %q", len(r.feeds), &log)
+		}
+	})
+}

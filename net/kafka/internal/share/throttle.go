@@ -1,0 +1,74 @@
+package share
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+)
+
+// A worker often fails a whole batch because of one record. As in Kafka, a record that has used half of its attempts
+// therefore comes in a batch that halves with each further one, and alone in its last. Only the bad record then becomes
+// a dead letter.
+
+// retryLimiter sizes a feed's batches of such records.
+type retryLimiter struct {
+	// maxAttempts is the work queue's limit, or 0 if it is unknown.
+	maxAttempts int
+	// fullSize is the most records that one fetch has received since throttling began.
+	fullSize int
+	// size is that of the latest batch, or 0 if it was not throttled.
+	size int
+}
+
+// halvings returns how often the batch of a record is halved in an attempt.
+func (l *retryLimiter) halvings(attempt uint16) int {
+	const leastFullAttempts = 2
+	if l.maxAttempts <= leastFullAttempts {
+		return 0
+	}
+	return max(int(attempt)-max((l.maxAttempts+1)/2, leastFullAttempts), 0)
+}
+
+// plan returns the attempt of the received records that may be sent, and how many of them. Both are 0 if all may.
+func (l *retryLimiter) plan(records []workqueue.Record) (attempt uint16, size int) {
+	for i := range records {
+		attempt = max(attempt, records[i].Attempt)
+	}
+	halvings := l.halvings(attempt)
+	if halvings == 0 {
+		l.fullSize, l.size = 0, 0
+		return 0, 0
+	}
+	l.fullSize, l.size = max(l.fullSize, len(records)), 1
+	if int(attempt) < l.maxAttempts {
+		l.size = max(l.fullSize>>halvings, 1)
+	}
+	return attempt, l.size
+}
+
+// nextFetch returns how many records to ask the queue for. A throttled batch is usually followed by others, and
+// receiving all their records each time, only to return most, would take quadratic time.
+func (l *retryLimiter) nextFetch() int { return cmp.Or(l.size, workqueue.MaxHeld) }
+
+// throttle reduces a response that has throttled records to one batch of them. The rest goes back to the queues.
+func throttle(all []*haul) {
+	for _, chosen := range all {
+		if len(chosen.records) == 0 {
+			continue
+		}
+		attempt, room := chosen.retries.plan(chosen.records)
+		if room == 0 {
+			continue
+		}
+		for _, h := range all {
+			h.keepOnly(func(r *workqueue.Record) bool {
+				if h != chosen || r.Attempt != attempt || room == 0 {
+					return false
+				}
+				room--
+				return true
+			})
+		}
+		return
+	}
+}

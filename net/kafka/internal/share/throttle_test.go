@@ -1,0 +1,46 @@
+package share
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+)
+
+func inAttempts(attempts ...uint16) (records []workqueue.Record) {
+	for i, attempt := range attempts {
+		records = append(records, workqueue.Record{Attempt: attempt, Delivery: testDelivery(i)})
+	}
+	return records
+}
+
+func TestRetryLimiter_HalvesBatchesAsKafkaDoes(t *testing.T) {
+	for limit, want := range map[int][]int{
+		0: {0, 0, 0}, 2: {0, 0}, 3: {0, 0, 1}, 5: {0, 0, 0, 256, 1}, 10: {0, 0, 0, 0, 0, 256, 128, 64, 32, 1},
+	} {
+		l := retryLimiter{maxAttempts: limit}
+		var got []int
+		for i := range want {
+			_, size := l.plan(inAttempts(slices.Repeat([]uint16{uint16(i + 1)}, min(512, l.nextFetch()))...))
+			got = append(got, size)
+		}
+		if l.plan(inAttempts(1)); !slices.Equal(got, want) || l.nextFetch() != workqueue.MaxHeld {
+			t.Errorf("with %d attempts the sizes are %v and then %d, want %v", limit, got, l.nextFetch(), want)
+		}
+	}
+}
+
+func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
+	haulOf := func(attempts ...uint16) (*haul, *testWorker) {
+		w := &testWorker{settled: settled{}}
+		return &haul{feed: &feed{worker: w, retries: retryLimiter{maxAttempts: 5}}, records: inAttempts(attempts...)}, w
+	}
+	fresh, freshWorker := haulOf(1)
+	mixed, mixedWorker := haulOf(4, 5, 5)
+	throttle([]*haul{fresh, mixed})
+	freshWorker.expect(t, settled{testDelivery(0): workqueue.Returned})
+	mixedWorker.expect(t, settled{testDelivery(0): workqueue.Returned, testDelivery(2): workqueue.Returned})
+	if len(fresh.records) != 0 || len(mixed.records) != 1 {
+		t.Errorf("%v and %v are sent", fresh.records, mixed.records)
+	}
+}
