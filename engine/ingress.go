@@ -115,6 +115,9 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 	if topic.Name[0] == '$' {
 		return topic, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
 	}
+	if topic.Settings.Import.Copying() {
+		return topic, 0, protocol.CodeBackpressure, port.ImportingText
+	}
 	if p.DelayMs > 0 && topic.Settings.Compacted() {
 		return topic, 0, protocol.CodeInvalidTopic, port.NoDelaysText
 	}

@@ -13,6 +13,12 @@ type Append = port.Append
 // EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
 type EpochProducer = port.EpochProducer
 
+// Import places a batch or a gap in a topic that is being copied from Kafka.
+type Import = port.Import
+
+// ImportingText is the reason why a topic that is being copied from Kafka refuses other writers.
+const ImportingText = port.ImportingText
+
 // AppendSink receives finished Appends, on any goroutine and possibly before Ingress.Append returns. It must not block.
 type AppendSink = port.AppendSink
 
@@ -22,7 +28,7 @@ const KafkaProducerBit = producer.KafkaBit
 // Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits
 // while Congested. The partition must exist, and the feature level must allow batches.
 func (in *Ingress) Append(a *Append) {
-	if a.Transactional {
+	if a.Transactional || a.Import.First != 0 {
 		a.Durability = protocol.DurabilityQuorum
 	}
 	i := in.eng.shardIndex(a.Topic.ID, a.Partition)

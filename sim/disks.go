@@ -172,7 +172,7 @@ func (s *scenario) compareDisks() *contents {
 
 // fades reports whether a topic's messages are removed, which each node does at its own pace.
 func (s *scenario) fades(topic uint16) bool {
-	return topic == s.short.topic || topic == s.compacted.topic || s.resized.trims(topic)
+	return topic == s.short.topic || topic == s.compacted.topic || s.resized.trims(topic) || s.imported.trims(topic)
 }
 
 func presence(there bool) string {

@@ -12,18 +12,20 @@ type mix struct {
 	kafka, steady, queues, workers                        bool
 	// clocks: clock faults are frequent, and some limits outlast the run.
 	clocks bool
+	// imports: a topic with gap records is copied from Kafka.
+	imports bool
 }
 
 // drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
 func (w *world) drawMix() mix {
-	kind := w.rng.IntN(5)
+	kind, imports := w.rng.IntN(5), w.seed%importRuns == importSeed
 	return mix{
-		baseLevel: kind == 0, reuse: kind == 1, previousLevel: w.chance(0.3),
+		baseLevel: kind == 0, reuse: kind == 1 && !imports, previousLevel: w.chance(0.3),
 		victim: w.chance(0.5), smallDisks: w.chance(0.3), scrubs: w.chance(0.15),
 		jobs: w.chance(0.5), aging: w.chance(0.3) || w.timers, search: w.chance(0.4), transactions: w.chance(0.5),
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
 		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
 		queues: w.seed%queueRuns == queueSeed, workers: w.seed%workerRuns == workerSeed,
-		clocks: w.chance(0.15),
+		clocks: w.chance(0.15), imports: imports,
 	}
 }

@@ -49,6 +49,7 @@ var Mutants = []Mutant{
 	{"sequence-reused", "a new leader gives out sequences of rounds that it has not committed yet", otherMessage + "|" + otherRecords},
 	{"failed-flush-ignored", "a failed flush is treated as successful", foundDamage + "|" + otherMessage},
 	{"batch-replayed-as-one", "recovery and followers count a batch as one message of its producer", "refused as overlapping"},
+	{"gap-served-from-tail", "a FETCH returns the gap records that are in memory", "where the source has no such message"},
 	{"batch-not-deduplicated", "a resent batch is stored again", otherSequence},
 	{"shared-leases-released", "a member that leaves a shared group releases the leases of another", "has two live leases"},
 	{"suspect-not-alone", "a last attempt after a lost consumer goes to a busy member", "holds a suspect beside"},

@@ -37,8 +37,8 @@ func intactRecord(b []byte) int {
 	return n
 }
 
-// salvageSegment visits the intact records of a segment or run file, also those after damage. end is a record's end in
-// b.
+// salvageSegment visits the intact records of a segment or run file, also those after damage. It leaves out gap records,
+// which have no messages. end is a record's end in b.
 func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end int)) {
 	if len(b) < ring.BlockSize {
 		return
@@ -56,7 +56,9 @@ func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end
 			off++
 		} else {
 			off += wal.PeekRecord(b[off:], &r)
-			visit(stream, &r, off)
+			if !r.IsGap() {
+				visit(stream, &r, off)
+			}
 		}
 	}
 }
@@ -72,7 +74,7 @@ func salvageJournal(d *simdisk.Disk, p string, b []byte, visit func(wal.StreamID
 		case *wal.RoundFound:
 			round = f.Number
 		case *wal.RecordFound:
-			if round > checkpoint && f.Stream.Kind == wal.Messages {
+			if round > checkpoint && f.Stream.Kind == wal.Messages && !f.Record.IsGap() {
 				visit(f.Stream, f.Record)
 			}
 		default:

@@ -112,6 +112,7 @@ type scenario struct {
 	workers  *workerLoad // nil in most runs
 	archive  *archive    // nil in most runs
 	kafka    *kafkaLoad  // nil in most runs
+	imported *importLoad // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -188,6 +189,7 @@ func (s *scenario) run(o Options) {
 	s.settle(o.Settle)
 	w.correctClocks()
 	s.kafka.conclude(o.Settle)
+	s.imported.conclude(o.Settle)
 	if w.failed == "" && w.chance(0.25) {
 		s.verify(o.Settle)
 	}
@@ -267,6 +269,9 @@ func (s *scenario) beginLoad(m mix) {
 	}
 	if m.clocks && !s.upgrade.fromBase && w.topicIDs == 0 {
 		s.beginArchive()
+	}
+	if m.imports && w.topicIDs == 0 {
+		s.beginImport()
 	}
 	s.fetch()
 	s.detach()

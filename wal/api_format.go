@@ -100,6 +100,8 @@ const (
 	FlagRedriven = format.FlagRedriven
 	// FlagControl marks a record of a partition that the broker wrote for itself. No client gets it.
 	FlagControl = format.FlagControl
+	// GapFlags are the flags of a gap record: a control record that takes many sequences. See GapValue.
+	GapFlags = format.GapFlags
 	// FlagDelayed says that the record has a delay. PutRecord sets it.
 	FlagDelayed = format.FlagDelayed
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
@@ -132,6 +134,12 @@ func PutRecord(dst []byte, r *Record) int { return format.PutRecord(dst, r) }
 // A record_len of 0 is reported as corruption. In a segment it marks padding up to the next block, so segment readers
 // check for it first.
 func DecodeRecord(b []byte, r *Record) (n int, err error) { return format.DecodeRecord(b, r) }
+
+// MaxGapCount is the most sequences of one gap record.
+const MaxGapCount = format.MaxGapCount
+
+// GapValue returns the value of a gap record that takes count sequences, from 1 to MaxGapCount.
+func GapValue(count uint32) []byte { return format.GapValue(count) }
 
 // PeekRecord is DecodeRecord without any check, for memory that this process encoded or has already verified, such as
 // the data of a Round. It panics if b does not begin with a whole record.

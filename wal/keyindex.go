@@ -234,10 +234,10 @@ func (x *keyIndexer) indexRecords(k *keyIndex, data []byte, allowance int) (take
 	return taken, inflated
 }
 
-// fillTable adds records to one table until it is full.
+// fillTable adds records to one table until it is full. A long gap thus ends one run, instead of taking thousands.
 func (x *keyIndexer) fillTable(t *format.KeyTable, data []byte, allowance int) (taken, inflated int, err error) {
 	var rec Record
-	for it := Records(data); !t.Full() && it.Next(&rec); taken += len(it.Bytes()) {
+	for it := Records(data); it.Next(&rec) && (!t.Full() || rec.IsGap()); taken += len(it.Bytes()) {
 		if inflated >= allowance && rec.Flags&FlagBatch != 0 && batch.Codec(rec.Value[1]) != batch.None {
 			break
 		}

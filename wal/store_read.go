@@ -20,6 +20,8 @@ const (
 	// directReadBytesPerBit is the granularity at which direct reads are remembered. A second reader of the same range
 	// uses the page cache, and so fills it for later readers.
 	directReadBytesPerBit = 512 << 10
+	// maxChunkSequences bounds Chunk.Count, which a catch-up sends in 32 bits. It takes gap records to reach it.
+	maxChunkSequences = 1<<31 - 1
 )
 
 // readQueue holds the reads from disk that wait for one of the maxConcurrentReads slots.
@@ -652,6 +654,9 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		t.first, t.start, t.end = r.Sequence, at, at
 	}
 	if t.sequenceCount > 0 && (t.end-t.start+n > t.maxBytes || r.Sequence == t.stopBefore) {
+		return false
+	}
+	if r.Count() > maxChunkSequences-t.sequenceCount {
 		return false
 	}
 	t.sequenceCount += r.Count()

@@ -33,6 +33,7 @@ type topicDetail struct {
 	MaxKeyBytes     uint16               `json:"max_key_bytes,omitempty"`
 	Kafka           map[string]string    `json:"kafka,omitempty"`
 	Compaction      *stat.Compaction     `json:"compaction,omitempty"`
+	Import          *stat.Import         `json:"import,omitempty"`
 	CreatedEpoch    uint32               `json:"created_epoch"`
 	Produced        uint64               `json:"produced"`
 	Bytes           uint64               `json:"bytes"`
@@ -52,7 +53,7 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 	d := topicDetail{
 		Name: t.Name, ID: t.ID, State: t.State, PartitionNum: t.Partitions, Durability: t.Durability,
 		RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes, RetentionUnread: t.RetentionUnread,
-		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch,
+		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch, Import: t.Import,
 		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds, Compaction: t.Compaction,
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
 	}
@@ -101,6 +102,8 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   compact                                                  true or false, if the topic is or was compacted
   compacted_messages, compacted_bytes, uncompacted_bytes   likewise followed by the value
   max_key_bytes                                            followed by the value, if it is above 255
+  import                                                   copying or finished, if the topic came from Kafka
+  import_cluster_id, import_topic_id                       likewise followed by the source's id
   kafka_config                                             followed by name=value, for each Kafka config
   replica_group   name, first partition, number of partitions; only for a spread topic
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
@@ -177,6 +180,10 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 	describeCompaction(inv, &b, t.Compaction)
 	if t.MaxKeyBytes > 0 {
 		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
+	}
+	if i := t.Import; i != nil {
+		fmt.Fprintf(&b, "import\t%s\nimport_cluster_id\t%s\nimport_topic_id\t%s\n",
+			i.State, i.SourceClusterID, i.SourceTopicID)
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Kafka)) {
 		fmt.Fprintf(&b, "kafka_config\t%s=%s\n", name, t.Kafka[name])

@@ -47,6 +47,9 @@ func (f *features) require(need feature.Feature) error {
 
 // checkTopic refuses settings, which may be nil, that a binary of the current level could not read.
 func (f *features) checkTopic(s *metadata.TopicSettings) error {
+	if s != nil && s.Import.Imported() {
+		return f.require(feature.Import)
+	}
 	if s != nil && (s.MaxKeyBytes != 0 || s.Kafka != "") {
 		return f.require(feature.Kafka)
 	}

@@ -45,6 +45,8 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 	case next == nil:
 		d.respond(nil, false, nil)
 		return nil
+	case d.settings.Import.Imported(), t != nil && t.Settings.Import.Imported():
+		return metadata.ErrImportedShare
 	case t == nil && next.Local != metadata.NoShare:
 		d.partitions = next.Shares[next.Local].Partitions
 		return c.createTopic(d)

@@ -85,6 +85,8 @@ type TopicStats struct {
 	MaxKeyBytes uint16
 	// Kafka has its Kafka configs, whose cleanup.policy can suspend Retention.
 	Kafka metadata.KafkaConfigs
+	// Import is the zero value unless the topic is or was copied from Kafka.
+	Import metadata.Import
 	// Compaction is nil unless the topic is compacted.
 	Compaction *CompactionStats
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.

@@ -100,7 +100,7 @@ func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
 		ID: t.ID, Incarnation: b.meta.Incarnations().Of(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active",
 		CreatedEpoch: t.CreatedEpoch, Durability: t.Settings.EffectiveDurability().String(),
 		Retention: b.retention.limitsOf(t), RetentionHolds: b.retention.holds.byTopic[t.Name],
-		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka,
+		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka, Import: t.Settings.Import,
 		Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
 	}
 	if ts.Route != nil {

@@ -71,6 +71,11 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 		return fmt.Errorf("topic %q is not compacted: declare it without settings, or change them "+
 			"(mortarmq topics update): %w", t.Name, protocol.CodeTopicExistsMismatch)
 	}
+	if settings != nil && settings.Import.Imported() &&
+		(!t.Settings.Import.Imported() || settings.Import.Source != t.Settings.Import.Source) {
+		return fmt.Errorf("topic %q was not imported from that source: delete it, or use another name: %w",
+			t.Name, protocol.CodeTopicExistsMismatch)
+	}
 	if settings != nil && settings.KeyLimit() > t.Settings.KeyLimit() {
 		return fmt.Errorf("topic %q has max_key_bytes %d, not %d: raise it (mortarmq topics update): %w", t.Name, t.Settings.KeyLimit(), settings.KeyLimit(), protocol.CodeTopicExistsMismatch)
 	}

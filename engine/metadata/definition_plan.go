@@ -65,6 +65,9 @@ func parseDefined(b []byte) (TopicSettings, error) {
 	if s.Compacted() {
 		return s, ErrCompactedShare
 	}
+	if s.Import.Imported() {
+		return s, ErrImportedShare
+	}
 	if _, tooLong := s.stored(); tooLong != nil {
 		return s, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
 	}

@@ -92,5 +92,5 @@ func (t *Topic) CheckChange(s TopicSettings) error {
 	if _, err := s.stored(); err != nil {
 		return fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
-	return nil
+	return t.Settings.Import.checkChange(s.Import)
 }

@@ -25,6 +25,7 @@ type TopicSettings struct {
 	MaxKeyBytes uint16
 	Kafka       KafkaConfigs
 	Compaction  Compaction
+	Import      Import
 }
 
 // Retention says for how long a topic's messages are kept. The zero value keeps all of them forever.
@@ -64,6 +65,7 @@ const (
 type topicSettingsJSON struct {
 	compactionJSON
 	Durability      string            `json:"durability,omitempty"`
+	Import          *importJSON       `json:"import,omitempty"`
 	Index           bool              `json:"index,omitempty"`
 	Kafka           map[string]string `json:"kafka,omitempty"`
 	MaxKeyBytes     int               `json:"max_key_bytes,omitempty"`
@@ -74,7 +76,7 @@ type topicSettingsJSON struct {
 
 var topicKeys = []string{
 	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
-	"durability", "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
+	"durability", importKey, "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
 }
 
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
@@ -115,7 +117,7 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	}
 	s.Index, s.Compaction = j.Index, j.compaction()
 	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
-	if err := cmp.Or(j.checkRetention(), s.readKafka(&j)); err != nil {
+	if err := cmp.Or(j.checkRetention(), s.readKafka(&j), s.readImport(j.Import)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return s, nil
@@ -125,6 +127,9 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings {
 	if named["index"] == nil {
 		s.Index = current.Index
+	}
+	if named[importKey] == nil {
+		s.Import = current.Import
 	}
 	if named["compact"] == nil {
 		s.Compaction = current.Compaction
@@ -167,7 +172,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 		j.Durability = d.String()
 	}
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
-	j.compactionJSON = s.Compaction.json()
+	j.compactionJSON, j.Import = s.Compaction.json(), s.Import.json()
 	if s.Retention.Unread {
 		j.RetentionUnread = unreadDelete
 	}
@@ -199,7 +204,8 @@ func parseObject(b []byte, v any, known ...string) error {
 	}
 	if len(unknown) > 0 {
 		slices.Sort(unknown)
-		return fmt.Errorf("unknown key: %s (known: %s)", strings.Join(unknown, ", "), strings.Join(known, ", "))
+		listed := slices.DeleteFunc(slices.Clone(known), func(key string) bool { return key == importKey })
+		return fmt.Errorf("unknown key: %s (known: %s)", strings.Join(unknown, ", "), strings.Join(listed, ", "))
 	}
 	if err := json.Unmarshal(b, v); err != nil {
 		return fmt.Errorf("a value has the wrong type: %w", err)

@@ -19,6 +19,7 @@ const (
 	sequenceAt      = 16
 	batchCountAt    = recordHeaderLen + 2
 	flagBatch       = 1 << 4
+	flagGap         = 1 << 12 // a gap record has its count where a batch has it
 )
 
 var (
@@ -60,7 +61,7 @@ func parseRecord(b []byte) (record, error) {
 		return record{}, errors.New("a record's checksum does not match")
 	}
 	count := uint64(1)
-	if binary.BigEndian.Uint16(b[flagsAt:])&flagBatch != 0 {
+	if binary.BigEndian.Uint16(b[flagsAt:])&(flagBatch|flagGap) != 0 {
 		if n < batchCountAt+4 {
 			return record{}, errShortRecord
 		}

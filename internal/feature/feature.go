@@ -15,7 +15,7 @@ const (
 	// Base holds every format of the first release, delays and retention included.
 	Base Level = 1
 	// Newest is the highest level that this binary reads and writes.
-	Newest Level = 4
+	Newest Level = 5
 )
 
 // Feature is a capability whose data an older binary could not read.
@@ -61,6 +61,8 @@ var (
 	AbortedRanges       = Feature{"aborted-ranges", 4, "aborted Kafka transactions are limited only by disk space"}
 	KafkaTransactionsV2 = Feature{"kafka-transactions-v2", 4, "Kafka's transaction.version 2: an epoch per transaction"}
 	KafkaGroupTypes     = Feature{"kafka-group-types", 4, "Kafka's consumer protocol, share groups and group configs"}
+
+	Import = Feature{"import", 5, "mortarmq import kafka: topics are copied from Kafka with every offset kept"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -71,6 +73,7 @@ func All() []Feature {
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
+		Import,
 	}
 }
 

@@ -22,7 +22,7 @@ type Topic struct {
 	Dropped         uint64 `json:"dropped"`
 	DLQ             uint64 `json:"dlq"`
 
-	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including those of aborted transactions"`
+	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including those of aborted transactions and the gaps of an import"`
 	DiskBytes uint64 `json:"disk_bytes" doc:"Bytes that one copy of its messages and indexes takes on disk"`
 
 	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".
@@ -30,6 +30,9 @@ type Topic struct {
 
 	// Compaction is set if the topic is compacted.
 	Compaction *Compaction `json:"compaction,omitempty"`
+
+	// Import is set if the topic is or was copied from Kafka.
+	Import *Import `json:"import,omitempty"`
 
 	PartitionStats []Partition `json:"partition_stats,omitempty"` // /stats only
 
@@ -43,6 +46,13 @@ type Topic struct {
 	Placement   []Share       `json:"placement,omitempty"`
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
 	Lagging     []Lagging     `json:"lagging,omitempty"`
+}
+
+// Import says where a Topic is or was copied from.
+type Import struct {
+	State           string `json:"state"` // copying or finished
+	SourceClusterID string `json:"source_cluster_id"`
+	SourceTopicID   string `json:"source_topic_id"` // as Kafka prints it
 }
 
 // RetentionHold is a group whose unacknowledged messages keep retention from removing part of a Topic.

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -56,6 +57,12 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	}
 	if t.Kafka != "" {
 		v.Kafka = t.Kafka.Map()
+	}
+	if i := &t.Import; i.Imported() {
+		v.Import = &stat.Import{
+			State: i.State.String(), SourceClusterID: i.Source.ClusterID,
+			SourceTopicID: base64.RawURLEncoding.EncodeToString(i.Source.TopicID[:]),
+		}
 	}
 	v.Definition, v.Compaction = definitionOf(t), compactionOf(t.Compaction)
 	for _, h := range t.RetentionHolds {

@@ -91,6 +91,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 		default:
 			out.Configs = c.topicConfigs(t)
 		}
+		describeImport(&c.Call, &asked, &out)
 		if len(asked.ConfigNames) > 0 {
 			out.Configs = slices.DeleteFunc(out.Configs, func(e configEntry) bool { return !slices.Contains(asked.ConfigNames, e.Name) })
 		}
@@ -105,6 +106,8 @@ type configChange struct {
 	// replace clears the configs before the edits.
 	replace bool
 	edits   []configEdit
+	// finishesImport admits producers to an imported topic, together with the edits.
+	finishesImport bool
 }
 
 type configEdit = kmsg.IncrementalAlterConfigsRequestResourceConfig
@@ -141,6 +144,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 	changes := make([]configChange, len(req.Resources))
 	for i, asked := range req.Resources {
 		changes[i] = configChange{resource: resource{asked.ResourceType, asked.ResourceName}, edits: asked.Configs}
+		_, changes[i].finishesImport = importTag(&asked.UnknownTags)
 	}
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
 	for i, r := range c.alterAll(changes, req.ValidateOnly) {
@@ -209,6 +213,11 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if ch.concernsCleanup() {
 		settings = c.followPolicy(t.Settings, settings)
 	}
+	if ch.finishesImport {
+		if r := finishImport(&settings); r.code != 0 {
+			return r
+		}
+	}
 	if validateOnly {
 		return refusal{}
 	}
@@ -253,6 +262,9 @@ func configPatch(was, s metadata.TopicSettings) []byte {
 	}
 	if s.Compaction != was.Compaction {
 		patch["compact"] = s.Compaction == metadata.Compacting
+	}
+	if s.Import != was.Import {
+		patch["import"] = s.Import.Patch()
 	}
 	text, _ := json.Marshal(patch) // strings and numbers always encode
 	return text

@@ -47,7 +47,7 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 // partition of the request.
 func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
 	t, code := c.ledTopic(asked.Topic, access.ManageTopic)
-	allowed := code == 0 && c.Enabled() == nil && policyDeletes(t)
+	allowed := code == 0 && c.Enabled() == nil && (policyDeletes(t) || t.Settings.Import.Copying())
 	extents := make([]extent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
 		e := extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}

@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
@@ -62,7 +63,10 @@ type producedBatch struct {
 	size      int
 	rawLen    int // of the decompressed records
 	count     int
-	// appendTime is set if the topic has LogAppendTime.
+	// imported is set if the batch has an importwire.Entry, whose encoding, in the frame, is importEntry.
+	imported    bool
+	importEntry []byte
+	// appendTime is set if the batch gets LogAppendTime.
 	appendTime bool
 	// caller is set for a transactional batch.
 	caller *kafkatxn.Caller
@@ -126,8 +130,9 @@ func (r *produce) decode(body cursor) error {
 			if len(r.batches) == maxProduceBatches {
 				return badRequest("Produce has more than %d partitions", maxProduceBatches)
 			}
-			r.batches = append(r.batches, producedBatch{topic: topic, partition: body.int32(), records: body.bytes()})
-			body.skipTags()
+			b := producedBatch{topic: topic, partition: body.int32(), records: body.bytes()}
+			b.importEntry, b.imported = body.findTag(importwire.Tag)
+			r.batches = append(r.batches, b)
 		}
 		body.skipTags()
 	}
@@ -154,8 +159,7 @@ func (r *produce) submit() {
 		if b.code != 0 {
 			continue
 		}
-		if err := c.adopt(b, topic, &inflatable); err != nil {
-			b.code, b.text = batchError(err), err.Error()
+		if b.code, b.text = c.prepare(b, topic, &inflatable); b.code != 0 {
 			continue
 		}
 		if b.Transactional {
@@ -213,11 +217,29 @@ func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text stri
 	return t, 0, ""
 }
 
-// adopt verifies b.records and fills in b.Append. *inflatable is how many more bytes the request may decompress to.
+// prepare fills in b.Append, or returns why the batch is refused. *inflatable is how many more bytes the request may
+// decompress to.
+func (c *conn) prepare(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
+	b.Topic, b.Partition = t, uint16(b.partition)
+	if b.imported {
+		if code, text = b.readImport(&c.Call); code != 0 || b.Import.Gap > 0 {
+			return code, text
+		}
+	} else if t.Settings.Import.Copying() {
+		return api.ErrNotEnoughReplicas, engine.ImportingText
+	}
+	if err := c.adopt(b, t, inflatable); err != nil {
+		return batchError(err), err.Error()
+	}
+	return 0, ""
+}
+
+// adopt verifies and converts b.records. The source has already accepted an imported batch, so the topic's configs do
+// not apply to that.
 func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
 	b.size, b.records = len(records), nil
-	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" {
+	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" && !b.imported {
 		if limit, err := strconv.Atoi(text); err == nil && b.size > limit && record.OneBatch(records) {
 			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.size, maxMessageBytes, limit)
 		}
@@ -239,12 +261,15 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
+	b.count, b.rawLen = p.Count, p.RawLen
+	if b.imported {
+		b.Batch, b.appendTime, b.Flags = p.Batch, p.AppendTime, p.Flags(p.AppendTime)
+		return nil
+	}
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
 		return err
 	}
-	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
-	b.Transactional, b.rawLen = p.Transactional, p.RawLen
-	b.appendTime = usesAppendTime(t)
+	b.Batch, b.Transactional, b.appendTime = p.Batch, p.Transactional, usesAppendTime(t)
 	if flagged {
 		b.Flags = p.Flags(b.appendTime)
 	}
@@ -290,7 +315,7 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		if b.code == 0 && b.Resent {
 			b.code = confirmResend(r.engine, b)
 		}
-		if b.code == api.ErrOutOfOrderSequenceNumber {
+		if b.code == api.ErrOutOfOrderSequenceNumber && !b.imported {
 			b.text = outOfOrder
 		}
 		if b.code == 0 || b.code == api.ErrOutOfOrderSequenceNumber || b.code == api.ErrInvalidProducerEpoch {
@@ -372,6 +397,8 @@ func appendError(a *engine.Append) int16 {
 		return api.ErrNotLeaderOrFollower
 	case protocol.CodeStorageHighWatermark, protocol.CodeInternal:
 		return api.ErrKafkaStorageError
+	case protocol.CodeInvalidTopic:
+		return importwire.ErrNotCopying
 	case protocol.CodeSeqGap:
 		return api.ErrOutOfOrderSequenceNumber
 	case protocol.CodeProducerEpochStale:

@@ -175,6 +175,10 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	if r.code != 0 {
 		return nil, r
 	}
+	settings.Import, r = requestedImport(&c.Call, &asked.UnknownTags)
+	if r.code != 0 {
+		return nil, r
+	}
 	settings = c.followPolicy(metadata.TopicSettings{}, settings)
 	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {

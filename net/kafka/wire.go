@@ -81,14 +81,19 @@ func (c *cursor) string() []byte {
 	return c.nullable(int64(c.int16()))
 }
 
-func (c *cursor) skipTags() {
+func (c *cursor) skipTags() { c.findTag(-1) }
+
+// findTag reads a structure's tagged fields, and returns the value of one of them.
+func (c *cursor) findTag(wanted int64) (value []byte, found bool) {
 	if !c.flexible {
-		return
+		return nil, false
 	}
 	for n := c.uvarint(); n > 0 && !c.bad; n-- {
-		c.uvarint()
-		c.take(c.uvarint())
+		if tag, field := c.uvarint(), c.take(c.uvarint()); tag == wanted {
+			value, found = field, true
+		}
 	}
+	return value, found
 }
 
 // header is the header of a request.

@@ -183,5 +183,8 @@ func (s *survivors) has(seq wal.Sequence) bool {
 
 // next returns the first survivor from seq up to end, or end.
 func (s *survivors) next(seq, end wal.Sequence) wal.Sequence {
+	if seq = max(seq, s.first); seq >= end {
+		return end
+	}
 	return s.first + wal.Sequence(s.alive.next(int(seq-s.first), int(end-s.first)))
 }

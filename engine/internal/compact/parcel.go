@@ -10,6 +10,7 @@ package compact
 
 import (
 	"encoding/binary"
+	"math/bits"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -67,7 +68,9 @@ func (pc *parcel) between(from, to wal.Sequence) uint64 {
 	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
 		return 0
 	}
-	return max(uint64(pc.messages)*uint64(to-from)/uint64(pc.last+1-pc.first), 1)
+	high, low := bits.Mul64(uint64(pc.messages), uint64(to-from)) // a parcel may span the gaps of an import
+	n, _ := bits.Div64(high, low, uint64(pc.last+1-pc.first))
+	return max(n, 1)
 }
 
 func (pc *parcel) key() []byte {

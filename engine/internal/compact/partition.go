@@ -92,7 +92,8 @@ func (p *Partition) Begins(first wal.Sequence) {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == proposed && ps.end == first:
 		p.passes++
-		p.discarded += uint64(first-ps.first) - ps.copied
+		dropped := uint64(first-ps.first) - ps.copied
+		p.discarded += dropped - min(dropped, ps.gapSequences) // a plan may have ended the range before some gaps
 		p.compacted(ps.bytes, first <= p.log.Last)
 		p.unfiltered, p.passedAt = 0, p.store.cfg.Now()
 		for _, pc := range p.parcels {

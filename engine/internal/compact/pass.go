@@ -54,6 +54,7 @@ type pass struct {
 	first, end wal.Sequence
 	// bytes is the size of the range, and copied the number of its survivors.
 	bytes, copied uint64
+	gapSequences  uint64 // how many of the scanned sequences belong to gap records
 	survivors     *survivors
 	packer        packer
 	old           []candidate
@@ -122,7 +123,8 @@ func (ps *pass) sample() {
 		p.sampled, p.oldestMs = ps.first, hit.Record.TimestampMs
 		for hit.Advance() {
 		}
-		p.messageBytes = uint64(size) / uint64(hit.Record.Last()+1-first)
+		// Gap records would make it 0, and then no pass would be due by size.
+		p.messageBytes = max(uint64(size)/uint64(hit.Record.Last()+1-first), 1)
 	}
 	ps.findSurvivors()
 }
@@ -134,7 +136,7 @@ func (ps *pass) findSurvivors() {
 		ps.finish(nil)
 		return
 	}
-	end := min(p.limit(), ps.first+maxRange)
+	end := p.limit()
 	p.delayed = false
 	if !p.rangeDue(p.limit()) { // only tombstones are due
 		end = ps.first

@@ -23,7 +23,7 @@ type candidate struct {
 // scan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
 type scan struct {
 	ps *pass
-	// limit is the furthest end.
+	// limit is the furthest end that groups and transactions allow.
 	limit wal.Sequence
 	// weight bounds what copying the range writes. A range that spills ends at spillWeight, so that the pass fits into
 	// room, the disk space that it may use without a plan.
@@ -39,7 +39,7 @@ type scan struct {
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
 	sc := &scan{ps: ps, limit: limit, room: s.space().Room / 2}
-	ps.survivors = newSurvivors(ps.first, min(int(limit-ps.first), s.limits.keys+min(s.limits.keys, batch.MaxCount)))
+	ps.survivors = newSurvivors(ps.first, min(int(sc.furthestEnd(ps.first)-ps.first), s.limits.keys+min(s.limits.keys, batch.MaxCount)))
 	sc.spillWeight = max(sc.room, 0)
 	for _, pc := range ps.part.inUse() {
 		ps.old = append(ps.old, candidate{parcel: pc})
@@ -52,9 +52,12 @@ func startScan(ps *pass, limit wal.Sequence) {
 	sc.read()
 }
 
+// furthestEnd returns the end of the longest range whose first message is at first.
+func (sc *scan) furthestEnd(first wal.Sequence) wal.Sequence { return min(sc.limit, first+maxRange) }
+
 // read fills the key table.
 func (sc *scan) read() {
-	sc.ps.end, sc.full = sc.limit, false
+	sc.ps.end, sc.full = sc.furthestEnd(sc.ps.survivors.first), false
 	sc.ps.walk(sc.visit, func() { sc.markAffected(0) })
 }
 
@@ -66,6 +69,9 @@ func (sc *scan) visit(rec *wal.Record, aborted bool) error {
 	if p.delayed || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.takesMore() {
 		ps.end = ps.next
 		return nil
+	}
+	if rec.IsGap() {
+		sc.passGap(rec)
 	}
 	ps.next, ps.bytes = rec.Last()+1, ps.bytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
 	for int64(len(sc.segmentEnds)+1)*ps.store.segmentBytes <= int64(ps.bytes) {
@@ -86,6 +92,16 @@ func (sc *scan) visit(rec *wal.Record, aborted bool) error {
 			ps.survivors.add(m.seq, m.Key)
 		}
 	})
+}
+
+// passGap accounts for a gap record. Those before the range's first message need no positions, so they do not count
+// against maxRange: one pass drops a gap of any length.
+func (sc *scan) passGap(rec *wal.Record) {
+	ps, next := sc.ps, rec.Last()+1
+	ps.gapSequences += uint64(next - ps.next)
+	if ps.next == ps.survivors.first {
+		ps.survivors.first, ps.end = next, sc.furthestEnd(next)
+	}
 }
 
 // takesMore reports whether memory and disk space allow the walk another record.

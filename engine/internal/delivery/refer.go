@@ -87,6 +87,9 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
+	if t, ok := d.topics.Registry().Topic(rd.part.topic); !ok || t.Settings.Import.Imported() {
+		return false // its segments may have gap records anywhere
+	}
 	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, nextRunFirstSeq: seq}
 	if f != nil {
 		rd.referral.id = f.id + 1

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -70,8 +71,8 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 	}
 }
 
-// account notes the delays of records that were added to the tail. If they have just committed (fresh), it also counts
-// them and finishes the messages whose dead letters they are.
+// account notes the delays and gaps among records that were added to the tail. If they have just committed (fresh), it
+// also counts them and finishes the messages whose dead letters they are.
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	if fresh {
 		d.reads.Budget.Live(d.monotonicNow, len(data))
@@ -85,6 +86,9 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 			for seq := rec.Sequence; seq <= rec.Last(); seq++ {
 				p.delays.add(seq, dueMs(&rec), d.wallMs)
 			}
+		}
+		if rec.IsGap() && !mutant.Is("gap-served-from-tail") {
+			p.LastGap = rec.Last()
 		}
 		if !fresh || rec.Flags&wal.FlagControl != 0 {
 			continue

@@ -64,7 +64,8 @@ type Fetcher struct {
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
-	// Delivered, if set, is called with the range of sequences that each response covers.
+	// Delivered, if set, is called with the range of sequences that each response covers, unless it begins at or
+	// before Partition.LastGap.
 	Delivered func(topic, partition uint16, first wal.Sequence, count uint32)
 
 	open    int
@@ -292,8 +293,7 @@ func (x *Fetcher) respond(f *fetch) {
 	case !f.knows(from):
 		f.it.loadRanges(from, x.await(f))
 		return
-	// A node that has lost its journal can have control records in its segments without a trace in the ledger.
-	case from < f.part.First || !f.whole(first, b.last) || b.chunk != nil && b.chunk.HasControl():
+	case from < f.part.First || !f.whole(first, b.last) || b.mayHaveControl(f.part):
 		s := f.sift(records, from, f.read.MaxBytes)
 		records, next, f.read.From = s.records, s.next, s.first
 		if s.copy != nil {
@@ -326,7 +326,7 @@ func (x *Fetcher) count(sent int) {
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
 	p := f.part
-	if from := f.read.From; x.Delivered != nil && next > from {
+	if from := f.read.From; x.Delivered != nil && next > from && from > p.LastGap {
 		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
 	}
 	oldest := min(p.logStart(), f.read.From)

@@ -2,8 +2,8 @@ package logread
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Storage is dense, but reads may have gaps: aborted transactions hide whole records, and compaction keeps only some
-// of the messages before Partition.First.
+// Storage is dense, but reads may have gaps: aborted transactions and imports leave whole records that are hidden, and
+// compaction keeps only some of the messages before Partition.First.
 
 // NextStored returns the lowest sequence from seq on that the partition may have.
 func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
@@ -81,7 +81,8 @@ func (p *Partition) logStart() wal.Sequence {
 	return p.Oldest()
 }
 
-// GapAhead reports whether a read from seq to the end may meet a gap. Compaction can make one at any time.
+// GapAhead reports whether a read from seq to the end may meet a gap. Compaction can make one at any time. It does
+// not know of gap records, which any imported topic may have.
 func (p *Partition) GapAhead(seq wal.Sequence) bool {
 	return seq < p.First || p.Survivors != nil || p.mayHide(seq, p.Last)
 }

@@ -137,6 +137,15 @@ func (b *buffer) pin(r *run) {
 	b.run, b.ref = run{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
 }
 
+// mayHaveControl reports whether the buffer may hold control records of p that the ledger does not know of: gap
+// records, or any that remain in the segments of a node that has lost its journal.
+func (b *buffer) mayHaveControl(p *Partition) bool {
+	if b.chunk != nil {
+		return b.chunk.HasControl()
+	}
+	return b.first <= p.LastGap
+}
+
 func (b *buffer) release() {
 	if b.ref != nil {
 		b.ref.Release()

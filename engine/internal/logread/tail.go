@@ -19,6 +19,8 @@ type Partition struct {
 	Earliest wal.Sequence
 	// Lost is the sequence before which a compacted partition has lost messages. Reads there fail.
 	Lost wal.Sequence
+	// LastGap is the last sequence of the newest gap record that has entered the tail, or 0.
+	LastGap wal.Sequence
 	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors

@@ -10,8 +10,12 @@ import (
 type Append struct {
 	Topic     *Topic
 	Partition uint16
-	// Batch is a validated batch. If it is nil, nothing is stored and only Committed and Last are reported.
+	// Batch is a validated batch. If it is nil and there is no Import.Gap, nothing is stored and only Committed and Last
+	// are reported.
 	Batch []byte
+	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
+	// and always waits for a quorum.
+	Import Import
 	// Flags are added to the record's. The feature level must allow them.
 	Flags uint16
 	// Durability overrides the topic's unless it is zero.
@@ -43,6 +47,19 @@ type Append struct {
 	Uncertain bool
 }
 
+// Import places a batch or a gap in a topic whose import is copying. Any other topic refuses it with
+// protocol.CodeInvalidTopic.
+type Import struct {
+	// First is the sequence that the record must get. If that is not the next one, the append is refused with
+	// protocol.CodeSeqGap. It is 0 for an ordinary append.
+	First uint64
+	// TimeMs is the record's timestamp, but no later than the present and no earlier than its predecessor's. 0 means
+	// the present for a batch, and the predecessor's for a gap.
+	TimeMs uint64
+	// Gap, unless 0, is the length of a gap record that takes the place of the batch. It is at most wal.MaxGapCount.
+	Gap uint32
+}
+
 // EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
 type EpochProducer struct {
 	ID       uint64 // with KafkaProducerBit
@@ -60,6 +77,9 @@ const (
 	DeletedText = "the topic was deleted: DECLARE it again for a new id"
 	FencedText  = "writes are fenced by a final backup: use the broker that was restored from it, " +
 		`or run "mortarmq backup unfence"`
-	NoLeaderText = "this node is not the leader and knows no leader: an election is in progress, " +
+	ImportingText = "the topic is still being imported from Kafka, so nothing was stored: " +
+		`retry after "mortarmq import kafka finish"`
+	NotImportingText = "the topic's import is finished, or it was not created by an import: nothing was stored"
+	NoLeaderText     = "this node is not the leader and knows no leader: an election is in progress, " +
 		"or no majority of the nodes is up; retry, or try another node"
 )

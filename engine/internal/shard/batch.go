@@ -87,6 +87,8 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 	}
 	if a.Batch != nil {
 		r.messageCount = uint32(batch.Count(a.Batch))
+	} else {
+		r.messageCount = a.Import.Gap
 	}
 	s.enqueue(b, &r, len(a.Batch))
 }

@@ -266,6 +266,12 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		finishAppend(r.appendReq, part, 0)
 		return true
 	}
+	if r.appendReq != nil {
+		if code, text := checkImport(r.appendReq, part, s.coord); code != 0 {
+			s.refuse(r, code, text)
+			return true
+		}
+	}
 	if (part.openTxnProducers != nil || r.appendReq != nil) && !s.admitTxnPublish(part, r) {
 		b.release(r)
 		return true
@@ -325,6 +331,10 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	if r.appendReq != nil {
 		s.scratchRecord.Flags |= r.appendReq.Flags
+		if r.appendReq.Import.First != 0 {
+			applyImport(&s.scratchRecord, r.appendReq, s.nowMs, part.lastTimestampMs)
+			ms = s.scratchRecord.TimestampMs
+		}
 		r.appendReq.TimeMs = ms
 	}
 	if r.redriven {

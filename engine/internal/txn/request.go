@@ -78,6 +78,10 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	if !ok {
 		return
 	}
+	if topic.Settings.Import.Copying() {
+		t.refuse(r, protocol.CodeBackpressure, port.ImportingText)
+		return
+	}
 	if m.DelayMs > 0 && topic.Settings.Compacted() {
 		t.refuse(r, protocol.CodeInvalidTopic, port.NoDelaysText)
 		return

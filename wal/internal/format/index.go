@@ -184,15 +184,17 @@ func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
 	}
 }
 
-// MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp and
-// the latest due time.
-func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64) {
+// MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp,
+// the latest due time, and whether there is a gap record.
+func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64, hasGap bool) {
 	var r Record
+	var flags uint16
 	for it := Records(data); it.Next(&r); {
 		b.Mark(&r, off+int64(it.Offset()), len(it.Bytes()))
 		dueMs = max(dueMs, DueTime(&r))
+		flags |= r.Flags
 	}
-	return r.TimestampMs, dueMs
+	return r.TimestampMs, dueMs, flags&FlagGap != 0
 }
 
 // IndexSize returns the length in bytes of the index file.

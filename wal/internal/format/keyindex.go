@@ -27,7 +27,10 @@ import (
 //	                                seeded with header checksum + bucket
 //	entries, 8 bytes each           top 40 bits of the hash | 24 bits of sequence - first sequence
 //
-// The top bits of a hash select its bucket, in which entries are ordered by sequence. The anchor ties the chain to the
+// The top bits of a hash select its bucket, in which entries are ordered by sequence. Only a run that ends with gap
+// records covers more than 2^24 sequences.
+//
+// The anchor ties the chain to the
 // segment's history: a file that was written for other records with the same sequences does not match it.
 const (
 	KeyIndexSuffix  = ".mqk"
@@ -78,7 +81,7 @@ type KeyTable struct {
 	recordBytes int
 }
 
-// Full reports whether the table must take no further record.
+// Full reports whether the table must take no further record, apart from gap records, which need no entries.
 func (t *KeyTable) Full() bool {
 	return len(t.entries) >= keyTableFullEntries || t.recordBytes >= keyTableFullRecordBytes || t.Next-t.First > sequenceDeltaMask-batch.MaxCount
 }
@@ -265,7 +268,7 @@ func DecodeKeyRun(b []byte, offset int64) (KeyRun, error) {
 		return corrupt(&ChecksumError{Want: r.Sum, Got: sum})
 	case b[4] != KeyIndexVersion:
 		return KeyRun{}, &VersionError{Version: b[4], Supported: KeyIndexVersion, Intact: true}
-	case r.Entries > maxKeyEntries, int(b[5]) != r.bucketBits(), be.Uint16(b[10:]) != 0, r.First >= r.Next, r.Next-r.First > sequenceDeltaMask+1:
+	case r.Entries > maxKeyEntries, int(b[5]) != r.bucketBits(), be.Uint16(b[10:]) != 0, r.First >= r.Next:
 		return corrupt(errKeyRunHeader)
 	}
 	return r, nil

@@ -71,9 +71,11 @@ const (
 	// FlagControl marks a record that the broker wrote to a partition for its own use, from feature level 4. It takes a
 	// sequence, but is not a message and is never sent to a client.
 	FlagControl uint16 = 1 << 11
+	// FlagGap marks a control record that takes many sequences, from feature level 5; see record_gap.go.
+	FlagGap uint16 = 1 << 12
 
 	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
-		FlagCreateTime | FlagAppendTime | FlagExcessHeaders | FlagControl
+		FlagCreateTime | FlagAppendTime | FlagExcessHeaders | FlagControl | FlagGap
 
 	// delayMantissaBits is the width of an encoded delay's mantissa.
 	delayMantissaBits = 20
@@ -270,6 +272,8 @@ func checkRecord(b []byte) error {
 		return errReplicationFields
 	case flags&FlagBatch != 0 && !ValidBatch(keyLen, b[RecordHeaderLen:]):
 		return ErrRecordBatch
+	case flags&FlagGap != 0 && !ValidGap(flags, keyLen, b[RecordHeaderLen:]):
+		return errRecordGap
 	}
 	return nil
 }

@@ -22,9 +22,9 @@ const (
 
 var ErrRecordBatch = errors.New("the batch record has a key or an invalid message count")
 
-// Count returns how many sequences the record covers: the number of messages of a batch, otherwise 1.
+// Count returns how many sequences the record covers: the messages of a batch, the length of a gap, otherwise 1.
 func (r *Record) Count() int {
-	if r.Flags&FlagBatch == 0 {
+	if r.Flags&(FlagBatch|FlagGap) == 0 {
 		return 1
 	}
 	return int(binary.BigEndian.Uint32(r.Value[batchCountOffset:]))

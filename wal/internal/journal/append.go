@@ -67,7 +67,8 @@ func checkRecord(s format.StreamID, rec *format.Record) error {
 		return ErrRecordTooLarge
 	}
 	if rec.Sequence == 0 || rec.Flags&^format.KnownFlags != 0 || rec.ReplFlags > format.MaxReplFlags || !validStream(s) || s.Kind == format.Replica ||
-		(rec.Flags&format.FlagBatch != 0 && (s.Kind != format.Messages || !format.ValidBatch(len(rec.Key), rec.Value))) {
+		(rec.Flags&format.FlagBatch != 0 && (s.Kind != format.Messages || !format.ValidBatch(len(rec.Key), rec.Value))) ||
+		(rec.IsGap() && (s.Kind != format.Messages || !format.ValidGap(rec.Flags, len(rec.Key), rec.Value))) {
 		panic(fmt.Sprintf("wal: append to %v of a record that can't be read back: sequence %d, flags %#x, replication flags %d",
 			s, rec.Sequence, rec.Flags, rec.ReplFlags))
 	}

@@ -239,12 +239,12 @@ func (j *Journal) NextRound() format.RoundNumber { return j.nextRound }
 // InFlight returns how many rounds are at the device or wait for it.
 func (j *Journal) InFlight() int { return len(j.unflushed) }
 
-// Gathered returns the number of sequences and of bytes, including headers, in the gathering round.
+// Gathered returns Round.Records and the number of bytes, including headers, of the gathering round.
 func (j *Journal) Gathered() (records, bytes int) {
 	if j.gatheringRound == nil {
 		return 0, 0
 	}
-	return j.gatheringRound.sequenceCount, j.gatheringRound.encodedBytes
+	return j.gatheringRound.recordCount, j.gatheringRound.encodedBytes
 }
 
 // GatheredRecords returns the encoded records of the first entry of stream s in the gathering round, or nil. They are

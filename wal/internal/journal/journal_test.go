@@ -871,7 +871,7 @@ func TestBatch_MalformedRecordsAndEntriesAreRefused(t *testing.T) {
 		}
 	}
 	for _, e := range []format.Entry{{Stream: p0, First: 1, Count: 4}, {Stream: p0, First: 1, Count: 6}, {Stream: le, First: 1, Count: 5}} {
-		if checkEntry(encodeRecord(testBatch(p0, 1, 5, 10)), &e) == nil {
+		if _, err := checkEntry(encodeRecord(testBatch(p0, 1, 5, 10)), &e); err == nil {
 			t.Errorf("entry %+v was accepted for a batch of 5 messages", e)
 		}
 	}

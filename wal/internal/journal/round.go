@@ -31,7 +31,7 @@ type Round struct {
 	// sealed, buf[:paddedBytes] is written to the device, unless the round is split.
 	buf                       []byte
 	encodedBytes, paddedBytes int
-	sequenceCount             int
+	recordCount               int
 	// position is the round's place in the replicated log. It is valid if hasPosition is set.
 	position    LogPosition
 	hasPosition bool
@@ -68,8 +68,8 @@ func (r *Round) Data(e *format.Entry) []byte {
 // the last of them.
 func (r *Round) Bytes() int { return r.paddedBytes }
 
-// Records returns the number of sequences in all entries, without the position's.
-func (r *Round) Records() int { return r.sequenceCount }
+// Records returns the number of sequences in all entries, without the position's. A gap record counts as one.
+func (r *Round) Records() int { return r.recordCount }
 
 // Retain adds a reference. The caller must hold one already.
 func (r *Round) Retain() {
@@ -121,7 +121,7 @@ func (p *roundPool) put(r *Round) {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = 0, 0, false, 0, 0
 	r.Entries = r.Entries[:0]
 	r.prevSum, r.sum = 0, 0
-	r.slab, r.buf, r.encodedBytes, r.paddedBytes, r.sequenceCount = nil, nil, 0, 0, 0
+	r.slab, r.buf, r.encodedBytes, r.paddedBytes, r.recordCount = nil, nil, 0, 0, 0
 	r.position, r.hasPosition = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.firstRoundOfWrite, r.writeDone = nil, nil, nil, nil, nil, false
 	r.window = nil

@@ -79,7 +79,15 @@ func (r *Round) appendEncodedBy(put recordEncoder, s format.StreamID, rec *forma
 	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)
 	r.encodedBytes += n
-	r.sequenceCount += rec.Count()
+	r.recordCount += recordsIn(rec)
+}
+
+// recordsIn returns what rec adds to Round.Records.
+func recordsIn(rec *format.Record) int {
+	if rec.IsGap() {
+		return 1
+	}
+	return rec.Count()
 }
 
 // seal writes the headers and the padding. The round is immutable from here on.
@@ -244,13 +252,14 @@ func (r *Round) loadEntries() error {
 		if int64(e.Len) > int64(r.encodedBytes-off) {
 			return errRoundEntries
 		}
-		if err := checkEntry(r.buf[off:off+int(e.Len)], &e); err != nil {
+		records, err := checkEntry(r.buf[off:off+int(e.Len)], &e)
+		if err != nil {
 			return err
 		}
 		off += int(e.Len)
 		r.Entries = append(r.Entries, e)
 		if e.Stream.Kind != format.Replica {
-			r.sequenceCount += int(e.Count)
+			r.recordCount += records
 		} else if err := r.loadPosition(&e); err != nil {
 			return err
 		}
@@ -290,23 +299,25 @@ func decodeEntry(b []byte) (format.Entry, error) {
 }
 
 // checkEntry verifies that an entry's records decode, cover exactly its sequences without gaps, and fill its length.
-func checkEntry(b []byte, e *format.Entry) error {
+// It returns what they add to Round.Records.
+func checkEntry(b []byte, e *format.Entry) (records int, _ error) {
 	var rec format.Record
 	next := e.First
 	for next-e.First < format.Sequence(e.Count) {
 		n, err := format.DecodeRecord(b, &rec)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		if rec.Sequence != next || (rec.Flags&format.FlagBatch != 0 && e.Stream.Kind != format.Messages) {
-			return errRoundEntries
+		if rec.Sequence != next || (rec.Flags&(format.FlagBatch|format.FlagGap) != 0 && e.Stream.Kind != format.Messages) {
+			return 0, errRoundEntries
 		}
 		b, next = b[n:], rec.Last()+1
+		records += recordsIn(&rec)
 	}
 	if len(b) != 0 || next != e.Last()+1 {
-		return errRoundEntries
+		return 0, errRoundEntries
 	}
-	return nil
+	return records, nil
 }
 
 // DecodeRound verifies and decodes the round in b, whose header is h. The round borrows b and is not reference-counted.

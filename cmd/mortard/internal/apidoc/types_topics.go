@@ -30,6 +30,7 @@ var topicTypes = map[string]goType{
 		"kafka": doc("The Kafka topic configs that are set. " +
 			"Retention removes nothing while their `cleanup.policy` lacks `delete`"),
 		"compaction": doc("Present if the topic is or was compacted"),
+		"import":     doc("Present if the topic is or was copied from Kafka by `mortarmq import kafka`"),
 
 		"produced":  doc("Messages published since this node started, without duplicates"),
 		"bytes":     doc("The size of the keys and values of `produced`"),
@@ -56,6 +57,11 @@ var topicTypes = map[string]goType{
 		"min_lag_ms":   topicSetting["compact_min_lag_ms"],
 		"max_lag_ms":   topicSetting["compact_max_lag_ms"],
 		"tombstone_ms": topicSetting["compact_tombstone_ms"],
+	}},
+	"stat.Import": {"The import of a topic from Kafka", fields{
+		"state":             doc("Producers are refused while it is `copying`").enum("copying", "finished"),
+		"source_cluster_id": doc("The id of the Kafka cluster"),
+		"source_topic_id":   doc("The topic's id in that cluster"),
 	}},
 	"stat.RetentionHold": {"A consumer group whose unfinished messages are kept beyond the retention limits", fields{
 		"group":    doc("The consumer group"),

@@ -361,6 +361,9 @@ func recordFields(id wal.StreamID, r *wal.Record) fieldList {
 	if r.Flags&wal.FlagControl != 0 {
 		fields = fields.with("control", true)
 	}
+	if r.IsGap() {
+		fields = fields.with("gap", r.Count())
+	}
 	if r.DelayMs > 0 {
 		fields = fields.with("delayed_until", unixMs(r.TimestampMs+uint64(r.DelayMs)))
 	}

@@ -56,6 +56,8 @@ type Produced struct {
 	batch.Header
 	Producer      Producer
 	Transactional bool
+	// AppendTime is set if the batch says that it has LogAppendTime.
+	AppendTime bool
 	// Folded is set if some message has excess headers.
 	Folded bool
 }
@@ -91,7 +93,7 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 	}
 	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
 	p.Producer = Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
-	p.Transactional = attributes&transactional != 0
+	p.Transactional, p.AppendTime = attributes&transactional != 0, attributes&logAppendTime != 0
 	switch from := p.Producer; {
 	case attributes&control != 0:
 		return fmt.Errorf("%w: producers may not write control batches", ErrUnsupported)

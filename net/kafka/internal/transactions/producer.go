@@ -115,6 +115,9 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		out := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(rt.Partitions))
 		for i, index := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(refused, missing), index)
+			if code == 0 && topic.Settings.Import.Copying() {
+				code = api.ErrUnknownTopicOrPartition // in this response clients retry it, unlike NOT_ENOUGH_REPLICAS
+			}
 			out[i].Partition, out[i].ErrorCode = index, code
 			if code != 0 {
 				result = codeOperationNotAttempted

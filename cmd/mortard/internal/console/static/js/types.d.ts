@@ -60,6 +60,7 @@ export interface Topic {
   max_key_bytes?: number;
   kafka?: Record<string, string>;
   compaction?: { active: boolean; min_lag_ms: number; max_lag_ms: number; tombstone_ms: number; stalled?: string };
+  import?: { state: "copying" | "finished"; source_cluster_id: string; source_topic_id: string };
   messages: number;
   disk_bytes: number;
   published_per_s?: number;

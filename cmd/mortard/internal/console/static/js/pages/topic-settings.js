@@ -26,6 +26,8 @@ export const topicSettings = (t) => facts("facts", {
   "Key index": t.index ? "on" : "off",
   Compaction: t.compaction?.active ? `on; tombstones stay for ${duration(t.compaction.tombstone_ms)}` : "off",
   "Longest key": t.max_key_bytes && bytes(t.max_key_bytes),
+  "Import from Kafka": t.import && (t.import.state === "copying" ? "copying; producers are refused" : "finished"),
+  "Source cluster": t.import?.source_cluster_id || undefined,
   "Replica groups": t.placement?.map((share) => share.replica_group).join(", "),
   ...t.kafka,
 });

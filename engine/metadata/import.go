@@ -1,0 +1,77 @@
+package metadata
+
+import (
+	"encoding/hex"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/importwire"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// importKey is the JSON key of Import. Only the importer sets it, so errors do not offer it to users.
+const importKey = "import"
+
+// Import is the setting of a topic that is or was copied from Kafka with its offsets, so that its partitions may have
+// gap records. Only a new topic can get it, and it is never removed. The zero value is for all other topics.
+type Import struct {
+	State  importwire.State
+	Source importwire.Source
+}
+
+// Imported reports whether the topic was created by an import.
+func (i *Import) Imported() bool { return i.State != importwire.NotImported }
+
+// Copying reports whether the topic takes imported records, and no others.
+func (i *Import) Copying() bool { return i.State == importwire.Copying }
+
+// ErrImportedShare refuses to spread an imported topic.
+var ErrImportedShare = fmt.Errorf("an imported topic cannot be spread over replica groups: use another topic: %w",
+	protocol.CodeSpreadTopic)
+
+// checkChange allows only the step from copying to finished. The error wraps protocol.CodeInvalidTopic.
+func (i *Import) checkChange(to Import) error {
+	if to == *i || (i.Copying() && to == Import{importwire.Finished, i.Source}) {
+		return nil
+	}
+	return fmt.Errorf("the setting import is given when a topic is created, and can only change from copying to "+
+		"finished: leave it out, and use \"mortarmq import kafka\": %w", protocol.CodeInvalidTopic)
+}
+
+// importJSON is the JSON form of an Import. The topic id is in hexadecimal.
+type importJSON struct {
+	ClusterID string `json:"cluster_id"`
+	State     string `json:"state"`
+	TopicID   string `json:"topic_id"`
+}
+
+// Patch returns the value of the key "import" in a patch of the topic's settings.
+func (i *Import) Patch() any { return i.json() }
+
+func (i *Import) json() *importJSON {
+	if !i.Imported() {
+		return nil
+	}
+	return &importJSON{i.Source.ClusterID, i.State.String(), hex.EncodeToString(i.Source.TopicID[:])}
+}
+
+// readImport takes the setting from j, which is nil if there is none.
+func (s *TopicSettings) readImport(j *importJSON) error {
+	if j == nil {
+		return nil
+	}
+	i := &s.Import
+	switch j.State {
+	case importwire.Copying.String():
+		i.State = importwire.Copying
+	case importwire.Finished.String():
+		i.State = importwire.Finished
+	default:
+		return fmt.Errorf("import.state is %.64q: use copying or finished", j.State)
+	}
+	id, err := hex.DecodeString(j.TopicID)
+	if err != nil || len(id) != len(i.Source.TopicID) {
+		return fmt.Errorf("import.topic_id is %.64q: use 32 hexadecimal digits", j.TopicID)
+	}
+	i.Source = importwire.Source{ClusterID: j.ClusterID, TopicID: [16]byte(id)}
+	return i.Source.Validate()
+}

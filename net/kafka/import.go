@@ -1,0 +1,89 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/importwire"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// This file has the broker's side of the tagged field that package importwire defines.
+
+// importTag returns the value of that field among tags.
+func importTag(tags *kmsg.Tags) (value []byte, found bool) {
+	tags.Each(func(tag uint32, field []byte) {
+		if tag == importwire.Tag {
+			value, found = field, true
+		}
+	})
+	return value, found
+}
+
+// importEnabled returns nil if the feature level allows imports.
+func importEnabled(c *api.Call) error {
+	level := feature.Level(c.View.FeatureLevel)
+	if c.View.Registry != nil {
+		level = max(level, feature.Level(c.View.Registry.FeatureLevel()))
+	}
+	return level.Require(feature.Import)
+}
+
+// requestedImport returns the setting that the tags of a new topic ask for.
+func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
+	value, found := importTag(tags)
+	if !found {
+		return metadata.Import{}, refusal{}
+	}
+	source, err := importwire.ParseSource(value)
+	if err != nil {
+		return metadata.Import{}, refuse(importwire.ErrMalformed, "%v", err)
+	}
+	if err := importEnabled(c); err != nil {
+		return metadata.Import{}, refuse(importwire.ErrNotCopying, "%v", err)
+	}
+	return metadata.Import{State: importwire.Copying, Source: source}, refusal{}
+}
+
+// describeImport adds the status of an import to the response, if the request asks for it.
+func describeImport(c *api.Call, asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource) {
+	if _, found := importTag(&asked.UnknownTags); !found {
+		return
+	}
+	status := importwire.Status{Enabled: importEnabled(c) == nil}
+	if out.ErrorCode == 0 && asked.ResourceType == kmsg.ConfigResourceTypeTopic {
+		if t, _ := c.Topic(asked.ResourceName); t != nil {
+			status.State, status.Source = t.Settings.Import.State, t.Settings.Import.Source
+		}
+	}
+	out.UnknownTags.Set(importwire.Tag, status.Append(nil))
+}
+
+// finishImport changes the state in s to finished.
+func finishImport(s *metadata.TopicSettings) refusal {
+	if !s.Import.Imported() {
+		return refuse(importwire.ErrNotCopying, "the topic was not created by an import, so there is none to finish")
+	}
+	s.Import.State = importwire.Finished
+	return refusal{}
+}
+
+// readImport sets b.Import from the batch's tagged field, or returns why the entry is refused. The shard checks the
+// offset and the topic's state.
+func (b *producedBatch) readImport(c *api.Call) (code int16, text string) {
+	entry, err := importwire.ParseEntry(b.importEntry)
+	b.importEntry = nil
+	switch {
+	case !c.May(access.Need{Action: access.ManageTopic, Topic: b.topic}):
+		return api.ErrTopicAuthorizationFailed, "an import needs the grants publish and admin for the topic"
+	case err != nil:
+		return importwire.ErrMalformed, err.Error()
+	case entry.Gap > 0 && len(b.records) > 0:
+		return importwire.ErrMalformed, "the import entry has both a gap and records: send them as two entries"
+	}
+	b.Import = engine.Import{First: uint64(entry.Offset) + 1, TimeMs: uint64(max(entry.TimeMs, 0)), Gap: entry.Gap}
+	return 0, ""
+}
