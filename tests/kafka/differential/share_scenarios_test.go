@@ -107,7 +107,9 @@ func (s *sharer) workOff(bad int64, fail func(*shareWorker, []ackBatch)) {
 			}
 			return true
 		})
-		w.closeSession()
+		if w.next != 0 {
+			w.closeSession()
+		}
 		if !slices.Equal(w.badCounts, wantCounts) || w.finished != wantFinished {
 			s.t.Errorf("Kafka=%v: the bad job had the delivery counts %v, and %d jobs finished; want %v and %d",
 				side.isKafka, w.badCounts, w.finished, wantCounts, wantFinished)
