@@ -172,10 +172,15 @@ func TestGaps_ReachAReplacedNodeAndARepairedOne(t *testing.T) {
 
 	damaged := (replaced + 1) % harness.ClusterSize
 	cluster.Stop(damaged)
-	segments, err := filepath.Glob(filepath.Join(cluster.Nodes[damaged].DataDir, "topics/1/0/*.mqs"))
-	check(t, err)
-	if len(segments) == 0 {
-		t.Fatal("the node has no segment of the topic")
+	var segments []string
+	check(t, filepath.WalkDir(cluster.Nodes[damaged].DataDir, func(path string, _ os.DirEntry, err error) error {
+		if filepath.Ext(path) == ".mqs" {
+			segments = append(segments, path)
+		}
+		return err
+	}))
+	if len(segments) != 1 {
+		t.Fatalf("the node has the segments %v, want one", segments)
 	}
 	check(t, os.Truncate(segments[0], 1<<20)) // inside the longest gap
 	leadWith(damaged)
