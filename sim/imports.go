@@ -259,7 +259,8 @@ func (l *importLoad) purge() {
 		var res protocol.BoundedPurgeResult
 		switch {
 		case errors.Is(err, protocol.CodeBeyondEnd) && h == l.s.serving():
-			w.fail("a purge before %d of imported partition %d is refused, although that was committed", before, partition)
+			w.fail("a purge before %d of imported partition %d is refused, although that was committed",
+				before, partition)
 		case err != nil:
 		case res.Decode(b) != nil || res.Starts[0].Before < before:
 			w.fail("a purge before %d of imported partition %d has the result % x", before, partition, b)

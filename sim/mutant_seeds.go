@@ -21,7 +21,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"sequence-reused":             {3, 1},
 	"failed-flush-ignored":        {169, plotRuns},
 	"batch-replayed-as-one":       {4, 1},
-	"gap-served-from-tail":        {9, importRuns},
+	"gap-served-from-tail":        {20, importRuns},
 	"batch-not-deduplicated":      {5, 1},
 	"shared-leases-released":      {3, 1},
 	"suspect-not-alone":           {2, 1},

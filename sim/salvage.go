@@ -37,8 +37,8 @@ func intactRecord(b []byte) int {
 	return n
 }
 
-// salvageSegment visits the intact records of a segment or run file, also those after damage. It leaves out gap records,
-// which have no messages. end is a record's end in b.
+// salvageSegment visits the intact records of a segment or run file, also those after damage. It leaves out gap
+// records, which have no messages. end is a record's end in b.
 func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end int)) {
 	if len(b) < ring.BlockSize {
 		return

@@ -22,7 +22,7 @@ type Topic struct {
 	Dropped         uint64 `json:"dropped"`
 	DLQ             uint64 `json:"dlq"`
 
-	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including those of aborted transactions and the gaps of an import"`
+	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including aborted ones and the gaps of an import"`
 	DiskBytes uint64 `json:"disk_bytes" doc:"Bytes that one copy of its messages and indexes takes on disk"`
 
 	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".

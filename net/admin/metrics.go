@@ -43,7 +43,7 @@ var (
 	dlq        = counter("topic_messages_dlq_total", "Messages that reached a dead-letter topic.", "topic")
 	topicBytes = counter("topic_bytes_total", "Keys and values of committed publishes, in bytes.", "topic")
 
-	topicMessages = gauge("topic_messages", "Stored messages, including those of aborted transactions.", "topic")
+	topicMessages = gauge("topic_messages", "Stored messages, including aborted ones and import gaps.", "topic")
 	topicDisk     = gauge("topic_disk_bytes", "Size of the topic's messages and indexes on this node's disk.", "topic")
 
 	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")

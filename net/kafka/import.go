@@ -49,7 +49,9 @@ func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 }
 
 // describeImport adds the status of an import to the response, if the request asks for it.
-func describeImport(c *api.Call, asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource) {
+func describeImport(
+	c *api.Call, asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
+) {
 	if _, found := importTag(&asked.UnknownTags); !found {
 		return
 	}

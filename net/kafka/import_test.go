@@ -141,7 +141,8 @@ func (l *importedLog) fetchAll(isolation int8) (offsets []int64) {
 		req.IsolationLevel = isolation
 		p := l.conn.fetch(req)[0]
 		if p.ErrorCode != 0 || len(p.RecordBatches) == 0 || p.HighWatermark != l.end {
-			l.t.Fatalf("offset %d: error %d, %d bytes, end %d", position, p.ErrorCode, len(p.RecordBatches), p.HighWatermark)
+			l.t.Fatalf("offset %d: error %d, %d bytes, end %d",
+				position, p.ErrorCode, len(p.RecordBatches), p.HighWatermark)
 		}
 		for _, b := range batches(l.t, p.RecordBatches) {
 			const control = 1 << 5
@@ -344,7 +345,8 @@ func TestImport_RecordTimesAreTheSourcesButNeverFallOrLieAhead(t *testing.T) {
 	}
 	for i, want := range []int64{5000, 5000, 5000, 4000, got[4].MaxTimestamp, future} {
 		if b := got[i]; b.MaxTimestamp != want || (b.Attributes&0x08 != 0) != (i%2 == 0) {
-			t.Errorf("batch %d has the time %d and attributes %#x, want the time %d", i, b.MaxTimestamp, b.Attributes, want)
+			t.Errorf("batch %d has the time %d and attributes %#x, want the time %d",
+				i, b.MaxTimestamp, b.Attributes, want)
 		}
 	}
 	if stored := got[4].MaxTimestamp; stored < began-60_000 || stored >= future {

@@ -159,7 +159,8 @@ func (r *produce) submit() {
 		if b.code != 0 {
 			continue
 		}
-		if b.code, b.text = c.prepare(b, topic, &inflatable); b.code != 0 {
+		b.code, b.text = c.prepare(b, topic, &inflatable)
+		if b.code != 0 {
 			continue
 		}
 		if b.Transactional {

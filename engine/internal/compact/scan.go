@@ -39,7 +39,8 @@ type scan struct {
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
 	sc := &scan{ps: ps, limit: limit, room: s.space().Room / 2}
-	ps.survivors = newSurvivors(ps.first, min(int(sc.furthestEnd(ps.first)-ps.first), s.limits.keys+min(s.limits.keys, batch.MaxCount)))
+	sequences := int(sc.furthestEnd(ps.first) - ps.first)
+	ps.survivors = newSurvivors(ps.first, min(sequences, s.limits.keys+min(s.limits.keys, batch.MaxCount)))
 	sc.spillWeight = max(sc.room, 0)
 	for _, pc := range ps.part.inUse() {
 		ps.old = append(ps.old, candidate{parcel: pc})

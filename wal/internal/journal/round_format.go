@@ -308,7 +308,8 @@ func checkEntry(b []byte, e *format.Entry) (records int, _ error) {
 		if err != nil {
 			return 0, err
 		}
-		if rec.Sequence != next || (rec.Flags&(format.FlagBatch|format.FlagGap) != 0 && e.Stream.Kind != format.Messages) {
+		if rec.Sequence != next ||
+			(rec.Flags&(format.FlagBatch|format.FlagGap) != 0 && e.Stream.Kind != format.Messages) {
 			return 0, errRoundEntries
 		}
 		b, next = b[n:], rec.Last()+1
