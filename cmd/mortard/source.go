@@ -64,6 +64,7 @@ func (s *source) Healthy() (ok bool, state string) {
 		ok, state = false, problem+"; "+state
 	}
 	state = withRemarks(state, clockRemarks(s.clockStatus(), s.privateNames))
+	state = withRemarks(state, s.kafkaGroupRemarks())
 	state = withRemarks(state, logRemarks(s.diagnostics.logs.Stats()))
 	return ok, withRemarks(state, s.security.remarks())
 }

@@ -203,6 +203,31 @@ func TestGroupTypes_DeletingACorruptGroupFreesItsID(t *testing.T) {
 	b.dial().expectAssigned(m, 1)
 }
 
+func TestOffsets_ACorruptRowStopsOnlyItsGroup(t *testing.T) {
+	b, written := startBroker(t, Options{}), make(chan error, 1)
+	b.dial().create("orders", 1)
+	rows := []coord.Row{{Key: "\x00\x07billing" + strings.Repeat("\x00", 12), Value: []byte("corrupt")}}
+	b.engine.WriteKafkaRows(rows, func(err error) { written <- err })
+	must(0, <-written)
+	b.restart()
+	reported := func() string {
+		offsets, _ := b.kafka.CorruptGroups()
+		return strings.Join(offsets, " ")
+	}
+	await.Equal(t, "the group is reported without a request", "billing", reported)
+	c, fetch := b.dial(), &kmsg.OffsetFetchRequest{Version: 7, Group: "billing"}
+	c.expect(fetch, kerr.CoordinatorNotAvailable)
+	c.expect(commitRequest("billing", "orders"), kerr.CoordinatorNotAvailable)
+	c.expect(commitRequest("other", "orders"))
+	if stats := must(b.kafka.Groups(b.ctx(), b.engine, coord.Query{})); len(stats) != 2 {
+		t.Errorf("the statistics must show both groups, but are %+v", stats)
+	}
+	c.expect(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}})
+	await.Equal(t, "the report ends", "", reported)
+	b.restart()
+	b.dial().expect(fetch)
+}
+
 func TestGroupTypes_AStaticMemberChangesItsProtocolWithoutATimeout(t *testing.T) {
 	b := startBroker(t, Options{})
 	c, m := b.dial(), newConsumer("m", "orders")
@@ -214,10 +239,11 @@ func TestGroupTypes_AStaticMemberChangesItsProtocolWithoutATimeout(t *testing.T)
 	b.restart()
 	c = b.dial()
 	c.expectGroupType("consumer")
-	c.expect(classic, kerr.CoordinatorLoadInProgress)
 	m.MemberEpoch = -2
 	c.expect(m)
-	c.expect(classic)
+	joined := ask[*kmsg.JoinGroupResponse](c, classic)
+	c.expect(&kmsg.HeartbeatRequest{Group: "billing", MemberID: joined.MemberID, Generation: joined.Generation},
+		kerr.RebalanceInProgress)
 	c.expectGroupType("classic")
 }
 

@@ -12,3 +12,10 @@ import (
 func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
 	return s.groups.Stats(ctx, e, q)
 }
+
+// CorruptGroups returns the sorted names of the groups whose stored offsets, and whose stored members or configs,
+// cannot be decoded. It does not block. Only the leader knows of any.
+func (s *Server) CorruptGroups() (offsets, members []string) {
+	found := s.groups.Corruption()
+	return found.Offsets, found.Members
+}

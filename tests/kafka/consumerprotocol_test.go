@@ -89,7 +89,8 @@ func TestConsumerProtocol_RollingChangeInBothDirections(t *testing.T) {
 		oldB, newA, newB := fmt.Sprint("b", i), fmt.Sprint("a", i+1), fmt.Sprint("b", i+1)
 		first.Close()
 		first = o.join(b, newA, opts...)
-		o.await(oldB, 6)
+		o.await(newA, 3)
+		o.await(oldB, 3)
 		b.Restart()
 		b.AwaitFeatures()
 		await.Until(t, "the old member can still commit", func() error {
@@ -100,8 +101,9 @@ func TestConsumerProtocol_RollingChangeInBothDirections(t *testing.T) {
 		o.await(newA, 3)
 		o.await(newB, 3)
 		w := b.dial(t)
-		listed := w.do(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups
-		w.equal(listed[0].GroupType, []string{"consumer", "classic"}[i])
+		await.Equal(t, "the group has its members' type", []string{"consumer", "classic"}[i], func() string {
+			return w.do(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups[0].GroupType
+		})
 		w.equal(b.committed("billing"), int64(i+1))
 	}
 }

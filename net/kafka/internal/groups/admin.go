@@ -7,7 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
@@ -102,33 +104,26 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 		return resp // clients ask every node and merge the lists
 	}
 	var all []summary
+	hasState, hasType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	t, code := co.serving(c)
 	if code == 0 {
 		code = t.withOffsets(func(o *offsets) {
 			known := t.viewGroups(o, c.View.Registry)
 			for _, name := range known.names() {
-				all = append(all, known.summarize(name))
+				if !hasType(t.typeOf(name).String()) {
+					continue
+				}
+				if s := known.summarize(name); s.exists {
+					all = append(all, s)
+				}
 			}
 		})
 	}
-	if code != 0 {
+	if code != 0 || !co.summarizeShares(c, all) {
 		resp.ErrorCode = api.ErrCoordinatorNotAvailable // NOT_COORDINATOR is not defined for this request
 		return resp
 	}
-	hasState, hasType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	for _, s := range all {
-		if !s.exists || !hasType(s.kind.String()) {
-			continue
-		}
-		if s.kind == shareType && co.shares != nil {
-			s.state, s.topics, code = co.shares.Summary(c, s.name)
-			if code == codeGroupIDNotFound {
-				continue
-			} else if code != 0 {
-				resp.ErrorCode, resp.Groups = api.ErrCoordinatorNotAvailable, nil
-				return resp
-			}
-		}
 		if _, hidden := missingRight(c, access.DescribeGroup, s.name, s.topics); !hidden && hasState(s.state) {
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{
 				Group: s.name, ProtocolType: s.protocolType, GroupState: s.state, GroupType: s.kind.String(),
@@ -136,6 +131,45 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 		}
 	}
 	return resp
+}
+
+// summarizeShares adds the state and topics of the share groups in a list, and reports whether it could. It asks for
+// all at once, because each query of the engine walks all work queues.
+func (co *Coordinator) summarizeShares(c *api.Call, list []summary) bool {
+	shares := map[string]*summary{}
+	for i := range list {
+		if list[i].kind == shareType {
+			shares[list[i].name] = &list[i]
+		}
+	}
+	if co.shares == nil || len(shares) == 0 {
+		return true
+	}
+	stats, err := co.shares.Stats(c.Context, c.View.Engine, coord.Query{})
+	if err != nil {
+		return false
+	}
+	for _, g := range stats {
+		s := shares[g.Group]
+		switch {
+		case s == nil:
+		case g.State == stat.KafkaStateUnknown:
+			return false
+		case len(g.Topics) == 0 && len(g.Members) > 0: // its members wait for topics, which decide who may see it
+			var code int16
+			if s.state, s.topics, code = co.shares.Summary(c, s.name); code != 0 {
+				return false
+			}
+		default:
+			if !strings.EqualFold(g.State, s.state) { // a share group is either empty, as summarize has it, or stable
+				s.state = membership.Stable.String()
+			}
+			for _, t := range g.Topics {
+				s.topics = append(s.topics, t.Topic)
+			}
+		}
+	}
+	return true
 }
 
 // filterOf returns a test for the names in a filter of ListGroups. An empty filter passes everything.

@@ -39,7 +39,7 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 	}
 	byGroup := map[string][]coord.Row{}
 	for _, row := range rows {
-		group, _ := splitCatalogKey(row.Key)
+		group := ownerOfRow(row.Key)
 		byGroup[group] = append(byGroup[group], row)
 	}
 	for group, rows := range byGroup {

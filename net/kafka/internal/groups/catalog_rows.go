@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -21,7 +23,13 @@ import (
 //	              | list of named topics | list of matched topics | assigned | revoking
 //
 // The last two are lists of topics. Each is a topic id of 16 bytes and a list of: partition u32 | epoch i32.
-const catalogVersion = 1
+//
+// In place of an assignor, a classic member has lines of text: classicMark, its session timeout in milliseconds, and
+// its protocols. Version 0.4.0 takes that for an unknown assignor, and keeps the member's partitions for one session.
+const (
+	catalogVersion = 1
+	classicMark    = "classic"
+)
 
 // groupType is stored, so its values are fixed.
 type groupType uint8
@@ -57,8 +65,27 @@ func (g groupRecord) row(group string) coord.Row {
 	return coord.Row{Key: groupKey(group), Value: b}
 }
 
-func memberTexts(m *reconcile.Member) []*string {
-	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, &m.Assignor, &m.Pattern}
+func memberTexts(m *reconcile.Member, assignor *string) []*string {
+	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, assignor, &m.Pattern}
+}
+
+func encodeAssignor(m *reconcile.Member) string {
+	if m.Classic == nil {
+		return m.Assignor
+	}
+	timeout := strconv.FormatInt(m.Classic.SessionTimeout.Milliseconds(), 10)
+	return strings.Join(append([]string{classicMark, timeout}, m.Classic.Protocols...), "\n")
+}
+
+func decodeAssignor(m *reconcile.Member, text string) (ok bool) {
+	lines := strings.Split(text, "\n")
+	if len(lines) < 3 || lines[0] != classicMark {
+		m.Assignor = text
+		return true
+	}
+	ms, err := strconv.ParseUint(lines[1], 10, 32)
+	m.Classic = &reconcile.Classic{SessionTimeout: time.Duration(ms) * time.Millisecond, Protocols: lines[2:]}
+	return err == nil
 }
 
 func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Row {
@@ -69,7 +96,7 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 	b := append([]byte{catalogVersion}, cluster[:]...)
 	b = be.AppendUint32(be.AppendUint32(b, uint32(m.Epoch)), uint32(m.PreviousEpoch))
 	b = be.AppendUint32(b, uint32(m.RebalanceTimeout.Milliseconds()))
-	for _, text := range memberTexts(m) {
+	for _, text := range memberTexts(m, new(encodeAssignor(m))) {
 		b = appendText(b, *text)
 	}
 	for _, names := range [][]string{m.Names, m.Matched} {
@@ -137,7 +164,8 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 	cluster = r.uuid()
 	m = &reconcile.Member{ID: id, Epoch: int32(r.U32()), PreviousEpoch: int32(r.U32())}
 	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
-	for _, text := range memberTexts(m) {
+	var assignor string
+	for _, text := range memberTexts(m, &assignor) {
 		*text = r.text()
 	}
 	for _, names := range []*[]string{&m.Names, &m.Matched} {
@@ -146,7 +174,7 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 		}
 	}
 	m.Assigned, m.Revoking = r.held(), r.held()
-	return cluster, m, !r.Bad && len(r.Rest) == 0 && version == catalogVersion
+	return cluster, m, decodeAssignor(m, assignor) && !r.Bad && len(r.Rest) == 0 && version == catalogVersion
 }
 
 // items reads the count of a list, and yields once for each item until the input fails.

@@ -75,19 +75,10 @@ func (co *Coordinator) serveHeartbeat(
 	}
 	var reply reconcile.Reply
 	var interval time.Duration
-	code = t.withCatalog(req.Group, func(k *catalog) {
-		// With a view taken under the lock, the group never sees its topics go back in time.
-		if c.Refresh(); !coordinates(&c.View) {
-			f.code = api.ErrNotCoordinator
-			return
-		}
-		reply, f = k.heartbeat(req.Group, h, topicsOf(&c.View))
+	code = t.withMembers(req.Group, refreshing(c), func(k *catalog, topics reconcile.Topics) {
+		reply, f = k.heartbeat(req.Group, h, topics)
 		interval = k.records[req.Group].heartbeatInterval()
 	})
-	// The next leader must not find classic members whose partitions this response gives away.
-	if code == 0 && len(reply.Assignment) > 0 && !t.roster.settle(t.ctx, req.Group) {
-		code = t.unavailable()
-	}
 	if f = cmp.Or(failure{code: code}, f); f.code != 0 {
 		return f
 	}
@@ -199,28 +190,38 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 	return failure{}
 }
 
-// heartbeat passes a request to its group, which a successful join creates.
+// heartbeat passes a request to its group. A successful join creates the group, or converts a classic one.
 func (k *catalog) heartbeat(
 	group string, h *reconcile.Heartbeat, topics reconcile.Topics,
 ) (reply reconcile.Reply, f failure) {
-	isNew := k.consumers[group] == nil
+	isNew, classic := k.consumers[group] == nil, k.term.groups[group]
+	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.adoptedBy != k
+	var adopted []*reconcile.Member
 	switch {
 	case isNew && h.Epoch != reconcile.JoinEpoch:
 		f = explain(reconcile.UnknownMember)
 	case isNew && len(k.consumers) >= maxGroups:
 		f = fail(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
-	case h.Epoch == reconcile.JoinEpoch:
-		f = k.term.prepareConsumer(group, h.InstanceID)
+	case k.term.typeOf(group) == shareType:
+		f = fail(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
+	case converts:
+		adopted, f = adoptable(classic, topics)
 	}
 	if f.code != 0 {
 		return reply, f
 	}
 	g := k.open(group)
-	conditions := reconcile.Conditions{
-		Topics: topics, SessionTimeout: k.records[group].sessionTimeout(), Blocked: k.term.classicInUse(group) != nil,
+	if len(adopted) > 0 {
+		k.adopt(g, adopted)
 	}
+	conditions := reconcile.Conditions{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
 	k.step(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
-	if isNew && g.Len() == 0 {
+	switch {
+	case converts && reply.Code == reconcile.OK:
+		k.suspend(classic)
+	case len(adopted) > 0:
+		k.evictAll(g)
+	case isNew && g.Len() == 0:
 		k.forget(group)
 	}
 	return reply, explain(reply.Code)

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// consumerMemberType marks a described member as one of the consumer protocol.
-const consumerMemberType = 1
+// The protocols of described members.
+const classicMemberType, consumerMemberType = 0, 1
 
 func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGroupDescribeRequest) kmsg.Response {
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
@@ -66,9 +66,13 @@ func (s *summary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
 	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocol
 	for _, m := range s.consumers {
+		memberType := int8(consumerMemberType)
+		if m.Classic != nil {
+			memberType = classicMemberType
+		}
 		out.Members = append(out.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID: m.id, InstanceID: nullable(m.instanceID), RackID: nullable(m.Rack), MemberEpoch: m.epoch,
-			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: consumerMemberType,
+			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: memberType,
 			SubscribedTopics: m.Names, SubscribedTopicRegex: &m.Pattern,
 			Assignment: namedAssignment(m.held, topics), TargetAssignment: namedAssignment(m.target, topics),
 		})

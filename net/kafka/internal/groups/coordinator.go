@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -53,6 +54,8 @@ type Coordinator struct {
 
 	shares   Shares // nil if share groups are not served
 	patterns patternCache
+	// corruption is a copy for health checks, which must not wait for a lock.
+	corruption atomic.Pointer[Corruption]
 
 	mu     sync.Mutex
 	closed bool
@@ -123,10 +126,13 @@ func (co *Coordinator) every(interval time.Duration, f func()) {
 
 // watch ends a term that is over, and takes the shared locks so that an idle coordinator has a pulse too.
 func (co *Coordinator) watch() {
+	var found *Corruption
 	if t := co.current(); t != nil {
 		t.mu.Lock()
-		defer t.mu.Unlock()
+		found = t.corruption()
+		t.mu.Unlock()
 	}
+	co.corruption.Store(found)
 	co.Pulse.Beat()
 }
 
@@ -153,6 +159,7 @@ func (co *Coordinator) current() *term {
 			co.term = t
 			co.workers.Go(func() { t.resume() }) // sessions run out even if no request comes
 			co.workers.Go(t.loadCatalog)
+			co.workers.Go(func() { t.load() }) // so that health reports corrupt offsets before a client asks
 		}
 	}
 	return co.term

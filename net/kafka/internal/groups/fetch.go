@@ -54,7 +54,11 @@ func (co *Coordinator) fetchGroup(
 	t, code := co.enter(c, req.Group)
 	if code == 0 {
 		failed := t.withOffsets(func(o *offsets) {
-			if code = t.admitFetch(req.Group, text(req.MemberID), req.MemberEpoch); code != 0 {
+			code = t.admitFetch(req.Group, text(req.MemberID), req.MemberEpoch)
+			if o.isCorrupt(req.Group) { // a consumer would take a missing offset as a reason to reset its position
+				code = t.unavailable()
+			}
+			if code != 0 {
 				return
 			}
 			if stored = maps.Clone(o.of(req.Group)); requireStable {

@@ -31,7 +31,8 @@ type summary struct {
 	state                   string
 	generation, targetEpoch int32
 	protocolType, protocol  string
-	// A group has both kinds of members while it changes its protocol. summarize leaves consumers to its caller.
+	// members are those of a classic group, and consumers those of a consumer group, which summarize leaves to its
+	// caller.
 	members   []membership.Member
 	consumers []consumerMember
 	// topics are those with offsets or subscribers, sorted.

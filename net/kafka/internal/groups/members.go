@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
 // consumerProtocol is the protocol type whose metadata lists topics and whose assignments list partitions.
@@ -93,9 +94,18 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	if j.MemberID == "" {
 		j.NewID = newMemberID(j.InstanceID, c.ClientID)
 	}
-	failed := t.withCatalog(req.Group, func(*catalog) { code = t.prepareClassic(req.Group, &j) })
+	var mixed *membership.Reply
+	failed := t.withMembers(req.Group, refreshing(c), func(k *catalog, topics reconcile.Topics) {
+		if g := k.mixed(req.Group, topics); g != nil {
+			mixed = new(g.join(j))
+		} else {
+			code = t.prepareClassic(req.Group, &j)
+		}
+	})
 	if code = cmp.Or(failed, code); code != 0 {
 		return refusal(code)
+	} else if mixed != nil {
+		return *mixed
 	}
 	c.Release()
 	return t.await(req.Group, j.MemberID == "", func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
@@ -150,12 +160,27 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	c.Release()
-	r := t.await(req.Group, false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-		s.Ticket = ticket
-		g.Sync(now, s)
-	})
+	r := t.sync(req.Group, refreshing(c), &s)
 	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment = int16(r.Code), nullable(r.ProtocolType), nullable(r.Protocol), r.Assignment
 	return resp
+}
+
+func (t *term) sync(group string, current currentTopics, s *membership.Sync) membership.Reply {
+	var mixed *membership.Reply
+	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
+		if g := k.mixed(group, topics); g != nil {
+			mixed = new(g.sync(s))
+		}
+	})
+	if failed != 0 {
+		return refusal(failed)
+	} else if mixed != nil {
+		return *mixed
+	}
+	return t.await(group, false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		s.Ticket = ticket
+		g.Sync(now, *s)
+	})
 }
 
 func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.Response {
@@ -163,11 +188,22 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 	t, code := co.asMember(c, req.Group)
 	resp.ErrorCode = code
 	if code == 0 {
-		resp.ErrorCode = t.ask(req.Group, func(g *membership.Group, now time.Duration) membership.Code {
-			return g.Heartbeat(now, identity(req.MemberID, req.InstanceID), req.Generation)
-		})
+		resp.ErrorCode = t.heartbeat(req.Group, refreshing(c), identity(req.MemberID, req.InstanceID), req.Generation)
 	}
 	return resp
+}
+
+func (t *term) heartbeat(group string, current currentTopics, id membership.Identity, generation int32) (code int16) {
+	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
+		if g := k.mixed(group, topics); g != nil {
+			code = g.heartbeat(id, generation)
+			return
+		}
+		code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code {
+			return g.Heartbeat(now, id, generation)
+		})
+	})
+	return cmp.Or(failed, code)
 }
 
 func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg.Response {
@@ -200,9 +236,13 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 
 // leave removes a member of either protocol: admin clients send LeaveGroup for both. The caller holds mu.
 func (t *term) leave(group string, id membership.Identity) int16 {
-	code := t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
-	if g := t.catalog.occupied(group); g != nil && code == int16(membership.UnknownMember) {
-		t.catalog.step(g, func(time.Duration) { code = int16(g.Remove(id.MemberID, id.InstanceID)) })
+	code := t.ask(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+	if g := t.catalog.occupied(group); g != nil { // during a conversion, both have the member
+		t.catalog.step(g, func(time.Duration) {
+			if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
+				code = removed
+			}
+		})
 	}
 	return code
 }

@@ -41,6 +41,9 @@ type offsets struct {
 	table  table
 	groups map[string]*groupOffsets
 	bytes  int
+	// corrupt has each group's rows that cannot be decoded. Such a group neither reads nor commits offsets, and nothing
+	// of it expires, until it is deleted.
+	corrupt map[string][]coord.Row
 
 	unsent []coord.Row
 	writes
@@ -56,14 +59,18 @@ type groupOffsets struct {
 }
 
 // decodeOffsets builds the index of a table's rows.
-func decodeOffsets(t table, rows []coord.Row) (*offsets, error) {
+func decodeOffsets(t table, rows []coord.Row) *offsets {
 	settled := make(chan struct{})
 	close(settled)
-	o, now := &offsets{table: t, groups: map[string]*groupOffsets{}, settled: settled}, t.WallClock().Now()
+	o := &offsets{table: t, groups: map[string]*groupOffsets{}, corrupt: map[string][]coord.Row{}, settled: settled}
+	now := t.WallClock().Now()
 	for _, r := range rows {
 		d, err := decodeRow(r)
 		if err != nil {
-			return nil, err
+			group := ownerOfRow(r.Key)
+			o.open(group, now)
+			o.corrupt[group] = append(o.corrupt[group], r)
+			continue
 		}
 		g := o.open(d.group, now)
 		if d.isOffset {
@@ -77,8 +84,10 @@ func decodeOffsets(t table, rows []coord.Row) (*offsets, error) {
 			o.bytes += len(d.protocolType)
 		}
 	}
-	return o, nil
+	return o
 }
+
+func (o *offsets) isCorrupt(group string) bool { return o.corrupt[group] != nil }
 
 func cost(group, text string) int { return rowOverhead + len(group) + len(text) }
 
@@ -168,6 +177,10 @@ func (o *offsets) remove(group string, gone func(partition) bool) {
 func (o *offsets) removeGroup(group string) {
 	if g := o.groups[group]; g != nil {
 		o.remove(group, func(partition) bool { return true })
+		for _, r := range o.corrupt[group] {
+			o.unsent = append(o.unsent, coord.Row{Key: r.Key})
+		}
+		delete(o.corrupt, group)
 		delete(o.groups, group)
 		o.bytes -= cost(group, g.protocolType)
 		o.unsent = append(o.unsent, coord.Row{Key: groupKey(group)})
@@ -180,6 +193,9 @@ func (o *offsets) sweep(index topicIndex, inUse func(group string) bool, expire 
 	now := clock.Now()
 	aging := time.UnixMilli(int64(clock.AgingMs(retention)))
 	for name, g := range o.groups {
+		if o.isCorrupt(name) {
+			continue
+		}
 		o.remove(name, func(p partition) bool { return p.in(index) == nil })
 		switch {
 		case inUse(name):

@@ -50,7 +50,14 @@ func (co *Coordinator) offsetGroupStats(
 		return nil, err
 	}
 	// The ends are read after the offsets, so that a consumer does not appear to be ahead of them.
-	stats, err := e.Stats(ctx, coord.Query{Topics: true, Topic: q.Topic})
+	read := map[string]bool{}
+	for i := range reports {
+		for _, topic := range reports[i].topics {
+			read[topic] = true
+		}
+	}
+	filter := &coord.Filter{Keep: func(topic, _ string) bool { return read[topic] }}
+	stats, err := e.Stats(ctx, coord.Query{Topics: true, Topic: q.Topic, Filter: filter})
 	if err != nil {
 		return nil, err
 	}
@@ -70,9 +77,13 @@ func (co *Coordinator) offsetGroupStats(
 // collect uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a commit. t is nil on a follower.
 func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]report, error) {
 	var o *offsets
+	var records map[string]groupRecord
 	if t != nil {
 		t.mu.Lock()
 		o = t.loaded()
+		if t.catalog.usable() {
+			records = t.catalog.records // read only under the lock, below
+		}
 		t.mu.Unlock()
 	}
 	if o == nil {
@@ -80,13 +91,13 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 		if err != nil {
 			return nil, err
 		}
-		if o, err = decodeOffsets(e, rows); err != nil {
+		o = decodeOffsets(e, rows)
+	}
+	if records == nil {
+		var err error
+		if records, err = storedRecords(ctx, e); err != nil {
 			return nil, err
 		}
-	}
-	records, err := storedRecords(ctx, e)
-	if err != nil {
-		return nil, err
 	}
 	all := groupsView{offsets: o, index: index, records: records}
 	if t != nil {
@@ -104,7 +115,7 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 	}
 	for _, name := range names {
 		s, live := all.summarize(name), all.classic[name] != nil || all.consumers[name] != nil
-		if (live || len(s.topics) > 0) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
+		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumers = all.consumerMembers(name)
 			reports = append(reports, report{s, maps.Clone(o.of(name))})
 		}

@@ -39,7 +39,6 @@ type term struct {
 
 	// loading is held while the offsets are loaded. It is taken before mu.
 	loading sync.Mutex
-	corrupt bool
 	// loadingCatalog is the same for the catalog. Replacing the catalog needs both it and mu.
 	loadingCatalog sync.Mutex
 
@@ -61,6 +60,8 @@ type liveGroup struct {
 	timer *time.Timer
 	armed time.Duration // when timer fires
 	used  time.Time     // when it last had a member or a request
+	// adoptedBy is the catalog that has taken over the members, if any.
+	adoptedBy *catalog
 }
 
 func newTerm(t table, log *slog.Logger) *term {
@@ -131,14 +132,8 @@ func (t *term) tick(g *liveGroup) {
 	})
 }
 
-// ask runs a request that the machine decides at once. An unknown group has no members.
-func (t *term) ask(name string, f func(g *membership.Group, now time.Duration) membership.Code) int16 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.askLocked(name, f)
-}
-
-func (t *term) askLocked(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
+// ask runs a request that the machine decides at once. An unknown group has no members. The caller holds mu.
+func (t *term) ask(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
 	g := t.groups[name]
 	if g == nil {
 		return int16(f(membership.New(&t.budget), 0))
@@ -150,14 +145,15 @@ func (t *term) askLocked(name string, f func(g *membership.Group, now time.Durat
 // await runs a Join or a Sync and waits for its reply. Only a Join creates the group.
 func (t *term) await(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
 	reply := make(chan membership.Reply, 1)
-	if create {
-		t.loadCatalog()
-	}
+	t.loadCatalog()
 	t.mu.Lock()
 	g, missing := t.groups[name], membership.UnknownMember
-	if create && t.classicMustWait(name) {
+	switch {
+	case t.catalog.usable() && t.catalog.occupied(name) != nil: // converted since the caller looked
+		g, missing = nil, membership.RebalanceInProgress
+	case create && t.classicMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
-	} else if create {
+	case create:
 		g, missing = t.open(name), membership.GroupFull
 	}
 	if g == nil {
@@ -234,7 +230,7 @@ func (t *term) load() *offsets {
 	t.mu.Lock()
 	o := t.loaded()
 	t.mu.Unlock()
-	if o != nil || t.corrupt {
+	if o != nil {
 		return o
 	}
 	// A write that was reported as failed may still commit. This one commits after all of them.
@@ -254,10 +250,10 @@ func (t *term) load() *offsets {
 		t.log.Debug("cannot load Kafka offsets", "err", err)
 		return nil
 	}
-	if o, err = decodeOffsets(t.table, rows); err != nil {
-		t.corrupt = true
-		t.log.Error("stored Kafka offsets are corrupt", logevent.KafkaOffsetsCorrupt.Attr(), "err", err)
-		return nil
+	o = decodeOffsets(t.table, rows)
+	for group, rows := range o.corrupt {
+		t.log.Error("a stored Kafka offset is corrupt; stop the group's consumers, note its offsets and delete it",
+			logevent.KafkaOffsetsCorrupt.Attr(), "group", group, "err", malformed(rows[0]))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -215,9 +215,7 @@ func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
 			g.Sync(now, membership.Sync{Ticket: ticket, Identity: id, Generation: m.Generation})
 		})
 		active := func() {
-			expect(r, r.ask("member", func(g *membership.Group, now time.Duration) membership.Code {
-				return g.Heartbeat(now, id, m.Generation)
-			}), 0)
+			expect(r, r.heartbeat("member", sameTopics, id, m.Generation), 0)
 			r.set("committer", 5)
 		}
 		r.pass(retention, active)
@@ -325,11 +323,22 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 	})
 }
 
-func TestOffsets_ACorruptRowIsNeverTakenForAMissingOffset(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.table.rows[offsetKey("g", first)] = []byte{rowVersion + 1}
-		expect(r, r.get("g"), -int64(api.ErrCoordinatorNotAvailable))
-	})
+func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
+	for key, owner := range map[string]string{
+		offsetKey("g", first): "g", groupKey("g"): "g", groupKey("g") + "?": "g", "?": unnamedGroup,
+	} {
+		withRig(t, func(r *rig) {
+			r.table.rows[key] = []byte{rowVersion + 1}
+			expect(r, r.set(owner, 1), api.ErrCoordinatorNotAvailable)
+			expect(r, r.set("other", 2), 0)
+			expect(r, r.get("other"), 2)
+			r.pass(retention+2*time.Hour, func() {})
+			expect(r, fmt.Sprint(r.corruption().Offsets), "["+owner+"]")
+			expect(r, string(r.table.rows[key]), string([]byte{rowVersion + 1}))
+			r.withOffsets(func(o *offsets) { o.removeGroup(owner) })
+			expect(r, len(r.table.rows)+r.offsets.bytes+len(r.corruption().Offsets), 0)
+		})
+	}
 }
 
 func TestTerm_EndReleasesWaitingRequests(t *testing.T) {

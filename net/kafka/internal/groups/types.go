@@ -9,8 +9,7 @@ import (
 )
 
 // A group id has one type at a time. A share group excludes the other two until it is deleted. The classic and the
-// consumer protocol share their offsets and take turns: the one that has the partitions keeps them until its last
-// member has left. Meanwhile members of the consumer protocol get empty assignments, and classic ones retry their join.
+// consumer protocol share their offsets, and convert.go changes a group from one to the other.
 //
 // The callers of this file's methods hold mu.
 
@@ -45,21 +44,13 @@ func (t *term) subscribedTopics(group string) (topics []string) {
 	return topics
 }
 
-// prepareClassic makes way for a classic member as far as it can, or returns the code to refuse it with.
+// prepareClassic frees an id without members for a classic one, or returns the code to refuse it with.
 func (t *term) prepareClassic(group string, j *membership.Join) int16 {
-	k := t.catalog
-	g := k.occupied(group)
-	if t.typeOf(group) == shareType || g != nil && j.ProtocolType != consumerProtocol {
+	if t.typeOf(group) == shareType {
 		return int16(membership.InconsistentProtocol)
 	}
-	if g != nil {
-		// A static member that has restarted with the classic protocol will not return for its partitions.
-		if m := g.Static(j.InstanceID); m != nil && m.Epoch == reconcile.AwayEpoch {
-			k.step(g, func(time.Duration) { g.Remove(m.ID, "") })
-		}
-	}
-	if k.occupied(group) == nil && j.MemberID == "" {
-		k.clearType(group)
+	if j.MemberID == "" {
+		t.catalog.clearType(group)
 	}
 	return 0
 }
@@ -69,27 +60,6 @@ func (t *term) classicMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
 		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.written[group].committed())
-}
-
-// prepareConsumer makes way for a member that joins with the consumer protocol, or refuses it.
-func (t *term) prepareConsumer(group, instanceID string) failure {
-	if t.typeOf(group) == shareType {
-		return fail(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
-	}
-	g := t.groups[group]
-	if g == nil {
-		return failure{}
-	}
-	if protocolType, _ := g.Protocol(); g.State() != membership.Empty && protocolType != consumerProtocol {
-		return fail(codeGroupIDNotFound, "group %q has members of type %q; use another group id", group, protocolType)
-	}
-	if instanceID != "" { // a classic static member does not leave when it stops
-		t.step(g, func(now time.Duration) { g.Leave(now, membership.Identity{InstanceID: instanceID}) })
-	}
-	if g.Unused() {
-		t.forget(g)
-	}
-	return failure{}
 }
 
 // committer is the sender of an offset commit.
@@ -108,7 +78,7 @@ func (t *term) admitCommit(
 	o *offsets, group string, from committer, commits map[partition]offset,
 ) (protocolType string, code int16) {
 	switch kind := t.typeOf(group); {
-	case t.catalog.isCorrupt(group):
+	case t.catalog.isCorrupt(group) || o.isCorrupt(group):
 		return "", t.unavailable()
 	case kind == shareType:
 		return "", codeGroupIDNotFound
@@ -117,7 +87,7 @@ func (t *term) admitCommit(
 	case from.epoch >= 0 && !t.exists(group, o):
 		return "", int16(membership.IllegalGeneration)
 	}
-	code = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
+	code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code {
 		if protocolType, _ = g.Protocol(); from.transactional {
 			return admitTransactional(g, now, from.Identity, from.epoch)
 		}
@@ -131,9 +101,11 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 	switch {
 	case from.epoch < 0 && (k.occupied(group) == nil || from.transactional && from.Identity == membership.Identity{}):
 		return 0
+	case m == nil && from.InstanceID != "" && k.hasClassicInstance(group, from.InstanceID):
+		return int16(reconcile.FencedInstance)
 	case m == nil:
 		return int16(reconcile.UnknownMember)
-	case from.classicOnly:
+	case from.classicOnly && m.Classic == nil:
 		return api.ErrUnsupportedVersion
 	}
 	var partitions []reconcile.Partition
@@ -149,13 +121,23 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 	return int16(code)
 }
 
+// hasClassicInstance reports whether a classic member of a consumer group has an instance id.
+func (k *catalog) hasClassicInstance(group, instanceID string) bool {
+	g := k.occupied(group)
+	if g == nil {
+		return false
+	}
+	m := g.Static(instanceID)
+	return m != nil && m.Classic != nil
+}
+
 // admitFetch returns 0 unless an OffsetFetch comes from a member of the consumer protocol that is out of date.
 func (t *term) admitFetch(group, memberID string, epoch int32) int16 {
 	switch m := t.catalog.member(group, memberID); {
 	case memberID == "" || t.typeOf(group) != consumerType:
 	case m == nil:
 		return int16(reconcile.UnknownMember)
-	case m.Epoch != epoch:
+	case m.Epoch != epoch && m.Classic == nil:
 		return int16(reconcile.StaleEpoch)
 	}
 	return 0

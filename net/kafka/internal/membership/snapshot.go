@@ -31,7 +31,12 @@ func (g *Group) Changed() (s Snapshot, changed bool) {
 		return s, false
 	}
 	g.changed = false
-	s = Snapshot{
+	return g.Snapshot(), true
+}
+
+// Snapshot returns the group's state.
+func (g *Group) Snapshot() Snapshot {
+	s := Snapshot{
 		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Rebalancing: g.state != Stable,
 	}
 	for _, m := range g.members {
@@ -40,7 +45,23 @@ func (g *Group) Changed() (s Snapshot, changed bool) {
 			s.Leader = m.MemberID
 		}
 	}
-	return s, true
+	return s
+}
+
+// Interrupt ends all waiting requests with RebalanceInProgress, so that their members join again.
+func (g *Group) Interrupt(now time.Duration) {
+	for _, m := range g.members {
+		if m.waiting() {
+			g.failWaiting(m, RebalanceInProgress)
+			g.touch(now, m)
+		}
+	}
+}
+
+// Dissolve removes all members, because they continue in a group of another type.
+func (g *Group) Dissolve(now time.Duration) {
+	g.Interrupt(now)
+	g.evict(now, func(*member) bool { return true })
 }
 
 // Restore continues a snapshot in a new group. Every session starts at now.

@@ -19,9 +19,8 @@ type Group struct {
 	held map[Partition]bool
 
 	// topics has the subscribed topics that exist in source. source is nil if they have to be looked up again.
-	topics  map[string]Topic
-	source  Topics
-	blocked bool
+	topics map[string]Topic
+	source Topics
 	// restored: the members come from storage, and no heartbeat has rebuilt the target yet.
 	restored bool
 
@@ -50,8 +49,9 @@ func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
 		}
 		g.held[p] = true
 	}
-	m.expires, m.revokeBy = now+sessionTimeout, now+m.RebalanceTimeout
-	g.members[m.ID], g.restored, g.due = m, true, min(g.due, m.deadline())
+	m.revokeBy = now + m.RebalanceTimeout
+	g.members[m.ID], g.restored = m, true
+	g.touch(now, m, sessionTimeout)
 	g.resize(g.bytes + m.size() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
 	return true
 }
@@ -189,6 +189,15 @@ func (g *Group) remove(m *Member) {
 		g.topics, g.held, g.targetEpoch = nil, map[Partition]bool{}, g.epoch
 		g.resize(0)
 	}
+}
+
+// touch starts a member's session again.
+func (g *Group) touch(now time.Duration, m *Member, sessionTimeout time.Duration) {
+	if m.Classic != nil {
+		sessionTimeout = m.Classic.SessionTimeout
+	}
+	m.expires = now + sessionTimeout
+	g.due = min(g.due, m.deadline())
 }
 
 func (g *Group) free(partitions map[Partition]int32) {

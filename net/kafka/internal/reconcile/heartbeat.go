@@ -14,6 +14,8 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	case h.Epoch == JoinEpoch:
 		m, code = g.join(h, c)
 	case code != OK:
+	case m.Classic != nil:
+		code = UnknownMember
 	case h.Epoch < 0:
 		g.leave(m, h.Epoch)
 		return Reply{Epoch: h.Epoch}
@@ -32,8 +34,7 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	}
 	g.retarget(now)
 	g.advance(now, m, h)
-	m.expires = now + c.SessionTimeout
-	g.due = min(g.due, m.deadline())
+	g.touch(now, m, c.SessionTimeout)
 
 	// The assignment is repeated until the member reports it, in case a reply is lost.
 	reply := Reply{Epoch: m.Epoch}
@@ -43,11 +44,12 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	return reply
 }
 
-// join admits a new member, one that starts over, or the successor of a static member that is away.
+// join admits a new member, one that starts over, or the successor of a static member that is away. The classic
+// protocol has no way to say so, and there a successor always takes over.
 func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.after(h)
 	switch {
-	case static != nil && static != m && static.Epoch != AwayEpoch:
+	case static != nil && static != m && static.Epoch != AwayEpoch && static.Classic == nil && h.Classic == nil:
 		return nil, UnreleasedInstance
 	case m != nil && m.InstanceID != h.InstanceID:
 		return nil, FencedInstance
@@ -91,7 +93,7 @@ func (g *Group) leave(m *Member, epoch int32) {
 // update applies a member's profile and the conditions, and raises the epoch if they call for a new target.
 func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 	edited := isNew || !m.equal(&next)
-	if !edited && c.Topics == g.source && c.Blocked == g.blocked {
+	if !edited && c.Topics == g.source {
 		return OK
 	}
 	outdated, assignor := isNew || !m.sameSubscription(&next), g.Assignor()
@@ -119,10 +121,10 @@ func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 		}
 	}
 	hasTarget := g.targetEpoch == g.epoch && !g.restored
-	if outdated || assignor != g.Assignor() || hasTarget && (c.Blocked != g.blocked || !maps.Equal(topics, g.topics)) {
+	if outdated || assignor != g.Assignor() || hasTarget && !maps.Equal(topics, g.topics) {
 		g.epoch++
 	}
-	g.topics, g.source, g.blocked = topics, c.Topics, c.Blocked
+	g.topics, g.source = topics, c.Topics
 	g.resize(bytes)
 	return OK
 }
@@ -160,11 +162,8 @@ func (g *Group) retarget(now time.Duration) {
 	if g.bytes > largeBytes {
 		g.nextTarget = now + largeTargetInterval
 	}
-	members, topics := g.Members(), g.topics
-	if g.blocked {
-		topics = nil
-	}
-	for i, target := range assign(g.Assignor(), members, topics) {
+	members := g.Members()
+	for i, target := range assign(g.Assignor(), members, g.topics) {
 		m := members[i]
 		if slices.Equal(target, m.target) {
 			continue

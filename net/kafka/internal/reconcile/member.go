@@ -29,12 +29,15 @@ type Profile struct {
 	RebalanceTimeout        time.Duration
 	// The member subscribes to the topics in Names, and through Pattern to those in Matched.
 	Names, Matched []string
+	// Classic is nil for a member of the consumer protocol.
+	Classic *Classic
 }
 
 // after returns the profile with a heartbeat's changes.
 func (p Profile) after(h *Heartbeat) Profile {
 	p.Client, p.Rack, p.Assignor = h.Client, cmp.Or(h.Rack, p.Rack), cmp.Or(h.Assignor, p.Assignor)
 	p.RebalanceTimeout = cmp.Or(h.RebalanceTimeout, p.RebalanceTimeout)
+	p.Classic = h.Classic
 	if h.Names != nil {
 		p.Names = h.Names
 	}
@@ -53,7 +56,7 @@ func (p *Profile) sameSubscription(q *Profile) bool {
 
 func (p *Profile) equal(q *Profile) bool {
 	return p.Client == q.Client && p.Rack == q.Rack && p.Assignor == q.Assignor &&
-		p.RebalanceTimeout == q.RebalanceTimeout && p.sameSubscription(q)
+		p.RebalanceTimeout == q.RebalanceTimeout && p.sameSubscription(q) && p.Classic.equal(q.Classic)
 }
 
 // topics returns the sorted names of the subscribed topics.
@@ -71,7 +74,11 @@ func (p *Profile) topics() []string {
 
 func (m *Member) size() int {
 	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.Pattern)
-	for _, names := range [][]string{m.Names, m.Matched} {
+	var protocols []string
+	if m.Classic != nil {
+		protocols = m.Classic.Protocols
+	}
+	for _, names := range [][]string{m.Names, m.Matched, protocols} {
 		for _, name := range names {
 			n += nameOverhead + len(name)
 		}
@@ -116,6 +123,9 @@ func (m *Member) accepts(h *Heartbeat) bool {
 // MayCommit decides on an offset commit. An earlier epoch is valid for partitions that the member has held since then,
 // because a commit can cross the reply that raises the epoch.
 func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
+	if m.Classic != nil && epoch != m.Epoch {
+		return IllegalGeneration
+	}
 	if epoch > m.Epoch || epoch <= 0 {
 		return StaleEpoch
 	}

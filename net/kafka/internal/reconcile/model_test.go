@@ -28,6 +28,8 @@ type process struct {
 	told                            []Partition
 	using                           map[Partition]bool
 	sendAll, sendOwned              bool
+	// A classic process joins when sendAll is set. An eager one gives up everything first.
+	classic, eager bool
 }
 
 func (p *process) startOver() { p.epoch, p.told, p.using = JoinEpoch, nil, map[Partition]bool{} }
@@ -39,7 +41,6 @@ type model struct {
 	budget     *Budget
 	now        time.Duration
 	topics     *fakeTopics
-	blocked    bool
 	processes  []*process
 	serial     int
 	epoch      int32
@@ -99,10 +100,46 @@ func (m *model) matched(pattern string) []string {
 
 func (m *model) send(h *Heartbeat, crash bool) Reply {
 	defer m.store(crash)
-	return m.group.Heartbeat(m.now, h, Conditions{m.topics, session, m.blocked})
+	return m.group.Heartbeat(m.now, h, Conditions{m.topics, session})
+}
+
+// classicStep sends a heartbeat, or a join and a sync.
+func (m *model) classicStep(p *process, lose, crash bool) {
+	defer m.store(crash)
+	c := Conditions{Topics: m.topics}
+	if !p.sendAll && p.epoch != JoinEpoch {
+		code := m.group.ClassicHeartbeat(m.now, p.id, p.instance, p.epoch, c)
+		m.require(code != IllegalGeneration, "the generation of %s changed without a join", p.id)
+		if p.sendAll = code != OK && !lose && !crash; p.sendAll && code != RebalanceInProgress {
+			p.startOver()
+		}
+		return
+	}
+	if p.eager {
+		p.told, p.using = nil, map[Partition]bool{}
+	}
+	r := m.group.ClassicJoin(m.now, &Heartbeat{
+		MemberID: p.id, InstanceID: p.instance, Names: p.names, Owned: maps.Clone(p.using),
+		RebalanceTimeout: time.Minute, Classic: &Classic{session, []string{"range"}},
+	}, p.epoch == JoinEpoch, c)
+	switch {
+	case lose || crash:
+	case r.Code != OK:
+		p.startOver()
+	default:
+		p.epoch, p.sendAll = r.Epoch, false
+		p.told, _ = m.group.ClassicSync(m.now, p.id, p.instance, p.epoch)
+		for _, partition := range p.told {
+			p.using[partition] = true
+		}
+	}
 }
 
 func (m *model) heartbeat(p *process, lose, crash bool) {
+	if p.classic {
+		m.classicStep(p, lose, crash)
+		return
+	}
 	h := &Heartbeat{MemberID: p.id, Epoch: p.epoch, Matched: m.matched(p.pattern), MatchedBy: p.pattern}
 	p.sendAll = p.sendAll || p.epoch == JoinEpoch
 	if p.sendAll {
@@ -156,11 +193,14 @@ func (m *model) subscribe(p *process) {
 	p.names = slices.DeleteFunc(slices.Clone(topicNames), func(string) bool { return m.IntN(3) == 0 })
 	p.pattern, p.assignor = []string{"", "", "b", "d"}[m.IntN(4)], []string{"", Uniform, Range}[m.IntN(3)]
 	p.sendAll = true
+	if p.classic {
+		p.pattern = ""
+	}
 }
 
 func (m *model) launch(slot int) {
 	m.serial++
-	p := &process{id: fmt.Sprint("m", m.serial)}
+	p := &process{id: fmt.Sprint("m", m.serial), classic: m.IntN(3) == 0, eager: m.IntN(2) == 0}
 	if slot%2 == 1 {
 		p.instance = fmt.Sprint("static", slot)
 	}
@@ -204,10 +244,8 @@ func (m *model) step() {
 		m.launch(slot)
 	case n < 97: // killed
 		m.launch(slot)
-	case n < 98:
-		p.startOver()
 	default:
-		m.blocked = m.IntN(4) == 0
+		p.startOver()
 	}
 }
 
@@ -219,6 +257,9 @@ func (m *model) owners() map[Partition]*process {
 			m.require(owners[partition] == nil, "two owners")
 			owners[partition] = p
 			member := m.group.Member(p.id)
+			if p.classic && p.sendAll { // it may have missed its new generation
+				continue
+			}
 			m.require(member != nil && member.MayCommit(p.epoch, []Partition{partition}) == OK,
 				"an owner's commit fails")
 		}
@@ -237,11 +278,10 @@ func (m *model) faultFreeRound(d time.Duration) {
 
 // converge ends the faults. Once the dead have timed out, a few heartbeats must give every partition to a subscriber.
 func (m *model) converge() {
-	m.blocked = false
 	for range 5 {
 		m.faultFreeRound(session / 5)
 	}
-	for range 4 {
+	for range 8 { // a classic member needs two rounds for each step
 		m.faultFreeRound(0)
 	}
 	m.require(m.group.State() == Stable && m.group.Len() == len(m.processes), "the group is %s", m.group.State())

@@ -52,13 +52,16 @@ type Code int16
 
 // The codes that a group responds with.
 const (
-	OK                 Code = 0
-	UnknownMember      Code = 25
-	GroupFull          Code = 81
-	FencedInstance     Code = 82
-	FencedEpoch        Code = 110
-	UnreleasedInstance Code = 111
-	StaleEpoch         Code = 113
+	OK                   Code = 0
+	IllegalGeneration    Code = 22
+	InconsistentProtocol Code = 23
+	UnknownMember        Code = 25
+	RebalanceInProgress  Code = 27
+	GroupFull            Code = 81
+	FencedInstance       Code = 82
+	FencedEpoch          Code = 110
+	UnreleasedInstance   Code = 111
+	StaleEpoch           Code = 113
 )
 
 // State is Kafka's name for the phase of a group.
@@ -105,10 +108,9 @@ type Topics interface {
 
 // Conditions are the circumstances of a heartbeat.
 type Conditions struct {
-	Topics         Topics
+	Topics Topics
+	// SessionTimeout does not apply to classic members, which have their own.
 	SessionTimeout time.Duration
-	// Blocked says that members of the classic protocol have the partitions, so that nothing can be assigned.
-	Blocked bool
 }
 
 // Client describes the sender of a heartbeat.
@@ -130,6 +132,8 @@ type Heartbeat struct {
 	MatchedBy string
 	// Owned has the partitions that the member is using.
 	Owned map[Partition]bool
+	// Classic is set only for Group.ClassicJoin.
+	Classic *Classic
 }
 
 // complete reports whether the request has all fields, as after an error or a timeout.

@@ -1,0 +1,195 @@
+package groups
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// As in Kafka, a group with members of both protocols is a consumer group. The first member of the consumer protocol
+// converts a classic group, and the group becomes classic again after the last one has left.
+//
+// The two types are stored in different tables, so a failure can leave a group in both. The catalog's version counts if
+// it has a member of the consumer protocol, whose row follows those of all adopted members. Otherwise the classic one
+// does.
+
+// currentTopics returns the topics, or nil if this node no longer coordinates. It is called under the term's lock, so
+// that a group never sees its topics go back in time.
+type currentTopics func() reconcile.Topics
+
+func refreshing(c *api.Call) currentTopics {
+	return func() reconcile.Topics {
+		if c.Refresh(); !coordinates(&c.View) {
+			return nil
+		}
+		return topicsOf(&c.View)
+	}
+}
+
+// withMembers is withCatalog for the request of a member. In f, the catalog has all of the group's members or none.
+func (t *term) withMembers(group string, current currentTopics, f func(*catalog, reconcile.Topics)) int16 {
+	var adopted *liveGroup
+	var code int16
+	var inCatalog bool
+	failed := t.withCatalog(group, func(k *catalog) {
+		topics := current()
+		if topics == nil {
+			code = api.ErrNotCoordinator
+			return
+		}
+		k.chooseType(group, topics)
+		f(k, topics)
+		if g := t.groups[group]; g != nil && g.adoptedBy == k {
+			adopted = g
+		}
+		inCatalog = k.occupied(group) != nil
+	})
+	if failed != 0 {
+		return failed
+	}
+	if adopted != nil {
+		t.dissolve(adopted)
+	}
+	// The next leader must not find a classic group whose partitions this response gives away.
+	if inCatalog && !t.roster.settle(t.ctx, group) {
+		return t.unavailable()
+	}
+	return code
+}
+
+// dissolve deletes a classic group once the catalog has stored its members.
+func (t *term) dissolve(g *liveGroup) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.groups[g.name] == g && g.adoptedBy != nil {
+		t.step(g, g.Dissolve)
+		t.forget(g)
+	}
+}
+
+// chooseType completes or undoes an interrupted conversion, and makes a group classic if all its members are.
+func (k *catalog) chooseType(group string, topics reconcile.Topics) {
+	g, classic := k.occupied(group), k.term.classicInUse(group)
+	switch {
+	case g == nil, classic != nil && classic.adoptedBy == k:
+	case classic == nil:
+		if g.OnlyClassic() && k.restoreClassic(g, topics) {
+			k.evictAll(g)
+		}
+	case g.OnlyClassic():
+		k.evictAll(g)
+	default:
+		members, f := adoptable(classic, topics)
+		if f.code != 0 { // only version 0.4.0 admits members beside such a group, and gives them no partitions
+			k.evictAll(g)
+			return
+		}
+		k.adopt(g, members)
+		k.suspend(classic)
+	}
+}
+
+func (k *catalog) evictAll(g *consumerGroup) {
+	k.step(g, func(time.Duration) {
+		for _, m := range g.Members() {
+			g.Remove(m.ID, "")
+		}
+	})
+	k.clearType(g.name)
+}
+
+func (k *catalog) adopt(g *consumerGroup, members []*reconcile.Member) {
+	k.step(g, func(now time.Duration) {
+		for _, m := range members {
+			g.Adopt(now, m)
+		}
+	})
+}
+
+// suspend sends the waiting members of an adopted group to the catalog. The group itself stays until dissolve, in case
+// the catalog's write fails.
+func (k *catalog) suspend(classic *liveGroup) {
+	classic.adoptedBy = k
+	k.term.step(classic, classic.Interrupt)
+}
+
+// adoptable translates the members of a classic group. It leaves out those that are still waiting for their first
+// assignment, which join again.
+func adoptable(classic *liveGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
+	s := classic.Snapshot()
+	for i := range s.Members {
+		stored := &s.Members[i]
+		if s.ProtocolType != consumerProtocol {
+			return nil, fail(codeGroupIDNotFound, "group %q has members of type %q; use another group id",
+				classic.name, s.ProtocolType)
+		}
+		h := classicHeartbeat(&stored.Join, topics)
+		var assignment kmsg.ConsumerMemberAssignment
+		assigned := len(stored.Assignment) > 0
+		if h == nil || assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0) {
+			return nil, fail(codeGroupIDNotFound, "group %q has classic members with a custom assignor; "+
+				"switch them to a standard one first, or use another group id", classic.name)
+		}
+		if len(h.MemberID) > maxClassicIDBytes {
+			return nil, fail(codeGroupIDNotFound, "group %q has a classic member whose instance id is too long; "+
+				"see docs/reference/limits.md", classic.name)
+		}
+		if !assigned && len(h.Owned) == 0 {
+			continue
+		}
+		for _, t := range assignment.Topics {
+			addPartitions(h.Owned, topics, t.Topic, t.Partitions)
+		}
+		m := &reconcile.Member{
+			ID: h.MemberID, InstanceID: h.InstanceID, Epoch: s.Generation, PreviousEpoch: s.Generation,
+			Profile: reconcile.Profile{
+				Client: h.Client, RebalanceTimeout: h.RebalanceTimeout, Names: h.Names, Classic: h.Classic,
+			},
+			Assigned: map[reconcile.Partition]int32{},
+		}
+		for p := range h.Owned {
+			m.Assigned[p] = s.Generation
+		}
+		members = append(members, m)
+	}
+	return members, failure{}
+}
+
+// restoreClassic starts a classic group with g's members, which then rebalance with their own assignor. It reports
+// false while their epochs differ, because one generation could not be valid for all.
+func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool {
+	members := g.Members()
+	s := membership.Snapshot{
+		Generation: members[0].Epoch, ProtocolType: consumerProtocol, Rebalancing: true,
+		Protocol: g.CommonProtocol(members[0].Classic.Protocols),
+	}
+	if slices.ContainsFunc(members, func(m *reconcile.Member) bool { return m.Epoch != s.Generation }) {
+		return false
+	}
+	classic := k.term.open(g.name)
+	if classic == nil {
+		return false
+	}
+	for _, m := range members {
+		j := membership.Join{
+			Identity: membership.Identity{MemberID: m.ID, InstanceID: m.InstanceID}, ProtocolType: consumerProtocol,
+			ClientID: m.ClientID, Host: m.Host, User: m.User, Topics: m.Names,
+			SessionTimeout: m.Classic.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout,
+		}
+		metadata := (&kmsg.ConsumerMemberMetadata{Topics: m.Names}).AppendTo(nil)
+		for _, name := range m.Classic.Protocols {
+			j.Protocols = append(j.Protocols, membership.Protocol{Name: name, Metadata: metadata})
+		}
+		held := encodeAssignment(reconcile.Sorted(m.Assigned, m.Revoking), m.Names, topics)
+		s.Members = append(s.Members, membership.StoredMember{Join: j, Assignment: held})
+	}
+	classic.adoptedBy = nil
+	k.term.roster.store(g.name, &s)
+	k.term.step(classic, func(now time.Duration) { classic.Restore(now, s) })
+	return true
+}

@@ -1,0 +1,161 @@
+package groups
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// twoPartitions has every topic, all under one id.
+type twoPartitions struct{}
+
+func (twoPartitions) Find(string) (reconcile.Topic, bool) {
+	return reconcile.Topic{Partitions: 2}, true
+}
+
+func sameTopics() reconcile.Topics { return twoPartitions{} }
+
+// conversionRig has the group g, whose classic member owns both partitions of a topic.
+type conversionRig struct {
+	catalogRig
+	classicRows catalogRig
+	classic     membership.Identity
+	generation  int32
+}
+
+func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) {
+	withCatalogRig(t, func(base catalogRig) {
+		r := &conversionRig{catalogRig: base, classicRows: catalogRig{stored: &fakeTable{rows: map[string][]byte{}}}}
+		r.changeLeader()
+		j := r.classicJoin()
+		j.NewID = "classic"
+		joined := r.await("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+			j.Ticket = ticket
+			g.Join(now, j)
+		})
+		r.classic.MemberID, r.generation = joined.MemberID, joined.Generation
+		all := kmsg.ConsumerMemberAssignment{
+			Topics:   []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{0, 1}}},
+			UserData: userData,
+		}
+		expect(r.rig, r.sync("g", sameTopics, &membership.Sync{
+			Identity: r.classic, Generation: r.generation, Assignments: map[string][]byte{"classic": all.AppendTo(nil)},
+		}).Code, membership.OK)
+		f(r)
+	})
+}
+
+func (r *conversionRig) changeLeader() {
+	r.newLeader()
+	r.roster = newRoster(r.classicRows, [16]byte{}, func() bool { return true }, slog.New(slog.DiscardHandler))
+	expect(r.rig, r.resume(), 0)
+}
+
+func (r *conversionRig) classicJoin() membership.Join {
+	topics := []string{"orders"}
+	metadata := (&kmsg.ConsumerMemberMetadata{Topics: topics}).AppendTo(nil)
+	return membership.Join{
+		Identity: r.classic, ProtocolType: consumerProtocol, Topics: topics, SessionTimeout: time.Minute,
+		Protocols: []membership.Protocol{{Name: "range", Metadata: metadata}},
+	}
+}
+
+func (r *conversionRig) classicBeat() membership.Code {
+	return membership.Code(r.heartbeat("g", sameTopics, r.classic, r.generation))
+}
+
+// rejoin has the classic member give up its partitions and join the consumer group. It returns how many it gets.
+func (r *conversionRig) rejoin() int {
+	expect(r.rig, r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+		r.generation = k.mixed("g", topics).join(r.classicJoin()).Generation
+	}), 0)
+	var a kmsg.ConsumerMemberAssignment
+	synced := r.sync("g", sameTopics, &membership.Sync{Identity: r.classic, Generation: r.generation})
+	expect(r.rig, a.ReadFrom(synced.Assignment), nil)
+	return len(a.Topics[0].Partitions)
+}
+
+// consumerBeat returns how many partitions the other member is assigned, or the negated error code.
+func (r *conversionRig) consumerBeat(epoch int32) int {
+	var reply reconcile.Reply
+	var f failure
+	h := &reconcile.Heartbeat{MemberID: "new", Epoch: epoch, Names: []string{"orders"}, RebalanceTimeout: time.Minute}
+	code := r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
+		reply, f = k.heartbeat("g", h, topics)
+	})
+	if code != 0 {
+		return -int(code)
+	}
+	return len(reply.Assignment) - int(f.code)
+}
+
+func TestConvert_BothProtocolsShareATopicThroughChangesOfLeader(t *testing.T) {
+	withConversionRig(t, nil, func(r *conversionRig) {
+		expect(r.rig, r.consumerBeat(0), 0)
+		expect(r.rig, len(r.classicRows.stored.rows), 0)
+		r.changeLeader()
+		expect(r.rig, r.classicBeat(), membership.RebalanceInProgress)
+		expect(r.rig, r.consumerBeat(0), 0)
+		from := committer{Identity: r.classic, epoch: r.generation, classicOnly: true}
+		expect(r.rig, r.commit("g", from, nil), 0)
+		expect(r.rig, r.rejoin(), 1)
+		expect(r.rig, membership.Code(r.commit("g", from, nil)), membership.IllegalGeneration)
+		expect(r.rig, r.consumerBeat(0), 1)
+		r.changeLeader()
+		expect(r.rig, r.classicBeat(), membership.OK)
+
+		r.consumerBeat(reconcile.LeaveEpoch)
+		expect(r.rig, r.classicBeat(), membership.RebalanceInProgress)
+		expect(r.rig, len(r.stored.rows), 0)
+		r.changeLeader()
+		expect(r.rig, r.classicBeat(), membership.RebalanceInProgress)
+		expect(r.rig, r.typeOf("g"), classicType)
+	})
+}
+
+func TestConvert_AFailureAfterAnyRowGivesNoPartitionASecondOwner(t *testing.T) {
+	const rows = 4 // the group and a member, twice
+	for stored := range rows + 1 {
+		for _, failsOver := range []bool{false, true} {
+			withConversionRig(t, nil, func(r *conversionRig) {
+				r.stored.hold = true
+				result := start(func() int { return r.consumerBeat(0) })
+				var written []coord.Row
+				for i := 0; len(result) == 0; i++ {
+					w := r.stored.held[i]
+					written = append(written, w.rows...)
+					var err error
+					if len(written) >= stored {
+						err = errors.New("no quorum")
+					}
+					start(func() bool { w.done(err); return true })
+				}
+				expect(r.rig, <-result, -int(api.ErrCoordinatorNotAvailable))
+				r.stored.hold = false
+				r.stored.apply(written[:stored])
+				if failsOver {
+					r.changeLeader()
+				}
+				expect(r.rig, r.classicBeat() == membership.RebalanceInProgress, stored == rows)
+				expect(r.rig, r.consumerBeat(0), 0)
+				expect(r.rig, r.rejoin(), 1)
+				expect(r.rig, r.consumerBeat(0), 1)
+			})
+		}
+	}
+}
+
+func TestConvert_RefusesAGroupWithACustomAssignor(t *testing.T) {
+	withConversionRig(t, []byte("state"), func(r *conversionRig) {
+		expect(r.rig, r.consumerBeat(0), -int(codeGroupIDNotFound))
+		expect(r.rig, r.classicBeat(), membership.OK)
+	})
+}

@@ -1,0 +1,138 @@
+package groups
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// maxClassicIDBytes is what the key of a row leaves for a member id beside the longest group id. A static classic
+// member's id begins with its instance id.
+const maxClassicIDBytes = 1024 - 2 - maxNameBytes
+
+// mixedGroup serves one classic request to a consumer group. It is valid while the term's lock is held.
+type mixedGroup struct {
+	*consumerGroup
+	catalog *catalog
+	topics  reconcile.Topics
+}
+
+// mixed returns nil unless a group has members in the catalog.
+func (k *catalog) mixed(group string, topics reconcile.Topics) *mixedGroup {
+	if g := k.occupied(group); g != nil {
+		return &mixedGroup{g, k, topics}
+	}
+	return nil
+}
+
+func (g *mixedGroup) join(j membership.Join) membership.Reply {
+	isNew := j.MemberID == ""
+	if isNew {
+		j.MemberID = j.NewID
+	}
+	h := classicHeartbeat(&j, g.topics)
+	switch {
+	case h == nil:
+		return refusal(int16(membership.InconsistentProtocol))
+	case !isNew && !validName(j.MemberID):
+		return refusal(int16(membership.UnknownMember))
+	case len(j.MemberID) > maxClassicIDBytes:
+		return refusal(api.ErrInvalidRequest)
+	case isNew && j.InstanceID == "" && j.RequireID:
+		return membership.Reply{Code: membership.MemberIDRequired, MemberID: j.MemberID, Generation: -1}
+	}
+	var r reconcile.Reply
+	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+		r = g.ClassicJoin(now, h, isNew, reconcile.Conditions{Topics: g.topics})
+	})
+	if r.Code != reconcile.OK {
+		return refusal(int16(r.Code))
+	}
+	return membership.Reply{
+		MemberID: j.MemberID, Generation: r.Epoch, ProtocolType: consumerProtocol, Protocol: j.Protocols[0].Name,
+	}
+}
+
+func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
+	var assigned []reconcile.Partition
+	var code reconcile.Code
+	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+		assigned, code = g.ClassicSync(now, s.MemberID, s.InstanceID, s.Generation)
+	})
+	if code != reconcile.OK {
+		return refusal(int16(code))
+	}
+	m, protocol := g.Member(s.MemberID), s.Protocol
+	if protocol == "" {
+		protocol = m.Classic.Protocols[0]
+	}
+	if s.ProtocolType != "" && s.ProtocolType != consumerProtocol || !slices.Contains(m.Classic.Protocols, protocol) {
+		return refusal(int16(membership.InconsistentProtocol))
+	}
+	return membership.Reply{
+		ProtocolType: consumerProtocol, Protocol: protocol, Assignment: encodeAssignment(assigned, m.Names, g.topics),
+	}
+}
+
+func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code int16) {
+	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+		conditions := reconcile.Conditions{Topics: g.topics}
+		code = int16(g.ClassicHeartbeat(now, id.MemberID, id.InstanceID, generation, conditions))
+	})
+	return code
+}
+
+// classicHeartbeat translates a join, or returns nil if it is not that of a consumer.
+func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
+	if j.Topics == nil || len(j.Protocols) == 0 || len(j.Protocols) > membership.MaxProtocols {
+		return nil
+	}
+	h := &reconcile.Heartbeat{
+		MemberID: j.MemberID, InstanceID: j.InstanceID, Names: j.Topics, Owned: map[reconcile.Partition]bool{},
+		Client:           reconcile.Client{ClientID: j.ClientID, Host: j.Host, User: j.User},
+		RebalanceTimeout: min(max(j.RebalanceTimeout, membership.MinSessionTimeout), membership.MaxRebalanceTimeout),
+		Classic:          &reconcile.Classic{SessionTimeout: j.SessionTimeout},
+	}
+	for _, p := range j.Protocols {
+		h.Classic.Protocols = append(h.Classic.Protocols, p.Name)
+		// A member without the field of version 1 is eager: it gives up all its partitions before it joins.
+		var m kmsg.ConsumerMemberMetadata
+		if be.Uint16(p.Metadata) == 0 || m.ReadFrom(slices.Concat([]byte{0, 1}, p.Metadata[2:])) != nil {
+			continue
+		}
+		for _, t := range m.OwnedPartitions {
+			addPartitions(h.Owned, topics, t.Topic, t.Partitions)
+		}
+	}
+	return h
+}
+
+// addPartitions adds those of a topic's partitions that exist.
+func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, name string, indexes []int32) {
+	t, _ := topics.Find(name)
+	for _, index := range indexes {
+		if index >= 0 && index < t.Partitions {
+			set[reconcile.Partition{Topic: t.ID, Index: index}] = true
+		}
+	}
+}
+
+// encodeAssignment returns the classic form of those sorted partitions that belong to the named topics.
+func encodeAssignment(partitions []reconcile.Partition, names []string, topics reconcile.Topics) []byte {
+	indexes := map[[16]byte][]int32{}
+	for _, t := range byTopic(partitions) {
+		indexes[t.TopicID] = t.Partitions
+	}
+	var a kmsg.ConsumerMemberAssignment
+	for _, name := range names {
+		if t, ok := topics.Find(name); ok && indexes[t.ID] != nil {
+			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: name, Partitions: indexes[t.ID]})
+		}
+	}
+	return a.AppendTo(nil)
+}

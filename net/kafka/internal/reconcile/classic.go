@@ -1,0 +1,129 @@
+package reconcile
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// A member of the classic protocol reports its partitions only when it joins, so a join is its step towards the target.
+// Its heartbeats tell it when a step is due. Its generation is its member epoch, and no member is the leader.
+
+// Classic describes a member of the classic protocol. It is never modified.
+type Classic struct {
+	SessionTimeout time.Duration
+	// Protocols are the names of the member's own assignors. They are used only once the group is classic again.
+	Protocols []string
+}
+
+func (c *Classic) equal(d *Classic) bool {
+	if c == nil || d == nil {
+		return c == d
+	}
+	return c.SessionTimeout == d.SessionTimeout && slices.Equal(c.Protocols, d.Protocols)
+}
+
+// Adopt takes over a member of a classic group, which it keeps, unless it has that member already. The member loses
+// any partition that another one holds.
+func (g *Group) Adopt(now time.Duration, m *Member) {
+	if g.members[m.ID] != nil || g.Static(m.InstanceID) != nil {
+		return
+	}
+	maps.DeleteFunc(m.Assigned, func(p Partition, _ int32) bool { return g.held[p] })
+	g.Restore(now, m.Classic.SessionTimeout, m)
+	g.epoch, g.source = max(g.epoch, g.targetEpoch+1, m.Epoch+1), nil
+	g.store(m)
+}
+
+// OnlyClassic reports whether no member uses the consumer protocol.
+func (g *Group) OnlyClassic() bool {
+	for _, m := range g.members {
+		if m.Classic == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// CommonProtocol returns the first of some assignors that all classic members have, or "".
+func (g *Group) CommonProtocol(protocols []string) string {
+	common := slices.Clone(protocols)
+	for _, m := range g.members {
+		if m.Classic != nil {
+			lacks := func(name string) bool { return !slices.Contains(m.Classic.Protocols, name) }
+			common = slices.DeleteFunc(common, lacks)
+		}
+	}
+	if len(common) == 0 {
+		return ""
+	}
+	return common[0]
+}
+
+// ClassicJoin serves a JoinGroup. h has Classic, Names and Owned. isNew says that the caller has just chosen its id.
+func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Conditions) Reply {
+	m, code := g.find(h.MemberID, h.InstanceID)
+	switch {
+	case g.CommonProtocol(h.Classic.Protocols) == "":
+		code = InconsistentProtocol
+	case code == OK && m.Classic == nil:
+		code = UnknownMember
+	case code == OK:
+		h.Epoch = m.Epoch
+		code = g.update(m, Profile{}.after(h), c, false)
+	case isNew || h.InstanceID == "": // a dynamic member comes with the id that its first attempt was given
+		h.Epoch = JoinEpoch
+		m, code = g.join(h, c)
+	}
+	if code != OK {
+		return Reply{Code: code}
+	}
+	g.retarget(now)
+	g.advance(now, m, h)
+	g.touch(now, m, c.SessionTimeout)
+	return Reply{Epoch: m.Epoch}
+}
+
+// ClassicSync serves a SyncGroup, and returns the member's partitions in order.
+func (g *Group) ClassicSync(now time.Duration, memberID, instanceID string, generation int32) ([]Partition, Code) {
+	m, code := g.findClassic(memberID, instanceID, generation)
+	if code != OK {
+		return nil, code
+	}
+	g.touch(now, m, 0)
+	return Sorted(m.Assigned), OK
+}
+
+// ClassicHeartbeat extends a member's session, and returns RebalanceInProgress if it has to join again.
+func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string, generation int32, c Conditions) Code {
+	m, code := g.findClassic(memberID, instanceID, generation)
+	if code == OK {
+		code = g.update(m, m.Profile, c, false)
+	}
+	if code != OK {
+		return code
+	}
+	g.retarget(now)
+	if !m.reached && len(m.Revoking) == 0 {
+		g.revoke(now, m) // starts the rebalance timeout
+	}
+	g.touch(now, m, 0)
+	available := func(p Partition) bool { return !g.held[p] }
+	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || !m.reached && slices.ContainsFunc(m.target, available) {
+		return RebalanceInProgress
+	}
+	return OK
+}
+
+func (g *Group) findClassic(memberID, instanceID string, generation int32) (*Member, Code) {
+	m, code := g.find(memberID, instanceID)
+	switch {
+	case code != OK:
+		return nil, code
+	case m.Classic == nil:
+		return nil, UnknownMember
+	case m.Epoch != generation:
+		return nil, IllegalGeneration
+	}
+	return m, OK
+}
