@@ -133,6 +133,14 @@ var operations = []operation{
 	{&kmsg.DescribeClusterRequest{}, everybody},
 	{&kmsg.ListPartitionReassignmentsRequest{}, everybody},
 	{&kmsg.DescribeACLsRequest{}, everybody},
+	{&kmsg.CreateACLsRequest{}, everybody}, // these four are always refused
+	{&kmsg.DeleteACLsRequest{}, everybody},
+	{&kmsg.AlterClientQuotasRequest{}, everybody},
+	{&kmsg.AlterUserSCRAMCredentialsRequest{}, everybody},
+	{&kmsg.DescribeClientQuotasRequest{}, ""},
+	{&kmsg.DescribeUserSCRAMCredentialsRequest{}, ""},
+	{reassignRequest(0), ""},
+	{&kmsg.ElectLeadersRequest{Version: 2}, ""},
 	{&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders", Count: 9}}}, "admin"},
 	{&kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{
 		Topic: "orders", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1),

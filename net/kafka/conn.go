@@ -2,13 +2,13 @@ package kafka
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -77,6 +77,7 @@ func (c *conn) serve() {
 		c.s.counters.badRequests.Add(1)
 		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
 	}
+	c.logTLSFailure(err)
 	if c.login.lapsing {
 		if c.cancel(api.ErrLoginLapsed); c.Session.Expired() {
 			c.Session.LogExpired()
@@ -87,6 +88,20 @@ func (c *conn) serve() {
 	}
 	_ = c.nc.Close()
 	c.verifySentFiles()
+}
+
+// logTLSFailure reports an error of TLS after the handshake. crypto/tls has no types for these, only a prefix.
+func (c *conn) logTLSFailure(err error) {
+	if err == nil || c.nc == net.Conn(c.tcp) || !strings.Contains(err.Error(), "tls: ") {
+		return
+	}
+	msg := "Kafka connection closed: TLS failed"
+	// A Java client at its key limit asks for a key update with every record that is already on its way to it.
+	if strings.Contains(err.Error(), "too many non-advancing records") {
+		msg = "Kafka connection closed: too many TLS key updates in a row; " +
+			"raise a Java client's jdk.tls.keyLimits, or have it use TLS 1.2"
+	}
+	c.s.warn(logevent.KafkaTLSFailed, msg, c.remote(), slog.String("client", c.ClientID), slog.Any("error", err))
 }
 
 // reset turns a client away for now; the protocol has no way to say why. It must not see an orderly close: before the
@@ -113,7 +128,7 @@ func (c *conn) next() error {
 		return err
 	}
 	c.s.counters.requests.Add(1)
-	if kmsg.Key(h.key) == kmsg.Produce {
+	if kmsg.Key(h.key) == kmsg.Produce && !r.unserved {
 		return c.readProduce(h, size)
 	}
 	c.flush()
@@ -167,9 +182,9 @@ func (c *conn) peekHeader(size int) (h header, r route, err error) {
 		return h, r, err
 	}
 	h = header{int16(be.Uint16(b)), int16(be.Uint16(b[2:])), int32(be.Uint32(b[4:]))}
-	r, served := c.s.routes[h.key]
-	if key := kmsg.Key(h.key); !served || h.version < r.min || h.version > r.max && key != kmsg.ApiVersions {
-		return h, r, badRequest("%s (key %d) version %d is not served", key.Name(), h.key, h.version)
+	r, known := c.s.routeOf(h)
+	if !known {
+		return h, r, badRequest("%s (key %d) version %d is unknown", kmsg.NameForKey(h.key), h.key, h.version)
 	}
 	if err := c.admit(h, r); err != nil {
 		return h, r, err
@@ -177,7 +192,7 @@ func (c *conn) peekHeader(size int) (h header, r route, err error) {
 	limit := maxRequestBytes
 	if c.Session == nil {
 		limit = maxLoginBytes
-	} else if kmsg.Key(h.key) == kmsg.Produce {
+	} else if kmsg.Key(h.key) == kmsg.Produce && !r.unserved {
 		limit = maxProduceBytes
 	}
 	if size > limit {
@@ -239,11 +254,22 @@ func (c *conn) decode(h header, frame []byte) (kmsg.Request, error) {
 	return req, nil
 }
 
-func overLimit(h header) error {
-	return badRequest("%s exceeds a limit; see docs/reference/limits.md", kmsg.NameForKey(h.key))
+// reject fails a whole request. It closes the connection only if no response could carry the error.
+func (c *conn) reject(h header, req kmsg.Request, code int16, reason string) error {
+	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
+	resp := api.Reject(req, code, reason)
+	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || ok && produce.Acks == 0 {
+		return badRequest("%s", reason)
+	}
+	c.s.warn(logevent.KafkaRequestRefused, "Kafka request refused", c.remote(), slog.String("reason", reason))
+	return c.write(appendResponse(nil, h, resp))
 }
 
-// handle serves any request but Produce.
+func (c *conn) rejectOverLimit(h header, req kmsg.Request) error {
+	return c.reject(h, req, api.ErrInvalidRequest, "exceeds a limit; see docs/reference/limits.md")
+}
+
+// handle serves any request but a served version of Produce.
 func (c *conn) handle(h header, r route, frame []byte) error {
 	if kmsg.Key(h.key) == kmsg.ApiVersions {
 		return c.respond(c.s.apiVersions(h)) // nothing in its body matters
@@ -253,12 +279,14 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 		return err
 	} else if c.View.Refilling {
 		return errNoData
+	} else if r.unserved {
+		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/guides/kafka.md")
 	}
 	switch response, relayed, err := c.forward(forwarded[kmsg.Key(h.key)], frame); {
 	case err != nil:
 		return err
 	case relayed && len(response) == 0:
-		return overLimit(h)
+		return c.rejectOverLimit(h, req)
 	case relayed:
 		if c.external {
 			if response, err = c.s.external.readdress(h, response); err != nil {
@@ -272,7 +300,11 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	defer c.due.stop()
 	resp := r.serve(c, req)
 	if resp == nil {
-		return cmp.Or(c.Context.Err(), overLimit(h))
+		if err := c.Context.Err(); err != nil {
+			return err
+		}
+		c.due.stop()
+		return c.rejectOverLimit(h, req)
 	}
 	if err := c.respond(h, resp); err != nil || c.login.step != rejected {
 		return err

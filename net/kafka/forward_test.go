@@ -186,17 +186,22 @@ func expectReset(t *testing.T, s *Server) {
 func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		leader          int
-		peers           []Peer
-		brokers, inSync int
+		leader                   int
+		peers                    []Peer
+		samples, brokers, inSync int
 	}{
-		"a follower lags":   {0, []Peer{{1, true, true}, {2, true, false}}, 2, 2},
-		"after an election": {0, []Peer{{1, true, false}, {2, false, false}}, 2, 2},
-		"cut off":           {-1, []Peer{{1, false, false}, {2, false, false}}, 3, 1},
+		"a former leader lags": {0, []Peer{{1, true, true}, {2, true, false}}, maxLagSamples, 3, 2},
+		"a node is refilled":   {0, []Peer{{1, true, true}, {2, true, false}}, maxLagSamples + 1, 2, 2},
+		"a node is dead":       {0, []Peer{{1, true, true}, {2, false, true}}, 0, 2, 2},
+		"after an election":    {0, []Peer{{1, true, false}, {2, false, false}}, maxLagSamples + 1, 2, 2},
+		"cut off":              {-1, []Peer{{1, false, false}, {2, false, false}}, 0, 3, 1},
 	} {
 		c := &conn{s: &Server{opts: Options{Cluster: &fakeCluster{peers: tc.peers}}}}
 		c.s.endpoints.Store(&[]endpoint{{0, 1, "a"}, {1, 1, "b"}, {2, 1, "c"}})
 		c.View.Leader = tc.leader
+		for range tc.samples {
+			c.s.lags.sample(tc.peers)
+		}
 		if p := c.placement(); len(p.brokers) != tc.brokers || len(p.inSync) != tc.inSync {
 			t.Errorf("%s: %+v", name, p)
 		}

@@ -122,8 +122,7 @@ func TestRequests_BadFramesCloseTheConnection(t *testing.T) {
 	}
 	for name, frame := range map[string][]byte{
 		"unknown key":        announced(100, 999, 0),
-		"old Fetch":          announced(100, kmsg.Fetch, 3),
-		"new Produce":        announced(100, kmsg.Produce, 10),
+		"new Produce":        announced(100, kmsg.Produce, 99),
 		"oversized Produce":  announced(maxProduceBytes+1, kmsg.Produce, 9),
 		"oversized Metadata": announced(maxRequestBytes+1, kmsg.Metadata, 9),
 		"huge array":         withBody(kmsg.Metadata, 1, "\x7f\xff\xff\xff"),

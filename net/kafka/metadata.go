@@ -63,6 +63,22 @@ func (c *conn) visibleTopics() []*coord.Topic {
 	})
 }
 
+// visibleName returns the name of the visible topic that has an id, or "".
+func (c *conn) visibleName(id [16]byte) string {
+	if t := c.visibleTopic(c.s.directory.name(&c.Call, id)); t != nil {
+		return t.Name
+	}
+	return ""
+}
+
+// visibleTopic returns a topic if the caller may know of it, or nil.
+func (c *conn) visibleTopic(name string) *coord.Topic {
+	if t, _ := c.Topic(name); t != nil && t.Route == nil && c.SeesTopic(name) {
+		return t
+	}
+	return nil
+}
+
 // namesByUUID returns the names of the visible topics.
 func (c *conn) namesByUUID() map[[16]byte]string {
 	names := map[[16]byte]string{}
@@ -106,14 +122,10 @@ func (c *conn) describeNamed(req *kmsg.MetadataRequest, where placement) (topics
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
-	var byUUID map[[16]byte]string
 	seen := map[string]bool{}
 	for _, asked := range req.Topics {
 		if asked.TopicID != [16]byte{} && (asked.Topic == nil || *asked.Topic == "") {
-			if byUUID == nil {
-				byUUID = c.namesByUUID()
-			}
-			asked.Topic = new(byUUID[asked.TopicID])
+			asked.Topic = new(c.visibleName(asked.TopicID))
 			if *asked.Topic == "" {
 				out := kmsg.NewMetadataResponseTopic()
 				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, c.ifLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
@@ -234,10 +246,19 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	dir := kmsg.NewDescribeLogDirsResponseDir()
 	dir.Dir = "data_dir"
 	asked := map[string][]int32{}
-	for _, t := range req.Topics {
-		asked[t.Topic] = slices.Sorted(slices.Values(t.Partitions))
+	var topics []*coord.Topic
+	for _, named := range req.Topics {
+		if _, again := asked[named.Topic]; !again {
+			if t := c.visibleTopic(named.Topic); t != nil {
+				topics = append(topics, t)
+			}
+		}
+		asked[named.Topic] = slices.Sorted(slices.Values(named.Partitions))
 	}
-	for _, t := range c.visibleTopics() {
+	if req.Topics == nil {
+		topics = c.visibleTopics()
+	}
+	for _, t := range topics {
 		out := kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name}
 		for p := uint16(0); p < t.Partitions && c.View.Engine != nil; p++ {
 			if _, named := slices.BinarySearch(asked[t.Name], int32(p)); !named && req.Topics != nil {

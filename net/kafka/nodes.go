@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // Cluster connects the listener with the other nodes. Its methods are called from any goroutine.
@@ -29,29 +33,69 @@ type Peer struct {
 	Current bool
 }
 
-// offline returns the ids of the nodes that are unreachable or not current. The leader is never among them.
+const (
+	// A connected node that is not current stays among the brokers for maxLagSamples times lagSampleEvery.
+	lagSampleEvery = time.Second
+	maxLagSamples  = 30
+)
+
+// lagWatch tells a node that lags for a moment from one that is being refilled or repaired, and so serves no client.
+//
+// The former must stay among the brokers. A former leader lags while it reopens its data, and librdkafka's transactions
+// can hang if their coordinator leaves the list while it is still connected.
+type lagWatch struct {
+	// samples has, for each connected node, the consecutive samples in which it was not current.
+	samples atomic.Pointer[map[int]int]
+}
+
+func (w *lagWatch) run(ctx context.Context, cluster Cluster) {
+	for ctxtime.Sleep(ctx, lagSampleEvery) == nil {
+		w.sample(cluster.Peers())
+	}
+}
+
+func (w *lagWatch) sample(peers []Peer) {
+	next := map[int]int{}
+	for _, p := range peers {
+		if p.Connected && !p.Current {
+			next[p.ID] = w.count(p.ID) + 1
+		}
+	}
+	w.samples.Store(&next)
+}
+
+func (w *lagWatch) count(node int) int {
+	if samples := w.samples.Load(); samples != nil {
+		return (*samples)[node]
+	}
+	return 0
+}
+
+// absent returns the ids of the nodes that are offline, and of those that only lag. The leader is in neither list.
 //
 // Followers report themselves current only a moment after an election, which is just when clients ask. A client that
-// learned of no other broker could not outlive the leader, so connected nodes count while too few are current.
-func (s *Server) offline(leader int) []int32 {
+// learned of no other broker could not outlive the leader, so all connected nodes count while too few are current.
+func (s *Server) absent(leader int) (offline, lagging []int32) {
 	if s.opts.Cluster == nil {
-		return nil
+		return nil, nil
 	}
-	var unreachable, lagging []int32
+	var recovering []int32
 	peers := s.opts.Cluster.Peers()
 	for _, p := range peers {
 		switch {
-		case p.ID == leader:
+		case p.ID == leader, p.Connected && p.Current:
 		case !p.Connected:
-			unreachable = append(unreachable, int32(p.ID))
-		case !p.Current:
+			offline = append(offline, int32(p.ID))
+		case s.lags.count(p.ID) > maxLagSamples:
+			recovering = append(recovering, int32(p.ID))
+		default:
 			lagging = append(lagging, int32(p.ID))
 		}
 	}
-	if 2*(len(unreachable)+len(lagging)) > len(peers) {
-		return unreachable
+	if 2*(len(offline)+len(recovering)+len(lagging)) > len(peers) {
+		return offline, nil
 	}
-	return append(unreachable, lagging...)
+	return append(offline, recovering...), lagging
 }
 
 // placement is where every partition is at one moment. A response takes it once, so that its parts agree.
@@ -61,11 +105,12 @@ type placement struct {
 }
 
 func (c *conn) placement() placement {
-	p := placement{offline: c.s.offline(c.View.Leader)}
+	offline, lagging := c.s.absent(c.View.Leader)
+	p := placement{offline: offline}
 	for _, n := range c.endpoints() {
 		p.replicas = append(p.replicas, n.id)
 		online := !slices.Contains(p.offline, n.id)
-		if online {
+		if online && !slices.Contains(lagging, n.id) {
 			p.inSync = append(p.inSync, n.id)
 		}
 		// A node without a leader may be the one that is cut off, and must not keep its clients from the others.

@@ -3,16 +3,69 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// notOffered answers the requests that tools send routinely for things that MortarMQ does not have. The responses reveal nothing, so they need
-// no grant.
+const (
+	noACLs        = "MortarMQ has no Kafka ACLs; edit the user's grants in the auth file"
+	editQuotas    = "quotas are set in the auth file; edit the user's entry there"
+	editPasswords = "passwords are set in the auth file; put the output of \"mortarmq hash-password\" there"
+	needsAdmin    = "this needs an admin grant for all topics"
+)
+
+// notOffered has the requests for things that MortarMQ lacks or changes in another way. They are advertised so that
+// tools show the reason. The responses reveal nothing, so they need no grant.
 var notOffered = []api.Route{
 	api.Handle(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 		return kmsg.NewPtrListPartitionReassignmentsResponse() // every node has every partition
 	}),
-	api.Handle(0, 3, func(*api.Call, *kmsg.DescribeACLsRequest) kmsg.Response {
-		return &kmsg.DescribeACLsResponse{ErrorCode: api.ErrSecurityDisabled, ErrorMessage: new("MortarMQ has no Kafka ACLs; the grants of tokens apply")}
-	}),
+	alwaysRefuse(kmsg.DescribeACLs, 3, api.ErrSecurityDisabled, noACLs),
+	alwaysRefuse(kmsg.CreateACLs, 3, api.ErrSecurityDisabled, noACLs),
+	alwaysRefuse(kmsg.DeleteACLs, 3, api.ErrSecurityDisabled, noACLs),
+	alwaysRefuse(kmsg.AlterClientQuotas, 1, api.ErrPolicyViolation, editQuotas),
+	api.Handle(0, 0, refusePasswordChanges),
+}
+
+func alwaysRefuse(key kmsg.Key, maxVersion, code int16, reason string) api.Route {
+	return api.Route{Key: int16(key), Max: maxVersion, Serve: func(_ *api.Call, req kmsg.Request) kmsg.Response {
+		if resp := api.Reject(req, code, reason); resp != nil {
+			return resp
+		}
+		return req.ResponseKind() // it asked for nothing
+	}}
+}
+
+// refusePasswordChanges has one result for each user, however many changes name it.
+func refusePasswordChanges(_ *api.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) kmsg.Response {
+	if len(req.Deletions)+len(req.Upsertions) > maxAdminEntries {
+		return nil
+	}
+	resp, seen := kmsg.NewPtrAlterUserSCRAMCredentialsResponse(), map[string]bool{}
+	add := func(user string) {
+		if !seen[user] {
+			seen[user] = true
+			resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{
+				User: user, ErrorCode: api.ErrPolicyViolation, ErrorMessage: new(editPasswords),
+			})
+		}
+	}
+	for _, d := range req.Deletions {
+		add(d.Name)
+	}
+	for _, u := range req.Upsertions {
+		add(u.Name)
+	}
+	return resp
+}
+
+// refuseUnlessClusterAdmin returns nil if the caller may manage the cluster, and otherwise the response.
+func refuseUnlessClusterAdmin(c *api.Call, req kmsg.Request) kmsg.Response {
+	if c.May(access.Need{Action: access.ManageCluster}) {
+		return nil
+	}
+	if resp := api.Reject(req, api.ErrClusterAuthorizationFailed, needsAdmin); resp != nil {
+		return resp
+	}
+	return req.ResponseKind() // it asked for nothing
 }

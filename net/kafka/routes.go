@@ -15,6 +15,8 @@ import (
 type route struct {
 	min, max    int16
 	beforeLogin bool
+	// unserved marks the stand-in for a request or version that has no route.
+	unserved bool
 	// level is the feature level from which the route is advertised. Below it, the handler must write nothing new.
 	level feature.Level
 	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
@@ -65,10 +67,24 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 2, (*conn).alterConfigs)
 	serve(s, 0, 1, (*conn).incrementalAlterConfigs)
 	serve(s, 0, 4, (*conn).describeLogDirs)
+	serve(s, 0, 1, (*conn).describeClientQuotas)
+	serve(s, 0, 0, (*conn).describeSCRAMCredentials)
+	serve(s, 0, 1, (*conn).alterReassignments)
+	serve(s, 0, 2, (*conn).electLeaders)
 	s.mount(s.groups.Routes())
 	s.mountFrom(feature.KafkaGroupTypes, s.groups.ConsumerRoutes())
 	s.mount(transactions.Routes(s.groups))
 	s.mount(notOffered)
+}
+
+// routeOf returns the route of a request. It reports false if not even the format of a response is known.
+func (s *Server) routeOf(h header) (route, bool) {
+	r, served := s.routes[h.key]
+	if served && h.version >= r.min && (h.version <= r.max || kmsg.Key(h.key) == kmsg.ApiVersions) {
+		return r, true
+	}
+	req := kmsg.RequestForKey(h.key)
+	return route{unserved: true}, req != nil && h.version >= 0 && h.version <= req.MaxVersion()
 }
 
 // apiVersions answers a version that is too new in version 0, from which the client learns what to ask for.

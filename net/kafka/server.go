@@ -38,6 +38,7 @@ type Server struct {
 	handshakes      *handshake.Queue
 
 	watchdog watchdog
+	lags     lagWatch
 
 	groups *groups.Coordinator
 	shares *share.Coordinator
@@ -83,6 +84,7 @@ func Listen(o Options) (*Server, error) {
 	s.running.Go(s.watchTokens)
 	if o.Cluster != nil {
 		s.running.Go(s.runWatchdog)
+		s.running.Go(func() { s.lags.run(s.ctx, o.Cluster) })
 	}
 	return s, nil
 }

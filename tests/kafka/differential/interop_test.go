@@ -149,7 +149,7 @@ func TestInteropSameResponsesAsKafka(t *testing.T) {
 		s.ours = startMortard(t)
 		for key := range s.ours.versions {
 			generated := slices.ContainsFunc(generators, func(g generator) bool { return int16(g.api) == key })
-			if !generated && !slices.Contains(shareAPIs, kmsg.Key(key)) {
+			if !generated && !slices.Contains(slices.Concat(shareAPIs, operatorAPIs), kmsg.Key(key)) {
 				t.Errorf("the listener advertises %s, which has no generator", kmsg.NameForKey(key))
 			}
 		}
@@ -224,6 +224,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.scratchTopic(map[string]string{"preallocate": "FALSE"}) // a spelling that random configs seldom have
 		r.shareGroupLife()
 		r.commitToMissingGroup()
+		r.askAsOperator()
 	}
 }
 

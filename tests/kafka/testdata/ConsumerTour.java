@@ -20,6 +20,7 @@ import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.GroupState;
+import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -31,6 +32,7 @@ public final class ConsumerTour {
     private static final String GROUP = "tour";
     private static final TopicPartition FIRST = new TopicPartition("a", 0);
     private static final Duration POLL = Duration.ofMillis(50);
+    private static final String[] CLASSIC = {"group.protocol=classic", "heartbeat.interval.ms=200"};
 
     private final String servers;
     private final Admin admin;
@@ -51,6 +53,7 @@ public final class ConsumerTour {
         tour.transactions();
         tour.refusals();
         tour.tools();
+        tour.twoServices();
     }
 
     private void patterns() throws Exception {
@@ -69,14 +72,33 @@ public final class ConsumerTour {
     }
 
     private void changeProtocols() throws Exception {
-        for (int i = 0; i < 2; i++) {
-            restart(i, "group.protocol=classic", "heartbeat.interval.ms=200");
-        }
+        restart(0, CLASSIC);
+        report("one classic member", 12); // the other still has its pattern
+        restart(1, CLASSIC);
+        pollUntil(() -> describe().type() == GroupType.CLASSIC);
         report("classic again", 8);
         restartStatic(0);
+        report("one converted member", 8);
         restartStatic(1);
         report("range", 8);
         System.out.println("ranges: " + assignment(0) + " " + assignment(1));
+    }
+
+    /** Two services share a group id, but neither a topic nor a protocol. */
+    private void twoServices() throws Exception {
+        members.clear();
+        received.clear();
+        sent = 0;
+        create("d", 2);
+        create("e", 2);
+        members.add(consumer(CLASSIC));
+        members.get(0).subscribe(List.of("d"));
+        pollUntil(() -> members.get(0).assignment().size() == 2);
+        members.add(consumer());
+        members.get(1).subscribe(List.of("e"));
+        report("two services", 4);
+        System.out.println("topics: " + assignment(0) + " " + assignment(1));
+        members.forEach(KafkaConsumer::close);
     }
 
     private void staticMembers() throws Exception {
@@ -112,7 +134,7 @@ public final class ConsumerTour {
     private void tools() throws Exception {
         System.out.println("list: " + tool("--list --type --state"));
         System.out.println("describe: " + tool("--describe --group tour")
-                .contains("tour a 0 3 6 3 " + members.get(0).groupMetadata().memberId()));
+                .contains("tour a 0 3 8 5 " + members.get(0).groupMetadata().memberId()));
         System.out.println("delete with members: " + tool("--delete --group tour").contains("GroupNotEmptyException"));
         members.forEach(KafkaConsumer::close);
         admin.removeMembersFromConsumerGroup(GROUP, new RemoveMembersFromConsumerGroupOptions()).all().get();

@@ -157,7 +157,8 @@ func (co *Coordinator) summarizeShares(c *api.Call, list []summary) bool {
 			return false
 		case len(g.Topics) == 0 && len(g.Members) > 0: // its members wait for topics, which decide who may see it
 			var code int16
-			if s.state, s.topics, code = co.shares.Summary(c, s.name); code != 0 {
+			s.state, s.topics, code = co.shares.Summary(c, s.name)
+			if code != 0 {
 				return false
 			}
 		default:

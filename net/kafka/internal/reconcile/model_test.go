@@ -110,7 +110,8 @@ func (m *model) classicStep(p *process, lose, crash bool) {
 	if !p.sendAll && p.epoch != JoinEpoch {
 		code := m.group.ClassicHeartbeat(m.now, p.id, p.instance, p.epoch, c)
 		m.require(code != IllegalGeneration, "the generation of %s changed without a join", p.id)
-		if p.sendAll = code != OK && !lose && !crash; p.sendAll && code != RebalanceInProgress {
+		p.sendAll = code != OK && !lose && !crash
+		if p.sendAll && code != RebalanceInProgress {
 			p.startOver()
 		}
 		return
