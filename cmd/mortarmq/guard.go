@@ -13,7 +13,7 @@ var guard = cli.Guard{
 		"auth check", "backup verify", "broker status", "cluster features", "cluster status", "connections",
 		"context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
 		"groups describe", "groups list", "hash-password", "hash-token", "leader get", "topics describe",
-		"topics list", "trace", "tx list", "version",
+		"topics list", "trace", "tx list", "version", "import kafka acls", "import kafka verify",
 	},
 	LastWins: []string{
 		"restore", "bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",

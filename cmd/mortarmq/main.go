@@ -19,6 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/dump"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/kafkaimport"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/provision"
 	"github.com/mortarmq/mortarmq/internal/version"
@@ -109,7 +110,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		messages.PubCommand(inv), messages.SubCommand(inv), messages.FindCommand(inv), messages.TraceCommand(inv),
 		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv), provision.UsersCommand(inv),
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
-		hashPasswordCommand(inv),
+		hashPasswordCommand(inv), kafkaimport.Command(inv),
 		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv),
 	)
 	cli.AddAliases(root)

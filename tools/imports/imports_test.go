@@ -19,6 +19,9 @@ import (
 
 const module = "github.com/mortarmq/mortarmq/"
 
+// importer is the only package of the product that is a Kafka client.
+const importer = "cmd/mortarmq/internal/kafkaimport"
+
 type pkg struct {
 	ImportPath string
 	Name       string
@@ -188,8 +191,8 @@ func TestImports_PointDown(t *testing.T) {
 		}
 		for _, i := range p.Imports {
 			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
-			if kafkaClient && layer(name) != "bench" && !strings.HasPrefix(name, "tests/history") {
-				t.Errorf("%s imports %s: only bench and the history test may use a Kafka client", name, i)
+			if kafkaClient && layer(name) != "bench" && !strings.HasPrefix(name, "tests/history") && name != importer {
+				t.Errorf("%s imports %s: only bench, the history test and the importer may use a Kafka client", name, i)
 			}
 			if dep, ours := strings.CutPrefix(i, module); ours && forbids(name, dep) != "" {
 				t.Errorf("%s imports %s, but %s", name, dep, forbids(name, dep))

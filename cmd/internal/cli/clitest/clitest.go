@@ -17,7 +17,7 @@ import (
 
 // Documented returns c and the commands below it that have help of their own, in the order of the help.
 func Documented(c *cobra.Command) (all []*cobra.Command) {
-	if !c.HasParent() || !c.HasSubCommands() {
+	if !c.HasParent() || !c.HasSubCommands() || c.Use != c.Name() {
 		all = append(all, c)
 	}
 	for _, child := range c.Commands() {

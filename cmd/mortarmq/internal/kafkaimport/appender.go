@@ -1,0 +1,210 @@
+package kafkaimport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/importwire"
+)
+
+// maxAppendBytes is the size at which entries are sent.
+const maxAppendBytes = 4 << 20
+
+// errOvertaken means that a partition's end is not where this importer saw it. Another importer has moved it, or a
+// request whose response was lost.
+var errOvertaken = errors.New("the partition's end has moved")
+
+// entry is a batch or a gap to import.
+type entry struct {
+	partition
+	importwire.Entry
+	batch rawBatch
+}
+
+// appender turns fetched batches into entries and stores them in MortarMQ. It is useless after an error.
+type appender struct {
+	// produce sends one request, and returns a result for each entry.
+	produce func(context.Context, []entry) ([]kmsg.ProduceResponseTopicPartition, error)
+	// stored is called for each entry that the broker has confirmed.
+	stored func(*entry)
+
+	queue []entry
+	bytes int
+}
+
+// add queues entries that cover exactly the offsets of f.
+func (a *appender) add(ctx context.Context, f fetched) error {
+	next := f.from
+	place := func(b rawBatch) error {
+		if err := a.addGap(ctx, f.partition, next, b.first(), b.maxTimeMs()); err != nil {
+			return err
+		}
+		next = b.last() + 1
+		return a.push(ctx, batchEntry(f.partition, b))
+	}
+	for _, b := range f.batches {
+		var err error
+		if b.storable() && b.first() >= next {
+			err = place(b)
+		} else {
+			err = split(f.partition, b, next, batch.MaxCount, place)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return a.addGap(ctx, f.partition, next, f.next, 0)
+}
+
+func batchEntry(p partition, b rawBatch) entry {
+	return entry{p, importwire.Entry{Offset: b.first(), TimeMs: b.maxTimeMs()}, b}
+}
+
+// split encodes the messages of b from an offset on again, as batches without holes of at most limit messages.
+func split(p partition, b rawBatch, from int64, limit int, emit func(rawBatch) error) error {
+	list, err := b.messages(from)
+	if err != nil {
+		return exit.Refusedf("Kafka: the batch of %v at offset %d is corrupt: %w", p, b.first(), err)
+	}
+	for len(list) > 0 {
+		n := runLength(list, limit)
+		if err := emit(encodeBatch(list[:n], noProducer)); err != nil {
+			return err
+		}
+		list = list[n:]
+	}
+	return nil
+}
+
+func (a *appender) addGap(ctx context.Context, p partition, from, to, timeMs int64) error {
+	if to > importwire.MaxOffset {
+		return exit.Refusedf("%v has offset %d, and the limit is %d; leave the topic out with --exclude",
+			p, to, int64(importwire.MaxOffset))
+	}
+	for ; from < to; from += importwire.MaxGap {
+		gap := importwire.Entry{Offset: from, TimeMs: timeMs, Gap: uint32(min(to-from, importwire.MaxGap))}
+		if err := a.push(ctx, entry{partition: p, Entry: gap}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *appender) push(ctx context.Context, e entry) error {
+	a.queue = append(a.queue, e)
+	a.bytes += len(e.batch)
+	if a.bytes < maxAppendBytes && len(a.queue) < importwire.MaxEntries {
+		return nil
+	}
+	return a.flush(ctx)
+}
+
+// flush returns when all queued entries are committed.
+func (a *appender) flush(ctx context.Context) error {
+	pending := a.queue
+	a.queue, a.bytes = nil, 0
+	for len(pending) > 0 {
+		refused, err := a.send(ctx, pending)
+		if !isUnstorable(err) {
+			return err
+		}
+		if err := a.sendAlone(ctx, refused[0]); err != nil {
+			return err
+		}
+		pending = refused[1:]
+	}
+	return nil
+}
+
+// sendAlone stores a batch that was refused for its contents. The limit on a request's decompressed size may have
+// been the cause, or one on a batch, such as that on distinct tags.
+func (a *appender) sendAlone(ctx context.Context, e entry) error {
+	if _, err := a.send(ctx, []entry{e}); !isUnstorable(err) || e.batch == nil {
+		return err
+	}
+	return split(e.partition, e.batch, e.Offset, batch.MaxTags, func(b rawBatch) error {
+		_, err := a.send(ctx, []entry{batchEntry(e.partition, b)})
+		if isUnstorable(err) {
+			return exit.Refusedf("%w; leave the topic out with --exclude, or delete its records up to offset %d "+
+				"in Kafka", err, b.last()+1)
+		}
+		return err
+	})
+}
+
+func isUnstorable(err error) bool {
+	return errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) ||
+		errors.Is(err, kerr.UnknownServerError)
+}
+
+// send returns the entries that were not stored, and the first one's error.
+func (a *appender) send(ctx context.Context, entries []entry) (refused []entry, first error) {
+	results, err := a.produce(ctx, entries)
+	if err != nil {
+		return nil, err
+	}
+	if len(results) != len(entries) {
+		return nil, fmt.Errorf("MortarMQ returned %d results for %d entries", len(results), len(entries))
+	}
+	for i, result := range results {
+		e := &entries[i]
+		if result.ErrorCode == 0 {
+			a.stored(e)
+			continue
+		}
+		refused = append(refused, *e)
+		if first == nil {
+			first = entryError(e, result)
+		}
+	}
+	return refused, first
+}
+
+func entryError(e *entry, result kmsg.ProduceResponseTopicPartition) error {
+	err := kerr.ErrorForCode(result.ErrorCode)
+	switch result.ErrorCode {
+	case importwire.ErrWrongOffset:
+		return errOvertaken
+	case importwire.ErrNotCopying: // not permanent: the next pass reads the topic's state
+		err = errors.New("the topic is no longer being imported")
+	case kerr.KafkaStorageError.Code:
+		err = errors.New("its disk is full or has failed")
+	case kerr.TopicAuthorizationFailed.Code:
+		err = exit.Refusedf("the token needs the grants publish and admin for this topic")
+	}
+	if result.ErrorMessage != nil {
+		err = fmt.Errorf("%w (%s)", err, *result.ErrorMessage)
+	}
+	return fmt.Errorf("MortarMQ: store %v at offset %d: %w", e.partition, e.Offset, err)
+}
+
+// produceEntries implements appender.produce.
+func (c *cluster) produceEntries(ctx context.Context, node int32, entries []entry) (
+	results []kmsg.ProduceResponseTopicPartition, err error,
+) {
+	req := kmsg.NewPtrProduceRequest()
+	req.Acks, req.TimeoutMillis = -1, writeTimeoutMs
+	for i, e := range entries {
+		if i == 0 || entries[i-1].topic != e.topic {
+			req.Topics = append(req.Topics, kmsg.ProduceRequestTopic{Topic: e.topic})
+		}
+		p := kmsg.ProduceRequestTopicPartition{Partition: e.index, Records: e.batch}
+		p.UnknownTags.Set(importwire.Tag, e.Append(nil))
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, p)
+	}
+	resp, err := send[*kmsg.ProduceResponse](ctx, c, node, req)
+	if err != nil {
+		return nil, c.failed("store messages", err)
+	}
+	for _, t := range resp.Topics {
+		results = append(results, t.Partitions...)
+	}
+	return results, nil
+}

@@ -1,0 +1,274 @@
+package kafkaimport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/importwire"
+)
+
+const (
+	// idlePause separates the passes of an importer that has caught up.
+	idlePause = 500 * time.Millisecond
+	// positionsEvery is how often the groups' positions are copied.
+	positionsEvery = 3 * time.Second
+)
+
+// copier copies in passes. Each pass reads the state of both sides afresh, so starting, resuming and recovering from
+// an error are all the same.
+type copier struct {
+	*move
+	progress *progress
+
+	// fresh has the partitions that this run has created and not yet looked at.
+	fresh map[partition]bool
+	// compared has the source's leader epoch at which each partition's history was last compared.
+	compared map[partition]int32
+	// validated has the topics whose configs were checked.
+	validated       map[string]bool
+	positionsCopied time.Time
+}
+
+func newCopier(m *move) *copier {
+	return &copier{
+		move: m, progress: newProgress(),
+		fresh: map[partition]bool{}, compared: map[partition]int32{}, validated: map[string]bool{},
+	}
+}
+
+// passResult says what is left after a pass.
+type passResult int
+
+const (
+	behind passResult = iota
+	// caughtUp means that everything that was stable when the pass began is copied.
+	caughtUp
+	// allFinished means that there are topics, and none is being imported any more.
+	allFinished
+)
+
+// follow copies until all topics are finished. It outlasts any outage.
+func (c *copier) follow(ctx context.Context) error {
+	for {
+		result, err := c.catchUp(ctx, retrier{note: c.note})
+		if err != nil || result == allFinished {
+			return err
+		}
+		c.noteOnce(`caught up; following Kafka until "mortarmq import kafka finish"`)
+		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
+			return err
+		}
+	}
+}
+
+// copyOnce catches up, and leaves the positions current.
+func (c *copier) copyOnce(ctx context.Context) error {
+	if result, err := c.catchUp(ctx, c.retry); err != nil || result == allFinished {
+		return err
+	}
+	return c.retry.do(ctx, func() error { return c.copyReachedPositions(ctx) })
+}
+
+// catchUp runs passes until one leaves nothing behind.
+func (c *copier) catchUp(ctx context.Context, retry retrier) (result passResult, err error) {
+	for result == behind && err == nil {
+		err = retry.do(ctx, func() (err error) {
+			result, err = c.pass(ctx)
+			if errors.Is(err, errOvertaken) {
+				return ctxtime.Sleep(ctx, firstBackoff)
+			}
+			// A comparison that gave up must not end an importer that waits without a limit.
+			if exit.Code(err) == exit.Unreachable && retry.limit == 0 {
+				return errors.New(err.Error())
+			}
+			return err
+		})
+	}
+	return result, err
+}
+
+func (c *copier) pass(ctx context.Context) (passResult, error) {
+	s, err := c.survey(ctx)
+	if err != nil {
+		return behind, err
+	}
+	if len(s.topics) > 0 && len(s.in(importwire.Finished)) == len(s.topics) {
+		return allFinished, nil
+	}
+	if changed, err := c.createTopics(ctx, s); changed || err != nil {
+		return behind, err
+	}
+	parts := partitionsOf(s.in(importwire.Copying)...)
+	// Ours first: another importer may be at work, and the copy must not seem ahead of its source.
+	ours, err := c.mortar.extents(ctx, parts)
+	if err != nil {
+		return behind, err
+	}
+	theirs, err := c.kafka.extents(ctx, parts)
+	if err != nil {
+		return behind, err
+	}
+	if err := c.compareHistories(ctx, s, ours, theirs); err != nil {
+		return behind, err
+	}
+	c.progress.begin(ours, theirs)
+	if err := c.followStarts(ctx, s, parts, ours, theirs); err != nil {
+		return behind, err
+	}
+	if err := c.copyMessages(ctx, s, parts, theirs); err != nil {
+		return behind, err
+	}
+	if time.Since(c.positionsCopied) >= positionsEvery {
+		if err := c.copyReachedPositions(ctx); err != nil {
+			return behind, err
+		}
+	}
+	if c.progress.behind() > 0 {
+		return behind, nil
+	}
+	return caughtUp, nil
+}
+
+// createTopics gives each topic its copy, with as many partitions. It reports whether that outdated the survey.
+func (c *copier) createTopics(ctx context.Context, s *survey) (changed bool, err error) {
+	for _, t := range s.topics {
+		had := 0
+		if copied := s.mortar.topics[t.name]; copied != nil {
+			had = len(copied.leaders)
+		}
+		switch state := s.states[t.name]; {
+		case state == importwire.Finished:
+			continue
+		case state == importwire.NotImported:
+			err = c.mortar.createTopic(ctx, t.name, len(t.leaders), nil, new(s.kafka.sourceOf(t.name)))
+		case had == 0:
+			return false, fmt.Errorf("MortarMQ does not list topic %s yet", t.name)
+		case had < len(t.leaders):
+			err = c.mortar.growTopic(ctx, t.name, len(t.leaders))
+		case !c.validated[t.name]:
+			if _, err := c.acceptedConfigs(ctx, s.mortar.controller, t.name); err != nil {
+				return false, err
+			}
+			c.validated[t.name] = true
+			continue
+		default:
+			continue
+		}
+		if errors.Is(err, kerr.InvalidTopicException) || errors.Is(err, kerr.InvalidPartitions) {
+			return false, exit.Refusedf("%w; leave the topic out with --exclude", err)
+		} else if err != nil {
+			return false, err
+		}
+		for _, p := range partitionsOf(t)[had:] {
+			c.fresh[p] = true
+		}
+		changed = true
+	}
+	return changed, nil
+}
+
+// compareHistories checks that each copy is still a prefix of its source: at the start, and after a change of leader.
+func (c *copier) compareHistories(ctx context.Context, s *survey, ours, theirs map[partition]extent) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxParallel)
+	for p, here := range ours {
+		if epoch, ok := c.compared[p]; ok && epoch == s.kafka.leaderOf(p).epoch && here.end <= theirs[p].end {
+			continue
+		}
+		group.Go(func() error {
+			if here.end > theirs[p].end {
+				return exit.Refusedf("%v ends at offset %d in Kafka, but %d was already copied, so Kafka has lost "+
+					"messages. To start over, delete the topic in MortarMQ", p, theirs[p].end, here.end-1)
+			}
+			return c.checkSharedHistory(ctx, p, max(here.start, theirs[p].start), here.end)
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	for p := range ours {
+		c.compared[p] = s.kafka.leaderOf(p).epoch
+	}
+	return nil
+}
+
+// followStarts raises each copy's start to that of its source, after a gap if the copy ends before it.
+func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
+	ours, theirs map[partition]extent,
+) error {
+	out, starts := c.newAppender(s), map[partition]int64{}
+	for _, p := range parts {
+		start, end := theirs[p].start, ours[p].end
+		if ours[p].start < start {
+			starts[p] = start
+		}
+		// The report precedes the gap, so that a kill between the two cannot hide the loss.
+		if end < start && !c.fresh[p] {
+			c.noteOnce("warning: Kafka removed offsets %d to %d of %v before they were copied", end, start-1, p)
+			c.progress.missed(p, end, start)
+		}
+		if err := out.addGap(ctx, p, end, start, 0); err != nil {
+			return err
+		}
+	}
+	if err := out.flush(ctx); err != nil {
+		return err
+	}
+	clear(c.fresh)
+	return c.mortar.raiseStarts(ctx, s.mortar.controller, starts)
+}
+
+func (c *copier) newAppender(s *survey) *appender {
+	return &appender{
+		stored: c.progress.stored,
+		produce: func(ctx context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {
+			return c.mortar.produceEntries(ctx, s.mortar.controller, entries)
+		},
+	}
+}
+
+// copyMessages runs a lane for each broker that leads partitions with something to copy. One lane's failure does not
+// stop the others.
+func (c *copier) copyMessages(ctx context.Context, s *survey, parts []partition, theirs map[partition]extent) error {
+	lanes, ends := map[int32]*lane{}, c.progress.ends()
+	for _, p := range c.progress.longestWaitingFirst(parts) {
+		if ends[p] >= theirs[p].stable {
+			continue
+		}
+		node := s.kafka.leaderOf(p).node
+		if lanes[node] == nil {
+			lanes[node] = &lane{source: c.kafka, node: node, goals: theirs, out: c.newAppender(s)}
+		}
+		lanes[node].cursors = append(lanes[node].cursors, cursor{p, s.kafka.topics[p.topic].id, ends[p]})
+	}
+	var group errgroup.Group
+	group.SetLimit(maxParallel)
+	for _, l := range lanes {
+		group.Go(func() error { return l.run(ctx) })
+	}
+	return group.Wait()
+}
+
+// copyReachedPositions copies the positions that lie within what has been copied.
+func (c *copier) copyReachedPositions(ctx context.Context) error {
+	ends := c.progress.ends()
+	refused, err := c.copyPositions(ctx, func(p partition, offset int64) bool {
+		end, copying := ends[p]
+		return copying && offset <= end
+	})
+	for _, problem := range refused {
+		c.noteOnce("warning: %v", problem)
+	}
+	if err == nil {
+		c.positionsCopied = time.Now()
+	}
+	return err
+}

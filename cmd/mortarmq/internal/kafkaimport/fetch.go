@@ -1,0 +1,147 @@
+package kafkaimport
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+)
+
+const (
+	// maxFetchBytes bounds a response. A broker exceeds it for a first batch that is larger.
+	maxFetchBytes = 4 << 20
+	fetchWaitMs   = 1000
+)
+
+// errOutOfRange is not permanent, unlike the broker's error: the caller reads the partition's extent again.
+var errOutOfRange = errors.New("the offset is no longer in the partition")
+
+// cursor is a place to fetch from.
+type cursor struct {
+	partition
+	topicID [16]byte
+	offset  int64
+}
+
+// fetched is what a read_committed consumer sees of the offsets from `from` to before next. The first batch may begin
+// before from.
+type fetched struct {
+	partition
+	from, next int64
+	batches    []rawBatch
+}
+
+// fetch reads from partitions that one node leads, and that have stable offsets after the cursors. It returns those
+// that advanced, and fails if none did: an empty response proves nothing about the offsets.
+func (c *cluster) fetch(ctx context.Context, node int32, cursors []cursor) ([]fetched, error) {
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = fetchWaitMs, 1, maxFetchBytes
+	req.IsolationLevel, req.SessionEpoch = readCommitted, -1
+	offsets, names := map[partition]int64{}, map[[16]byte]string{}
+	for i, at := range cursors {
+		if i == 0 || cursors[i-1].topic != at.topic {
+			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: at.topic, TopicID: at.topicID})
+		}
+		asked := kmsg.NewFetchRequestTopicPartition()
+		asked.Partition, asked.FetchOffset, asked.PartitionMaxBytes = at.index, at.offset, maxFetchBytes
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, asked)
+		offsets[at.partition], names[at.topicID] = at.offset, at.topic
+	}
+	resp, err := send[*kmsg.FetchResponse](ctx, c, node, req)
+	if err != nil {
+		return nil, c.failed("fetch", err)
+	}
+	if err := c.check(resp.ErrorCode, nil, "fetch"); err != nil {
+		return nil, err
+	}
+	var all []fetched
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			got := &t.Partitions[i]
+			p := partition{cmp.Or(t.Topic, names[t.TopicID]), got.Partition}
+			from, asked := offsets[p]
+			if !asked {
+				continue
+			}
+			if got.ErrorCode == kerr.OffsetOutOfRange.Code {
+				return nil, c.failed(fmt.Sprintf("fetch %v at %d", p, from), errOutOfRange)
+			}
+			if err := c.check(got.ErrorCode, nil, "fetch %v at %d", p, from); err != nil {
+				return nil, err
+			}
+			f := fetched{partition: p, from: from, next: from}
+			if err := f.addCommitted(got.RecordBatches, got.AbortedTransactions); err != nil {
+				return nil, c.corrupt(p, f.next, err)
+			}
+			if f.next > from {
+				all = append(all, f)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return nil, fmt.Errorf("%s returned nothing for %v at %d", c.name, cursors[0].partition, cursors[0].offset)
+	}
+	return all, nil
+}
+
+func (c *cluster) corrupt(p partition, offset int64, err error) error {
+	return exit.Refusedf("%s: the batch of %v at offset %d is corrupt: %w", c.name, p, offset, err)
+}
+
+type abortedTransaction = kmsg.FetchResponseTopicPartitionAbortedTransaction
+
+// addCommitted adds the batches in data, except for transaction markers and aborted batches. It decompresses nothing.
+func (f *fetched) addCommitted(data []byte, aborted []abortedTransaction) error {
+	slices.SortFunc(aborted, func(a, b abortedTransaction) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) })
+	aborting := map[int64]bool{} // by producer id
+	for len(data) > magicAt {
+		size := lengthEnd + int64(be.Uint32(data[lengthAt:]))
+		if size > int64(len(data)) {
+			break // the response's size limit cut it off
+		}
+		b := rawBatch(data[:size])
+		data = data[size:]
+		if size <= magicAt || !b.legacy() && !b.intact() {
+			return errors.New("its length or checksum is wrong")
+		}
+		for len(aborted) > 0 && aborted[0].FirstOffset <= b.last() {
+			aborting[aborted[0].ProducerID] = true
+			aborted = aborted[1:]
+		}
+		visible := b.legacy()
+		switch {
+		case b.legacy():
+		case b.attributes()&controlFlag != 0:
+			abort, err := b.isAbortMarker()
+			if err != nil {
+				return err
+			}
+			if abort {
+				delete(aborting, b.producer())
+			}
+		default:
+			visible = b.count() > 0 && (b.attributes()&transactionalFlag == 0 || !aborting[b.producer()])
+		}
+		if b.last() < f.next {
+			continue
+		}
+		if visible {
+			f.batches = append(f.batches, b)
+		}
+		f.next = b.last() + 1
+	}
+	return nil
+}
+
+// isAbortMarker reads a control batch, whose key is a version and a type. Compaction can leave it empty.
+func (b rawBatch) isAbortMarker() (bool, error) {
+	list, err := b.messages(0)
+	return len(list) > 0 && len(list[0].key) >= 4 && be.Uint16(list[0].key[2:]) == 0, err
+}

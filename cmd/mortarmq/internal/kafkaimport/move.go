@@ -1,0 +1,147 @@
+package kafkaimport
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/importwire"
+)
+
+// maxParallel is how many brokers are copied from, or partitions compared or reverted, at a time.
+const maxParallel = 4
+
+// move is what all commands share: the two sides, and the topics to work on.
+type move struct {
+	kafka, mortar *cluster
+	selection
+	retry retrier
+	// note writes a line for the operator. It is safe for concurrent use.
+	note  func(format string, args ...any)
+	noted sync.Map
+}
+
+// noteOnce is note, except that it does not repeat a line.
+func (m *move) noteOnce(format string, args ...any) {
+	line := fmt.Sprintf(format, args...)
+	if _, repeated := m.noted.LoadOrStore(line, true); !repeated {
+		m.note("%s", line)
+	}
+}
+
+// selection holds the patterns of --topic and --exclude.
+type selection struct{ include, exclude []string }
+
+func matchesAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, name) // validate has checked the pattern
+		return matches
+	})
+}
+
+func (s selection) validate() error {
+	for _, pattern := range slices.Concat(s.include, s.exclude) {
+		if pattern == "" || strings.ContainsAny(pattern, `?[]\/`) {
+			return exit.Usagef("%q is not a topic name or pattern: the only wildcard is *", pattern)
+		}
+	}
+	return nil
+}
+
+// of returns the selected topics of a cluster, ordered by name.
+func (s selection) of(side string, l *layout) (topics []*topic, err error) {
+	for _, name := range l.names() {
+		t := l.topics[name]
+		if t.internal || matchesAny(s.exclude, name) || len(s.include) > 0 && !matchesAny(s.include, name) {
+			continue
+		}
+		if t.err != nil {
+			return nil, t.err
+		}
+		topics = append(topics, t)
+	}
+	for _, pattern := range s.include {
+		if !slices.ContainsFunc(topics, func(t *topic) bool { return matchesAny([]string{pattern}, t.name) }) {
+			return nil, exit.Usagef("--topic %s matches no topic that this login can see in %s", pattern, side)
+		}
+	}
+	return topics, nil
+}
+
+// survey is the state of the selected topics on both sides.
+type survey struct {
+	kafka, mortar *layout
+	// topics are Kafka's.
+	topics []*topic
+	states map[string]importwire.State
+}
+
+// survey fails if a topic exists in MortarMQ and is not a copy of the one in Kafka.
+func (m *move) survey(ctx context.Context) (s *survey, err error) {
+	s = &survey{states: map[string]importwire.State{}}
+	s.kafka, err = m.kafka.layout(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.topics, err = m.of(m.kafka.name, s.kafka)
+	if err != nil {
+		return nil, err
+	}
+	s.mortar, err = m.mortar.layout(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s.kafka.clusterID != "" && s.kafka.clusterID == s.mortar.clusterID {
+		return nil, exit.Usagef("--from and --to are the same cluster")
+	}
+	statuses, err := m.mortar.statuses(ctx, s.mortar.controller, namesOf(s.topics))
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range s.topics {
+		status := statuses[t.name]
+		s.states[t.name] = status.State
+		switch {
+		case status.State == importwire.NotImported && s.mortar.topics[t.name] != nil:
+			return nil, m.nameTaken(ctx, s.mortar.topics[t.name])
+		case status.State != importwire.NotImported && status.Source != s.kafka.sourceOf(t.name):
+			return nil, exit.Refusedf("topic %s was imported from another cluster, or has been created again in "+
+				"Kafka; delete the copy in MortarMQ, or leave it out with --exclude", t.name)
+		}
+	}
+	return s, nil
+}
+
+// nameTaken returns the error for a topic that was listed in MortarMQ and has no import status. It is not permanent
+// if the topic was deleted between the two requests.
+func (m *move) nameTaken(ctx context.Context, listed *topic) error {
+	now, err := m.mortar.layout(ctx, listed.name)
+	if err != nil {
+		return err
+	}
+	if t := now.topics[listed.name]; t == nil || t.id != listed.id {
+		return fmt.Errorf("topic %s has just been deleted in MortarMQ", listed.name)
+	}
+	return exit.Refusedf("topic %s exists in MortarMQ and was not imported; "+
+		"delete it there, or leave it out with --exclude", listed.name)
+}
+
+func (l *layout) sourceOf(name string) importwire.Source {
+	return importwire.Source{ClusterID: l.clusterID, TopicID: l.topics[name].id}
+}
+
+// in returns the topics that are in a state.
+func (s *survey) in(state importwire.State) []*topic {
+	return slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return s.states[t.name] != state })
+}
+
+func namesOf(topics []*topic) (names []string) {
+	for _, t := range topics {
+		names = append(names, t.name)
+	}
+	return names
+}

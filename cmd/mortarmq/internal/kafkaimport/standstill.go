@@ -1,0 +1,63 @@
+package kafkaimport
+
+import (
+	"context"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+)
+
+// standstill is the state of partitions whose applications have stopped.
+type standstill struct {
+	cluster *cluster
+	retry   retrier
+	parts   []partition
+	extents map[partition]extent
+	groups  groups
+}
+
+// awaitStandstill watches partitions for a while. It fails if they get messages, have an open transaction, or have a
+// group with members.
+func awaitStandstill(ctx context.Context, c *cluster, retry retrier, parts []partition, watch time.Duration) (
+	*standstill, error,
+) {
+	s := &standstill{cluster: c, retry: retry, parts: parts}
+	if err := s.check(ctx); err != nil {
+		return nil, err
+	}
+	if err := ctxtime.Sleep(ctx, watch); err != nil {
+		return nil, err
+	}
+	return s, s.check(ctx)
+}
+
+// check fails if the applications are at work, or have produced since the last check.
+func (s *standstill) check(ctx context.Context) error {
+	return s.retry.do(ctx, func() error {
+		now, err := s.cluster.extents(ctx, s.parts)
+		if err != nil {
+			return err
+		}
+		for _, p := range s.parts {
+			if before, ok := s.extents[p]; ok && before.end != now[p].end {
+				return exit.Refusedf("%v is still getting messages in %s; stop its producers", p, s.cluster.name)
+			}
+			if now[p].stable < now[p].end {
+				return exit.Refusedf("%v has an open transaction or new messages at offset %d in %s; stop its "+
+					"producers, and wait until their transactions have ended", p, now[p].stable, s.cluster.name)
+			}
+		}
+		s.extents = now
+		s.groups, err = s.cluster.groups(ctx, true, among(now))
+		if err != nil {
+			return err
+		}
+		for _, name := range s.groups.names() {
+			if s.groups[name].hasMembers {
+				return exit.Refusedf("group %q still has members in %s; stop its consumers", name, s.cluster.name)
+			}
+		}
+		return nil
+	})
+}

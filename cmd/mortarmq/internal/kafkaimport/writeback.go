@@ -1,0 +1,121 @@
+package kafkaimport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+)
+
+// offsetHeader is added to each message that goes back to Kafka. Its value is the offset in MortarMQ, in decimal.
+const offsetHeader = "mortarmq-offset"
+
+// originOf returns the offset that a message had in MortarMQ. Only the last header counts, because a topic can move
+// back and forth more than once.
+func originOf(m *message) (offset int64, ok bool) {
+	if len(m.headers) == 0 || m.headers[len(m.headers)-1].Key != offsetHeader {
+		return 0, false
+	}
+	offset, err := strconv.ParseInt(string(m.headers[len(m.headers)-1].Value), 10, 64)
+	return offset, err == nil
+}
+
+// backWriter appends messages to one partition in Kafka, as an idempotent producer with one batch in flight. kgo's
+// producer would go on after a message that is too large, and leave a hole that resuming could not see.
+type backWriter struct {
+	kafka *cluster
+	retry retrier
+	partition
+	producer producer
+	// end is the offset that Kafka must give the next message.
+	end      int64
+	maxBytes int
+
+	located bool
+	node    int32
+	queue   []message
+	bytes   int
+}
+
+func (c *cluster) newProducer(ctx context.Context) (producer, error) {
+	resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, c.client)
+	if err != nil {
+		return producer{}, c.failed("get a producer id", err)
+	}
+	return producer{id: resp.ProducerID, epoch: resp.ProducerEpoch}, c.check(resp.ErrorCode, nil, "get a producer id")
+}
+
+func (w *backWriter) add(ctx context.Context, m message) error {
+	origin := kmsg.Header{Key: offsetHeader, Value: strconv.AppendInt(nil, m.offset, 10)}
+	m.headers = append(slices.Clip(m.headers), origin)
+	m.attributes &^= appendTimeFlag // only a broker may set it
+	if headerLen+w.bytes+m.size() > w.maxBytes {
+		if err := w.flush(ctx); err != nil {
+			return err
+		}
+	}
+	w.queue = append(w.queue, m)
+	w.bytes += m.size()
+	return nil
+}
+
+func (w *backWriter) flush(ctx context.Context) error {
+	if len(w.queue) == 0 {
+		return nil
+	}
+	b := encodeBatch(w.queue, w.producer)
+	be.PutUint64(b, 0) // producers send the base offset 0
+	if err := w.retry.do(ctx, func() error { return w.send(ctx, b) }); err != nil {
+		return err
+	}
+	w.end += int64(len(w.queue))
+	w.producer.sequence = int32((int64(w.producer.sequence) + int64(len(w.queue))) & math.MaxInt32)
+	w.queue, w.bytes = nil, 0
+	return nil
+}
+
+func (w *backWriter) send(ctx context.Context, b rawBatch) (err error) {
+	if !w.located {
+		w.node, _, err = w.kafka.locate(ctx, w.partition)
+		if err != nil {
+			return err
+		}
+	}
+	w.located = false
+	req := kmsg.NewPtrProduceRequest()
+	req.Acks, req.TimeoutMillis = -1, writeTimeoutMs
+	req.Topics = []kmsg.ProduceRequestTopic{
+		{Topic: w.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: w.index, Records: b}}},
+	}
+	resp, err := send[*kmsg.ProduceResponse](ctx, w.kafka, w.node, req)
+	if err != nil {
+		return w.kafka.failed(fmt.Sprint("append to ", w.partition), err)
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return fmt.Errorf("%s returned no result for %v", w.kafka.name, w.partition)
+	}
+	got := resp.Topics[0].Partitions[0]
+	err = w.kafka.check(got.ErrorCode, got.ErrorMessage, "append the messages of %v from offset %d",
+		w.partition, w.queue[0].offset)
+	switch {
+	case errors.Is(err, kerr.MessageTooLarge):
+		return exit.Refusedf("%w; raise the topic's %s in Kafka to %d, and run this command again",
+			err, maxMessageBytes, headerLen+w.bytes)
+	case err == nil && got.BaseOffset != w.end:
+		return writtenByOthers(w.partition, w.end)
+	}
+	w.located = err == nil
+	return err
+}
+
+func writtenByOthers(p partition, offset int64) error {
+	return exit.Refusedf("another producer has written to %v in Kafka since the switch, at offset %d; "+
+		"leave the topic out with --exclude", p, offset)
+}
