@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
 
-// The test follows docs/guides/from-kafka.md, with the page's properties. An aborted transaction makes the offsets
+// MirrorMaker runs on Connect's runtime, which this test therefore covers. An aborted transaction makes the offsets
 // differ, and the topic gains a partition during the copy.
 func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	t.Parallel()
@@ -96,12 +95,11 @@ func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	}
 }
 
-// mirrorProperties saves the page's properties with the test's addresses, and returns the file's path.
+// mirrorProperties saves MirrorMaker's properties with the test's addresses, and returns the file's path.
 func mirrorProperties(t *testing.T, from, to string) string {
-	page, err := os.ReadFile(filepath.Join(root, "docs/guides/from-kafka.md"))
+	saved, err := os.ReadFile("testdata/mm2.properties")
 	check(t, err)
-	text := regexp.MustCompile("(?s)```properties mm2.properties\n(.*?)```").FindStringSubmatch(string(page))[1]
-	text = strings.NewReplacer("kafka.example.com:9092", from, "127.0.0.1:9092", to).Replace(text)
+	text := strings.NewReplacer("kafka.example.com:9092", from, "127.0.0.1:9092", to).Replace(string(saved))
 	for _, topic := range []string{"config", "offset", "status"} { // this Kafka has one broker
 		text += "kafka." + topic + ".storage.replication.factor = 1\n"
 	}
