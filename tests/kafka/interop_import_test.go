@@ -392,6 +392,22 @@ func TestInteropImport_WaitsOnAFullDiskAndVerifyFindsPlantedRecords(t *testing.T
 	importer.Kill()
 	page.expect(0, "verify", "", "10 messages compared, no differences")
 
+	source.create("passed", nil)
+	page.expect(0, copyBlock, "--once")
+	source.publish(producer, "passed", "a", 5, 10)
+	source.trim("passed", 2)
+	page.expect(1, copyBlock, "--once", "lacks 2 offsets")
+	_, err := source.admin.CreatePartitions(source.ctx, 1, "passed")
+	check(t, err)
+	check(t, source.client().ProduceSync(source.ctx, &kgo.Record{Topic: "passed", Partition: 1}).FirstErr())
+	var bound kadm.Offsets
+	bound.AddOffset("passed", 1, 1, -1)
+	deleted, err := kadm.NewClient(source.client()).DeleteRecords(source.ctx, bound)
+	check(t, errors.Join(err, deleted.Error()))
+	page.expect(1, "finish", "--watch 100ms --topic passed", "offsets 0 to 0 of passed/1", "again to finish anyway")
+	page.expect(0, "finish", "--watch 100ms --topic passed")
+	page.expect(4, "verify", "--exclude '*'", "sees no topics")
+
 	// Offsets 10 and 11 get messages, and 12 to 16 aborted ones.
 	source.publish(producer, "transactional", "c", 2, 10)
 	source.transact(source.client(kgo.TransactionalID("shop")), "aborted", kgo.TryAbort)

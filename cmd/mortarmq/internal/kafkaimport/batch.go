@@ -28,6 +28,12 @@ const (
 	headerLen    = 61
 )
 
+// Positions in a message of format 1.
+const (
+	legacyAttributesAt = 17
+	legacyTimeAt       = 18
+)
+
 // The attributes of a batch.
 const (
 	codecMask         = 0x07
@@ -150,10 +156,12 @@ func (b rawBatch) legacyMessages(from int64) (list []message, err error) {
 	for _, r := range got.Records {
 		m := message{offset: r.Offset, timeMs: r.Timestamp.UnixMilli(), key: r.Key, value: r.Value}
 		m.attributes = int16(r.Attrs.CompressionType())
-		switch r.Attrs.TimestampType() {
-		case -1: // format 0 has no timestamps
+		if r.Attrs.TimestampType() == -1 { // format 0 has no timestamps
 			m.timeMs = -1
-		case 1:
+		}
+		// The broker stamps only the wrapper of a compressed set, and kgo does not pass that on to the messages.
+		if b[magicAt] == 1 && b[legacyAttributesAt]&appendTimeFlag != 0 {
+			m.timeMs = int64(be.Uint64(b[legacyTimeAt:]))
 			m.attributes |= appendTimeFlag
 		}
 		list = append(list, m)

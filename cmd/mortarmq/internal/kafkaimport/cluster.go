@@ -126,16 +126,16 @@ func (c *cluster) layout(ctx context.Context, names ...string) (*layout, error) 
 	return l, nil
 }
 
-// locate returns the current leader of a partition, and its topic's id.
-func (c *cluster) locate(ctx context.Context, p partition) (node int32, id [16]byte, err error) {
+// locate returns the current leader of a partition.
+func (c *cluster) locate(ctx context.Context, p partition) (node int32, err error) {
 	l, err := c.layout(ctx, p.topic)
 	if err != nil {
-		return 0, id, err
+		return 0, err
 	}
 	if !l.has(p) || l.leaderOf(p).node < 0 {
-		return 0, id, fmt.Errorf("%s: %v has no leader", c.name, p)
+		return 0, fmt.Errorf("%s: %v has no leader", c.name, p)
 	}
-	return l.leaderOf(p).node, l.topics[p.topic].id, nil
+	return l.leaderOf(p).node, nil
 }
 
 // send sends a request to one broker, without retries.

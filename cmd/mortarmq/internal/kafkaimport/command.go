@@ -123,7 +123,7 @@ retention or compaction. The command waits out failures of either side, and resu
 The token and the TLS flags apply to --to, and need the grants publish, consume and admin.
 
 Columns: topic, partitions, messages and bytes that this run copied, missed (offsets that Kafka removed
-before they were copied).`,
+before they were copied). It exits with 1 if it has missed any.`,
 		Example: "  mortarmq import kafka" + exampleSides + "\n" +
 			"  mortarmq import kafka" + exampleSides + " --topic 'orders.*' --once",
 	}
@@ -139,7 +139,10 @@ before they were copied).`,
 		if err != nil {
 			return err
 		}
-		return invocation.PrintRows(inv, copier.progress.rows())
+		if err := invocation.PrintRows(inv, copier.progress.rows()); err != nil {
+			return err
+		}
+		return copier.progress.checkComplete()
 	})
 	return c
 }
@@ -185,6 +188,9 @@ func finishCommand(inv *invocation.Invocation) *cobra.Command {
 transactions or group members. It copies the rest, saves Kafka's end offsets in FILE, applies the topics'
 configs and admits producers. Keep FILE for 'import kafka revert'.
 
+If it finds that Kafka has removed offsets before they were copied, it exits with 1 and admits no
+producers. Run it again to finish without those offsets.
+
 It does not lock producers out of Kafka. Running it again is harmless, and fails if Kafka has got
 messages since.
 
@@ -216,7 +222,7 @@ It refuses if others have written to Kafka, or if messages or tombstones may hav
 Topics that were created after the switch go along only if --topic names them.
 
 Columns: topic, partition, messages that this run appended, same_offsets (false if a message has
-another offset in Kafka).`,
+another offset in Kafka, or the partition another end).`,
 		Example: "  mortarmq import kafka revert" + exampleSides + " --file switch.json",
 	}
 	r := new(reverter)

@@ -28,7 +28,10 @@ type copier struct {
 	*move
 	progress *progress
 
-	// fresh has the partitions that this run has created and not yet looked at.
+	// initial has the topics that Kafka had when this run began.
+	initial map[string]bool
+	// fresh has the partitions whose import begins with this run, until it has looked at their starts. What Kafka has
+	// removed from any other partition was missed.
 	fresh map[partition]bool
 	// compared has the source's leader epoch at which each partition's history was last compared.
 	compared map[partition]int32
@@ -139,6 +142,12 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 
 // createTopics gives each topic its copy, with as many partitions. It reports whether that outdated the survey.
 func (c *copier) createTopics(ctx context.Context, s *survey) (changed bool, err error) {
+	if c.initial == nil {
+		c.initial = map[string]bool{}
+		for _, t := range s.topics {
+			c.initial[t.name] = true
+		}
+	}
 	for _, t := range s.topics {
 		had := 0
 		if copied := s.mortar.topics[t.name]; copied != nil {
@@ -168,7 +177,7 @@ func (c *copier) createTopics(ctx context.Context, s *survey) (changed bool, err
 			return false, err
 		}
 		for _, p := range partitionsOf(t)[had:] {
-			c.fresh[p] = true
+			c.fresh[p] = had == 0 && c.initial[t.name]
 		}
 		changed = true
 	}
@@ -211,9 +220,8 @@ func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
 			starts[p] = start
 		}
 		// The report precedes the gap, so that a kill between the two cannot hide the loss.
-		if end < start && !c.fresh[p] {
-			c.noteOnce("warning: Kafka removed offsets %d to %d of %v before they were copied", end, start-1, p)
-			c.progress.missed(p, end, start)
+		if end < start && !c.fresh[p] && c.progress.missed(p, end, start) {
+			c.note("warning: Kafka removed offsets %d to %d of %v before they were copied", end, start-1, p)
 		}
 		if err := out.addGap(ctx, p, end, start, 0); err != nil {
 			return err
@@ -247,7 +255,7 @@ func (c *copier) copyMessages(ctx context.Context, s *survey, parts []partition,
 		if lanes[node] == nil {
 			lanes[node] = &lane{source: c.kafka, node: node, goals: theirs, out: c.newAppender(s)}
 		}
-		lanes[node].cursors = append(lanes[node].cursors, cursor{p, s.kafka.topics[p.topic].id, ends[p]})
+		lanes[node].cursors = append(lanes[node].cursors, cursor{p, s.kafka.leaderOf(p).epoch, ends[p]})
 	}
 	var group errgroup.Group
 	group.SetLimit(maxParallel)

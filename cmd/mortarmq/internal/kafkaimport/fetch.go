@@ -17,6 +17,8 @@ const (
 	// maxFetchBytes bounds a response. A broker exceeds it for a first batch that is larger.
 	maxFetchBytes = 4 << 20
 	fetchWaitMs   = 1000
+	// anyEpoch accepts whichever broker leads the partition.
+	anyEpoch = -1
 )
 
 // errOutOfRange is not permanent, unlike the broker's error: the caller reads the partition's extent again.
@@ -25,8 +27,9 @@ var errOutOfRange = errors.New("the offset is no longer in the partition")
 // cursor is a place to fetch from.
 type cursor struct {
 	partition
-	topicID [16]byte
-	offset  int64
+	// epoch makes the fetch fail under another leader, whose history may differ.
+	epoch  int32
+	offset int64
 }
 
 // fetched is what a read_committed consumer sees of the offsets from `from` to before next. The first batch may begin
@@ -38,34 +41,45 @@ type fetched struct {
 }
 
 // fetch reads from partitions that one node leads, and that have stable offsets after the cursors. It returns those
-// that advanced, and fails if none did: an empty response proves nothing about the offsets.
+// that advanced. If none did it fails, unless a quota was the cause: an empty response proves nothing about offsets.
 func (c *cluster) fetch(ctx context.Context, node int32, cursors []cursor) ([]fetched, error) {
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = fetchWaitMs, 1, maxFetchBytes
-	req.IsolationLevel, req.SessionEpoch = readCommitted, -1
-	offsets, names := map[partition]int64{}, map[[16]byte]string{}
-	for i, at := range cursors {
-		if i == 0 || cursors[i-1].topic != at.topic {
-			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: at.topic, TopicID: at.topicID})
-		}
-		asked := kmsg.NewFetchRequestTopicPartition()
-		asked.Partition, asked.FetchOffset, asked.PartitionMaxBytes = at.index, at.offset, maxFetchBytes
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, asked)
-		offsets[at.partition], names[at.topicID] = at.offset, at.topic
-	}
-	resp, err := send[*kmsg.FetchResponse](ctx, c, node, req)
+	resp, err := send[*kmsg.FetchResponse](ctx, c, node, fetchRequest(cursors))
 	if err != nil {
 		return nil, c.failed("fetch", err)
 	}
+	return c.readFetch(resp, cursors)
+}
+
+func fetchRequest(cursors []cursor) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = fetchWaitMs, 1, maxFetchBytes
+	req.IsolationLevel, req.SessionEpoch = readCommitted, -1
+	for i, at := range cursors {
+		if i == 0 || cursors[i-1].topic != at.topic {
+			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: at.topic})
+		}
+		asked := kmsg.NewFetchRequestTopicPartition()
+		asked.Partition, asked.FetchOffset, asked.PartitionMaxBytes = at.index, at.offset, maxFetchBytes
+		asked.CurrentLeaderEpoch = at.epoch
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, asked)
+	}
+	return req
+}
+
+func (c *cluster) readFetch(resp *kmsg.FetchResponse, cursors []cursor) ([]fetched, error) {
 	if err := c.check(resp.ErrorCode, nil, "fetch"); err != nil {
 		return nil, err
+	}
+	offsets := make(map[partition]int64, len(cursors))
+	for _, at := range cursors {
+		offsets[at.partition] = at.offset
 	}
 	var all []fetched
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			got := &t.Partitions[i]
-			p := partition{cmp.Or(t.Topic, names[t.TopicID]), got.Partition}
+			p := partition{t.Topic, got.Partition}
 			from, asked := offsets[p]
 			if !asked {
 				continue
@@ -85,7 +99,8 @@ func (c *cluster) fetch(ctx context.Context, node int32, cursors []cursor) ([]fe
 			}
 		}
 	}
-	if len(all) == 0 {
+	// Kafka answers a client that is over its quota with an empty response, and kgo delays the next request.
+	if len(all) == 0 && resp.ThrottleMillis <= 0 {
 		return nil, fmt.Errorf("%s returned nothing for %v at %d", c.name, cursors[0].partition, cursors[0].offset)
 	}
 	return all, nil

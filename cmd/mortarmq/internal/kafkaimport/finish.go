@@ -3,6 +3,7 @@ package kafkaimport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
@@ -27,6 +28,12 @@ func (f *finisher) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkNotEmpty(); err != nil {
+		return err
+	}
+	if err := f.retry.do(ctx, func() error { return f.noteOrphans(ctx, s) }); err != nil {
+		return err
+	}
 	file, err := loadSwitchFile(f.path, s.kafka.clusterID)
 	if errors.Is(err, fs.ErrNotExist) {
 		file = &switchFile{ClusterID: s.kafka.clusterID, Topics: map[string]switchedTopic{}}
@@ -45,6 +52,9 @@ func (f *finisher) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := f.progress.checkComplete(); err != nil {
+		return fmt.Errorf("%w; run this command again to finish anyway", err)
+	}
 	for _, t := range open {
 		file.Topics[t.name] = switchedTopic{hexID(t), time.Now().UTC().Truncate(time.Second), endsOf(t, still.extents)}
 	}
@@ -57,6 +67,22 @@ func (f *finisher) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// noteOrphans warns of unfinished copies whose source Kafka does not list. They go on refusing producers.
+func (f *finisher) noteOrphans(ctx context.Context, s *survey) error {
+	names := slices.DeleteFunc(s.mortar.names(), func(name string) bool {
+		return s.kafka.topics[name] != nil || !f.selects(name)
+	})
+	statuses, err := f.mortar.statuses(ctx, s.mortar.controller, names)
+	for _, name := range names {
+		status := statuses[name]
+		if status.State == importwire.Copying && status.Source.ClusterID == s.kafka.clusterID {
+			f.noteOnce("warning: topic %s is not finished and refuses producers, because Kafka no longer lists it; "+
+				"delete it in MortarMQ, or let this login read it in Kafka", name)
+		}
+	}
+	return err
 }
 
 func endsOf(t *topic, extents map[partition]extent) (ends []int64) {

@@ -185,7 +185,8 @@ func (c *converter) allows(resource kmsg.ACLResourceType, operation kmsg.ACLOper
 // grant adds the rule's pattern to a list, unless a DENY that concerns the list overlaps it.
 func (c *converter) grant(a acl, key string, list *[]string, concerns func(deny acl) bool) {
 	for _, d := range c.rules {
-		if d.deny && concerns(d) && d.overlaps(a) {
+		// Every grant allows describing its resource, and Kafka's clients cannot work without that.
+		if d.deny && (concerns(d) || d.is(a.resource, kmsg.ACLOperationDescribe)) && d.overlaps(a) {
 			c.note(key+" left out", a, "it overlaps %v", d)
 			return
 		}

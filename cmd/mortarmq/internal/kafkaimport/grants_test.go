@@ -31,6 +31,7 @@ func TestGrants_NeverWidenSilently(t *testing.T) {
 		{"allow a read topic x1; deny * all topic x+ 10.0.0.1", "a [] [] [] []", "it overlaps DENY User:*"},
 		{"allow a read topic x; deny a write topic x", "a [] [x] [] []", "not converted: DENY"},
 		{"allow a write transactionalid g; deny a read group g", "a [] [] [] []", "groups left out"},
+		{"allow a read topic *; deny a describe topic secret", "a [] [] [] []", "consume left out for a"},
 		{"allow a read topic x 10.0.0.1", "a [] [] [] []", "client's address"},
 		{"allow a read group g*h", "a [] [] [] []", "no pattern"},
 		{"allow a create topic x", "a [] [] [] []", "admin would also allow DELETE"},

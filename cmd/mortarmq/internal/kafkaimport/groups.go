@@ -93,6 +93,20 @@ func (c *cluster) positionsIn(g kmsg.OffsetFetchResponseGroup, keep func(partiti
 	return found, c.check(g.ErrorCode, nil, "read the positions of group %q", g.Group)
 }
 
+// checkCoordinators fails if some groups have no coordinator. ListGroups leaves those out without an error.
+func (l *layout) checkCoordinators() error {
+	t := l.topics["__consumer_offsets"]
+	if t == nil {
+		return nil
+	}
+	for _, p := range partitionsOf(t) {
+		if l.leaderOf(p).node < 0 {
+			return fmt.Errorf("%v has no leader", p)
+		}
+	}
+	return nil
+}
+
 // groupStates lists all groups but share groups, which have no committed offsets.
 func (c *cluster) groupStates(ctx context.Context) (map[string]string, error) {
 	listed, err := kmsg.NewPtrListGroupsRequest().RequestWith(ctx, c.client)

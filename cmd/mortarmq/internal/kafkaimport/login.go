@@ -161,8 +161,9 @@ func (l login) connect(ctx context.Context, timeout time.Duration) (*cluster, er
 }
 
 func (l login) connectWith(ctx context.Context, timeout time.Duration, password string) (*cluster, error) {
-	// Later versions of these requests identify topics only by id.
+	// Later versions of these requests identify topics only by id, and a cluster with ZooKeeper may have no ids.
 	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12)
 	versions.SetMaxKeyVersion(int16(kmsg.Produce), 12)
 	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)

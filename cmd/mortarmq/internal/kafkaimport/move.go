@@ -52,11 +52,15 @@ func (s selection) validate() error {
 	return nil
 }
 
+func (s selection) selects(name string) bool {
+	return !matchesAny(s.exclude, name) && (len(s.include) == 0 || matchesAny(s.include, name))
+}
+
 // of returns the selected topics of a cluster, ordered by name.
 func (s selection) of(side string, l *layout) (topics []*topic, err error) {
 	for _, name := range l.names() {
 		t := l.topics[name]
-		if t.internal || matchesAny(s.exclude, name) || len(s.include) > 0 && !matchesAny(s.include, name) {
+		if t.internal || !s.selects(name) {
 			continue
 		}
 		if t.err != nil {
@@ -128,6 +132,14 @@ func (m *move) nameTaken(ctx context.Context, listed *topic) error {
 	}
 	return exit.Refusedf("topic %s exists in MortarMQ and was not imported; "+
 		"delete it there, or leave it out with --exclude", listed.name)
+}
+
+// checkNotEmpty keeps a login that sees no topics from passing for a complete move.
+func (s *survey) checkNotEmpty() error {
+	if len(s.topics) == 0 {
+		return exit.Refusedf("this login sees no topics in Kafka, or --exclude leaves none")
+	}
+	return nil
 }
 
 func (l *layout) sourceOf(name string) importwire.Source {

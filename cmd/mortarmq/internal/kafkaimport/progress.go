@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 )
 
 // copyRow describes what one run did for a topic.
@@ -71,13 +72,28 @@ func (g *progress) stored(e *entry) {
 	}
 }
 
-// missed counts removed offsets, once even if the pass is repeated.
-func (g *progress) missed(p partition, from, to int64) {
+// missed counts removed offsets, once even if the pass is repeated. It reports whether any is new.
+func (g *progress) missed(p partition, from, to int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	state := g.all[p]
-	state.missed += max(to-max(from, state.missedTo), 0)
+	added := max(to-max(from, state.missedTo), 0)
+	state.missed += added
 	state.missedTo = max(state.missedTo, to)
+	return added > 0
+}
+
+// checkComplete fails if this run has missed offsets.
+func (g *progress) checkComplete() error {
+	var missed int64
+	for _, row := range g.rows() {
+		missed += row.Missed
+	}
+	if missed == 0 {
+		return nil
+	}
+	return exit.With(exit.Local, fmt.Errorf("the copy lacks %s that Kafka had already removed",
+		cli.Count(int(missed), "offset")))
 }
 
 // ends returns how far the partitions of the current pass are copied.

@@ -21,7 +21,7 @@ type reader struct {
 }
 
 func newReader(c *cluster, retry retrier, p partition, from, end int64) *reader {
-	return &reader{cluster: c, retry: retry, at: cursor{partition: p, offset: from}, end: end}
+	return &reader{cluster: c, retry: retry, at: cursor{p, anyEpoch, from}, end: end}
 }
 
 // next returns nil at the end.
@@ -54,7 +54,7 @@ func (r *reader) next(ctx context.Context) (*message, error) {
 
 func (r *reader) fill(ctx context.Context) (err error) {
 	if !r.located {
-		r.node, r.at.topicID, err = r.cluster.locate(ctx, r.at.partition)
+		r.node, err = r.cluster.locate(ctx, r.at.partition)
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (r *reader) fill(ctx context.Context) (err error) {
 			return nil
 		}
 	}
-	if err != nil {
+	if err != nil || len(got) == 0 {
 		return err
 	}
 	r.current, r.at.offset = got[0], got[0].next

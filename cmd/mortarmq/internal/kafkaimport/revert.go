@@ -21,7 +21,7 @@ type revertRow struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Messages  int64  `json:"messages"`
-	// SameOffsets is false if some message has another offset in Kafka than in MortarMQ.
+	// SameOffsets is false if some message has another offset in Kafka than in MortarMQ, or the ends differ.
 	SameOffsets bool `json:"same_offsets"`
 }
 
@@ -308,6 +308,8 @@ func (r *reverter) rows() []revertRow {
 	rows := make([]revertRow, len(r.tails))
 	for i, t := range r.tails {
 		rows[i] = t.row
+		// After a trailing gap, a consumer that has stored our end would skip Kafka's next messages.
+		rows[i].SameOffsets = t.row.SameOffsets && t.ours.end == t.theirs.end
 	}
 	return rows
 }

@@ -49,6 +49,13 @@ func (s *standstill) check(ctx context.Context) error {
 			}
 		}
 		s.extents = now
+		l, err := s.cluster.layout(ctx)
+		if err != nil {
+			return err
+		}
+		if err := l.checkCoordinators(); err != nil {
+			return s.cluster.failed("list groups", err)
+		}
 		s.groups, err = s.cluster.groups(ctx, true, among(now))
 		if err != nil {
 			return err

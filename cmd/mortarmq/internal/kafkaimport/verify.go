@@ -80,6 +80,9 @@ func (v *verifier) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkNotEmpty(); err != nil {
+		return err
+	}
 	for _, p := range partitionsOf(s.topics...) {
 		if !s.mortar.has(p) {
 			v.report(p, -1, otherPartition, "MortarMQ does not have this partition")

@@ -83,7 +83,7 @@ func (w *backWriter) flush(ctx context.Context) error {
 
 func (w *backWriter) send(ctx context.Context, b rawBatch) (err error) {
 	if !w.located {
-		w.node, _, err = w.kafka.locate(ctx, w.partition)
+		w.node, err = w.kafka.locate(ctx, w.partition)
 		if err != nil {
 			return err
 		}
