@@ -93,7 +93,7 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 		{Name: "mortarmq_kafka_accepted_total", Help: "Kafka connections accepted.", Value: float64(n.Accepted)},
 		{Name: "mortarmq_kafka_rejected_total", Help: "Kafka connections refused at the connection limit.", Value: float64(n.Rejected)},
 		{Name: "mortarmq_kafka_requests_total", Help: "Kafka requests received.", Value: float64(n.Requests)},
-		{Name: "mortarmq_kafka_bad_requests_total", Help: "Kafka connections closed for a request that was malformed, too large, not served or sent before login.", Value: float64(n.BadRequests)},
+		{Name: "mortarmq_kafka_bad_requests_total", Help: "Kafka connections closed for a request that was malformed, too large, unknown or sent before login.", Value: float64(n.BadRequests)},
 		{Name: "mortarmq_kafka_auth_failures_total", Help: "SASL logins with a wrong token or password.", Value: float64(n.AuthFailures)},
 		{Name: "mortarmq_kafka_tls_failures_total", Help: "Failed TLS handshakes on the Kafka port.", Value: float64(n.TLSFailures)},
 		{Name: "mortarmq_kafka_produced_messages_total", Help: "Messages acknowledged to Kafka producers, resends included.", Value: float64(n.ProducedMessages)},

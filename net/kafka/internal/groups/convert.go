@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -122,6 +123,7 @@ func (k *catalog) suspend(classic *liveGroup) {
 // assignment, which join again.
 func adoptable(classic *liveGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
 	s := classic.Snapshot()
+	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {
 		stored := &s.Members[i]
 		if s.ProtocolType != consumerProtocol {
@@ -142,8 +144,9 @@ func adoptable(classic *liveGroup, topics reconcile.Topics) (members []*reconcil
 		if !assigned && len(h.Owned) == 0 {
 			continue
 		}
+		given := map[reconcile.Partition]bool{}
 		for _, t := range assignment.Topics {
-			addPartitions(h.Owned, topics, t.Topic, t.Partitions)
+			addPartitions(given, topics, t.Topic, t.Partitions)
 		}
 		m := &reconcile.Member{
 			ID: h.MemberID, InstanceID: h.InstanceID, Epoch: s.Generation, PreviousEpoch: s.Generation,
@@ -155,7 +158,16 @@ func adoptable(classic *liveGroup, topics reconcile.Topics) (members []*reconcil
 		for p := range h.Owned {
 			m.Assigned[p] = s.Generation
 		}
+		for p := range given {
+			m.Assigned[p], owners[p] = s.Generation, m
+		}
 		members = append(members, m)
+	}
+	// A member may still be giving up what it reported in its last join, but not what another one has got since.
+	for _, m := range members {
+		maps.DeleteFunc(m.Assigned, func(p reconcile.Partition, _ int32) bool {
+			return owners[p] != nil && owners[p] != m
+		})
 	}
 	return members, failure{}
 }

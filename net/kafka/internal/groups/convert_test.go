@@ -159,3 +159,35 @@ func TestConvert_RefusesAGroupWithACustomAssignor(t *testing.T) {
 		expect(r.rig, r.classicBeat(), membership.OK)
 	})
 }
+
+// A member's last join can name a partition that the leader has since given to another one.
+func TestConvert_AnAssignmentOutweighsAnEarlierClaim(t *testing.T) {
+	member := func(id string, claimed []int32, assigned int32) membership.StoredMember {
+		metadata := kmsg.ConsumerMemberMetadata{
+			Version: 1, Topics: []string{"orders"},
+			OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: claimed}},
+		}
+		assignment := kmsg.ConsumerMemberAssignment{
+			Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{assigned}}},
+		}
+		return membership.StoredMember{Assignment: assignment.AppendTo(nil), Join: membership.Join{
+			Identity: membership.Identity{MemberID: id}, ProtocolType: consumerProtocol, Topics: metadata.Topics,
+			Protocols:      []membership.Protocol{{Name: "sticky", Metadata: metadata.AppendTo(nil)}},
+			SessionTimeout: time.Minute,
+		}}
+	}
+	withConversionRig(t, nil, func(r *conversionRig) {
+		r.roster.store("g", &membership.Snapshot{
+			Generation: 7, ProtocolType: consumerProtocol, Protocol: "sticky", Leader: "classic",
+			Members: []membership.StoredMember{member("classic", []int32{0, 1}, 0), member("owner", nil, 1)},
+		})
+		expect(r.rig, r.roster.settle(r.ctx, "g"), true)
+		r.changeLeader()
+		expect(r.rig, r.consumerBeat(0), 0)
+		var kept bool
+		expect(r.rig, r.withCatalog("g", func(k *catalog) {
+			_, kept = k.member("g", "owner").Assigned[reconcile.Partition{Index: 1}]
+		}), 0)
+		expect(r.rig, kept, true)
+	})
+}
