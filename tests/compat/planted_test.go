@@ -54,7 +54,8 @@ var plantings = []struct {
 	}},
 	{"wire", "Clients_Work/009a351/Go", []plant{
 		{"net/client", "version == protocol.WireVersion ||", "false ||", `the 009a351 client's load failed`},
-		{"client/internal/link", "protocol.WireVersion)", "protocol.WireVersion2)", `the current client's load failed`},
+		{"client/internal/link", "protocol.WireVersion, token)", "protocol.WireVersion2, token)",
+			`the current client's load failed`},
 	}},
 }
 

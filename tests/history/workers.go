@@ -178,6 +178,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 		return errors.New("not a job")
 	}
 	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
+	j.ShareConsumer = s.driver == shareWorker
 	j.Content = check.Content{Key: present(fields[5]), Header: present(fields[6]), Value: present(fields[7])}
 	j.At, err = parsePosition(fields[2], fields[3])
 	if err != nil {

@@ -43,6 +43,7 @@ const (
 	staleDelivery Excuse = "stale delivery"
 	notYetOrdered Excuse = "not yet ordered"
 	leaseEnded    Excuse = "lease ended"
+	recallOverdue Excuse = "recall overdue"
 
 	faultAttempt       Excuse = "attempt lost in a fault"
 	unexplainedAttempt Excuse = "unexplained attempt"

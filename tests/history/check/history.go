@@ -194,6 +194,8 @@ type Job struct {
 	Content
 	At            Position
 	Group, Worker string
+	// ShareConsumer is set if the worker is a Kafka share consumer, whose locks end with a change of leader.
+	ShareConsumer bool
 	// Attempt is the broker's count, from 1, or 0 if there is none.
 	Attempt int
 	Result  Result

@@ -1,6 +1,9 @@
 package check
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // SteppedBack is the rule that no handler of an ordered work queue works on a message once a later one of its key has
 // started. Unlike Overtaken, it also covers repeated deliveries.
@@ -38,7 +41,16 @@ func (g *groupChecker) mayStepBack(j *Job, m *Message) bool {
 	failed := len(g.lettersAt(m, j.At)) > 0 ||
 		slices.ContainsFunc(g.jobsAt(m, j.At), func(o *Job) bool { return o.Attempt > j.Attempt })
 	return g.excuse(leaseEnded, failed || g.purged(m, j.At) || slices.ContainsFunc(meanwhile, g.unplanned)) ||
-		g.excuse(restoredDelivery, g.undone(j.At.Partition, m.Sent, j.Ended))
+		g.excuse(restoredDelivery, g.undone(j.At.Partition, m.Sent, j.Ended)) ||
+		g.excuse(recallOverdue, slices.ContainsFunc(meanwhile, j.outlastsRecall))
+}
+
+// recallWait is how long a transfer waits for a share consumer that renews its lock.
+const recallWait = 8 * time.Second
+
+// outlastsRecall reports whether d is a transfer that has waited for j as long as it does.
+func (j *Job) outlastsRecall(d Disturbance) bool {
+	return j.ShareConsumer && d.Planned && min(j.Ended, d.To)-max(j.Started, d.From) >= recallWait
 }
 
 // unplanned reports whether d is neither a transfer nor its effect.

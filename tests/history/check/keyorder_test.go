@@ -13,7 +13,12 @@ func TestCheck_AKeyStepsBackOnlyAfterAFault(t *testing.T) {
 	transfer := disturbed(Disturbance{From: 6 * s, To: 8 * s, Planned: true})
 	election := func(at Time) edit { return disturbed(Disturbance{From: at, To: at + 1, RoleChange: true}) }
 	kill := func(at Time, group string) edit { return disturbed(Disturbance{From: at, To: at + 1, Group: group}) }
+	transferUntil := func(to Time) edit { return disturbed(Disturbance{From: 5 * s, To: to, Planned: true}) }
+	shareConsumer := func(h *History) { h.Jobs[3].ShareConsumer = true }
 	requireVerdicts(t, []verdict{
+		{"a share consumer outlasts a recall", "recall overdue", []edit{lingers, shareConsumer, transferUntil(13 * s)}},
+		{"the recall ends early", "stepped-back", []edit{lingers, shareConsumer, transferUntil(13*s - 1)}},
+		{"a native worker in a long transfer", "stepped-back", []edit{lingers, transferUntil(13 * s)}},
 		{"no cause", "stepped-back", []edit{lingers}},
 		{"no order", "", []edit{lingers, unordered}},
 		{"it ends in time", "", []edit{lingers, func(h *History) { h.Jobs[3].Ended = 13*s - 1 }}},
