@@ -53,7 +53,8 @@ func parseStatus(tags *kmsg.Tags) (importwire.Status, error) {
 	status, err := importwire.ParseStatus(encoded)
 	switch {
 	case err != nil:
-		return status, exit.Refusedf("the broker at --to cannot import: it must be a MortarMQ newer than 0.4.0")
+		return status, exit.Refusedf("the broker at --to cannot import: it must be a MortarMQ newer than 0.4.0; %s",
+			checkSides)
 	case !status.Enabled:
 		return status, exit.Refusedf(`importing needs feature level 5: run "mortarmq cluster finalize"`)
 	}

@@ -131,8 +131,8 @@ func (a *appender) sendAlone(ctx context.Context, e entry) error {
 	return split(e.partition, e.batch, e.Offset, batch.MaxTags, func(b rawBatch) error {
 		_, err := a.send(ctx, []entry{batchEntry(e.partition, b)})
 		if isUnstorable(err) {
-			return exit.Refusedf("%w; leave the topic out with --exclude, or delete its records up to offset %d "+
-				"in Kafka", err, b.last()+1)
+			return exit.Refusedf("%w; leave the topic out with --exclude, or %s and then delete its records up to "+
+				"offset %d in Kafka", err, checkSides, b.last()+1)
 		}
 		return err
 	})

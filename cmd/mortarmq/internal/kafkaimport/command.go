@@ -201,6 +201,7 @@ Columns: topic, partitions, messages, bytes and missed, as for 'import kafka'.`,
 	switchFlags(c, &f.path, &f.watch, "Kafka")
 	withMove(inv, c, func(ctx context.Context, m *move) error {
 		f.copier = newCopier(m)
+		f.finishing = true
 		if err := showing(ctx, inv, f.progress, f.run); err != nil {
 			return err
 		}

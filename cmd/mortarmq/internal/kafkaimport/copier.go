@@ -27,6 +27,8 @@ const (
 type copier struct {
 	*move
 	progress *progress
+	// finishing is set if producers are admitted next.
+	finishing bool
 
 	// initial has the topics that Kafka had when this run began.
 	initial map[string]bool
@@ -35,6 +37,8 @@ type copier struct {
 	fresh map[partition]bool
 	// compared has the source's leader epoch at which each partition's history was last compared.
 	compared map[partition]int32
+	// highestStart has the highest start that this run has seen in Kafka. A new leader there can report a lower one.
+	highestStart map[partition]int64
 	// validated has the topics whose configs were checked.
 	validated       map[string]bool
 	positionsCopied time.Time
@@ -42,7 +46,7 @@ type copier struct {
 
 func newCopier(m *move) *copier {
 	return &copier{
-		move: m, progress: newProgress(),
+		move: m, progress: newProgress(), highestStart: map[partition]int64{},
 		fresh: map[partition]bool{}, compared: map[partition]int32{}, validated: map[string]bool{},
 	}
 }
@@ -60,8 +64,12 @@ const (
 
 // follow copies until all topics are finished. It outlasts any outage.
 func (c *copier) follow(ctx context.Context) error {
+	patient := retrier{note: c.note}
+	if err := patient.do(ctx, func() error { return c.checkSelection(ctx) }); err != nil {
+		return err
+	}
 	for {
-		result, err := c.catchUp(ctx, retrier{note: c.note})
+		result, err := c.catchUp(ctx, patient)
 		if err != nil || result == allFinished {
 			return err
 		}
@@ -74,10 +82,37 @@ func (c *copier) follow(ctx context.Context) error {
 
 // copyOnce catches up, and leaves the positions current.
 func (c *copier) copyOnce(ctx context.Context) error {
+	if err := c.retry.do(ctx, func() error { return c.checkSelection(ctx) }); err != nil {
+		return err
+	}
 	if result, err := c.catchUp(ctx, c.retry); err != nil || result == allFinished {
 		return err
 	}
 	return c.retry.do(ctx, func() error { return c.copyReachedPositions(ctx) })
+}
+
+// checkSelection fails if a run would have nothing to copy, and warns if it skips finished topics.
+func (c *copier) checkSelection(ctx context.Context) error {
+	s, err := c.survey(ctx)
+	if err != nil {
+		return err
+	}
+	finished := s.in(importwire.Finished)
+	if len(finished) == 0 {
+		return s.checkNotEmpty()
+	}
+	which := "topic " + finished[0].name
+	if len(finished) > 1 {
+		which += fmt.Sprintf(" and %d more", len(finished)-1)
+	}
+	problem := exit.Refusedf("the import of %s is already finished, and copies nothing more. Messages published in "+
+		`MortarMQ since then reach Kafka only through "mortarmq import kafka revert", so run that first. %s`,
+		which, startOver)
+	if len(finished) == len(s.topics) {
+		return problem
+	}
+	c.note("warning: %v", problem)
+	return nil
 }
 
 // catchUp runs passes until one leaves nothing behind.
@@ -109,6 +144,9 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if changed, err := c.createTopics(ctx, s); changed || err != nil {
 		return behind, err
 	}
+	if err := c.checkPartitionCounts(s); err != nil {
+		return behind, err
+	}
 	parts := partitionsOf(s.in(importwire.Copying)...)
 	// Ours first: another importer may be at work, and the copy must not seem ahead of its source.
 	ours, err := c.mortar.extents(ctx, parts)
@@ -119,8 +157,11 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if err != nil {
 		return behind, err
 	}
+	if err := c.checkStarts(parts, ours, theirs); err != nil {
+		return behind, c.unlessOutdated(ctx, s, err)
+	}
 	if err := c.compareHistories(ctx, s, ours, theirs); err != nil {
-		return behind, err
+		return behind, c.unlessOutdated(ctx, s, err)
 	}
 	c.progress.begin(ours, theirs)
 	if err := c.followStarts(ctx, s, parts, ours, theirs); err != nil {
@@ -178,10 +219,61 @@ func (c *copier) createTopics(ctx context.Context, s *survey) (changed bool, err
 		}
 		for _, p := range partitionsOf(t)[had:] {
 			c.fresh[p] = had == 0 && c.initial[t.name]
+			delete(c.highestStart, p)
 		}
 		changed = true
 	}
 	return changed, nil
+}
+
+// checkPartitionCounts reports copies with more partitions than their sources. They can be copied to, but producers
+// would send a key to another partition than the one with its history.
+func (c *copier) checkPartitionCounts(s *survey) error {
+	for _, t := range s.topics {
+		added := len(s.addedPartitions(t))
+		if added == 0 {
+			continue
+		}
+		problem := exit.Refusedf("topic %s has %d partitions in MortarMQ but %d in Kafka, so the switch would move "+
+			"keys to other partitions; to accept that, add the partitions in Kafka too. %s",
+			t.name, len(t.leaders)+added, len(t.leaders), startOver)
+		if c.finishing {
+			return problem
+		}
+		c.noteOnce("warning: %v", problem)
+	}
+	return nil
+}
+
+// checkStarts refuses a copy from which messages were removed that Kafka still has. ours must have been read before
+// theirs, so that any start which another importer has copied is also in theirs.
+func (c *copier) checkStarts(parts []partition, ours, theirs map[partition]extent) error {
+	for _, p := range parts {
+		c.highestStart[p] = max(c.highestStart[p], theirs[p].start)
+		if ours[p].start > c.highestStart[p] {
+			return exit.Refusedf("offsets %d to %d of %v were removed from the copy, and Kafka still has them. %s",
+				theirs[p].start, ours[p].start-1, p, startOver)
+		}
+	}
+	return nil
+}
+
+// unlessOutdated returns errOvertaken in place of a refusal if a copy was finished or deleted after the survey.
+// Retention and producers may change a finished topic.
+func (c *copier) unlessOutdated(ctx context.Context, s *survey, refusal error) error {
+	if exit.Code(refusal) != exit.Refused {
+		return refusal
+	}
+	now, err := c.survey(ctx)
+	if err != nil {
+		return err
+	}
+	for _, t := range s.in(importwire.Copying) {
+		if now.states[t.name] != importwire.Copying {
+			return errOvertaken
+		}
+	}
+	return refusal
 }
 
 // compareHistories checks that each copy is still a prefix of its source: at the start, and after a change of leader.
@@ -195,7 +287,7 @@ func (c *copier) compareHistories(ctx context.Context, s *survey, ours, theirs m
 		group.Go(func() error {
 			if here.end > theirs[p].end {
 				return exit.Refusedf("%v ends at offset %d in Kafka, but %d was already copied, so Kafka has lost "+
-					"messages. To start over, delete the topic in MortarMQ", p, theirs[p].end, here.end-1)
+					"messages. %s", p, theirs[p].end, here.end-1, startOver)
 			}
 			return c.checkSharedHistory(ctx, p, max(here.start, theirs[p].start), here.end)
 		})

@@ -79,7 +79,7 @@ func (f *finisher) noteOrphans(ctx context.Context, s *survey) error {
 		status := statuses[name]
 		if status.State == importwire.Copying && status.Source.ClusterID == s.kafka.clusterID {
 			f.noteOnce("warning: topic %s is not finished and refuses producers, because Kafka no longer lists it; "+
-				"delete it in MortarMQ, or let this login read it in Kafka", name)
+				"%s, then let this login read the topic in Kafka, or delete it in MortarMQ", name, checkSides)
 		}
 	}
 	return err

@@ -15,6 +15,12 @@ import (
 // maxParallel is how many brokers are copied from, or partitions compared or reverted, at a time.
 const maxParallel = 4
 
+const (
+	// checkSides precedes all advice to delete something. With the sides swapped, that would destroy the original.
+	checkSides = "check that --from is Kafka and --to is MortarMQ"
+	startOver  = "To start over, " + checkSides + ", then delete the topic in MortarMQ"
+)
+
 // move is what all commands share: the two sides, and the topics to work on.
 type move struct {
 	kafka, mortar *cluster
@@ -87,15 +93,16 @@ type survey struct {
 // survey fails if a topic exists in MortarMQ and is not a copy of the one in Kafka.
 func (m *move) survey(ctx context.Context) (s *survey, err error) {
 	s = &survey{states: map[string]importwire.State{}}
+	// Ours first, so that partitions which another importer adds meanwhile do not seem to be missing in Kafka.
+	s.mortar, err = m.mortar.layout(ctx)
+	if err != nil {
+		return nil, err
+	}
 	s.kafka, err = m.kafka.layout(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s.topics, err = m.of(m.kafka.name, s.kafka)
-	if err != nil {
-		return nil, err
-	}
-	s.mortar, err = m.mortar.layout(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +121,7 @@ func (m *move) survey(ctx context.Context) (s *survey, err error) {
 			return nil, m.nameTaken(ctx, s.mortar.topics[t.name])
 		case status.State != importwire.NotImported && status.Source != s.kafka.sourceOf(t.name):
 			return nil, exit.Refusedf("topic %s was imported from another cluster, or has been created again in "+
-				"Kafka; delete the copy in MortarMQ, or leave it out with --exclude", t.name)
+				"Kafka; leave it out with --exclude. %s", t.name, startOver)
 		}
 	}
 	return s, nil
@@ -130,16 +137,25 @@ func (m *move) nameTaken(ctx context.Context, listed *topic) error {
 	if t := now.topics[listed.name]; t == nil || t.id != listed.id {
 		return fmt.Errorf("topic %s has just been deleted in MortarMQ", listed.name)
 	}
-	return exit.Refusedf("topic %s exists in MortarMQ and was not imported; "+
-		"delete it there, or leave it out with --exclude", listed.name)
+	return exit.Refusedf("topic %s exists at --to and was not imported; %s. If so, leave the topic out with "+
+		"--exclude, or delete it in MortarMQ if its messages there are not needed", listed.name, checkSides)
 }
 
 // checkNotEmpty keeps a login that sees no topics from passing for a complete move.
 func (s *survey) checkNotEmpty() error {
 	if len(s.topics) == 0 {
-		return exit.Refusedf("this login sees no topics in Kafka, or --exclude leaves none")
+		return exit.Refusedf("this login sees no topics at --from, or --exclude leaves none; %s", checkSides)
 	}
 	return nil
+}
+
+// addedPartitions returns the partitions that an unfinished copy has and its source does not.
+func (s *survey) addedPartitions(t *topic) []partition {
+	copied := s.mortar.topics[t.name]
+	if s.states[t.name] != importwire.Copying || copied == nil || len(copied.leaders) <= len(t.leaders) {
+		return nil
+	}
+	return partitionsOf(copied)[len(t.leaders):]
 }
 
 func (l *layout) sourceOf(name string) importwire.Source {

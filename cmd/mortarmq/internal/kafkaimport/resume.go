@@ -27,8 +27,7 @@ func (m *move) checkSharedHistory(ctx context.Context, p partition, start, end i
 		}
 	}
 	return exit.Refusedf("%v has another message at offset %d in Kafka than in MortarMQ, so the two have diverged; "+
-		`"mortarmq import kafka verify" lists the differences. To start over, delete the topic in MortarMQ`,
-		p, ours.offset)
+		`"mortarmq import kafka verify" lists the differences. %s`, p, ours.offset, startOver)
 }
 
 // lateMessage returns a message of the copy that is close to end, or nil if there is none. The partition may end in a

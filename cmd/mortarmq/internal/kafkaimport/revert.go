@@ -122,6 +122,12 @@ func (r *reverter) plan(ctx context.Context) (topics []*topic, err error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, name := range slices.Sorted(maps.Keys(file.Topics)) {
+		if r.selects(name) && mortar.topics[name] == nil {
+			return nil, exit.Refusedf("topic %s is in %s, but has been deleted in MortarMQ or is hidden from this "+
+				"login, so its messages since the switch cannot go back; leave it out with --exclude", name, r.path)
+		}
+	}
 	statuses, err := r.mortar.statuses(ctx, mortar.controller, namesOf(selected))
 	if err != nil {
 		return nil, err
@@ -131,18 +137,19 @@ func (r *reverter) plan(ctx context.Context) (topics []*topic, err error) {
 		saved, listed := file.Topics[t.name]
 		status, old := statuses[t.name], kafka.topics[t.name]
 		switch {
-		case status.State == importwire.Copying: // nothing was published here
+		case status.State == importwire.Copying:
+			r.noteOnce("warning: topic %s is still being imported, so it has no messages to take back", t.name)
 			continue
 		case listed && (old == nil || hexID(old) != saved.ID || status.Source != kafka.sourceOf(t.name)):
 			return nil, exit.Refusedf("topic %s has been deleted or created again on one side since the switch; "+
 				"leave it out with --exclude", t.name)
+		case !listed && status.State == importwire.Finished:
+			return nil, exit.Usagef("topic %s was imported, but is not in %s; use the file of its switch, or leave "+
+				"it out with --exclude", t.name, r.path)
 		case !listed && len(r.include) == 0:
 			r.noteOnce("warning: topic %s is not in %s and stays behind; name it with --topic to take it along",
 				t.name, r.path)
 			continue
-		case !listed && status.State == importwire.Finished:
-			return nil, exit.Usagef("topic %s was imported, but is not in %s; use the file of its switch",
-				t.name, r.path)
 		}
 		topics = append(topics, t)
 		for _, p := range partitionsOf(t) {
@@ -152,6 +159,9 @@ func (r *reverter) plan(ctx context.Context) (topics []*topic, err error) {
 			}
 			r.tails = append(r.tails, later)
 		}
+	}
+	if len(topics) == 0 {
+		return nil, exit.Refusedf("there is nothing to take back: no finished topic of %s is selected", r.path)
 	}
 	return topics, nil
 }

@@ -20,6 +20,26 @@ func TestProgress_MissedOffsetsFailTheRun(t *testing.T) {
 	}
 }
 
+func TestCopier_RefusesOnlyAStartThatKafkaNeverHad(t *testing.T) {
+	c, p := newCopier(nil), partition{"t", 0}
+	for _, step := range []struct {
+		name         string
+		ours, theirs int64
+		refused      bool
+	}{
+		{"the copy is behind", 0, 10, false},
+		{"another importer has raised the start", 20, 20, false},
+		{"Kafka's new leader has a lower start", 20, 15, false},
+		{"the copy was purged", 21, 20, true},
+		{"Kafka has removed the same messages", 21, 21, false},
+	} {
+		ours, theirs := map[partition]extent{p: {start: step.ours}}, map[partition]extent{p: {start: step.theirs}}
+		if err := c.checkStarts([]partition{p}, ours, theirs); (err != nil) != step.refused {
+			t.Errorf("%s: got %v", step.name, err)
+		}
+	}
+}
+
 func TestLayout_NoticesGroupsWithoutACoordinator(t *testing.T) {
 	offsets := &topic{name: "__consumer_offsets", leaders: []leader{{node: 1}, {node: 2}}}
 	l := &layout{topics: map[string]*topic{offsets.name: offsets}}

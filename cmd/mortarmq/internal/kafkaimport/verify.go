@@ -88,6 +88,11 @@ func (v *verifier) run(ctx context.Context) error {
 			v.report(p, -1, otherPartition, "MortarMQ does not have this partition")
 		}
 	}
+	for _, t := range s.topics {
+		for _, p := range s.addedPartitions(t) {
+			v.report(p, -1, otherPartition, "Kafka does not have this partition")
+		}
+	}
 	for _, name := range s.theirGroups.names() {
 		if s.theirGroups[name].hasMembers {
 			v.note("group %q has members in Kafka, so its positions are not compared", name)
