@@ -103,7 +103,7 @@ func TestInteropImport_RefusesAnOperatorsMistakes(t *testing.T) {
 	}
 	mortar.publish(mortar.client(), "purged", "new", 1, 10)
 	page.expect(2, "revert", quickly, "topic purged was imported, but is not in switch.json")
-	page.expect(4, "revert", quickly+"--exclude '*'", "nothing to take back")
+	page.expect(4, "revert", quickly+"--exclude '*'", "nothing to take back", "but is not selected")
 	other.expect(0, "revert", quickly+"--exclude grown", "purged\t0\t1\ttrue")
 	deleteCopy("grown")
 	page.expect(4, "revert", quickly+"--exclude purged", "topic grown is in switch.json, but has been deleted")

@@ -123,7 +123,10 @@ func (r *reverter) plan(ctx context.Context) (topics []*topic, err error) {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.Topics)) {
-		if r.selects(name) && mortar.topics[name] == nil {
+		if !r.selects(name) {
+			r.noteOnce("warning: topic %s is in %s, but is not selected; its messages since the switch stay behind",
+				name, r.path)
+		} else if mortar.topics[name] == nil {
 			return nil, exit.Refusedf("topic %s is in %s, but has been deleted in MortarMQ or is hidden from this "+
 				"login, so its messages since the switch cannot go back; leave it out with --exclude", name, r.path)
 		}
