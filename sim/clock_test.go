@@ -111,6 +111,9 @@ func clockRuns(t *testing.T, count uint64) {
 
 func TestClockFaults_DoNotMoveTheBrokersTime(t *testing.T) { clockRuns(t, 50) }
 
+// In this run, a restarted node first measures the time of a peer that was paused.
+func TestClockFaults_ADelayedMeasurementDoesNotReplaceARightClock(t *testing.T) { clockRun(t, 427) }
+
 func TestSoakClockFaults_DoNotMoveTheBrokersTime(t *testing.T) { clockRuns(t, 3000) }
 
 func TestNeeded_ExcusesRetentionOnlyByTrueAgeOrSize(t *testing.T) {
@@ -127,9 +130,11 @@ func TestNeeded_ExcusesRetentionOnlyByTrueAgeOrSize(t *testing.T) {
 	} {
 		w := &world{now: c.age, agesOnly: c.agesOnly, clocks: clockHistory{disturbed: c.wrongClock}}
 		s := &scenario{w: w, topic: 1, short: aging{topic: 2, r: newRecord(w), group: newGroup(w, "g", 2, false)}}
+		s.producers = []*producer{{r: s.short.r, id: agingProducer}}
+		s.short.r.published(id[0], id[1])
 		s.short.group.messages[m], s.short.r.first[id] = &delivered{id: id}, 0
-		if c.burst {
-			s.short.r.published(agingProducer, 1+agingBurst)
+		for i := uint64(1); c.burst && i <= agingBurst; i++ {
+			s.short.r.published(agingProducer, 1+i)
 		}
 		if got := s.needed(m); got != c.needs {
 			t.Errorf("%s: needed is %t", name, got)

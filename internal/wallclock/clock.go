@@ -34,6 +34,9 @@ const (
 	// Interval is how often a cluster node calls Tick, and sends each peer a Report.
 	Interval = 500 * time.Millisecond
 
+	// confirmedTolerance is how far the host's clock may be from a confirmed time for readers to get it. That time may
+	// already be off by Tolerance, and the two errors would add up.
+	confirmedTolerance = 10 * time.Millisecond
 	// doubtFor is how long a forward step may be taken back without waiting for Grace.
 	doubtFor = 24 * time.Hour
 	// never is a monotonic time before any other. Subtracting it does not overflow.
@@ -140,7 +143,11 @@ func (c *Clock) AgingMs(kept time.Duration) uint64 {
 // read returns the monotonic time and the broker's time.
 func (c *Clock) read(r *reading) (now, t time.Duration) {
 	now, wall := c.source()
-	if (wall-now-r.offset).Abs() <= Tolerance || mutant.Is("stamp-host-clock") {
+	tolerance := Tolerance
+	if r.confirmed {
+		tolerance = confirmedTolerance
+	}
+	if (wall-now-r.offset).Abs() <= tolerance || mutant.Is("stamp-host-clock") {
 		return now, wall
 	}
 	return now, now + r.offset
@@ -253,7 +260,7 @@ func (c *Clock) followPeers(now, host time.Duration, peers []*peer) {
 	}
 	for _, p := range peers {
 		if p.confirmedAt > c.confirmedAt {
-			c.confirm(now, p.broker, p.confirmedAt)
+			c.confirm(now, p.brokerOffset(host), p.confirmedAt)
 		}
 	}
 	if c.confirmedAt == never {

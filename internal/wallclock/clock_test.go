@@ -326,6 +326,20 @@ func TestCluster_ANodeWithoutPeersDoesNotFollowADriftingClock(t *testing.T) {
 	h.wantTime(0)
 }
 
+func TestCluster_TwoToleratedStepsDoNotAddUp(t *testing.T) {
+	const step = Tolerance * 9 / 10
+	w := newWorld(t, 3)
+	w.pass(time.Second)
+	h := w.hosts[0]
+	h.shift = step
+	w.pass(time.Second)
+	h.wantTime(step)
+	h.shift += step
+	h.wantTime(step)
+	w.pass(time.Second)
+	h.wantTime(0)
+}
+
 func TestCluster_ANodeThatBootedBehindIgnoresALaterJump(t *testing.T) {
 	w := newWorld(t, 3)
 	w.pass(time.Second)

@@ -133,6 +133,15 @@ func (p *peer) differs(offset, limit time.Duration) bool {
 	return (p.host - offset).Abs() > limit+p.margin
 }
 
+// brokerOffset returns the peer's time. A measurement has a margin of error, so this node's host clock is the better
+// estimate if it lies within that margin.
+func (p *peer) brokerOffset(host time.Duration) time.Duration {
+	if (p.broker - host).Abs() <= min(p.margin+confirmedTolerance, Tolerance) {
+		return host
+	}
+	return p.broker
+}
+
 // delayed reports whether the measurement took much longer than the network needs, as when the peer was paused. Its
 // margin would let a wrong clock pass as agreeing.
 func (p *peer) delayed() bool {
