@@ -51,7 +51,7 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cluster := newTrio(t, nil)
+			cluster := newTrio(t, withSeparateLanes)
 			topic := cluster.declare("orders", 1)
 			cluster.commitAll(topic.TopicID, 1, 10, 100)
 			first := cluster.leader()

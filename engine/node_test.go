@@ -29,15 +29,26 @@ type mesh struct {
 	cut   map[[2]replica.NodeID]bool // from, to
 	pipes map[pipeKey]chan func(*Node)
 	wg    sync.WaitGroup
+	// separateLanes gives each lane its own pipe. Otherwise all frames between two nodes keep their order.
+	separateLanes bool
 	// loses selects the frames that are lost, and full those that are refused for lack of capacity.
 	loses, full func(peerwire.BulkFrame) bool
 }
 
-// pipeKey names one direction of a lane. As in the real transport, each has its own reader: the reader of the log lane
-// may run a loop's turn, and must not hold up heartbeats if that blocks.
+// pipeKey names one direction of a lane.
 type pipeKey struct {
 	from, to replica.NodeID
 	lane     peerwire.Lane
+}
+
+// withSeparateLanes gives each lane of a trio its own reader, as the real transport does. The reader of the log lane may
+// run a loop's turn, and must not hold up heartbeats if that blocks.
+func withSeparateLanes(o *NodeOptions) {
+	if p, ok := o.Peers.(meshPeers); ok {
+		p.m.mu.Lock()
+		defer p.m.mu.Unlock()
+		p.m.separateLanes = true
+	}
 }
 
 func newMesh() *mesh {
@@ -50,6 +61,9 @@ func (m *mesh) deliver(from, to replica.NodeID, lane peerwire.Lane, f func(*Node
 	k := [2]replica.NodeID{from, to}
 	if m.cut[k] {
 		return false
+	}
+	if !m.separateLanes {
+		lane = peerwire.Control
 	}
 	p := m.pipes[pipeKey{from, to, lane}]
 	if p == nil {
