@@ -120,7 +120,7 @@ type peerState struct {
 
 	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
 	installSessionID  uint64
-	installAcked      bool          // the peer has responded to this session's INSTALL
+	installAcked      bool          // the peer has responded to the INSTALL with installSessionID
 	installAckedAt    time.Duration // when it did
 	sessionEndedAt    time.Duration // when its previous session ended, if there was one
 	instance          Instance
