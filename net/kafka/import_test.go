@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/importwire"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -228,9 +229,10 @@ func (l *importedLog) stats() *coord.TopicStats {
 }
 
 func TestImport_GapsSurviveRestartIndexingPurgeAndCompaction(t *testing.T) {
+	short := testsize.Short(t)
 	for _, gap := range []int64{1, 4097, 1 << 24, 1 << 32, 1e12} {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
-			if gap == 1e12 && (testing.Short() || harness.Race) {
+			if gap == 1e12 && (short || harness.Race) {
 				t.Skip("it takes 179,000 gap records")
 			}
 			l := startImport(t)
