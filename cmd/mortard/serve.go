@@ -35,6 +35,9 @@ const (
 	adminTimeout = 2 * time.Second  // requests of the admin port in progress
 )
 
+// autoWSAddr is where the broker listens if listen_ws is auto. It is a variable so that tests can use a free port.
+var autoWSAddr = "127.0.0.1:7191"
+
 // broker is the running process.
 type broker struct {
 	config *config.Config
@@ -131,6 +134,9 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins
+	}
+	if c.ListenWS == config.Auto {
+		o.WSAddr, o.WSOptional = autoWSAddr, true
 	}
 	srv, err := client.New(o)
 	if err != nil {

@@ -91,6 +91,17 @@ func TestClusterInit_RefusesBadInputBeforeItWrites(t *testing.T) {
 	}
 }
 
+func TestClusterInit_ServesWebSocketUnlessTurnedOff(t *testing.T) {
+	w := newWorkspace(t)
+	w.ok("cluster init --out on --hosts a,b,c")
+	w.ok("cluster init --out off --hosts a,b,c --websocket=false")
+	for dir, want := range map[string]string{"on": `"listen_ws": ":7191"`, "off": `"listen_ws": "off"`} {
+		if config := w.read(dir + "/a/mortard.json"); !strings.Contains(config, want) {
+			t.Errorf("%s lacks %s:\n%s", dir, want, config)
+		}
+	}
+}
+
 func TestClusterInit_RenewalKeepsNamesKeysAndSecrets(t *testing.T) {
 	w := newWorkspace(t)
 	w.ok("cluster init --out prod --hosts A.example,192.0.2.1,[2001:db8::1] --extra-names lb.example --valid-for 1d")

@@ -63,6 +63,8 @@ type Options struct {
 	// WSAddr is the TCP address of the WebSocket listener, or empty for none. It uses TLS if that is set. Each
 	// WebSocket takes two goroutines, 50 KiB and three file descriptors.
 	WSAddr string
+	// WSOptional makes the server start without the WebSocket listener if WSAddr is in use.
+	WSOptional bool
 	// WSOrigins are the origins whose pages may open a WebSocket; see OriginAllowed. If it is empty, all clients are
 	// refused, even those that send no origin.
 	WSOrigins []string

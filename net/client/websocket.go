@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 	"unicode"
 
@@ -47,6 +48,11 @@ type socketContextKey struct{}
 // listenWS starts the WebSocket port.
 func (s *Server) listenWS(ctx context.Context) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", s.opts.WSAddr)
+	if s.opts.WSOptional && errors.Is(err, syscall.EADDRINUSE) {
+		s.opts.Logger.Warn("the WebSocket port is taken; continuing without the WebSocket listener",
+			logevent.WebSocketPortTaken.Attr(), "addr", s.opts.WSAddr)
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("WebSocket port: listening on %q: %w", s.opts.WSAddr, err)
 	}

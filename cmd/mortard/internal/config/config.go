@@ -179,6 +179,9 @@ func (c *Config) Validate() error {
 		if l.addr == Off && (l.key == "listen_admin" || l.key == "listen_ws") {
 			continue
 		}
+		if l.addr == Auto && l.key == "listen_ws" {
+			continue
+		}
 		if err := checkAddr(l.addr); err != nil {
 			errs = append(errs, fmt.Errorf("%s is %q: %w", l.key, l.addr, err))
 		}

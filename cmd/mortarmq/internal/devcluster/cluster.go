@@ -52,7 +52,7 @@ type process struct {
 	argv                []string
 	health              func(ctx context.Context, admin string) string
 	client, peer, admin string
-	kafka, rocketMQ     string // empty if the cluster does not have that listener
+	kafka, rocketMQ, ws string // empty if the cluster does not have that listener
 	log                 string
 	cmd                 *exec.Cmd // nil while it is down
 	err                 error     // the result of cmd.Wait
@@ -130,6 +130,9 @@ func run(ctx context.Context, inv *invocation.Invocation, o options) (err error)
 	if n := d.nodes; n[0].rocketMQ != "" {
 		inv.Note("RocketMQ clients connect to %s;%s;%s", n[0].rocketMQ, n[1].rocketMQ, n[2].rocketMQ)
 	}
+	if n := d.nodes; n[0].ws != "" {
+		inv.Note("JavaScript clients connect to ws://%s,ws://%s,ws://%s", n[0].ws, n[1].ws, n[2].ws)
+	}
 	if inv.JSON {
 		fmt.Fprintf(inv.Stderr, "%s", d.exports())
 	} else if err := inv.Write(d.exports()); err != nil {
@@ -175,6 +178,7 @@ func (d *cluster) place(port, groups int) error {
 	if d.mortardHas("listen-rocketmq") {
 		ports.held = append(ports.held, rocketMQListener.place(d, port)...)
 	}
+	ports.held = append(ports.held, wsListener.place(d, port)...)
 	for g := range groups {
 		nodes, dir := d.nodes[g*groupSize:][:groupSize], d.dir
 		if g > 0 { // the first group keeps its place, so that --groups can be added to a kept directory
@@ -225,6 +229,7 @@ func (d *cluster) configure(nodes []*process, dir string) error {
 		settings := map[string]any{
 			"node_id": id, "peers": peers, "listen_client": n.client, "listen_peer": n.peer, "listen_admin": n.admin,
 			"listen_kafka":       cmp.Or(n.kafka, "off"),
+			"listen_ws":          cmp.Or(n.ws, "off"),
 			"data_dir":           data,
 			"journal_file_bytes": 20 << 20, // three nodes share one disk; the largest message fits
 		}

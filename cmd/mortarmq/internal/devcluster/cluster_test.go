@@ -25,6 +25,16 @@ func TestClusterDev_KafkaPortsFollowThePortFlag(t *testing.T) {
 	}
 }
 
+func TestClusterDev_WebSocketPortsAreAlwaysAboveTheClientPorts(t *testing.T) {
+	for first, want := range map[int][groupSize]int{7188: {7196, 7206, 7216}, 17188: {17196, 17206, 17216}, 0: {}} {
+		for node, port := range want {
+			if got := wsListener.portOf(node, first); got != port {
+				t.Errorf("--port %d: node %d has WebSocket port %d, want %d", first, node, got, port)
+			}
+		}
+	}
+}
+
 func TestClusterDev_TableLinesUp(t *testing.T) {
 	got := string(statusTable([]statusRow{
 		{0, 17, "127.0.0.1:7188", "127.0.0.1:7190", "leader of epoch 2, quorum healthy, serving"},

@@ -37,7 +37,8 @@ The console's address goes to standard error.
 
 To see a failover, kill a node (kill -9 PID) or pause it (kill -STOP PID). A node that exits is
 restarted after 5 seconds. Kafka clients use ports 9092 to 9094 or, with another --port, each node's
-client port +6. RocketMQ clients use ports 8081 to 8083, or the client port +7.
+client port +6. RocketMQ clients use ports 8081 to 8083, or the client port +7. JavaScript clients
+use the client port +8, over WebSocket.
 
 With --groups 2 or more, run that many replica groups, named g1, g2 and so on, with etcd and the
 controller mortarctl. A third line sets MORTARCTL_ETCD. Spread topics can be created once the

@@ -37,10 +37,10 @@ func (p *portReserver) release() {
 	}
 }
 
-// foreignListener is the listener for another broker's clients. Only the first replica group has it.
-type foreignListener struct {
+// optionalListener is a listener that the cluster can do without. Only the first replica group has it.
+type optionalListener struct {
 	name string
-	// usualPort is the first node's port with the default --port.
+	// usualPort is the first node's port with the default --port, or 0 if offset applies there too.
 	usualPort int
 	// offset is how far a node's port is above its client port with any other --port.
 	offset int
@@ -48,23 +48,25 @@ type foreignListener struct {
 }
 
 var (
-	kafkaListener    = foreignListener{"Kafka", 9092, 6, func(n *process) *string { return &n.kafka }}
-	rocketMQListener = foreignListener{"RocketMQ", 8081, 7, func(n *process) *string { return &n.rocketMQ }}
+	kafkaListener    = optionalListener{"Kafka", 9092, 6, func(n *process) *string { return &n.kafka }}
+	rocketMQListener = optionalListener{"RocketMQ", 8081, 7, func(n *process) *string { return &n.rocketMQ }}
+	// With --groups, etcd has WebSocket's usual port.
+	wsListener = optionalListener{"WebSocket", 0, 8, func(n *process) *string { return &n.ws }}
 )
 
 // portOf returns a node's port. It depends on --port, so that clusters do not compete for one.
-func (f *foreignListener) portOf(node, firstPort int) int {
-	switch firstPort {
-	case 0:
+func (f *optionalListener) portOf(node, firstPort int) int {
+	switch {
+	case firstPort == 0:
 		return 0
-	case defaultPort:
+	case firstPort == defaultPort && f.usualPort != 0:
 		return f.usualPort + node
 	}
 	return firstPort + portStep*node + f.offset
 }
 
 // place gives the first group its ports, or none if one is taken. It returns the listeners that hold them.
-func (f *foreignListener) place(d *cluster, firstPort int) (held []net.Listener) {
+func (f *optionalListener) place(d *cluster, firstPort int) (held []net.Listener) {
 	for i := range groupSize {
 		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(f.portOf(i, firstPort))))
 		if err != nil {

@@ -36,9 +36,10 @@ const (
 	clusterSize = 3
 	maxNames    = 100 // in one flag
 
-	peerPort     = "7189"
-	kafkaPort    = "9092"
-	rocketMQPort = "8081"
+	peerPort      = "7189"
+	webSocketPort = "7191"
+	kafkaPort     = "9092"
+	rocketMQPort  = "8081"
 )
 
 // cluster is what the flags of cluster init describe.
@@ -47,6 +48,7 @@ type cluster struct {
 	hosts, extraNames  []string
 	configDir, dataDir string // on the hosts
 	kafka, rocketMQ    bool
+	webSocket          bool
 	validFor           time.Duration
 }
 
@@ -58,6 +60,7 @@ type nodeConfig struct {
 	ListenClient   string       `json:"listen_client"`
 	ListenPeer     string       `json:"listen_peer"`
 	ListenAdmin    string       `json:"listen_admin"`
+	ListenWS       string       `json:"listen_ws"`
 	ListenKafka    string       `json:"listen_kafka"`
 	ListenRocketMQ string       `json:"listen_rocketmq"`
 	PeerSecretFile string       `json:"peer_secret_file"`
@@ -188,7 +191,7 @@ func (c *cluster) nodeConfig(id int) nodeConfig {
 	config := nodeConfig{
 		NodeID: id, DataDir: c.dataDir,
 		ListenClient: ":" + client.DefaultPort, ListenPeer: ":" + peerPort,
-		ListenAdmin: ":" + invocation.DefaultAdminPort,
+		ListenAdmin: ":" + invocation.DefaultAdminPort, ListenWS: listen(webSocketPort, c.webSocket),
 		ListenKafka: listen(kafkaPort, c.kafka), ListenRocketMQ: listen(rocketMQPort, c.rocketMQ),
 		PeerSecretFile: installed(secretFile), PeerTLS: true, AuthFile: installed(usersFile),
 		TLSCertFile: installed(nodeCertFile), TLSKeyFile: installed(nodeKeyFile), TLSCAFile: installed(caFile),

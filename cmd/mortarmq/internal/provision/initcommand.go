@@ -51,6 +51,8 @@ Columns: host, directory, expires.`,
 	f.StringVar(&c.name, "name", "", "the context's `name` (default: that of the directory)")
 	f.StringSliceVar(&c.extraNames, "extra-names", nil,
 		"further `names` or IP addresses for every certificate, such as a load balancer's")
+	f.BoolVar(&c.webSocket, "websocket", true,
+		"serve JavaScript clients on port "+webSocketPort+"; --websocket=false turns that off")
 	f.BoolVar(&c.kafka, "kafka", false, "serve Kafka clients on port "+kafkaPort)
 	f.BoolVar(&c.rocketMQ, "rocketmq", false, "serve RocketMQ clients on port "+rocketMQPort)
 	f.StringVar(&c.configDir, "config-dir", "/etc/mortarmq", "the `directory` that holds these files on the hosts")
@@ -70,7 +72,7 @@ Columns: host, directory, expires.`,
 }
 
 func (c *cluster) checkFlags(f *pflag.FlagSet, renew bool) error {
-	for _, name := range []string{"name", "kafka", "rocketmq", "config-dir", "data-dir"} {
+	for _, name := range []string{"name", "websocket", "kafka", "rocketmq", "config-dir", "data-dir"} {
 		if renew && f.Changed(name) {
 			return exit.Usagef("--renew changes only certificates, so it cannot be used with --%s", name)
 		}
