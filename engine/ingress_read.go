@@ -25,7 +25,9 @@ type Read struct {
 	AllowFile bool
 	// Uncommitted shows the messages of open and aborted transactions.
 	Uncommitted bool
-	Sink        ReadSink
+	// Follower lets a node that does not lead serve the read. The partition may then end earlier than on the leader.
+	Follower bool
+	Sink     ReadSink
 
 	// Records holds whole stored records, valid until Release. Their sequences may have gaps, and so may the range from
 	// From up to Result.Next, even if there are no records.
@@ -51,9 +53,14 @@ type ReadSink interface{ ReadDone(*Read) }
 // Read queues r for the partition's delivery loop.
 func (in *Ingress) Read(r *Read) {
 	r.owner, r.File = nil, nil
+	accept := protocol.NodeLeading
+	if r.Follower {
+		accept = protocol.NodeFollowing
+	}
 	in.router.AddRead(port.Read{Sink: (*readSinkAdapter)(r), Fetch: protocol.Fetch{
 		TopicID: uint32(r.Topic.ID), Incarnation: r.Topic.Incarnation, Partition: r.Partition, Position: r.From,
 		MaxBytes: uint32(r.MaxBytes), WaitMs: uint16(min(r.Wait.Milliseconds(), math.MaxUint16)), Gaps: true,
+		Accept: accept,
 	}})
 	in.flushCoordRequestsIfFull()
 }

@@ -380,6 +380,7 @@ func (n *Node) pollLogsAndDisks() {
 			n.stateMachine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
 			n.logs.at(i).mayLackCommittedRounds = !n.progress.Complete
+			n.logs.at(i).lag.commit = n.progress.Commit
 		}
 		// Right after a freeze, a flush may look slow only because the whole process was suspended.
 		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedFromFreezeAt > diskStallTimeout)
@@ -566,6 +567,7 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	for i, c := range o.Commits {
 		if s := n.shard(i); s != nil {
 			s.LeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
+			n.logs.at(i).lag.onHeartbeat(now, c)
 		}
 	}
 }

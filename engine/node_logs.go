@@ -15,6 +15,8 @@ type logState struct {
 	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
 	// shard.Shard.Doubting.
 	staleHeartbeatQueued bool
+	// lag is measured while the node follows.
+	lag commitLag
 	// fetch is set while a newly elected node fetches missing rounds.
 	fetch *roundFetch
 

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
@@ -15,9 +16,14 @@ const DefaultOffloadBytes = 8 << 20
 // A node counts as isolated after leasesUntilIsolated lease periods without a working leader. An election takes less.
 const leasesUntilIsolated = 3
 
+// maxInSyncLag is how old the data of View.Follower may be, apart from the delay of the heartbeats that measure it.
+const maxInSyncLag = time.Second
+
 // nodeReads decides whether a node serves reads while it does not lead, and in which role.
 type nodeReads struct {
 	replicaReads delivery.Replica
+	// inSync is the condition of View.Follower.
+	inSync atomic.Bool
 	// lastLedAt is when this node last led with a majority, or started. It belongs to the control loop.
 	lastLedAt time.Duration
 	// leadsWithDamagedFiles is set if the node leads with damaged files, because no other can take over. It belongs to
@@ -47,6 +53,38 @@ func (n *Node) publishReadRole(st *NodeStatus) {
 	current := !st.Behind || role == protocol.NodeIsolated
 	n.readState.replicaReads.Replaceable.Store(!n.cluster.Alone() && !n.readState.leadsWithDamagedFiles)
 	n.readState.replicaReads.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
+
+	oldest := now - maxInSyncLag - 2*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	lagsOrDamaged := n.logs.any(func(l *logState) bool { return l.lag.completeAt < oldest || l.damaged })
+	n.readState.inSync.Store(role == protocol.NodeFollowing && intact && !st.Behind && !lagsOrDamaged &&
+		!st.FullDisks.Has(n.opts.Self) && st.Unfit&reasonStalledLoop == 0)
+}
+
+// commitLag measures how old a follower's copy of a log is, by the time that it takes to reach the commit indexes in
+// the leader's heartbeats.
+type commitLag struct {
+	// commit is the log's own commit index. It has all that the leader had committed at completeAt.
+	commit     replica.Index
+	completeAt time.Duration
+	// target is the leader's commit index at targetAt, which the log must reach next.
+	target   replica.Index
+	targetAt time.Duration
+}
+
+func (l *commitLag) onHeartbeat(now time.Duration, leaderCommit replica.Index) {
+	if l.commit >= l.target {
+		l.completeAt, l.target, l.targetAt = l.targetAt, leaderCommit, now
+	}
+}
+
+// ExpediteCommits makes a leader report each commit to a follower at once, for the time given. Otherwise the follower
+// learns of it with the next round or heartbeat. Any goroutine may call it.
+func (n *Node) ExpediteCommits(follower replica.NodeID, d time.Duration) {
+	if e := n.servingEngine.Load(); e != nil {
+		for _, s := range e.shards {
+			s.ExpediteCommits(follower, d)
+		}
+	}
 }
 
 // isRebuilding reports whether the log's partitions may have holes or are about to be replaced.

@@ -14,6 +14,9 @@ import (
 type View struct {
 	// Engine is nil unless this node leads.
 	Engine *Engine
+	// Follower is the engine of a node that follows a leader closely and has intact data and free space, or nil. It
+	// serves only a Read that has Follower set.
+	Follower *Engine
 	// Writable reports that the node also holds its lease, and that its feature level is committed. Only then is it
 	// certain that a topic or offset that is missing here does not exist.
 	Writable bool
@@ -52,6 +55,9 @@ func (n *Node) View() View {
 		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
+		if n.readState.inSync.Load() && !st.Frozen {
+			v.Follower = e
+		}
 	}
 	for _, node := range n.cluster.Nodes {
 		if n.nameOf(node) == st.LeaderName && (node != n.opts.Self || v.Writable) {

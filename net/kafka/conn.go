@@ -277,7 +277,7 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	req, err := c.decode(h, frame)
 	if err != nil {
 		return err
-	} else if c.View.Refilling {
+	} else if c.View.Refilling && !c.s.racks.applyTo(req) { // a consumer with a rack is sent to the leader instead
 		return errNoData
 	} else if r.unserved {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/guides/kafka.md")

@@ -40,6 +40,8 @@ type fetcher struct {
 	sentFiles sentFiles
 	wake      chan struct{}
 	reads     readGroup
+	referrals referrals
+	follower  followerFetch
 	gathering
 }
 
@@ -108,7 +110,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		return resp
 	}
 	mergeFetchRepeats(req)
+	f.follower.begin(c, req)
 	c.planFetch(req, resp)
+	f.referrals.refer(c, req.Rack)
 	c.allowFiles()
 	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
@@ -121,6 +125,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	}
 	c.noteFiles()
 	c.measureUnread()
+	f.follower.finish(c, resp)
 	c.Session.ChargeConsume(f.bytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
 	return resp
@@ -156,7 +161,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
 			part.room, part.lastEpoch = part.maxBytes, p.LastFetchedEpoch
 			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: part.first, Sink: &f.reads}
-			part.read.Uncommitted = req.IsolationLevel != readCommitted
+			part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
 			if w := f.watches[part.key()]; waits && w.serves(&part.read) && w.from == part.read.From {
 				part.atEnd = true
 				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
@@ -284,6 +289,9 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		return readError(r.Code)
 	}
 	p.reportExtent()
+	if r.Follower && (r.Result.Oldest > r.From || r.From > r.Extent.End+1) {
+		return api.ErrNotLeaderOrFollower // only the leader can tell that an offset is out of range
+	}
 	if r.Result.Oldest > r.From || r.From > r.Extent.End+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower
@@ -377,7 +385,7 @@ func (c *conn) beyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool
 // awaitRecords returns true when reading again may be worthwhile, and false when it is time to respond.
 func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	f := &c.fetcher
-	wait := time.Until(deadline)
+	wait := f.follower.limitWait(c, time.Until(deadline))
 	if wait <= 0 {
 		return false
 	}
@@ -426,7 +434,7 @@ func (c *conn) arm(p *fetchPart) bool {
 	w.from, w.uncommitted = p.read.From, p.read.Uncommitted
 	w.highWatermark, w.lastStable, w.logStart = p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset
 	w.read = engine.Read{Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, MaxBytes: 1, Wait: watchFor, Sink: w}
-	w.read.Uncommitted = w.uncommitted
+	w.read.Uncommitted, w.read.Follower = w.uncommitted, p.read.Follower
 	w.armed.Store(true)
 	c.intake().Read(&w.read)
 	return true

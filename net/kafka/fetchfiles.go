@@ -24,7 +24,7 @@ const maxSentFiles = 4096
 // allowFiles lets the reads of a planned response return file ranges, where the connection can send them.
 func (c *conn) allowFiles() {
 	f := &c.fetcher
-	if !c.s.sendfile.Load() || !c.bareSocket() {
+	if !c.s.sendfile.Load() || !c.bareSocket() || f.follower.serving { // verifySentFiles needs the leader
 		return
 	}
 	for i := range f.parts {

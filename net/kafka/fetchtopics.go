@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -48,14 +47,14 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 	return names.byID[id]
 }
 
-// fetchedTopic is ledTopic for a topic of a Fetch.
+// fetchedTopic finds a topic of a Fetch, or returns the error code.
 func (c *conn) fetchedTopic(version int16, asked *kmsg.FetchRequestTopic) (*coord.Topic, int16) {
 	if version < fetchByTopicID {
-		return c.ledTopic(asked.Topic, access.Read)
+		return c.fetcher.follower.topic(c, asked.Topic)
 	}
 	switch name := c.s.directory.name(&c.Call, asked.TopicID); {
 	case name != "":
-		return c.ledTopic(name, access.Read)
+		return c.fetcher.follower.topic(c, name)
 	case !c.View.Writable:
 		return nil, api.ErrNotLeaderOrFollower
 	case c.View.Registry.Quarantined():

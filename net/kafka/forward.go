@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -103,8 +104,11 @@ func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byt
 }
 
 // ServeForwarded serves a request that another node's Cluster.Forward has sent. It reports false, and does nothing,
-// if this node does not lead, does not know the caller or cannot read the request.
+// if this node does not lead, does not know the caller or cannot read the request. Every node takes a rackReport.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
+	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
+		return nil, s.racks.receive(report, time.Now())
+	}
 	in := cursor{rest: request}
 	id := readIdentity(&in)
 	frame := in.rest

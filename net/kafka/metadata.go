@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -97,7 +98,9 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
 	where := c.placement()
 	for _, n := range where.brokers {
-		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
+		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{
+			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
+		})
 	}
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		for _, t := range c.visibleTopics() {
@@ -235,7 +238,9 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	}
 	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
 	for _, n := range c.placement().brokers {
-		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
+		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
+			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
+		})
 	}
 	return resp
 }

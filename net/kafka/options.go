@@ -42,6 +42,12 @@ type Options struct {
 	Nodes []Node
 	// Cluster is nil for a standalone broker.
 	Cluster Cluster
+	// Rack is the zone of this node, or empty. Its id in Nodes is NodeID.
+	Rack   string
+	NodeID int
+	// ExpediteCommits, if set, is called when a follower has consumers and so wants to learn of commits at once, for the
+	// time given. It must not block.
+	ExpediteCommits func(follower int, d time.Duration)
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
 	TLSOptional bool

@@ -39,6 +39,7 @@ type Server struct {
 
 	watchdog watchdog
 	lags     lagWatch
+	racks    *racks
 
 	groups *groups.Coordinator
 	shares *share.Coordinator
@@ -71,6 +72,7 @@ func Listen(o Options) (*Server, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	s.handshakes = o.Handshakes.NewQueue()
+	s.racks = newRacks(&o)
 	s.sendfile.Store(o.Sendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -85,6 +87,7 @@ func Listen(o Options) (*Server, error) {
 	if o.Cluster != nil {
 		s.running.Go(s.runWatchdog)
 		s.running.Go(func() { s.lags.run(s.ctx, o.Cluster) })
+		s.running.Go(func() { s.racks.run(s.ctx, nodes) })
 	}
 	return s, nil
 }
@@ -102,6 +105,7 @@ func (s *Server) SetMaxConnections(n int) {
 // Shutdown stops reading requests and waits until the publishes in progress have their responses. When ctx ends, it closes the connections
 // regardless.
 func (s *Server) Shutdown(ctx context.Context) error {
+	s.racks.drain(ctx)
 	s.cancel()
 	_ = s.listener.Close()
 	s.external.close()

@@ -14,7 +14,13 @@ type Stats struct {
 	RefusedBatches                  uint64
 	// SendfileBytes are those of FetchedBytes that left by sendfile.
 	FetchedBytes, SendfileBytes uint64
-	Share                       ShareStats
+	// FollowerBytes are those of FetchedBytes that this node sent as a follower.
+	FollowerBytes uint64
+	// SentToFollower and SentToLeader count the partitions of Fetch responses that named another node to read from.
+	SentToFollower, SentToLeader uint64
+	// ServesRack is set while this node is a follower that takes the consumers of its rack.
+	ServesRack bool
+	Share      ShareStats
 }
 
 // ShareStats sums over all share groups.
@@ -30,7 +36,7 @@ type ShareStats struct {
 type counters struct {
 	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
-	sendfileBytes                                                        atomic.Uint64
+	sendfileBytes, followerBytes, sentToFollower, sentToLeader           atomic.Uint64
 }
 
 // Stats returns the current counts.
@@ -43,6 +49,8 @@ func (s *Server) Stats() Stats {
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
+		FollowerBytes: n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
+		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.serves(new(s.opts.Broker.View())),
 		Share: ShareStats{
 			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),

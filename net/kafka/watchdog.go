@@ -42,6 +42,11 @@ func (w *watchdog) start(due *dueTick, leads bool) {
 	}
 }
 
+// extend restarts the wait of a request that may take the time given outside a term.
+func (w *watchdog) extend(due *dueTick, d time.Duration) {
+	due.Store(w.ticks.Load() + followerTicks + int64(d/watchdogTick))
+}
+
 func (d *dueTick) stop()         { d.Store(0) }
 func (d *dueTick) started() bool { return d.Load() != 0 }
 

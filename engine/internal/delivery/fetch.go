@@ -20,9 +20,9 @@ const (
 	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
 
-// onRead starts a FETCH that arrives as a port.Read instead of a frame. Only a leader serves those.
+// onRead starts a FETCH that arrives as a port.Read instead of a frame.
 func (d *Loop) onRead(r *port.Read) {
-	if !d.s.state.serving() {
+	if !d.s.state.serving() && r.Fetch.Accept == protocol.NodeLeading {
 		r.Sink.Fail(0, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	} else if refusal := d.startFetch(r.Sink, nil, 0, &r.Fetch); refusal != nil {
 		r.Sink.Fail(0, refusal.Code, refusal.Text)

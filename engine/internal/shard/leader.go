@@ -50,6 +50,9 @@ type followerState struct {
 	// up.
 	lastSampledIndex replica.Index
 	catchupTracker   catchupTracker
+	// expediteUntil is when the follower stops wanting each commit at once, or 0. expeditedCommit is the last that it got.
+	expediteUntil   time.Duration
+	expeditedCommit replica.Index
 }
 
 // stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
@@ -175,6 +178,9 @@ func (r *replication) sendToFollowers() {
 			send, ok := r.log.Next(peer)
 			if !ok {
 				r.followers[i].needsCatchup = false
+				if r.followers[i].expediteUntil != 0 {
+					r.expediteCommit(i, send)
+				}
 				break
 			}
 			a := peerwire.Append{Log: uint16(r.s.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
@@ -204,6 +210,23 @@ func (r *replication) sendToFollowers() {
 			}
 			r.log.Sent(peer, send)
 		}
+	}
+}
+
+// expediteCommit reports a new commit index to a follower that has been sent every round. It uses a probe, which the
+// follower checks against its log like any other. idle is what Next has returned: zero unless the follower has joined.
+func (r *replication) expediteCommit(i int, idle replica.Send) {
+	f := &r.followers[i]
+	if idle.Commit <= f.expeditedCommit {
+		return
+	}
+	if r.s.cfg.Now() > f.expediteUntil {
+		f.expediteUntil = 0
+		return
+	}
+	probe := peerwire.Append{Log: uint16(r.s.id), Epoch: idle.Epoch, Prev: idle.Prev, Commit: idle.Commit}
+	if r.peers.Append(r.peerIDs[i], &probe, nil, nil) {
+		f.expeditedCommit = idle.Commit
 	}
 }
 

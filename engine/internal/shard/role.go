@@ -1,6 +1,9 @@
 package shard
 
 import (
+	"slices"
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -77,6 +80,15 @@ func (s *Shard) PeerJoined(o replica.PeerJoined) {
 
 // PeerLeft stops replicating to a follower.
 func (s *Shard) PeerLeft(peer replica.NodeID) { s.post(func() { s.repl.log.Left(peer) }) }
+
+// ExpediteCommits makes the leader report each commit to a follower at once, for the time given.
+func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
+	s.post(func() {
+		if i := slices.Index(s.repl.peerIDs, peer); i >= 0 {
+			s.repl.followers[i].expediteUntil = s.cfg.Now() + d
+		}
+	})
+}
 
 // LeaderCommit applies the commit index from a heartbeat. doubt means that the heartbeat may be outdated, so the log
 // does not count as complete.

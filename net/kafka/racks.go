@@ -1,0 +1,195 @@
+package kafka
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+)
+
+// A consumer that names its rack reads from a node in that rack (KIP-392). The nodes report their racks to each other,
+// the leader refers the consumer to a follower (referrals.go), and that serves it or sends it back (followerfetch.go).
+
+const (
+	// rackReportPrefix begins a forwarded request that is a rackReport in JSON. Releases up to 0.4.0 decline it.
+	rackReportPrefix = "mortarmq rack\n"
+	// A node looks for changes every reportPoll, and repeats an unchanged report every reportEvery.
+	reportPoll  = 100 * time.Millisecond
+	reportEvery = 500 * time.Millisecond
+	// reportLifetime is how long a report's Serves and Consumers hold. Its Rack holds for rackLifetime, because clients
+	// reconnect to a broker whose rack changes.
+	reportLifetime = 2 * time.Second
+	rackLifetime   = 10 * time.Second
+	// consumersLinger is how long a follower counts on another Fetch after the last.
+	consumersLinger = time.Second
+	// drainTime is how long a follower that stops keeps sending its consumers to the leader.
+	drainTime = 3 * followerWaitSlice
+)
+
+// rackReport is what a node with a rack says about itself. Without a rack it says nothing.
+type rackReport struct {
+	Node int32  `json:"node"`
+	Rack string `json:"rack"`
+	// Serves is set if it is a follower that takes consumers, and Consumers if it has some.
+	Serves    bool `json:"serves"`
+	Consumers bool `json:"consumers"`
+}
+
+type receivedReport struct {
+	rackReport
+	at time.Time
+}
+
+// racks knows the rack of each node, and which followers take consumers. Any goroutine may call its methods.
+type racks struct {
+	self     int32
+	rack     string
+	broker   Broker
+	cluster  Cluster // nil on a standalone broker
+	expedite func(follower int, d time.Duration)
+
+	// reports has the latest report of each other node. Writers replace the map while they hold mu.
+	mu      sync.Mutex
+	reports atomic.Pointer[map[int32]receivedReport]
+
+	// consumersUntil is the time after started until which this follower counts as having consumers.
+	started        time.Time
+	consumersUntil atomic.Int64
+	// lastLeader is the latest leader that this node knew of, or -1.
+	lastLeader atomic.Int32
+	draining   atomic.Bool
+}
+
+func newRacks(o *Options) *racks {
+	r := &racks{
+		self: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expedite: o.ExpediteCommits,
+		started: time.Now(),
+	}
+	r.reports.Store(&map[int32]receivedReport{})
+	r.lastLeader.Store(-1)
+	return r
+}
+
+// of returns the rack of a node, or nil if it has none.
+func (r *racks) of(node int32, now time.Time) *string {
+	if node == r.self && r.rack != "" {
+		return new(r.rack)
+	}
+	if report, ok := (*r.reports.Load())[node]; ok && now.Sub(report.at) < rackLifetime {
+		return new(report.Rack)
+	}
+	return nil
+}
+
+// followersIn returns the healthy followers that should serve the consumers of a rack, by ascending id. There are none
+// for this node's own rack.
+func (r *racks) followersIn(rack string, now time.Time) (nodes []int32) {
+	if rack == r.rack {
+		return nil
+	}
+	for node, report := range *r.reports.Load() {
+		healthy := Peer{ID: int(node), Connected: true, Current: true}
+		if report.Rack == rack && report.Serves && now.Sub(report.at) < reportLifetime &&
+			slices.Contains(r.cluster.Peers(), healthy) {
+			nodes = append(nodes, node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// applyTo reports whether req is a Fetch with a rack, at a cluster node that has one too.
+func (r *racks) applyTo(req kmsg.Request) bool {
+	fetch, ok := req.(*kmsg.FetchRequest)
+	return ok && fetch.Rack != "" && r.rack != "" && r.cluster != nil
+}
+
+// serves reports whether this node is a follower that takes the consumers of its rack.
+func (r *racks) serves(v *engine.View) bool {
+	return r.rack != "" && v.Follower != nil && v.Leader >= 0 && !r.draining.Load()
+}
+
+// noteConsumer records that this follower is serving a Fetch.
+func (r *racks) noteConsumer() {
+	r.consumersUntil.Store(int64(time.Since(r.started) + consumersLinger))
+}
+
+func (r *racks) hasConsumers() bool { return int64(time.Since(r.started)) < r.consumersUntil.Load() }
+
+// drain gives the consumers of a follower that is about to stop the time to be sent to the leader. franz-go would not
+// leave a follower that only refuses connections.
+func (r *racks) drain(ctx context.Context) {
+	r.draining.Store(true)
+	if r.hasConsumers() {
+		_ = ctxtime.Sleep(ctx, drainTime) // the caller notices that ctx has ended
+	}
+}
+
+// run reports to the other nodes until ctx ends. Followers get the reports too, since they may be the next to lead.
+func (r *racks) run(ctx context.Context, nodes []endpoint) {
+	var reporting sync.WaitGroup
+	for _, n := range nodes {
+		if r.rack != "" && n.id != r.self {
+			reporting.Go(func() { r.reportTo(ctx, int(n.id)) })
+		}
+	}
+	reporting.Wait()
+}
+
+func (r *racks) reportTo(ctx context.Context, node int) {
+	var sent rackReport
+	var sentAt time.Time
+	for ctx.Err() == nil {
+		v := r.broker.View()
+		if v.Leader >= 0 {
+			r.lastLeader.Store(int32(v.Leader))
+		}
+		report := rackReport{Node: r.self, Rack: r.rack, Serves: r.serves(&v), Consumers: r.hasConsumers()}
+		if report != sent || time.Since(sentAt) >= reportEvery {
+			sent, sentAt = report, time.Now()
+			r.send(ctx, node, report)
+		}
+		_ = ctxtime.Sleep(ctx, reportPoll) // the loop's condition has the error
+	}
+}
+
+func (r *racks) send(ctx context.Context, node int, report rackReport) {
+	ctx, cancel := context.WithTimeout(ctx, reportLifetime)
+	defer cancel()
+	text, _ := json.Marshal(report)                                                // it has only text, numbers and flags
+	_, _ = r.cluster.Forward(ctx, node, append([]byte(rackReportPrefix), text...)) // the next report replaces a lost one
+}
+
+// receive takes a report in JSON. It returns false unless that is valid and from another node of the cluster.
+func (r *racks) receive(text []byte, now time.Time) bool {
+	var report rackReport
+	if r.cluster == nil || json.Unmarshal(text, &report) != nil || report.Rack == "" ||
+		!slices.ContainsFunc(r.cluster.Peers(), func(p Peer) bool { return p.ID == int(report.Node) }) {
+		return false
+	}
+	if report.Serves && report.Consumers && r.expedite != nil {
+		r.expedite(int(report.Node), reportLifetime)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	reports := maps.Clone(*r.reports.Load())
+	reports[report.Node] = receivedReport{report, now}
+	r.reports.Store(&reports)
+	return true
+}
+
+// Rack returns the rack of a node of the cluster, or "" if it has none or has not reported it lately.
+func (s *Server) Rack(node int) string {
+	if rack := s.racks.of(int32(node), time.Now()); rack != nil {
+		return *rack
+	}
+	return ""
+}
