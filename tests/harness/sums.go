@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -56,13 +57,23 @@ func (d *Daemon) CheckSums() ([]GroupSums, error) {
 	for i := range fromMetrics {
 		g, err := d.GroupStats(fromMetrics[i].Topic, fromMetrics[i].Group)
 		if err != nil {
-			errs = append(errs, err)
+			if !d.lacksGroup(fromMetrics[i].Topic, fromMetrics[i].Group) {
+				errs = append(errs, err)
+			}
 			continue
 		}
 		errs = append(errs, g.check("/stats"))
 		all = append(all, g)
 	}
 	return all, errors.Join(errs...)
+}
+
+// lacksGroup reports whether /metrics no longer has a group. An idle group can expire between two requests.
+func (d *Daemon) lacksGroup(topic, group string) bool {
+	groups, err := d.metricSums()
+	return err == nil && !slices.ContainsFunc(groups, func(g GroupSums) bool {
+		return g.Topic == topic && g.Group == group
+	})
 }
 
 // Failer is what EndScenario needs of a test.
