@@ -2,6 +2,7 @@ package plant
 
 import (
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -31,7 +32,8 @@ func (t *trial) stepBack() (faults []fault) {
 			again, m := *j, t.messages[j.ID()]
 			again.Ended, again.Acknowledged = max(j.Ended, jobs[next].Started)+1, 0
 			t.Jobs = append(t.Jobs, &again)
-			excusable := t.purgeable(m, &j.At) || t.restoredBetween(m.Sent, again.Ended, &j.At) || t.interrupted(&again)
+			excusable := t.purgeable(m, &j.At) || t.restoredBetween(m.Sent, again.Ended, &j.At) ||
+				t.interrupted(&again) || t.keptATransferWaiting(&again)
 			faults = append(faults, fault{check.SteppedBack, g.Name + " repeated " + j.ID(), excusable})
 		}
 	}
@@ -46,6 +48,13 @@ func (t *trial) interrupted(j *check.Job) bool {
 		})
 		return (d.Group == "" || d.Group == j.Group) && d.To >= t.messages[j.ID()].Sent && d.From <= j.Ended &&
 			!ofTransfer
+	})
+}
+
+// keptATransferWaiting reports whether j is a share consumer's job that ran for the 8 s that a transfer waits for it.
+func (t *trial) keptATransferWaiting(j *check.Job) bool {
+	return j.ShareConsumer && slices.ContainsFunc(t.Disturbances, func(d check.Disturbance) bool {
+		return d.Planned && max(d.From, j.Started)+8*time.Second <= min(d.To, j.Ended)
 	})
 }
 

@@ -55,3 +55,18 @@ func TestRun_TheCheckerReportsEveryBreachOfAKeysOrder(t *testing.T) {
 		t.Errorf("a checker that treats a transfer as a crash missed %v", missed)
 	}
 }
+
+func TestRun_AShareJobThatKeptATransferWaitingNeedNotBeReported(t *testing.T) {
+	for shareConsumer, required := range map[bool]int{false: 2, true: 1} {
+		h := keyed()
+		h.Disturbances[0].To = 30 * s
+		h.Jobs[3].ShareConsumer = shareConsumer
+		for _, j := range h.Jobs[4:6] { // the next jobs of its key start 9 s later
+			j.Started, j.Ended = j.Started+9*s, j.Ended+9*s
+		}
+		counts, missed := Run(h, check.Check)
+		if len(missed) > 0 || !slices.Contains(counts, Count{"stepped back", 2, required, required}) {
+			t.Errorf("share consumer: %t; got %v; missed: %v", shareConsumer, counts, missed)
+		}
+	}
+}
