@@ -25,6 +25,8 @@ const (
 	aloneRefused        = "node refuses to continue alone"
 
 	noJournalLost = -1
+	// parcelTopic is the hidden topic that holds what compaction keeps.
+	parcelTopic = "$compacted"
 	// aloneBound exceeds the longest delay of a message.
 	aloneBound = 10 * time.Second
 	// aloneLateness is how far a node's time may be behind before it stops trusting stored due times.
@@ -40,6 +42,10 @@ type survivor struct {
 	refused map[place]error
 	// losses are those that it reported when it began to serve.
 	losses []coord.Loss
+	// lacksParcelTopic is set if its metadata ends before the creation of parcelTopic.
+	lacksParcelTopic bool
+	// stored are the messages that its files have after it has served.
+	stored holdings
 }
 
 // continueAlone tries a node by itself, after removing the journal of a shard unless that is noJournalLost.
@@ -78,16 +84,9 @@ func (s *scenario) continueAlone(h *host, shard int) {
 
 func (v *survivor) takeStock() {
 	s, d := v.s, v.h.disk.Worst()
-	v.had = maps.Clone(v.h.deletions.replaced)
-	for _, p := range d.Paths() {
-		if isSegment(p) {
-			v.h.deletions.read(d, p, func(m place, copied bool) {
-				if !copied {
-					v.had[m] = true
-				}
-			})
-		}
-	}
+	v.had = v.inSegments(d)
+	maps.Copy(v.had, v.h.deletions.replaced)
+	v.lacksParcelTopic = s.w.logs > 1 && !mentions(d, parcelTopic)
 	checked := map[uint16]bool{}
 	for _, topic := range []uint16{s.topic, s.compacted.topic, s.short.topic} {
 		// Another journal can have a topic's messages before journal 0 has its creation. Then only deletions are
@@ -100,6 +99,21 @@ func (v *survivor) takeStock() {
 		checked[s.short.topic] = mentions(d, s.short.group.name)
 	}
 	maps.DeleteFunc(v.had, func(m place, _ bool) bool { return !checked[m.topic] })
+}
+
+// inSegments returns the messages whose own records are in segments, including kept ones.
+func (v *survivor) inSegments(d *simdisk.Disk) holdings {
+	found := holdings{}
+	for _, p := range d.Paths() {
+		if isSegment(p) {
+			v.h.deletions.read(d, p, func(m place, copied bool) {
+				if !copied {
+					found[m] = true
+				}
+			})
+		}
+	}
+	return found
 }
 
 // mentions reports whether a name occurs anywhere in the metadata or its journal.
@@ -134,8 +148,15 @@ func (v *survivor) start() bool {
 
 func (v *survivor) missing() holdings {
 	return v.s.missing(v.had, func(m place) bool {
-		return v.served[m] || v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m))
+		return v.served[m] || v.stranded(m) ||
+			v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m))
 	})
+}
+
+// stranded reports whether a catch-up of one journal has replaced a message with a parcel whose topic journal 0 lacks.
+// The node cannot serve it then. It must report the loss, and still have the message in a kept segment.
+func (v *survivor) stranded(m place) bool {
+	return v.lacksParcelTopic && m.topic == v.s.compacted.topic && v.stored[m] && v.reported(m)
 }
 
 // reported reports whether the node lists a message as lost. It must still not delete it.
@@ -171,6 +192,9 @@ func (v *survivor) check() {
 		for w.now < end && w.failed == "" && len(v.missing()) > 0 {
 			w.run(w.now+time.Second, nil)
 		}
+	}
+	if v.lacksParcelTopic && len(v.losses) > 0 {
+		v.stored = v.inSegments(v.h.disk.Worst())
 	}
 	if lost := sortedPlaces(v.missing()); len(lost) > 0 {
 		m := lost[0]

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -148,6 +149,31 @@ func TestContinueAlone_ExcusesAnAgingTopicOnlyWithoutItsGroup(t *testing.T) {
 		s.continueAlone(h, noJournalLost)
 		if hasGroup && !strings.Contains(w.failed, "does not serve 1 messages") || !hasGroup && w.failed != "" {
 			t.Errorf("group on the disk: %t; the check says %q", hasGroup, w.failed)
+		}
+	}
+}
+
+func TestContinueAlone_ExcusesAStrandedMessageOnlyIfItIsReportedAndKept(t *testing.T) {
+	const topic = 3
+	m := place{topic, 0, 6}
+	for fault, plant := range map[string]func(*survivor){
+		"":                                  func(*survivor) {},
+		"the node has the parcels' topic":   func(v *survivor) { v.lacksParcelTopic = false },
+		"the kept segment is gone":          func(v *survivor) { clear(v.stored) },
+		"no loss is reported":               func(v *survivor) { v.losses = nil },
+		"the reported loss ends too early":  func(v *survivor) { v.losses[0].Before = m.seq },
+		"the loss is in another partition":  func(v *survivor) { v.losses[0].Partition = 1 },
+		"the message's topic has no parcel": func(v *survivor) { v.s.compacted.topic = topic + 1 },
+	} {
+		s := &scenario{w: &world{}, created: map[uint16]string{topic: compactedTopic}}
+		s.compacted.s, s.compacted.topic = s, topic
+		v := &survivor{
+			s: s, h: &host{}, had: holdings{m: true}, stored: holdings{m: true}, lacksParcelTopic: true,
+			losses: []coord.Loss{{Topic: compactedTopic, Before: m.seq + 1}},
+		}
+		plant(v)
+		if missing := v.missing()[m]; missing != (fault != "") {
+			t.Errorf("with the fault %q, the message counts as missing: %t", fault, missing)
 		}
 	}
 }
