@@ -41,9 +41,11 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		return addrs
 	}
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
+	var server *admin.Server
 	api := httpapi.New(httpapi.Options{
 		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
+		Listeners: func() httpapi.Listeners { return b.source.listeners(server) },
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections, o.Diagnostics = gate.Slots.Connections, withHandshakes{&b.source.diagnostics}
@@ -56,7 +58,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 			o.TLS.ClientAuth = tls.VerifyClientCertIfGiven // health probes have none; the gate asks for it
 		}
 	}
-	server := admin.New(o)
+	server = admin.New(o)
 	if err := server.Start(ctx); err != nil {
 		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
 	}

@@ -4,8 +4,25 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 )
+
+// listeners counts the open connections of each listener.
+func (s *source) listeners(adminPort *admin.Server) httpapi.Listeners {
+	open := httpapi.Listeners{HTTP: adminPort.OpenConnections()}
+	if srv := s.client.Load(); srv != nil {
+		open.Native, open.WebSocket = srv.OpenConnections()
+	}
+	if srv := s.kafka.Load(); srv != nil {
+		open.Kafka = int64(srv.Stats().Connections)
+	}
+	if srv := s.rocketMQ.Load(); srv != nil {
+		open.RocketMQ = srv.Stats().Connections
+	}
+	return open
+}
 
 // connections lists the connections to the client port and the Kafka port, oldest first. The HTTP API and the RocketMQ
 // listener appear with the connections that they open for their callers.

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -62,6 +63,7 @@ type Server struct {
 	http     *http.Server
 	listener net.Listener
 	served   chan error
+	open     atomic.Int64 // connections
 }
 
 // New returns a server that does not listen yet.
@@ -74,6 +76,7 @@ func New(opts Options) *Server {
 		Handler: s.routes(),
 		// Profiles and long polls take as long as they are asked to, so the listener bounds each write instead.
 		ConnContext:    connlimit.ConnContext,
+		ConnState:      s.countConnection,
 		ReadTimeout:    readTimeout,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 64 << 10, // a list of messages takes two cursors of up to 16 KiB each
@@ -99,6 +102,19 @@ func (s *Server) Start(ctx context.Context) error {
 
 // Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+
+// OpenConnections returns the number of open connections.
+func (s *Server) OpenConnections() int64 { return s.open.Load() }
+
+func (s *Server) countConnection(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.open.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		s.open.Add(-1)
+	case http.StateActive, http.StateIdle:
+	}
+}
 
 // Shutdown stops accepting, waits for the requests in progress and closes. When the context ends first they are cut.
 func (s *Server) Shutdown(ctx context.Context) error {

@@ -55,6 +55,8 @@ type loginInfo struct {
 type connRegistry struct {
 	mu  sync.Mutex
 	all map[*conn]struct{}
+	// byTransport counts the elements of all.
+	byTransport map[string]int64
 	// localDials tracks the in-process connections that are waiting for an event loop to accept them.
 	localDials detach.Group
 }
@@ -63,21 +65,34 @@ func (r *connRegistry) add(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.all == nil {
-		r.all = map[*conn]struct{}{}
+		r.all, r.byTransport = map[*conn]struct{}{}, map[string]int64{}
 	}
 	r.all[c] = struct{}{}
+	r.byTransport[c.transport]++
 }
 
 func (r *connRegistry) remove(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.all, c)
+	if _, ok := r.all[c]; ok {
+		delete(r.all, c)
+		r.byTransport[c.transport]--
+	}
 }
 
 func (r *connRegistry) list() []*conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.AppendSeq(make([]*conn, 0, len(r.all)), maps.Keys(r.all))
+}
+
+// OpenConnections counts the connections to the client port and to the WebSocket port. Unlike Stats, it leaves out
+// those from within the process. Any goroutine.
+func (s *Server) OpenConnections() (native, webSocket int64) {
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
+	n := s.registry.byTransport
+	return n[transportTCP] + n[transportTLS], n[transportWS] + n[transportWSS]
 }
 
 // Connections lists the open connections, oldest first. It does not involve the event loops. Any goroutine.

@@ -47,6 +47,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"PUT topics/{topic}", "", admins},
 	{"PATCH topics/{topic}", `{"settings":{}}`, admins},
 	{"POST topics/{topic}/partitions", `{"count":2,"dry_run":true}`, admins},
+	{"POST topics/{topic}/purge", `{"dry_run":true}`, admins},
 	{"POST topics/{topic}/partitions/{partition}/purge", `{"before":1}`, admins},
 	{"POST topics/{topic}/messages", `{"messages":[{"value":"x"}]}`, "publisher"},
 	{"GET topics/{topic}/messages", "", readers},

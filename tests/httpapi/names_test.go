@@ -48,7 +48,9 @@ func TestSizes_EveryNodeReportsThemWithinTheCallersGrants(t *testing.T) {
 		between("the metric", metric, 2*size, 2*size+padding)
 		between("the total", api.eventually("GET cluster", "totals.messages=5").get("totals.disk_bytes"),
 			3*size, 3*size+3*padding)
-		clerks := callerOf(t, c.Node(i), "clerk").ok("GET cluster", "", "totals.messages=2")
+		between("the free space", api.ok("GET cluster", "", "totals.open_dead_letters=1").get("disk_free_bytes"),
+			1, 1<<62)
+		clerks := callerOf(t, c.Node(i), "clerk").ok("GET cluster", "", "totals.messages=2", "totals.open_dead_letters=0")
 		between("the clerk's total", clerks.get("totals.disk_bytes"), 1, padding)
 	}
 }
@@ -129,4 +131,8 @@ func TestNames_ConnectionsAndMembersShowTheClientAndTheUser(t *testing.T) {
 		t.Error(r.body)
 	}
 	api.eventually("GET /stats?group=k", "kafka_groups.0.members.0.user=ann")
+	r = api.eventually("GET cluster", "listeners.kafka=1", "listeners.websocket=0", "listeners.rocketmq=0")
+	if r.has("listeners.native=0") || r.has("listeners.http=0") {
+		t.Error(r.body)
+	}
 }

@@ -16,7 +16,7 @@ var validBodies = map[string]string{
 	"update-topic": `{"settings":{"index":true}}`, "update-group": `{"settings":{"paused":true}}`,
 	"add-partitions": `{"count":2}`, "purge-partition": `{"all":true}`, "publish": `{"messages":[{"value":"x"}]}`,
 	"reset-group": `{"to":"latest","force":true}`, "reset-kafka-group": `{"to":"latest"}`,
-	"acknowledge": `{"receipts":[]}`, "fail": `{"receipts":[]}`, "extend": `{"receipts":[]}`,
+	"acknowledge": `{"receipts":[]}`, "fail": `{"receipts":[]}`, "extend": `{"receipts":[]}`, "purge-topic": `{}`,
 }
 
 // mayBeEmpty are the fields that take empty text. In a setting it is the default that loses nothing.

@@ -39,6 +39,15 @@ func TestAPI_AddsPartitionsAndPurgesOne(t *testing.T) {
 	api.ok("GET topics/orders/partitions/2/messages", "", "messages.#=1", "messages.0.value=c")
 	api.eventually("POST topics/orders/groups/billing/receive", "messages.0.partition=2")
 	api.ok(purge, `{"all":true}`, "messages=1", "start=4")
+
+	const purgeAll = "POST topics/orders/purge"
+	api.ok("POST topics/orders/messages", `{"partition":1,"messages":[{"value":"d"},{"value":"e"}]}`)
+	api.refused("POST topics/missing/purge", `{}`, http.StatusNotFound, "missing")
+	api.refused(purgeAll, "", http.StatusBadRequest, "body")
+	api.refused(purgeAll, `{"dryrun":true}`, http.StatusUnprocessableEntity, "dryrun")
+	api.ok(purgeAll, `{"dry_run":true}`, "messages=3")
+	api.ok(purgeAll, `{}`, "messages=3")
+	api.ok("GET topics/orders/messages", "", "messages.#=0")
 }
 
 func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
@@ -47,5 +56,8 @@ func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
 		api := callerOf(t, g.Broker, "root")
 		api.refused("POST topics/orders/partitions", `{"count":9}`, http.StatusUnprocessableEntity, "mortarctl")
 		api.refused("POST topics/orders/partitions/0/purge", `{"all":true}`, http.StatusUnprocessableEntity, "purged whole")
+		api.ok("POST topics/orders/messages", `{"partition":0,"messages":[{"value":"a"}]}`)
+		api.ok("POST topics/orders/messages", `{"partition":2,"messages":[{"value":"b"}]}`)
+		api.ok("POST topics/orders/purge", `{}`, "messages=2")
 	}
 }

@@ -55,6 +55,7 @@ var usages = map[string]usage{
 	"update-topic":    {tagTopics, needsAdmin + " A shorter retention removes messages permanently."},
 	"delete-topic":    {tagTopics, needsAdmin},
 	"add-partitions":  {tagTopics, needsAdmin + " A key's later messages may then overtake its earlier ones."},
+	"purge-topic":     {tagTopics, needsAdmin + " In each partition, it stops at an open Kafka transaction."},
 	"purge-partition": {tagTopics, needsAdmin + " The body needs either `before` or `\"all\": true`."},
 
 	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +

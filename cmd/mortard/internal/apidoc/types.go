@@ -48,7 +48,11 @@ var clusterTypes = map[string]goType{
 		"feature_level": doc("The set of storage formats that the cluster may write"),
 		"connections":   doc("The connections to this node's client port"),
 		"nodes":         doc("The nodes of the cluster; empty on a standalone broker"),
+		"blocked_groups": doc("Up to 5 groups that are stalled by `stuck_key`, `open_limit`, `dead_letters` or " +
+			"`unreadable`, with the most messages first. Only the leader has them"),
 	}},
+	"httpapi.Listeners":    {about: "Open connections, by listener. A listener that is off has 0"},
+	"httpapi.blockedGroup": {about: "A stalled consumer group that more consumers would not help"},
 	"httpapi.nodeState": {"A node of the cluster", fields{
 		"node_id":     doc("The node's id"),
 		"client_addr": doc("Where clients connect to it, as host:port"),
@@ -66,6 +70,8 @@ var clusterTypes = map[string]goType{
 		"bytes":         doc("The size of the keys and values of `published`"),
 		"acknowledged":  doc("Acknowledgements of all groups since this node started"),
 		"dead_lettered": doc("Messages dead-lettered since this node started"),
+		"dead_letters_partial": doc("`open_dead_letters` may be too low: " +
+			"the caller may see a group, but has no grant on its dead-letter topic"),
 	}},
 	"httpapi.latency": {"The time from publish to acknowledgement", fields{
 		"p50_ms": doc("The median"),

@@ -103,4 +103,7 @@ var topicTypes = map[string]goType{
 	"httpapi.growResult":   {about: "The partitions are added, unless this was a dry run"},
 	"httpapi.purgeRequest": {"Which messages to remove", fields{"before": object{}.example(2)}},
 	"httpapi.purgeResult":  {about: "The messages are removed, unless this was a dry run"},
+
+	"httpapi.topicPurgeRequest": {about: "Whether to remove the messages or only count them"},
+	"httpapi.topicPurgeResult":  {about: "The messages are removed, unless this was a dry run"},
 }

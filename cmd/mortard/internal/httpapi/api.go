@@ -43,6 +43,8 @@ type Options struct {
 	Dial func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
 	// Connections lists this node's client connections.
 	Connections func() []netclient.Connection
+	// Listeners counts this node's open connections.
+	Listeners func() Listeners
 	// Nodes returns the client address of each node of a cluster, by id.
 	Nodes func() map[int]string
 	Peers Peers
@@ -108,6 +110,8 @@ func (a *API) addRoutes() {
 	handle(a, "DELETE "+topic, "delete-topic", needs(access.ManageTopic), "Delete a topic with its messages and groups", connected(a, deleteTopic))
 	handle(a, "POST "+topic+"/partitions", "add-partitions", needs(access.ManageTopic),
 		"Raise a topic's partition count, which cannot be undone", connected(a, growTopic))
+	handle(a, "POST "+topic+"/purge", "purge-topic", needs(access.ManageTopic),
+		"Remove all messages of a topic, or preview that", connected(a, purgeTopic))
 	handle(a, "POST "+topic+"/partitions/{partition}/purge", "purge-partition", needs(access.ManageTopic),
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
@@ -32,7 +31,20 @@ type cluster struct {
 	Nodes        []nodeState `json:"nodes"`
 	Totals       totals      `json:"totals" doc:"Over the topics and groups that the caller may see"`
 	Latency      *latency    `json:"latency,omitempty" doc:"From publish to acknowledgement over the last minute; only the leader has it"`
+
+	Listeners     Listeners      `json:"listeners" doc:"The open connections of each of this node's listeners"`
+	DiskFreeBytes *uint64        `json:"disk_free_bytes,omitempty" doc:"Free space on this node's fullest data disk"`
+	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
 	View
+}
+
+// Listeners has the number of open connections of each listener.
+type Listeners struct {
+	Native    int64 `json:"native" doc:"To the client port"`
+	WebSocket int64 `json:"websocket" doc:"To the WebSocket port"`
+	Kafka     int64 `json:"kafka" doc:"To the Kafka port"`
+	RocketMQ  int64 `json:"rocketmq" doc:"To the RocketMQ port"`
+	HTTP      int64 `json:"http" doc:"To the admin port, including consoles, probes and scrapers"`
 }
 
 type nodeState struct {
@@ -43,18 +55,6 @@ type nodeState struct {
 	LagBytes    *float64 `json:"lag_bytes,omitempty"`
 	FlushMs     *float64 `json:"flush_ms,omitempty"`
 	RoundTripMs *float64 `json:"round_trip_ms,omitempty"`
-}
-
-type totals struct {
-	Topics       int    `json:"topics"`
-	Groups       int    `json:"groups"`
-	Published    uint64 `json:"published"`
-	Bytes        uint64 `json:"bytes"`
-	Acknowledged uint64 `json:"acknowledged"`
-	DeadLettered uint64 `json:"dead_lettered"`
-	Messages     uint64 `json:"messages" doc:"Messages that are stored now"`
-	DiskBytes    uint64 `json:"disk_bytes" doc:"Bytes that the topics take on this node's disk"`
-	Due          uint64 `json:"due" doc:"Messages that are due and not acknowledged, plus the lag of Kafka groups"`
 }
 
 type latency struct {
@@ -72,6 +72,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		Time: msgjson.Time(time.Now()), User: who.User(), NodeID: snap.NodeID, Version: snap.Version, UptimeS: int64(snap.Uptime.Seconds()), IOBackend: snap.IOBackend,
 		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
 	}
+	out.Listeners, out.DiskFreeBytes = a.opts.Listeners(), diskFree(snap)
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if s := snap.Coord; s != nil { // nil while the node recovers its data
 		out.LeaderID, out.LeaderEpoch, out.FeatureLevel, out.Stale = snap.LeaderID, s.Epoch, s.FeatureLevel, stale(snap)
@@ -79,7 +80,8 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		if err != nil {
 			return out, err
 		}
-		out.Time, out.Totals = msgjson.Time(census.Taken), totalsOf(who, census)
+		out.Time, out.Totals = msgjson.Time(census.Taken), totalsOf(census, who.sees)
+		out.Blocked, out.Totals.Blocked = blockedGroups(census, who.sees)
 		if s.E2E.Count > 0 {
 			out.Latency = &latency{s.E2E.P50Ms, s.E2E.P99Ms}
 		}
@@ -87,26 +89,14 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 	return out, nil
 }
 
-func totalsOf(who *caller, c *monitor.Census) (sum totals) {
-	all := who.sees("*", "*")
-	for name, t := range c.Topics {
-		if all || who.sees(name, "") {
-			sum.Topics++
-			sum.Published += t.Produced
-			sum.Bytes += t.ProducedBytes
-			sum.Acknowledged += t.Delivered
-			sum.DeadLettered += t.DeadLettered
-			sum.Messages += t.Messages
-			sum.DiskBytes += t.DiskBytes
+// diskFree returns the least free space of the shards' file systems, or nil if none has been measured.
+func diskFree(snap *admin.Snapshot) (least *uint64) {
+	for _, c := range snap.Storage {
+		if c.Name == "mortarmq_shard_free_bytes" && (least == nil || uint64(c.Value) < *least) {
+			least = new(uint64(c.Value))
 		}
 	}
-	for name, g := range c.Groups {
-		if all || who.sees(name.Topic, name.Group) {
-			sum.Groups++
-			sum.Due += g.Due
-		}
-	}
-	return sum
+	return least
 }
 
 // nodes collects each node's figures from the peer metrics. Of several shards or lanes, the worst counts.

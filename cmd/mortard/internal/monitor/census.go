@@ -36,7 +36,9 @@ type Topic struct {
 
 // Group has the figures of a consumer group.
 type Group struct {
-	Due          uint64
+	Due uint64
+	// Stall is nil if the group moves or has no work, and on a follower.
+	Stall        *stat.Stall
 	acknowledged uint64
 }
 
@@ -117,7 +119,7 @@ func (c *Census) include(s *coord.Stats) {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		name := Name{g.Topic, g.Name, strings.HasPrefix(g.State, stat.KafkaStatePrefix)}
-		c.Groups[name] = Group{Due: g.Due, acknowledged: g.Acknowledged}
+		c.Groups[name] = Group{Due: g.Due, Stall: g.Stall, acknowledged: g.Acknowledged}
 		c.groupPartitions += len(g.Parts)
 	}
 }
