@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestCLI_BenchAtAFixedRate(t *testing.T) {
@@ -27,6 +30,10 @@ func TestCLI_BenchAtAFixedRate(t *testing.T) {
 	} {
 		wantError(t, d, 2, about, strings.Fields(args)...)
 	}
+	_, refusal := runBoth(t, d, 2, "", "bench", "--rate", "5", "--consume", "--size", "1GiB")
+	if !strings.Contains(refusal, "--size must be") || strings.Contains(refusal, "--messages") {
+		t.Errorf("a large --size is refused with %s", refusal)
+	}
 }
 
 func TestCLI_BenchMeasuresDelivery(t *testing.T) {
@@ -42,5 +49,24 @@ func TestCLI_BenchMeasuresDelivery(t *testing.T) {
 	if err != nil || !strings.Contains(rows, "deliver\t50\t") || !strings.Contains(string(page), "<svg") {
 		t.Errorf("got the rows %q, %v and the page %s", rows, err, page)
 	}
+	if strings.Contains(string(page), "INTERRUPTED") || strings.Contains(string(page), "INCOMPLETE") {
+		t.Errorf("a complete report is marked: %s", page)
+	}
 	wantOutput(t, run(t, d, 0, "", "topics", "list"), "")
+}
+
+func TestCLI_AnInterruptedBenchMarksItsReport(t *testing.T) {
+	t.Parallel()
+	d, dir := start(t), t.TempDir()
+	bench := launch(t, d, "bench", "--report", dir, "--topic", "b", "--messages", "10", "--duration", "1h")
+	await.True(t, "the run at a fixed rate has begun", func() bool {
+		g, err := d.GroupStats("b", "bench")
+		return err == nil && g.Published > 10 // more than the run at full speed has
+	})
+	harness.Check(t, bench.Process.Signal(os.Interrupt))
+	code, said := bench.end(t)
+	page, err := os.ReadFile(filepath.Join(dir, "report.html"))
+	if code != 1 || err != nil || !strings.Contains(string(page), "INTERRUPTED") {
+		t.Errorf("exit code %d, %s, %v and the page %s", code, said, err, page)
+	}
 }

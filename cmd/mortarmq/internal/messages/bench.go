@@ -85,8 +85,10 @@ p99_ms, p999_ms, max_ms.`,
 
 func (o *benchOptions) check(given func(flag string) bool) error {
 	switch {
-	case o.messages < 1 || o.size < 0 || o.size > protocol.MaxValueLen:
-		return exit.Usagef("--messages must be at least 1 and --size between 0 and %d", protocol.MaxValueLen)
+	case o.messages < 1:
+		return exit.Usagef("--messages must be at least 1")
+	case o.size < 0 || o.size > protocol.MaxValueLen:
+		return exit.Usagef("--size must be between 0 and %d", protocol.MaxValueLen)
 	case given("report") && (o.report == "" || given("rate")):
 		return exit.Usagef("--report needs a directory, and cannot be combined with --rate")
 	case given("duration") && !given("rate") && !given("report"):

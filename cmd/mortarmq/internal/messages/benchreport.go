@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -36,14 +37,27 @@ func benchReport(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 	report := &benchreport.Report{
 		About:  fmt.Sprintf("mortarmq bench, messages of %d bytes, %s", o.size, time.Now().Format(time.RFC3339)),
 		Tables: []benchreport.Table{throughput, benchreport.LatencyTable(points)}, Charts: benchreport.Charts(points)}
+	incomplete := incompleteNote(err)
+	report.About = incomplete + report.About
 	if err := report.Save(o.report); err != nil {
 		return invocation.OutputError(err)
 	}
 	if !inv.Tabular() {
 		return cmp.Or(err, invocation.PrintRows(inv, rows))
 	}
-	text := fmt.Sprintf("%s\nReport: %s\n", report.Text(), filepath.Join(o.report, benchreport.PageFile))
+	text := fmt.Sprintf("%s\n%sReport: %s\n", report.Text(), incomplete, filepath.Join(o.report, benchreport.PageFile))
 	return cmp.Or(err, inv.Write([]byte(text)))
+}
+
+// incompleteNote returns the line that marks the report of a run that ended with err, or "" for nil.
+func incompleteNote(err error) string {
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, invocation.ErrInterrupted):
+		return "INTERRUPTED: the last rate may be incomplete, and higher rates were not measured.\n"
+	}
+	return fmt.Sprintf("INCOMPLETE: the run ended early: %v\n", err)
 }
 
 // benchRisingRates ends at the first rate that overloads the broker, or that is above its rate at full speed.
