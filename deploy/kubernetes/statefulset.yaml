@@ -26,6 +26,7 @@ spec:
       labels:
         app.kubernetes.io/name: mortarmq
       annotations:
+        # This scrapes every topic's series. For totals, set params in the scrape job; see ../prometheus/scrape.yml.
         prometheus.io/scrape: "true"
         prometheus.io/port: "7190"
     spec:

@@ -156,6 +156,29 @@ tests:
           - exp_labels: {severity: warning, topic: "t"}
             exp_annotations: {summary: 'messages of topic t were dead-lettered; see mortarmq dlq list'}
 
+  - name: totals fire the rules that need only them, and not those with a threshold for one group
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_topic_messages_dlq_total', values: '5 5 6 6'}
+      - {series: 'mortarmq_group_stalled{reason="stuck_key"}', values: '3x40'}
+      - {series: 'mortarmq_group_due', values: '20000+100x40'}
+      - {series: 'mortarmq_kafka_group_lag', values: '20000+100x40'}
+      - {series: 'mortarmq_kafka_group_rebalances_total', values: '0+2x40'}
+    alert_rule_test:
+      - alertname: MortarMQDeadLetters
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: 'messages of topic (unnamed) were dead-lettered; see mortarmq dlq list'}
+      - alertname: MortarMQGroupBlocked
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, reason: stuck_key}
+            exp_annotations: {summary: 'group (unnamed) of topic (unnamed) is not moving: stuck_key; see mortarmq groups describe'}
+      - {alertname: MortarMQLag, eval_time: 39m, exp_alerts: []}
+      - {alertname: MortarMQKafkaLag, eval_time: 39m, exp_alerts: []}
+      - {alertname: MortarMQKafkaRebalancing, eval_time: 39m, exp_alerts: []}
+
   - name: only continued refusals alert
     interval: 1m
     input_series:

@@ -1,5 +1,10 @@
 # Alerting rules for Prometheus: list this file in rule_files. docs/operating/monitoring.md says what to do about each alert.
 # To test a change: promtool test rules alerts.test.yaml
+#
+# Which scrape a rule needs (see scrape.yml):
+#   Needs: topics   It covers only the topics that have series of their own.
+#   Needs: totals   It works with scope=totals, but then cannot name the topic or group.
+# The other rules work with every scrape.
 groups:
   - name: mortarmq
     rules:
@@ -107,29 +112,33 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} reports a full disk{{ with $labels.peer }} on node {{ . }}{{ end }}'
       # mortarmq_group_lag does not suit this alert: it also counts acknowledged messages that follow a delayed one.
+      # Needs: topics
       - alert: MortarMQLag
-        expr: min_over_time(mortarmq_group_due[10m]) > 10000 and deriv(mortarmq_group_due[10m]) > 0
+        expr: min_over_time(mortarmq_group_due{group!=""}[10m]) > 10000 and deriv(mortarmq_group_due[10m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: 'group {{ $labels.group }} is falling behind on topic {{ $labels.topic }}'
+      # Needs: totals
       - alert: MortarMQRetentionHeld
         expr: mortarmq_group_retention_held_bytes > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: 'group {{ $labels.group }} blocks retention on topic {{ $labels.topic }}; consume its backlog or delete the group'
+          summary: 'group {{ or $labels.group "(unnamed)" }} blocks retention on topic {{ or $labels.topic "(unnamed)" }}; consume its backlog or delete the group'
+      # Needs: totals
       - alert: MortarMQCompactionStalled
         expr: mortarmq_topic_compaction_stalled_partitions > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'compaction of topic {{ $labels.topic }} is stalled; mortarmq topics describe has the reason'
+          summary: 'compaction of topic {{ or $labels.topic "(unnamed)" }} is stalled; mortarmq topics describe has the reason'
+      # Needs: totals
       - alert: MortarMQDeadLetters
         expr: increase(mortarmq_topic_messages_dlq_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'messages of topic {{ $labels.topic }} were dead-lettered; see mortarmq dlq list'
+          summary: 'messages of topic {{ or $labels.topic "(unnamed)" }} were dead-lettered; see mortarmq dlq list'
       - alert: MortarMQRefusedPublishes
         expr: rate(mortarmq_shard_refused_total[5m]) > 0
         for: 5m
@@ -161,8 +170,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is throttled by its CPU quota; raise or remove the limit'
+      # Needs: topics
       - alert: MortarMQKafkaLag
-        expr: min_over_time(mortarmq_kafka_group_lag[10m]) > 10000 and deriv(mortarmq_kafka_group_lag[10m]) > 0
+        expr: min_over_time(mortarmq_kafka_group_lag{group!=""}[10m]) > 10000 and deriv(mortarmq_kafka_group_lag[10m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -185,12 +195,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} could not read some of its files; find them in its log and check the disk'
+      # Needs: totals
       - alert: MortarMQRetentionWaits
         expr: mortarmq_topic_retention_wait_seconds > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'retention of topic {{ $labels.topic }} waits for the controller; see mortarctl status'
+          summary: 'retention of topic {{ or $labels.topic "(unnamed)" }} waits for the controller; see mortarctl status'
       - alert: MortarMQSlowConsumers
         expr: increase(mortarmq_network_slow_closed_total[10m]) > 0
         labels: {severity: warning}
@@ -248,26 +259,29 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} refuses connections at its limit; see mortarmq connections'
+      # Needs: totals
       - alert: MortarMQGroupBlocked
         expr: mortarmq_group_stalled{reason=~"stuck_key|unreadable|open_limit|dead_letters"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'group {{ $labels.group }} of topic {{ $labels.topic }} is not moving: {{ $labels.reason }}; see mortarmq groups describe'
+          summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} is not moving: {{ $labels.reason }}; see mortarmq groups describe'
+      # Needs: totals
       - alert: MortarMQGroupWithoutConsumers
         expr: mortarmq_group_stalled{reason="no_members"} > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'group {{ $labels.group }} of topic {{ $labels.topic }} has messages but no consumers'
+          summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} has messages but no consumers'
       - alert: MortarMQKafkaRefusedBatches
         expr: rate(mortarmq_kafka_refused_batches_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} keeps refusing batches of Kafka producers'
+      # Needs: topics
       - alert: MortarMQKafkaRebalancing
-        expr: increase(mortarmq_kafka_group_rebalances_total[10m]) > 10
+        expr: increase(mortarmq_kafka_group_rebalances_total{group!=""}[10m]) > 10
         for: 20m
         labels: {severity: warning}
         annotations:

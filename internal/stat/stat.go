@@ -92,6 +92,9 @@ type Group struct {
 	MembershipEpoch uint32 `json:"membership_epoch"`
 	AssignmentEpoch uint32 `json:"assignment_epoch"`
 
+	// TotalLag is the lag of all partitions together. Lag is the largest one, except in a Kafka group, where the two
+	// are equal.
+	TotalLag uint64 `json:"total_lag"`
 	// Due counts the messages that are due and unacknowledged, including those in flight.
 	Due uint64 `json:"due"`
 	// HandoverTimeouts and IdleMs, the time without members, count from when this node became the leader.

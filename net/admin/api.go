@@ -84,6 +84,9 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
 		Type: stat.TypeNative, Stall: g.Stall,
 	}
+	for i := range g.Parts {
+		v.TotalLag += g.Parts[i].Lag
+	}
 	if !detail {
 		return v
 	}
@@ -199,7 +202,7 @@ func (s *Server) stats(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	} else if len(answer.Groups)+len(answer.Kafka) == 0 {
-		http.Error(w, "there is no group of this name; /groups lists them", http.StatusNotFound)
+		http.Error(w, "there is no group of this name that your grants cover; see /groups", http.StatusNotFound)
 		return
 	}
 	reply(w, http.StatusOK, answer)
@@ -290,7 +293,7 @@ func (s *Server) members(w http.ResponseWriter, r *http.Request) {
 	list := groupsOf(snap.Coord, topic, name, true)
 	switch len(list) {
 	case 0:
-		http.Error(w, "there is no such group; /groups lists them", http.StatusNotFound)
+		http.Error(w, "there is no such group that your grants cover; see /groups", http.StatusNotFound)
 	case 1:
 		reply(w, http.StatusOK, append([]Member{}, list[0].Members...)) // an empty list is [], not null
 	default:

@@ -4,7 +4,8 @@
 //
 //	GET /healthz                 200 or 503 with {"healthy": bool, "state": text}
 //	GET /readyz?scope=S          200 or 503 with {"ready": bool, "state": text}; see ReadyScope
-//	GET /metrics                 Prometheus text (404 when metrics are switched off)
+//	GET /metrics                 Prometheus text (404 when metrics are switched off); scope=totals sums over topics, and
+//	                             topic=PATTERN selects those that get series of their own
 //	GET /stats?topic=T&group=G   statistics as JSON; at least one filter is required (400). With a group, unsettled=listed adds the
 //	                             messages that it has not done, as ranges
 //	GET /debug/pprof/            profiles of the Go runtime; block and mutex with ?seconds=N, during which they are sampled
@@ -21,5 +22,5 @@
 //	                             the topic is needed where several have a group of this name (409)
 //
 // Errors are text/plain: 400 for a wrong request, 404 for what does not exist, 503 when the broker does not respond in
-// time. There is no authentication, so the port belongs on a loopback address.
+// time. Without an Authorizer there is no authentication, so the port then belongs on a loopback address.
 package admin

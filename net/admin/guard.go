@@ -25,6 +25,17 @@ type Authorizer interface {
 	Authorize(w http.ResponseWriter, r *http.Request, scope Scope) (visible func(topic, group string) bool, ok bool)
 }
 
+// NamesIn returns the topic and the group that a request for ScopeState asks about. Either may be empty.
+func NamesIn(r *http.Request) (topic, group string) {
+	switch r.Pattern {
+	case "GET /stats":
+		return r.FormValue("topic"), r.FormValue("group")
+	case "GET /groups", "GET /groups/{name...}":
+		return r.FormValue("topic"), r.PathValue("name")
+	}
+	return "", ""
+}
+
 type filterKey struct{}
 
 func (s *Server) guard(scope Scope, h http.Handler) http.Handler {

@@ -18,7 +18,7 @@ func listPage(
 	follows := func(topic, group string) bool {
 		return cmp.Or(cmp.Compare(topic, q.AfterTopic), cmp.Compare(group, q.AfterGroup)) > 0
 	}
-	snap, err := src.Snapshot(ctx, coord.Query{
+	snap, err := Listing(ctx, src, coord.Query{
 		Topics: q.List == protocol.ListTopics, Groups: q.List == protocol.ListGroups, Topic: q.Topic, Group: q.Group,
 		Filter: &coord.Filter{Keep: func(topic, group string) bool {
 			return follows(topic, group) && visible(topic, group)

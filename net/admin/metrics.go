@@ -10,20 +10,28 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
 )
 
 // metric is one of the fixed names.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
+	// total is nil unless the metric has a topic or group label.
+	total *totalRule
+}
+
+func newMetric(kind prometheus.ValueType, name, help string, labels []string) metric {
+	name = "mortarmq_" + name
+	return metric{prometheus.NewDesc(name, help, labels, nil), kind, newTotalRule(name, help, labels)}
 }
 
 func gauge(name, help string, labels ...string) metric {
-	return metric{prometheus.NewDesc("mortarmq_"+name, help, labels, nil), prometheus.GaugeValue}
+	return newMetric(prometheus.GaugeValue, name, help, labels)
 }
 
 func counter(name, help string, labels ...string) metric {
-	return metric{prometheus.NewDesc("mortarmq_"+name, help, labels, nil), prometheus.CounterValue}
+	return newMetric(prometheus.CounterValue, name, help, labels)
 }
 
 // The names, types and labels of the specification.
@@ -49,11 +57,11 @@ var (
 	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")
 	timerStored = gauge("topic_timer_store_messages", "Delayed messages that the timer store keeps after retention removed their segments. Always 0 on a follower.", "topic")
 
-	partitionDepth = gauge("partition_depth", "Messages above the ack floor of the group that is furthest behind.", "topic", "partition")
-	partitionFirst = gauge("partition_first_seq", "Oldest retained sequence: 0 before the first message, and the last sequence plus 1 if retention has removed all.", "topic", "partition")
-	partitionLast  = gauge("partition_last_seq", "Last committed sequence.", "topic", "partition")
+	partitionDepth = gauge("partition_depth", "Messages above the ack floor of the group that is furthest behind.", "topic", "partition").largest()
+	partitionFirst = gauge("partition_first_seq", "Oldest retained sequence: 0 before the first message, and the last sequence plus 1 if retention has removed all.", "topic", "partition").withoutTotal()
+	partitionLast  = gauge("partition_last_seq", "Last committed sequence.", "topic", "partition").withoutTotal()
 
-	groupLag      = gauge("group_lag", "Largest distance from ack floor to last sequence among the group's partitions. One delayed message holds the floor, so alert on mortarmq_group_due.", "topic", "group")
+	groupLag      = gauge("group_lag", "Largest distance from ack floor to last sequence among the group's partitions. One delayed message holds the floor, so alert on mortarmq_group_due.", "topic", "group").largest()
 	groupInFlight = gauge("group_in_flight", "Messages that are delivered and await acknowledgement.", "topic", "group")
 	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
 	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")
@@ -69,8 +77,8 @@ var (
 	groupDue       = gauge("group_due", "Messages that are due and unacknowledged, including those in flight, summed over partitions.", "topic", "group")
 	groupMembers   = gauge("group_members", "Members of the group, including those that are reconnecting.", "topic", "group")
 	groupPaused    = gauge("group_paused", "1 while the group is paused.", "topic", "group")
-	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group")
-	retentionWait  = gauge("topic_retention_wait_seconds", "How long a share of a spread topic has kept expired messages because the controller has not confirmed its definition; 0 below 10 s and on a follower node.", "topic")
+	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group").largest()
+	retentionWait  = gauge("topic_retention_wait_seconds", "How long a share of a spread topic has kept expired messages because the controller has not confirmed its definition; 0 below 10 s and on a follower node.", "topic").largest()
 	groupHeld      = gauge("group_retention_held_bytes", "Bytes past the topic's retention limit that are kept for this group. Always 0 on a follower.", "topic", "group")
 	groupHandovers = counter("group_handover_timeouts_total", "Partition handovers that timed out waiting for the previous owner.", "topic", "group")
 
@@ -78,18 +86,29 @@ var (
 )
 
 // collector turns snapshots into metrics. It describes nothing beforehand, for the source may bring names of its own.
-type collector struct{ source Source }
-
-func newCollector(source Source) prometheus.Collector { return collector{source} }
+type collector struct {
+	source Source
+	// At most one of these is set. only leaves out the topics that do not match it.
+	only   access.Patterns
+	totals *totals
+}
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
+	if c.totals != nil {
+		c.totals.mu.Lock()
+		defer c.totals.mu.Unlock()
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	defer cancel()
-	snap, err := c.source.Snapshot(ctx, coord.Everything)
+	q := coord.Everything
+	if len(c.only) > 0 {
+		q.Filter = &coord.Filter{Keep: func(topic, _ string) bool { return c.only.Match(topic) }}
+	}
+	snap, err := c.source.Snapshot(ctx, q)
 	e := newEmitter(ch)
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
@@ -109,10 +128,16 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			e.extra(&list[i])
 		}
 	}
-	if snap.Coord != nil {
-		e.coord(snap.Coord)
-		e.stalls(snap)
+	if snap.Coord == nil {
+		return
 	}
+	snap = withVisibleKafkaGroups(snap, q.Filter)
+	if c.totals != nil {
+		e.sums = c.totals.begin(snap.Kafka)
+		defer e.sums.end(ch)
+	}
+	e.coord(snap.Coord)
+	e.stalls(snap)
 	e.kafkaGroups(snap.Kafka)
 }
 
@@ -129,6 +154,7 @@ type emitter struct {
 	ch     chan<- prometheus.Metric
 	seen   map[series]bool
 	extras map[string]*prometheus.Desc // by name and label names
+	sums   *summation                  // set in a scrape of totals
 }
 
 func newEmitter(ch chan<- prometheus.Metric) *emitter {
@@ -141,6 +167,9 @@ type series struct {
 }
 
 func (e *emitter) emit(m metric, value float64, labels ...string) {
+	if e.sums != nil && e.sums.add(m, value, labels) {
+		return
+	}
 	key := series{m.desc, strings.Join(labels, "\x00")}
 	if e.seen[key] {
 		return

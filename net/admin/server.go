@@ -14,14 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/handshake"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // snapshotTimeout bounds how long a request waits for the broker's state.
@@ -130,10 +125,21 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", s.index)
-	mux.HandleFunc("GET /healthz", s.healthz)
-	mux.HandleFunc("GET /readyz", s.readyz)
-	state := func(pattern string, h http.HandlerFunc) { mux.Handle("GET "+pattern, s.guard(ScopeState, h)) }
+	for pattern, h := range s.routeTable() {
+		mux.Handle(pattern, h)
+	}
+	return mux
+}
+
+// routeTable returns the handlers by their pattern.
+func (s *Server) routeTable() map[string]http.Handler {
+	table := map[string]http.Handler{}
+	open := func(path string, h http.HandlerFunc) { table["GET "+path] = h }
+	state := func(path string, h http.HandlerFunc) { table["GET "+path] = s.guard(ScopeState, h) }
+	debug := func(path string, h http.HandlerFunc) { table["GET /debug/"+path] = s.guard(ScopeProfiles, h) }
+	open("/{$}", s.index)
+	open("/healthz", s.healthz)
+	open("/readyz", s.readyz)
 	state("/stats", s.stats)
 	state("/broker", s.broker)
 	state("/leader", s.leader)
@@ -143,28 +149,27 @@ func (s *Server) routes() http.Handler {
 	state("/groups", s.groups)
 	state("/groups/{name...}", s.members)
 	if s.opts.Metrics {
-		mux.Handle("GET /metrics", s.guard(ScopeMetrics, s.metrics()))
+		table["GET /metrics"] = s.guard(ScopeMetrics, newScraper(&s.opts))
 	}
-	profile := func(name string, h http.HandlerFunc) { mux.Handle("GET /debug/pprof/"+name, s.guard(ScopeProfiles, h)) }
-	profile("", pprof.Index)
-	profile("cmdline", pprof.Cmdline)
-	profile("profile", pprof.Profile)
-	profile("symbol", pprof.Symbol)
-	profile("trace", pprof.Trace)
+	debug("pprof/", pprof.Index)
+	debug("pprof/cmdline", pprof.Cmdline)
+	debug("pprof/profile", pprof.Profile)
+	debug("pprof/symbol", pprof.Symbol)
+	debug("pprof/trace", pprof.Trace)
 	sampled := new(contention)
-	profile("block", sampled.handler("block").ServeHTTP)
-	profile("mutex", sampled.handler("mutex").ServeHTTP)
+	debug("pprof/block", sampled.handler("block").ServeHTTP)
+	debug("pprof/mutex", sampled.handler("mutex").ServeHTTP)
 	if s.opts.Diagnostics != nil {
-		mux.Handle("GET /debug/settings", s.guard(ScopeProfiles, http.HandlerFunc(s.settings)))
-		mux.Handle("GET /debug/stall-trace", s.guard(ScopeProfiles, http.HandlerFunc(s.stallTrace)))
+		debug("settings", s.settings)
+		debug("stall-trace", s.stallTrace)
 	}
 	if s.opts.API != nil {
-		mux.Handle("/api/", s.opts.API)
+		table["/api/"] = s.opts.API
 	}
 	if s.opts.Console != nil {
-		mux.Handle("GET /ui/", http.StripPrefix("/ui", s.opts.Console))
+		table["GET /ui/"] = http.StripPrefix("/ui", s.opts.Console)
 	}
-	return mux
+	return table
 }
 
 // index serves a list of the routes for people with a browser.
@@ -187,7 +192,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 			"/debug/stall-trace  the execution trace of the latest stall, with stall_trace\n"
 	}
 	if s.opts.Metrics {
-		text += "/metrics        for Prometheus\n"
+		text += "/metrics        for Prometheus; ?scope=totals sums over topics, and ?topic=PATTERN selects some\n"
 	}
 	if s.opts.API != nil {
 		text += "/api/v1/        the HTTP API, described at /api/v1/openapi.json\n"
@@ -199,36 +204,12 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, text) // a client that is gone needs no response
 }
 
-func (s *Server) metrics() http.Handler {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(
-		collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		newCollector(s.opts.Source),
-	)
-	if d := s.opts.Diagnostics; d != nil {
-		registry.MustRegister(diagnosticsCollector{d})
-	}
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-		ErrorLog: promLogger{s.opts.Logger},
-		// The runtime's metrics are wanted most when the broker does not respond.
-		ErrorHandling:       promhttp.ContinueOnError,
-		MaxRequestsInFlight: 4,
-	})
-}
-
-type promLogger struct{ log *slog.Logger }
-
-func (l promLogger) Println(v ...any) {
-	l.log.Warn("metrics collection failed", logevent.MetricsFailed.Attr(), "error", fmt.Sprint(v...))
-}
-
 // snapshot asks the source for a snapshot. If there is none, it responds with the reason.
 func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
 	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
 	defer cancel()
 	q.Filter = filterOf(r)
-	snap, err := s.opts.Source.Snapshot(ctx, q)
+	snap, err := Listing(ctx, s.opts.Source, q)
 	if err != nil {
 		http.Error(w, "broker state unavailable: "+err.Error(), http.StatusServiceUnavailable)
 		return nil, false

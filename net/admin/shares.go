@@ -18,7 +18,7 @@ const SpreadHeader = "Mortarmq-Spread"
 // Report returns this node's view of q.Topic or else of its shares and dead-letter topics, as far as visible allows. base is any recent snapshot of src.
 func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, visible func(topic, group string) bool) (*stat.Report, error) {
 	placement := base.Placement
-	snap, err := src.Snapshot(ctx, coord.Query{
+	snap, err := Listing(ctx, src, coord.Query{
 		Topics: true, Groups: true, Unsettled: q.Unsettled && q.Group != "", Topic: q.Topic, Group: q.Group,
 		Filter: &coord.Filter{Keep: func(topic, group string) bool {
 			return (q.Topic != "" || placement.Spans(topic)) && visible(topic, group)

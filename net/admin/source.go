@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Source is what the admin port reports on. Its methods may be called from any goroutine.
@@ -95,3 +96,13 @@ func (s *Snapshot) Topics() []Topic { return topicsOf(s.Coord, "", true) }
 
 // Groups returns the snapshot's groups in detail, sorted by name and topic.
 func (s *Snapshot) Groups() []Group { return groupsOf(s.Coord, "", "", true) }
+
+// Listing is src.Snapshot for a caller that reports topics or groups. It fails if the broker cannot know them, because
+// empty lists would be a wrong result.
+func Listing(ctx context.Context, src Source, q coord.Query) (*Snapshot, error) {
+	snap, err := src.Snapshot(ctx, q)
+	if err == nil && (q.Topics || q.Groups) && snap.Coord.MetadataState == "quarantined" {
+		err = protocol.CodeMetadataQuarantined
+	}
+	return snap, err
+}

@@ -42,3 +42,34 @@ func TestManual_EveryMetricToAlertOnHasARuleAndAPanel(t *testing.T) {
 		return strings.Contains(files["deploy/prometheus/alerts.yml"], "- alert: "+m[1]+"\n")
 	})
 }
+
+func TestManual_AlertsSayWhichScrapeTheyNeed(t *testing.T) {
+	pages := manual(t)
+	byTopic := regexp.MustCompile("(?m)^\\| `(\\w+)` \\| \\w+ \\| [^|]*\\b(topic|group)\\b").
+		FindAllStringSubmatch(pages["docs/reference/metrics.md"].text, -1)
+	_, advice, _ := strings.Cut(pages["docs/operating/monitoring.md"].text, "\n## Scrape fewer series\n")
+	advice, _, _ = strings.Cut(advice, "\n#")
+	file := readFiles(t, "deploy/prometheus", func(string) bool { return true })["deploy/prometheus/alerts.yml"]
+	rule := regexp.MustCompile(`(?:# Needs: (\w+)\n +)?- alert: (\w+)\n +expr: (.*(?:\n {10}.*)*)`)
+	marked := 0
+	for _, m := range rule.FindAllStringSubmatch(file, -1) {
+		says, name, expr, needs := m[1], m[2], m[3], ""
+		for _, metric := range byTopic {
+			if regexp.MustCompile(metric[1] + `\b`).MatchString(expr) {
+				needs = "totals"
+			}
+		}
+		if strings.Contains(expr, `group!=""`) {
+			needs = "topics"
+		}
+		if says != needs || (needs == "topics") != strings.Contains(advice, "`"+name+"`") {
+			t.Errorf("%s needs %q: say so in its comment, and list it in the manual if that is topics", name, needs)
+		}
+		if says != "" {
+			marked++
+		}
+	}
+	if marked < 9 {
+		t.Errorf("found only %d rules about topics", marked)
+	}
+}

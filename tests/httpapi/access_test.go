@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -56,7 +57,9 @@ var operations = []struct{ route, body, allowed string }{
 	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace?group={group}", "", members + " " + admins},
 	{"GET topics/{topic}/find?key=k", "", readers},
 	{"GET groups", "", everyone},
+	{"GET groups?topic={topic}", "", describers},
 	{"GET kafka-groups", "", everyone},
+	{"GET kafka-groups?topic={topic}", "", describers},
 	{"GET kafka-groups/{group}", "", members + " " + admins},
 	{"DELETE kafka-groups/{group}", "", admins},
 	{"DELETE topics/{topic}/kafka-groups/{group}", "", admins},
@@ -80,10 +83,18 @@ var operations = []struct{ route, body, allowed string }{
 	{"GET /features", "", everyone},
 	{"GET /topics", "", everyone},
 	{"GET /groups", "", everyone},
+	{"GET /groups?topic={topic}", "", describers},
+	{"GET /groups/{group}?topic={topic}", "", members + " " + admins},
+	{"GET /stats?topic={topic}", "", describers},
+	{"GET /stats?topic={topic}&group={group}", "", members + " " + admins},
 	{"GET /metrics", "", "operator monitor"},
+	{"GET /metrics?scope=totals", "", "operator monitor"},
+	{"GET /debug/settings", "", "operator"},
 	{"GET /debug/pprof/", "", "operator"},
 	{"GET /debug/pprof/cmdline", "", "operator"},
 }
+
+var namesAGrant = regexp.MustCompile(`needs an? .*(grant|pattern)|that your grants cover`)
 
 func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 	t.Parallel()
@@ -102,8 +113,9 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 				root.ok("POST topics/secret/kafka-groups/hidden/reset", `{"to":"earliest","create":true}`)
 			}
 			want := http.StatusForbidden
-			if op.route == "GET kafka-groups/{group}" && user != "nothing" {
-				want = http.StatusNotFound // the route names no topic, so it filters like a list
+			// This route names no topic. These users could see a group of this name on another one.
+			if op.route == "GET kafka-groups/{group}" && (user == "elsewhere" || user == "letters") {
+				want = http.StatusNotFound
 			}
 			if user == "root" || slices.Contains(strings.Fields(op.allowed), user) {
 				want = http.StatusOK
@@ -111,6 +123,9 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 			r := callerOf(t, d, user).send(request, op.body)
 			if r.status != want {
 				t.Errorf("%s as %s: got %d %.300s, want %d", request, user, r.status, r.body, want)
+			}
+			if want != http.StatusOK && !namesAGrant.MatchString(r.body) {
+				t.Errorf("%s as %s does not name the missing grant: %.300s", request, user, r.body)
 			}
 			if user == "elsewhere" && r.status == http.StatusOK && (strings.Contains(r.body, "secret") || strings.Contains(r.body, "hidden")) {
 				t.Errorf("%s reveals a name to a user without a grant: %s", request, r.body)
@@ -149,15 +164,19 @@ func TestAccess_OnlyProbesAndStaticFilesAreOpen(t *testing.T) {
 		case strings.HasPrefix(route, "/"):
 			stranger.refused("GET "+route, "", http.StatusUnauthorized, "token")
 			callerOf(t, d, "wrong").refused("GET "+route, "", http.StatusUnauthorized, "not valid")
+			callerOf(t, d, "nothing").refused("GET "+route, "", http.StatusForbidden, "grant for")
 		}
 	}
 	root := callerOf(t, d, "root")
 	root.ok("PUT topics/secret", "")
 	root.ok("PUT topics/secret/groups/hidden", "")
-	for _, route := range []string{"/stats?topic=secret", "/stats?group=hidden", "/groups/hidden", "/groups?topic=secret"} {
+	for _, route := range []string{"/stats?group=hidden", "/groups/hidden"} {
 		callerOf(t, d, "consumer").ok("GET "+route, "")
-		callerOf(t, d, "elsewhere").refused("GET "+route, "", http.StatusNotFound, "there is no")
+		callerOf(t, d, "narrow").refused("GET "+route, "", http.StatusForbidden, `pattern for group "hidden"`)
+		callerOf(t, d, "elsewhere").refused("GET "+route, "", http.StatusNotFound, "that your grants cover")
 	}
+	// A refusal does not reveal whether the topic exists.
+	callerOf(t, d, "elsewhere").refused("GET /stats?topic=absent", "", http.StatusForbidden, `for topic "absent"`)
 	callerOf(t, d, "narrow").ok("GET /stats?topic=secret", "", "topics.#=1", "groups.#=0")
 }
 

@@ -36,7 +36,8 @@ var groupTypes = map[string]goType{
 			enum("empty", "rebalancing", "stable", "paused", "deleting"),
 		"lag": doc("The largest number of messages after the ack floor in any partition. " +
 			"One delayed message holds the floor, so alert on `due`"),
-		"due": doc("Messages that are due and not acknowledged, including those in flight"),
+		"total_lag": doc("The lag of all partitions together, which compares with the `lag` of a Kafka group"),
+		"due":       doc("Messages that are due and not acknowledged, including those in flight"),
 
 		"published": doc("Messages after the position where the group began or was last reset. " +
 			"It equals `acknowledged` + `dropped` + `skipped` + `in_flight` + `waiting`"),

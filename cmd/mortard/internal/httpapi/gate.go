@@ -125,7 +125,8 @@ func (g *Gate) knownHost(hostport string) bool {
 	return same("localhost") || slices.ContainsFunc(g.Hosts, same)
 }
 
-func (c *caller) checkScope(op string, scope admin.Scope) error {
+func (c *caller) checkScope(r *http.Request, scope admin.Scope) error {
+	op := "HTTP " + r.Pattern
 	switch {
 	case scope == admin.ScopeProfiles:
 		return c.Check(op, access.Need{Action: access.ManageCluster})
@@ -136,14 +137,15 @@ func (c *caller) checkScope(op string, scope admin.Scope) error {
 	case scope == admin.ScopeMetrics:
 		return c.Check(op, access.Need{Action: access.DescribeGroup, Topic: "*", Group: "*"})
 	}
-	return nil
+	topic, group := admin.NamesIn(r)
+	return c.CheckNames(op, topic, group)
 }
 
 // Authorize is an admin.Authorizer that applies the API's checks to the admin port's other routes.
 func (g *Gate) Authorize(w http.ResponseWriter, r *http.Request, scope admin.Scope) (visible func(topic, group string) bool, ok bool) {
 	who, refusal := g.authenticate(r)
 	if refusal == nil {
-		err := who.checkScope("HTTP "+r.Pattern, scope)
+		err := who.checkScope(r, scope)
 		if err == nil {
 			// Without a free slot the request is served all the same, but its connection may be evicted.
 			if release, full := g.Slots.reserve(who.User(), r); full == nil {

@@ -37,6 +37,9 @@ type sortedGroupsInput struct {
 }
 
 func (a *API) listGroups(ctx context.Context, in *sortedGroupsInput) (groupList, error) {
+	if err := callerOf(ctx).CheckNames("HTTP list-groups", in.Topic, ""); err != nil {
+		return groupList{}, err
+	}
 	p, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging, order(in.Sort))
 	if err != nil {
 		return groupList{}, err

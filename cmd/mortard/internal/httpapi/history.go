@@ -27,9 +27,10 @@ func (a *API) Start() {
 	}
 }
 
-// stats is the monitor.Source. It adds the Kafka groups, whose lag counts as due.
+// stats is the monitor.Source. It adds the Kafka groups, whose lag counts as due. It works while the metadata is
+// quarantined, so that the overview can report that.
 func (a *API) stats(ctx context.Context, q coord.Query) (*coord.Stats, error) {
-	snap, err := a.snapshot(ctx, q)
+	snap, err := a.opts.Source.Snapshot(ctx, q)
 	if err != nil {
 		return nil, err
 	}

@@ -42,6 +42,9 @@ func (a *API) kafkaSnapshot(ctx context.Context, topic, group string) (*admin.Sn
 }
 
 func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (kafkaGroupList, error) {
+	if err := callerOf(ctx).CheckNames("HTTP list-kafka-groups", in.Topic, ""); err != nil {
+		return kafkaGroupList{}, err
+	}
 	snap, err := a.kafkaSnapshot(ctx, in.Topic, "")
 	if err != nil {
 		return kafkaGroupList{}, err
@@ -82,11 +85,14 @@ type kafkaGroupDetail struct {
 
 // getKafkaGroup shows the topics that the caller may see. A group without any does not exist for that caller.
 func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroupDetail, error) {
+	who := callerOf(ctx)
+	if err := who.CheckNames("HTTP get-kafka-group", "", in.Group); err != nil {
+		return kafkaGroupDetail{}, err
+	}
 	snap, err := a.kafkaSnapshot(ctx, "", in.Group)
 	if err != nil {
 		return kafkaGroupDetail{}, err
 	}
-	who := callerOf(ctx)
 	for _, g := range snap.Kafka {
 		visible := []stat.KafkaTopic{}
 		for _, t := range g.Topics {
@@ -100,5 +106,6 @@ func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroup
 			return kafkaGroupDetail{g, g.Stall(), View{stale(snap)}}, nil
 		}
 	}
-	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q: %w", in.Group, protocol.CodeUnknownGroup)
+	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q that your grants cover: %w",
+		in.Group, protocol.CodeUnknownGroup)
 }

@@ -15,7 +15,7 @@ import (
 func (a *API) snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	snap, err := a.opts.Source.Snapshot(ctx, q)
+	snap, err := admin.Listing(ctx, a.opts.Source, q)
 	if err != nil {
 		return snap, fmt.Errorf("broker state unavailable: %w", err)
 	}

@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func serve(s *Server, path string) (status int, body string) {
+	w := httptest.NewRecorder()
+	s.http.Handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	return w.Code, w.Body.String()
+}
+
+type refuseAll struct{}
+
+func (refuseAll) Authorize(w http.ResponseWriter, _ *http.Request, _ Scope) (func(string, string) bool, bool) {
+	http.Error(w, "refused", http.StatusForbidden)
+	return nil, false
+}
+
+// tests/httpapi calls the routes that the index names as real users.
+func TestRoutes_AllButTheProbesAreGuardedAndInTheIndex(t *testing.T) {
+	ownChecks := http.NotFoundHandler()
+	s := New(Options{
+		Source: new(fakeSource), Metrics: true, Authorizer: refuseAll{},
+		Diagnostics: struct{ Diagnostics }{}, API: ownChecks, Console: ownChecks,
+	})
+	_, index := serve(s, "/")
+	for pattern := range s.routeTable() {
+		if slices.Contains([]string{"GET /{$}", "GET /healthz", "GET /readyz", "/api/", "GET /ui/"}, pattern) {
+			continue
+		}
+		path := strings.Replace(strings.TrimPrefix(pattern, "GET "), "{name...}", "NAME", 1)
+		if status, body := serve(s, path); status != http.StatusForbidden || body != "refused\n" {
+			t.Errorf("%s is not guarded: %d %.200s", pattern, status, body)
+		}
+		if !strings.Contains(index, path) && !strings.HasPrefix(path, "/debug/pprof/") {
+			t.Errorf("the index lacks %s", path)
+		}
+	}
+}
+
+// quarantinedSource is a broker that cannot read its metadata, and so knows no topics or groups.
+type quarantinedSource struct{ fakeSource }
+
+func (*quarantinedSource) Snapshot(context.Context, coord.Query) (*Snapshot, error) {
+	return &Snapshot{Coord: &coord.Stats{MetadataState: "quarantined"}}, nil
+}
+
+func TestLists_FailWhileTheMetadataIsQuarantined(t *testing.T) {
+	source := new(quarantinedSource)
+	s := New(Options{Source: source, Metrics: true})
+	for _, path := range []string{"/topics", "/groups", "/groups/g", "/stats?topic=t", "/stats?group=g"} {
+		status, body := serve(s, path)
+		if status != http.StatusServiceUnavailable || !strings.Contains(body, "quarantine") {
+			t.Errorf("%s: %d %s", path, status, body)
+		}
+	}
+	var broker Broker
+	_, body := serve(s, "/broker")
+	if json.Unmarshal([]byte(body), &broker) != nil || broker.MetadataState != "quarantined" {
+		t.Errorf("/broker: %s", body)
+	}
+	for _, q := range []protocol.Stats{{List: protocol.ListTopics}, {List: protocol.ListGroups}, {Topic: "t"}} {
+		_, err := Stats(source)(t.Context(), q, func(string, string) bool { return true })
+		if !errors.Is(err, protocol.CodeMetadataQuarantined) {
+			t.Errorf("STATS %+v: %v", q, err)
+		}
+	}
+}

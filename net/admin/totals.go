@@ -1,0 +1,188 @@
+package admin
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// maxTotals bounds the selections whose totals are remembered.
+const maxTotals = 8
+
+// totalRule says how the series of a metric with a topic or group label become one series without those labels.
+type totalRule struct {
+	desc *prometheus.Desc
+	// topic, group and kept are positions among the metric's labels, or -1. The total has the label at kept.
+	topic, group, kept int
+	// combine adds a gauge's value to its total. It is nil if a total would mean nothing.
+	combine func(total, value float64) float64
+}
+
+// newTotalRule returns nil for a metric of the whole node.
+func newTotalRule(name, help string, labels []string) *totalRule {
+	r := &totalRule{topic: slices.Index(labels, "topic"), group: slices.Index(labels, "group"), kept: -1}
+	if r.topic < 0 && r.group < 0 {
+		return nil
+	}
+	var kept []string
+	for i, label := range labels {
+		if label != "topic" && label != "group" && label != "partition" {
+			r.kept, kept = i, append(kept, label)
+		}
+	}
+	if len(kept) > 1 {
+		panic("the total of " + name + " would have more than one label")
+	}
+	r.desc = prometheus.NewDesc(name, help, kept, nil)
+	r.combine = func(total, value float64) float64 { return total + value }
+	return r
+}
+
+// largest makes a gauge's total its largest value instead of the sum.
+func (m metric) largest() metric {
+	m.total.combine = func(total, value float64) float64 { return max(total, value) }
+	return m
+}
+
+// withoutTotal leaves a gauge out of the totals.
+func (m metric) withoutTotal() metric {
+	m.total.combine = nil
+	return m
+}
+
+func labelAt(labels []string, i int) string {
+	if i < 0 {
+		return ""
+	}
+	return labels[i]
+}
+
+// totalKey names a series of the totals, and partKey one of the series that it replaces.
+type (
+	totalKey struct {
+		metric metric
+		kept   string
+	}
+	partKey struct {
+		totalKey
+		topic, group string
+	}
+)
+
+// totals sums the series of all topics but some.
+//
+// The plain sum of counters falls when a topic is deleted or a group is reset. Prometheus would take that for a restart
+// and count the whole remainder as an increase. A counter's total therefore adds up the increases of its parts.
+type totals struct {
+	except access.Patterns
+
+	// mu is held from before a snapshot is taken until it is summed, because an older one would look like a reset.
+	mu       sync.Mutex
+	counters map[totalKey]float64
+	parts    map[partKey]float64 // the last value of each counter, unless that was 0
+}
+
+// summation is one scrape's pass over the series.
+type summation struct {
+	*totals
+	// ownGroups are the Kafka groups that read an excepted topic.
+	ownGroups map[string]bool
+	// The series of a topic follow each other, so one match serves them all.
+	lastTopic    string
+	lastExcepted bool
+
+	gauges    map[totalKey]float64
+	nextParts map[partKey]float64
+}
+
+// begin requires mu.
+func (t *totals) begin(kafka []stat.KafkaGroup) *summation {
+	s := &summation{
+		totals: t, ownGroups: map[string]bool{}, gauges: map[totalKey]float64{},
+		nextParts: make(map[partKey]float64, len(t.parts)),
+	}
+	for _, g := range kafka {
+		if slices.ContainsFunc(g.Topics, func(read stat.KafkaTopic) bool { return t.except.Match(read.Topic) }) {
+			s.ownGroups[g.Group] = true
+		}
+	}
+	return s
+}
+
+// add reports whether the series belongs to the totals. If not, the caller emits it as it is.
+func (s *summation) add(m metric, value float64, labels []string) bool {
+	r := m.total
+	if r == nil {
+		return false
+	}
+	topic, group := labelAt(labels, r.topic), labelAt(labels, r.group)
+	if s.isExcepted(topic, group) {
+		return false
+	}
+	key := totalKey{m, labelAt(labels, r.kept)}
+	if m.kind == prometheus.CounterValue {
+		s.counters[key] += s.increase(partKey{key, topic, group}, value)
+	} else if r.combine != nil {
+		s.gauges[key] = r.combine(s.gauges[key], value)
+	}
+	return true
+}
+
+func (s *summation) isExcepted(topic, group string) bool {
+	if topic == "" {
+		return s.ownGroups[group]
+	}
+	if topic != s.lastTopic {
+		s.lastTopic, s.lastExcepted = topic, s.except.Match(topic)
+	}
+	return s.lastExcepted
+}
+
+// increase returns how much a counter has grown since the last scrape, by Prometheus's rule for resets.
+func (s *summation) increase(key partKey, value float64) float64 {
+	if value == 0 || s.nextParts[key] != 0 { // a topic that is being deleted may share its name with a successor
+		return 0
+	}
+	s.nextParts[key] = value
+	if last := s.parts[key]; value >= last {
+		return value - last
+	}
+	return value
+}
+
+// end sends the totals.
+func (s *summation) end(ch chan<- prometheus.Metric) {
+	s.parts = s.nextParts
+	for _, values := range []map[totalKey]float64{s.counters, s.gauges} {
+		for key, value := range values {
+			var labels []string
+			if key.metric.total.kept >= 0 {
+				labels = []string{key.kept}
+			}
+			ch <- prometheus.MustNewConstMetric(key.metric.total.desc, key.metric.kind, value, labels...)
+		}
+	}
+}
+
+// recentTotals keeps the totals of the selections that were scraped last.
+type recentTotals struct {
+	mu   sync.Mutex
+	list []*totals // the most recent first
+}
+
+// except returns the totals of all topics but those that match the sorted patterns.
+func (r *recentTotals) except(topics access.Patterns) *totals {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := &totals{except: topics, counters: map[totalKey]float64{}}
+	if i := slices.IndexFunc(r.list, func(t *totals) bool { return slices.Equal(t.except, topics) }); i >= 0 {
+		t = r.list[i]
+		r.list = slices.Delete(r.list, i, i+1)
+	}
+	r.list = slices.Insert(r.list[:min(len(r.list), maxTotals-1)], 0, t)
+	return t
+}
