@@ -16,8 +16,11 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-// statusTimeout is how long cluster status waits for a node unless --timeout is given.
-const statusTimeout = 3 * time.Second
+// Unless --timeout is given, cluster status waits statusTimeout for a node, and --wait waits readyTimeout.
+const (
+	statusTimeout = 3 * time.Second
+	readyTimeout  = 10 * time.Minute
+)
 
 // The values of the health column.
 const (
@@ -60,7 +63,7 @@ type nodeRow struct {
 }
 
 func clusterStatus(inv *invocation.Invocation) *cobra.Command {
-	return &cobra.Command{
+	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the role, health, version and lag of every node",
 		Long: `Query all admin addresses at once and show every node of the cluster. Each address has 3 seconds to
@@ -68,21 +71,35 @@ respond unless --timeout is given.
 
 A node that does not respond, or is not listed in --admin, is shown as the other nodes see it: connected
 or unreachable. Lag is the journal data that is not yet durable on a node. The exit code is 0 if any
-node responds; use the admin port's /readyz for monitoring.
+node responds.
+
+With --wait, first wait until all nodes are healthy and connected to each other, so that one can be
+stopped. Every listed node must say so. After --timeout, here 10 minutes by default, the exit code is 3.
 
 Columns: node, admin, role (leader, follower, standalone or unknown), health (healthy, unhealthy,
 connected or unreachable), version, lag_bytes, state.`,
 		Example: `  mortarmq cluster status --admin node-1,node-2,node-3
-  mortarmq cluster status --context prod --json`,
+  mortarmq cluster status --context prod --json
+  mortarmq cluster status --wait --timeout 1h`,
 		Args: cli.Names(0),
-		RunE: cli.Action(func(ctx context.Context, _ []string) error { return showClusterStatus(ctx, inv) }),
 	}
+	wait := c.Flags().Bool("wait", false, "wait until the cluster is ready to lose a node")
+	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		limit := inv.Timeout
+		if !inv.Given("timeout") {
+			inv.Timeout, limit = statusTimeout, readyTimeout
+		}
+		if *wait {
+			if err := admin.New(inv).AwaitReady(ctx, limit); err != nil {
+				return err
+			}
+		}
+		return showClusterStatus(ctx, inv)
+	})
+	return c
 }
 
 func showClusterStatus(ctx context.Context, inv *invocation.Invocation) error {
-	if !inv.Given("timeout") {
-		inv.Timeout = statusTimeout
-	}
 	reports, err := admin.New(inv).Nodes(ctx)
 	if err != nil {
 		return err

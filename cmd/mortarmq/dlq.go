@@ -152,8 +152,11 @@ func checkTopic(ctx context.Context, inv *invocation.Invocation, f *letterFilter
 		return nil
 	}
 	_, err := admin.New(inv).LocalStats(ctx, f.Topic, group)
-	if errors.Is(err, admin.ErrNotFound) {
+	switch {
+	case errors.Is(err, admin.ErrNotFound):
 		return invocation.NoTopic(f.Topic)
+	case errors.Is(err, admin.ErrDenied): // dead letters can be read without a grant on their topic
+		return nil
 	}
 	return err
 }

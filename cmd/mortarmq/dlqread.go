@@ -98,7 +98,7 @@ func letterRange(ctx context.Context, inv *invocation.Invocation, group, topic s
 // checkLetterGroup fails if a group that has no dead-letter topic does not exist either.
 func checkLetterGroup(ctx context.Context, inv *invocation.Invocation, group string) error {
 	_, err := admin.New(inv).Stats(ctx, "", group)
-	if errors.Is(err, admin.ErrNotFound) {
+	if errors.Is(err, admin.ErrNotFound) || errors.Is(err, admin.ErrDenied) {
 		return exit.Refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list', "+
 			"which shows only the groups that your grants cover", group)
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -10,21 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
-
-// groupRow is a line of groups list.
-type groupRow struct {
-	Group string `json:"group"`
-	Topic string `json:"topic"`
-	Lag   uint64 `json:"lag"`
-	State string `json:"state"`
-
-	Type  string `json:"type,omitempty" column:"terminal"`
-	Stall string `json:"stall,omitempty" column:"terminal" header:"NOT MOVING"`
-}
-
-func (groupRow) WhenEmpty() string {
-	return "no consumer groups; 'mortarmq sub TOPIC --group NAME' creates one"
-}
 
 // leaderRow is the result of leader get.
 type leaderRow struct {
@@ -53,40 +37,7 @@ const fencedNote = "writes are fenced by a final backup: use the broker that was
 	"or run 'mortarmq backup unfence'"
 
 func groupsCommand(inv *invocation.Invocation) *cobra.Command {
-	var topic string
-	list := &cobra.Command{
-		Use:   "list",
-		Short: "List consumer groups",
-		Long: `List consumer groups. The lag is the largest of any partition; 'groups describe' shows each partition.
-A Kafka group has a line for each of its topics, and a state that begins with "kafka:". Its lag is the
-sum of its partitions, as in Kafka. A share group is listed as its work queues.
-If a replica group is unreachable, it is named on standard error and the exit code is 3.
-
-Columns: group, topic, lag, state. A terminal and --json also show the type (native, or Kafka's classic,
-consumer or share), and the reason if a group is not moving.`,
-		Example: `  mortarmq groups list
-  mortarmq groups list --topic orders --json`,
-		Args: cobra.NoArgs,
-	}
-	list.Flags().StringVarP(&topic, "topic", "t", "", "list only the groups of this topic")
-	cli.CompleteFlag(list, "topic", admin.New(inv).TopicNames)
-	list.RunE = cli.Action(func(ctx context.Context, _ []string) error {
-		list, err := admin.New(inv).Groups(ctx, topic)
-		switch {
-		case errors.Is(err, admin.ErrNotFound):
-			return invocation.NoTopic(topic)
-		case err != nil:
-			return err
-		}
-		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
-			row := groupRow{Group: g.Group, Topic: g.Topic, Lag: g.Lag, State: g.State, Type: g.Type}
-			if g.Stall != nil {
-				row.Stall = string(g.Stall.Reason)
-			}
-			return row
-		})
-	})
-	return cli.Group("groups", "Manage consumer groups", list, groupsDescribe(inv),
+	return cli.Group("groups", "Manage consumer groups", groupsList(inv), groupsDescribe(inv),
 		groupsCreate(inv), groupsUpdate(inv), groupsSet(inv), groupsPause(inv), groupsResume(inv), groupsReset(inv),
 		groupsDelete(inv))
 }
@@ -137,5 +88,5 @@ Columns: node_id, uptime_s, connections, version.`,
 		}
 		return invocation.PrintRow(inv, row)
 	})
-	return cli.Group("broker", "Inspect a broker", status)
+	return cli.Group("broker", "Inspect a broker", status, brokerGet(inv))
 }

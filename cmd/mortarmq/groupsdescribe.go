@@ -27,7 +27,7 @@ type memberRow struct {
 	Member          uint64 `json:"member"`
 	AssignmentEpoch uint32 `json:"assignment_epoch"`
 	OwnershipEpoch  uint64 `json:"ownership_epoch"`
-	Lag             uint64 `json:"lag"`
+	Lag             uint64 `json:"lag" header:"LARGEST LAG"`
 	ReplicaGroup    string `json:"replica_group,omitempty" column:"-"`
 
 	Client string `json:"client,omitempty" column:"terminal"`
@@ -74,8 +74,8 @@ says why. It names a stuck key if you may consume the topic.
 --json prints the members, each with the group's backlog and that reason under "group". If a group has a
 backlog and no members, one element with member 0 stands for the unassigned messages.
 
-Columns: member, assignment_epoch, ownership_epoch, lag. A terminal and --json also show a connected member's
-client name and user.
+Columns: member, assignment_epoch, ownership_epoch, lag (of the member's largest partition). A terminal and
+--json also show a connected member's client name and user.
 
 Columns with --partitions: partition, ack_floor (all messages up to it are finished), last_seq, lag,
 member (0 if unassigned, as always in a shared group).
@@ -152,6 +152,9 @@ func stallOf(ctx context.Context, inv *invocation.Invocation, g *admin.Group) *m
 	return s
 }
 
+// seeGroupsList ends the error about a missing group. The broker does not reveal the groups of others' topics.
+const seeGroupsList = " that your grants cover: see 'mortarmq groups list'"
+
 // findGroup returns the group with a name. topic may be empty if the name is unique.
 func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic string) (*admin.Group, error) {
 	s, err := admin.New(inv).Describe(ctx, topic, name)
@@ -161,9 +164,9 @@ func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic stri
 	case err == nil && len(s.Groups) == 0 && len(s.Unreachable) > 0:
 		return nil, admin.Incomplete(s.Unreachable)
 	case (errors.Is(err, admin.ErrNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
-		return nil, exit.Refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
+		return nil, exit.Refusedf("there is no group %q of topic %q%s", name, topic, seeGroupsList)
 	case errors.Is(err, admin.ErrNotFound), err == nil && len(s.Groups) == 0:
-		return nil, exit.Refusedf("there is no group %q: see 'mortarmq groups list'", name)
+		return nil, exit.Refusedf("there is no group %q%s", name, seeGroupsList)
 	case err != nil:
 		return nil, err
 	case len(s.Groups) > 1:

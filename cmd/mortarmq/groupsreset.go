@@ -98,7 +98,10 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		switch g, err := kafkaGroupToChange(ctx, inv, topic, args[0]); {
 		case err != nil && kafka:
 			return err
-		case err != nil || g == nil:
+		case err != nil:
+			inv.Note("cannot look for a Kafka group of this name: %v", err)
+			return missing
+		case g == nil:
 			return missing
 		case g.Type == stat.TypeShare:
 			return resetGroup(ctx, inv, topic, args[0], target, opts)

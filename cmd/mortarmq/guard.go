@@ -10,8 +10,8 @@ import (
 
 var guard = cli.Guard{
 	ReadOnly: []string{
-		"auth check", "backup verify", "broker status", "cluster features", "cluster status", "connections",
-		"context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
+		"auth check", "backup verify", "broker get", "broker status", "cluster features", "cluster status",
+		"connections", "context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
 		"groups describe", "groups list", "hash-password", "hash-token", "leader get", "topics describe",
 		"topics list", "trace", "tx list", "version", "import kafka acls", "import kafka verify",
 	},

@@ -69,14 +69,13 @@ func deleteKafkaGroup(ctx context.Context, inv *invocation.Invocation, topic, na
 	switch {
 	case err != nil:
 		return err
-	case g == nil:
-		return invocation.PrintRow(inv, deletion(false))
-	case g.Type == stat.TypeShare && topic != "":
+	case g != nil && g.Type == stat.TypeShare && topic != "":
 		return deleteGroup(ctx, inv, topic, name, force)
 	}
+	// A group that was not found may be hidden from this user, so only the broker can say that there is none.
 	err = admin.New(inv).Change(ctx, http.MethodDelete, kafkaGroupPath(topic, name), struct{}{}, new(struct{}))
-	if err != nil {
+	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return err
 	}
-	return invocation.PrintRow(inv, deletion(true))
+	return invocation.PrintRow(inv, deletion(err == nil))
 }

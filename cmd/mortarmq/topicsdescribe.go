@@ -62,11 +62,12 @@ func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 		d.Partitions = append(d.Partitions, partitionStats(p))
 	}
 	for _, g := range s.Groups {
-		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, g.Connected(), g.Type})
+		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, totalLag(&g), g.Connected(), g.Type})
 	}
 	for g, offsets := range stat.KafkaPositions(s.KafkaGroups) {
 		lag, _ := offsets.Lag()
-		d.Groups = append(d.Groups, topicGroup{g.Group, stat.KafkaStatePrefix + g.State, lag, len(g.Members), g.Kind()})
+		d.Groups = append(d.Groups,
+			topicGroup{g.Group, stat.KafkaStatePrefix + g.State, lag, lag, len(g.Members), g.Kind()})
 	}
 	return d
 }
@@ -83,11 +84,12 @@ type partitionStats struct {
 
 // topicGroup is a group of a topic.
 type topicGroup struct {
-	Group   string `json:"group"`
-	State   string `json:"state"`
-	Lag     uint64 `json:"lag"`
-	Members int    `json:"members"`
-	Type    string `json:"type,omitempty"`
+	Group    string `json:"group"`
+	State    string `json:"state"`
+	Lag      uint64 `json:"lag" column:"pipe"`
+	TotalLag uint64 `json:"total_lag" column:"terminal"`
+	Members  int    `json:"members"`
+	Type     string `json:"type,omitempty"`
 }
 
 func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
@@ -109,7 +111,8 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members; a Kafka group's state begins with "kafka:"
 
-A terminal and --json also show how many messages are stored, and the size of one copy on disk (disk_bytes).
+A terminal and --json also show how many messages are stored, the size of one copy on disk (disk_bytes), and
+each group's total_lag. In a pipe, the lag of a native or share group is that of its largest partition.
 
 Groups that keep retention from removing messages are named on standard error. With --json the result
 is one object, which lists them under retention_holds.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -40,12 +41,18 @@ func warnOrderEnds(ctx context.Context, inv *invocation.Invocation, c *client.Cl
 	}
 }
 
-// topicReport returns the groups of a topic, or an empty report.
+// topicReport returns the groups of a topic. If it cannot, it says so, because no warning would look like no loss.
 func topicReport(ctx context.Context, inv *invocation.Invocation, topic string) *admin.Report {
-	if admin.New(inv).CheckSameBroker(ctx, topic, "") == nil {
-		if report, err := admin.New(inv).QuickStats(ctx, topic, ""); err == nil {
-			return report
-		}
+	var report *admin.Report
+	err := admin.New(inv).CheckSameBroker(ctx, topic, "")
+	if err == nil {
+		report, err = admin.New(inv).QuickStats(ctx, topic, "")
+	}
+	if err == nil {
+		return report
+	}
+	if !errors.Is(err, admin.ErrNotFound) && !errors.Is(err, admin.ErrDenied) { // the change itself reports those
+		inv.Note("cannot check which groups would lose unread messages: %v", err)
 	}
 	return new(admin.Report)
 }

@@ -41,6 +41,11 @@ func TestCLI_GrantsNeverMakeAShareLookLikeTheWholeTopic(t *testing.T) {
 
 	wantOutput(t, pickColumns(run(t, d, 0, "", as("clerk", "topics", "list")...), 0, 1), "orders 2\n")
 	wantOutput(t, run(t, d, 0, "", as("clerk", "groups", "list")...), "")
+	for _, command := range [][]string{
+		{"dlq", "list", "billing"}, {"topics", "describe", "salaries"}, {"groups", "list", "--topic", "salaries"},
+	} {
+		wantError(t, d, 4, "grant for topic", as("clerk", command...)...)
+	}
 	run(t, d, 3, "", as("half", "groups", "list")...)
 	run(t, d, 3, "", as("half", "dlq", "list", "billing")...)
 }

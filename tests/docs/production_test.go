@@ -68,3 +68,24 @@ func TestProductionChecklist_ConfigurationIsValid(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
+
+// tests/deploy runs the pages' main procedures on the secure cluster. This catches the usual mistakes in all others.
+func TestManual_OperatingCommandsUseTheSavedContext(t *testing.T) {
+	curl := regexp.MustCompile(`(?m)\bcurl .*`)
+	foreignNode := regexp.MustCompile(`\bmortarmq .*(--admin |--server (?:[^m]|m[^q]|mq\D|mq\d[^.]))`)
+	for name, p := range manual(t) {
+		for _, b := range p.blocks {
+			if b.lang != "sh" || !strings.HasPrefix(name, "docs/operating/") {
+				continue
+			}
+			for _, line := range curl.FindAllString(b.code, -1) {
+				if !strings.Contains(line, "--cacert") {
+					t.Errorf("%s:%d: use mortarmq broker get, or give curl the CA: %s", name, b.line, line)
+				}
+			}
+			if line := foreignNode.FindString(b.code); line != "" {
+				t.Errorf("%s:%d: the context's token does not go to this address: %s", name, b.line, line)
+			}
+		}
+	}
+}

@@ -192,6 +192,10 @@ func backlogShowsWithoutMembers(s groupSite) {
 	s.api.eventually("GET topics/mail/groups/mailer?node=leader", "stall.messages=5")
 	s.cli("root", "groups describe mailer --json", 0,
 		`[{"member":0,"assignment_epoch":0,"ownership_epoch":0,"lag":3,`, `"due":5`, `"reason":"no_members"`)
+	s.api.ok("GET groups?node=leader&topic=mail", "", "groups.0.lag=3", "groups.0.total_lag=5")
+	s.cli("root", "groups list --topic mail", 0, "mailer\tmail\t3\tempty\n")
+	s.cli("root", "groups list --topic mail --total-lag", 0, "mailer\tmail\t5\tempty\n")
+	s.cli("root", "topics describe mail --json", 0, `"lag":3,"total_lag":5`)
 	s.cli("root", "trace mail 1 2", 0, "not moving: no consumer is connected")
 }
 
@@ -214,7 +218,7 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	member := s.lagBehind(kind, kind, opts...)
 	reset, remove := "groups reset "+kind+" --topic "+kind+" --to ", "groups delete "+kind
 	s.api.eventually("GET kafka-groups?node=leader&topic="+kind, "groups.0.lag=600", "groups.0.type="+kind)
-	s.cli("root", "groups list --json --topic "+kind, 0, `"lag":600`, `"type":"`+kind)
+	s.cli("root", "groups list --json --topic "+kind, 0, `"lag":600,"total_lag":600`, `"type":"`+kind)
 	s.cli("root", "groups describe "+kind, 0, "total lag 600, type "+kind)
 	s.cli("root", "topics describe "+kind, 0, "group\t"+kind+"\tkafka:", "\t600\t1\n")
 	unread := ` messages that Kafka group "` + kind + `" has not read`
@@ -288,7 +292,8 @@ func shareGroupIsManaged(s groupSite) {
 	s.shareBehind("photos", "videos")
 	s.api.ok("GET kafka-groups?node=leader&topic=photos", "", "total=0")
 	s.cli("root", "groups list --json --topic photos", 0,
-		`[{"group":"resizers","topic":"photos","lag":7,"state":"empty","type":"share","stall":"no_members"}]`)
+		`[{"group":"resizers","topic":"photos","lag":7,"total_lag":7,"state":"empty","type":"share",`+
+			`"stall":"no_members"}]`)
 	s.cli("root", "groups describe resizers --topic photos", 0, `Kafka share group "resizers"`, "no consumer")
 	s.cli("root", "groups describe resizers --kafka", 0, "total lag 14, type share", "videos\t0\t0\t7\t7")
 	s.cli("operator", "groups reset resizers --topic photos --to latest", 0, "0\t0\t7\n")

@@ -30,7 +30,7 @@ func NewTable(header ...string) *Table { return &Table{header: header} }
 func TableOf[T any]() *Table {
 	t := new(Table)
 	for field := range reflect.TypeFor[T]().Fields() {
-		if field.Tag.Get("column") != "-" {
+		if column := field.Tag.Get("column"); column != "-" && column != "pipe" {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			name = strings.ToUpper(strings.ReplaceAll(name, "_", " "))
 			t.header = append(t.header, cmp.Or(field.Tag.Get("header"), name))
@@ -59,8 +59,9 @@ func (t *Table) Add(values ...any) {
 	t.rows = append(t.rows, row)
 }
 
-// AddStruct appends the columns of a struct, including those with the tag column:"terminal".
-func (t *Table) AddStruct(row any) { t.Add(fieldsExcept(row, "-")...) }
+// AddStruct appends the columns of a struct, including those with the tag column:"terminal" but not those with
+// column:"pipe".
+func (t *Table) AddStruct(row any) { t.Add(fieldsExcept(row, "-", "pipe")...) }
 
 // Render returns the rows that were added since the last call.
 func (t *Table) Render() []byte {

@@ -26,6 +26,9 @@ const maxErrorText = 512
 // ErrNotFound means that the topic, group or route does not exist.
 var ErrNotFound = errors.New("not found")
 
+// ErrDenied means that the admin port refused the user, usually for a missing grant.
+var ErrDenied = errors.New("access denied")
+
 // errNotLeader means that a follower received a leader-only request.
 var errNotLeader = errors.New("not the leader")
 
@@ -84,6 +87,8 @@ func (t *transport) send(ctx context.Context, method, target string, content []b
 		return r, fmt.Errorf("reading the response from %s: %w", target, err)
 	case resp.StatusCode == http.StatusUnauthorized:
 		return r, exit.Refusedf("%s needs a valid token: use --token-file or %s", req.URL.Host, invocation.EnvToken)
+	case resp.StatusCode == http.StatusForbidden:
+		return r, exit.Refusedf("%w: %s returned %s", ErrDenied, req.URL.Host, errorMessage(body, resp.Status))
 	case resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")):
 		return r, exit.Unreachablef("%s uses TLS: set --admin or %s to https://%[1]s",
 			req.URL.Host, invocation.EnvAdmin)

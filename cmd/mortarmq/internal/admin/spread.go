@@ -60,6 +60,12 @@ func (c Client) Collect(ctx context.Context, broker *client.Client, cluster stri
 	if err != nil {
 		return nil, c.inv.BrokerError(err)
 	}
+	if q.Topic != "" && len(home.Topics)+len(home.Routes)+len(home.ReplicaGroups) == 0 {
+		// The report is also empty for a topic that the user may not see.
+		if _, err := broker.Lookup(asking, q.Topic); errors.Is(err, client.ErrAccessDenied) {
+			return nil, c.inv.BrokerError(err)
+		}
+	}
 	all := spread.Collect(ctx, broker, home, q, c.inv.Timeout/3)
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return nil, invocation.ErrInterrupted

@@ -43,6 +43,10 @@ func (r retrier) do(ctx context.Context, work func() error) error {
 			return err
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case errors.Is(err, kerr.TopicAuthorizationFailed):
+			return exit.Refusedf("%w; the login on that side needs a grant for this topic", err)
+		case errors.Is(err, kerr.GroupAuthorizationFailed):
+			return exit.Refusedf("%w; the login on that side needs a grant for this group", err)
 		case isPermanent(err):
 			return exit.With(exit.Refused, err)
 		case since.IsZero():

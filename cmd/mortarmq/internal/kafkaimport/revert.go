@@ -127,8 +127,9 @@ func (r *reverter) plan(ctx context.Context) (topics []*topic, err error) {
 			r.noteOnce("warning: topic %s is in %s, but is not selected; its messages since the switch stay behind",
 				name, r.path)
 		} else if mortar.topics[name] == nil {
-			return nil, exit.Refusedf("topic %s is in %s, but has been deleted in MortarMQ or is hidden from this "+
-				"login, so its messages since the switch cannot go back; leave it out with --exclude", name, r.path)
+			return nil, exit.Refusedf("topic %s is in %s, but has been deleted in MortarMQ or is not one that "+
+				"your grants cover, so its messages since the switch cannot go back; leave it out with --exclude",
+				name, r.path)
 		}
 	}
 	statuses, err := r.mortar.statuses(ctx, mortar.controller, namesOf(selected))

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+)
+
+// groupRow is a line of groups list.
+type groupRow struct {
+	Group    string    `json:"group"`
+	Topic    string    `json:"topic"`
+	Lag      uint64    `json:"lag" column:"pipe"`
+	TotalLag lagFigure `json:"total_lag,omitzero" column:"terminal"`
+	State    string    `json:"state"`
+
+	Type  string `json:"type,omitempty" column:"terminal"`
+	Stall string `json:"stall,omitempty" column:"terminal" header:"NOT MOVING"`
+}
+
+func (groupRow) WhenEmpty() string {
+	return "no consumer groups that your grants cover; 'mortarmq sub TOPIC --group NAME' creates one"
+}
+
+// lagFigure is the lag of all partitions together. Unless it is known, n is a lower bound, and JSON omits it.
+type lagFigure struct{ figure }
+
+// totalLagOf works for the elements of /groups too, which have no partitions.
+func totalLagOf(g *admin.Group) lagFigure {
+	if g.IsKafka() {
+		return lagFigure{figure{g.Lag, true}}
+	}
+	// A broker before 0.5.0 reports no total, which therefore reads as less than the largest partition's lag.
+	total := max(g.TotalLag, totalLag(g))
+	return lagFigure{figure{max(total, g.Lag), total >= g.Lag}}
+}
+
+func (f lagFigure) IsZero() bool { return !f.known }
+
+func (f lagFigure) String() string {
+	if !f.known {
+		return ">=" + strconv.FormatUint(f.n, 10)
+	}
+	return f.figure.String()
+}
+
+func groupsList(inv *invocation.Invocation) *cobra.Command {
+	var topic string
+	var total bool
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List consumer groups",
+		Long: `List consumer groups with their total lag: that of all partitions together. 'groups describe' shows each
+partition. A Kafka group has a line for each of its topics, and a state that begins with "kafka:". A share
+group is listed as its work queues.
+If a replica group is unreachable, it is named on standard error and the exit code is 3.
+
+Columns: group, topic, lag, state. In a pipe, the lag of a native or share group is that of its largest
+partition, unless you add --total-lag. A terminal and --json show total_lag, the type (native, or Kafka's
+classic, consumer or share), and the reason if a group is not moving.`,
+		Example: `  mortarmq groups list
+  mortarmq groups list --total-lag | sort -k3 -n
+  mortarmq groups list --topic orders --json`,
+		Args: cobra.NoArgs,
+	}
+	c.Flags().StringVarP(&topic, "topic", "t", "", "list only the groups of this topic")
+	c.Flags().BoolVar(&total, "total-lag", false, "make lag the total for every type of group")
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		list, err := admin.New(inv).Groups(ctx, topic)
+		switch {
+		case errors.Is(err, admin.ErrNotFound):
+			return invocation.NoTopic(topic)
+		case err != nil:
+			return err
+		case total && slices.ContainsFunc(list.Rows, func(g admin.Group) bool { return !totalLagOf(&g).known }):
+			return exit.Refusedf("the broker is too old for --total-lag: upgrade it, or use 'mortarmq groups describe'")
+		}
+		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
+			row := groupRow{
+				Group: g.Group, Topic: g.Topic, Lag: g.Lag, TotalLag: totalLagOf(g), State: g.State, Type: g.Type,
+			}
+			if total {
+				row.Lag = row.TotalLag.n
+			}
+			if g.Stall != nil {
+				row.Stall = string(g.Stall.Reason)
+			}
+			return row
+		})
+	})
+	return c
+}
