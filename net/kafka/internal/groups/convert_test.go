@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -151,6 +152,64 @@ func TestConvert_AFailureAfterAnyRowGivesNoPartitionASecondOwner(t *testing.T) {
 			})
 		}
 	}
+}
+
+// failingTable stores all rows, but reports a failure for every write after the first, and cannot be read.
+type failingTable struct {
+	stored *fakeTable
+	writes int
+}
+
+func (f *failingTable) Write(rows []coord.Row, done func(error)) {
+	f.stored.apply(rows)
+	var err error
+	f.writes++
+	if f.writes > 1 {
+		err = errors.New("no quorum")
+	}
+	done(err)
+}
+
+func (*failingTable) Rows(context.Context) ([]coord.Row, error) {
+	return nil, errors.New("no quorum")
+}
+
+// rebalance takes the classic member through a join and a sync that have already found its group to be classic. It
+// returns how many of the wanted partitions the member gets.
+func (r *conversionRig) rebalance(wanted ...int32) int {
+	joined := r.await("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		j := r.classicJoin()
+		j.Ticket = ticket
+		g.Join(now, j)
+	})
+	a := kmsg.ConsumerMemberAssignment{
+		Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: wanted}},
+	}
+	synced := r.await("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		g.Sync(now, membership.Sync{
+			Identity: r.classic, Generation: joined.Generation, Ticket: ticket,
+			Assignments: map[string][]byte{"classic": a.AppendTo(nil)},
+		})
+	})
+	if synced.Code != membership.OK {
+		return 0
+	}
+	return len(wanted)
+}
+
+func TestConvert_AClassicGroupAssignsNothingWhileTheCatalogIsUnknown(t *testing.T) {
+	withConversionRig(t, nil, func(r *conversionRig) {
+		expect(r.rig, r.rebalance(0), 1)
+		failing := &failingTable{stored: r.stored}
+		r.catalog.queue.table, r.store.table = failing, failing
+		expect(r.rig, r.consumerBeat(0), -int(api.ErrCoordinatorNotAvailable))
+		classic := r.rebalance(0, 1)
+
+		r.store.table = r.catalogRig
+		if other := r.consumerBeat(0); classic != 0 || other != 1 {
+			t.Errorf("of 2 partitions, the classic member got %d in the failure and the other has %d", classic, other)
+		}
+	})
 }
 
 func TestConvert_RefusesAGroupWithACustomAssignor(t *testing.T) {

@@ -149,7 +149,9 @@ func (t *term) await(name string, create bool, f func(*membership.Group, time.Du
 	t.mu.Lock()
 	g, missing := t.groups[name], membership.UnknownMember
 	switch {
-	case t.catalog.usable() && t.catalog.occupied(name) != nil: // converted since the caller looked
+	case !t.catalog.usable(): // a failed write may have converted the group
+		g, missing = nil, membership.Code(t.unavailable())
+	case t.catalog.occupied(name) != nil: // converted since the caller looked
 		g, missing = nil, membership.RebalanceInProgress
 	case create && t.classicMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
