@@ -18,6 +18,10 @@ const (
 
 	readUncommitted = 0
 	readCommitted   = 1
+	// readUnreplicated is not one of Kafka's isolation levels. ListOffsets is sent as debuggingReplica instead, which
+	// gets the end of the leader's log and not the high watermark.
+	readUnreplicated = -1
+	debuggingReplica = -2
 
 	// writeTimeoutMs is how long a broker may work on a request that changes something.
 	writeTimeoutMs = 30_000
@@ -183,7 +187,11 @@ func (c *cluster) offsets(ctx context.Context, parts []partition, at int64, isol
 		return found, nil
 	}
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = isolation
+	if isolation == readUnreplicated {
+		req.ReplicaID = debuggingReplica
+	} else {
+		req.IsolationLevel = isolation
+	}
 	for i, p := range parts {
 		if i == 0 || parts[i-1].topic != p.topic {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: p.topic})

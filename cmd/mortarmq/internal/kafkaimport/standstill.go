@@ -2,6 +2,7 @@ package kafkaimport
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
@@ -32,9 +33,14 @@ func awaitStandstill(ctx context.Context, c *cluster, retry retrier, parts []par
 	return s, s.check(ctx)
 }
 
-// check fails if the applications are at work, or have produced since the last check.
+// check fails if the applications are at work, or have produced since the last check. It waits for messages that are
+// stored but not yet replicated: finish would miss them, and a repeated revert would append them again.
 func (s *standstill) check(ctx context.Context) error {
 	return s.retry.do(ctx, func() error {
+		stored, err := s.cluster.offsets(ctx, s.parts, latestOffset, readUnreplicated)
+		if err != nil {
+			return err
+		}
 		now, err := s.cluster.extents(ctx, s.parts)
 		if err != nil {
 			return err
@@ -46,6 +52,12 @@ func (s *standstill) check(ctx context.Context) error {
 			if now[p].stable < now[p].end {
 				return exit.Refusedf("%v has an open transaction or new messages at offset %d in %s; stop its "+
 					"producers, and wait until their transactions have ended", p, now[p].stable, s.cluster.name)
+			}
+		}
+		for _, p := range s.parts {
+			if now[p].end < stored[p] {
+				return fmt.Errorf("%s has not yet replicated offsets %d to %d of %v",
+					s.cluster.name, now[p].end, stored[p]-1, p)
 			}
 		}
 		s.extents = now
