@@ -67,7 +67,8 @@ type importLoad struct {
 	removes bool
 	// finishAsked is set before the request to finish is first sent, and finished once it is confirmed.
 	finishAsked, finished bool
-	delivered             map[place]bool
+	// stored has the first sequence of each entry whose append was confirmed.
+	stored, delivered map[place]bool
 }
 
 func importSetting(state string) string {
@@ -77,7 +78,7 @@ func importSetting(state string) string {
 // beginImport declares the topic, which succeeds only at feature level 5, and then starts the clients.
 func (s *scenario) beginImport() {
 	w := s.w
-	l := &importLoad{s: s, w: w, removes: w.chance(0.6), delivered: map[place]bool{}}
+	l := &importLoad{s: s, w: w, removes: w.chance(0.6), stored: map[place]bool{}, delivered: map[place]bool{}}
 	d := protocol.Declare{
 		Topic: []byte(importedTopic), Partitions: uint16(len(l.source)), Flags: protocol.DeclareFlagSettings,
 		Settings: fmt.Appendf(nil, `{%s,"index":%t}`, importSetting("copying"), w.chance(0.5)),
@@ -201,6 +202,9 @@ func (l *importLoad) copyFrom(partition uint16, next uint64) {
 		appends = append(appends, a)
 	}
 	l.send(appends, func(a *engine.Append) {
+		if a.Code == 0 {
+			l.checkStoredOnce(place{l.topic, partition, a.First})
+		}
 		switch {
 		case a.Code == protocol.CodeSeqGap:
 			w.count(importOvertaken)

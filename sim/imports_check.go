@@ -14,6 +14,7 @@ import (
 // The invariants of an import:
 //
 //   - Every message has the sequence that it has in the source, and no read or delivery has a gap record.
+//   - No entry is confirmed twice, and no read has a message twice or out of order.
 //   - No read and no group leaves out a message, unless a purge asked for that or compaction may have replaced it.
 //   - After the faults, a reader on every node and the group reach the end, which covers all confirmed entries.
 //   - Nobody else writes before the import is finished, and no importer afterwards (imports.go).
@@ -25,6 +26,14 @@ func (l *importLoad) checkMessage(at place, value []byte) {
 		l.w.fail("a consumer got %d bytes at %d of imported partition %d, where the source has no such message",
 			len(value), at.seq, at.partition)
 	}
+}
+
+// checkStoredOnce checks a confirmed entry. The importers copy a lost entry again, so no reader would show its loss.
+func (l *importLoad) checkStoredOnce(at place) {
+	if l.stored[at] {
+		l.w.fail("the entry at %d of imported partition %d was confirmed, and then stored again", at.seq, at.partition)
+	}
+	l.stored[at] = true
 }
 
 func (l *importLoad) onDelivery(m *protocol.Msg) {
@@ -80,7 +89,11 @@ func (l *importLoad) read(h *host, from place, waitMs uint16, done func(next uin
 			return
 		}
 		got := map[place]bool{}
-		for _, m := range messages {
+		for i, m := range messages {
+			if i > 0 && m.Sequence <= messages[i-1].Sequence {
+				w.fail("a FETCH of imported partition %d has %d after %d",
+					from.partition, m.Sequence, messages[i-1].Sequence)
+			}
 			at := place{l.topic, from.partition, m.Sequence}
 			l.checkMessage(at, m.Value)
 			got[at] = true
