@@ -32,8 +32,8 @@ func sharedPrograms(t *testing.T) *Programs {
 	return built.programs
 }
 
-// runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults take time, so it
-// has them only if an event needs them.
+// runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults and an import
+// take time, so it has them only if an event needs them.
 func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	t.Attr("report", "true")
 	programs := sharedPrograms(t)
@@ -41,6 +41,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	if !slices.ContainsFunc(events, func(e event) bool { return slices.Contains(hostEvents, e) }) {
 		plan.DropHostFaults()
 	}
+	plan.imports = plan.imports && slices.Contains(events, importedMessages)
 	plan.require(when(*commit == "", events))
 	r, err := programs.Run(t.Context(), plan, 0)
 	if err != nil {
@@ -77,8 +78,8 @@ func (p *Plan) producesWith(driver string) bool {
 
 var (
 	transactionsInAFailover = inProduction(func(p *Plan) bool {
-		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx")
-	})
+		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx") && p.imports
+	}, importedMessages, importedGaps)
 	kafkaInAMove = inProduction(func(p *Plan) bool {
 		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") &&
 			p.groups[0].kind == offsetGroup

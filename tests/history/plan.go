@@ -51,6 +51,8 @@ type Plan struct {
 	survivors *groupPlan
 	// redriven is the group whose dead letters are redriven at the end, if any; see queues.go.
 	redriven *groupPlan
+	// imports is set if a second topic is imported during the run; see importer.go.
+	imports bool
 	// required are the events that a test needs from the run; see required.go.
 	required []event
 
@@ -198,6 +200,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addQuotas()
 	p.combineBlockingJobs()
 	p.addHostFaults()
+	p.addImport()
 	return p
 }
 
@@ -359,6 +362,9 @@ func (p *Plan) String() string {
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
 	if p.production {
 		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
+	}
+	if p.imports {
+		fmt.Fprintln(&b, "an import with gaps")
 	}
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s%s%s%s\n", producer.name, producer.clientPlan,

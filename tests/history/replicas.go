@@ -31,7 +31,7 @@ func (a *auditor) readReplicas(ctx context.Context) error {
 		for _, n := range filter(g.Nodes, func(n *node) bool { return n.ID != leader }) {
 			var r check.Replica
 			err := retry(ctx, "reading the log of "+n.Name, func() (err error) {
-				r, err = a.readReplica(ctx, g, n, first)
+				r, err = a.readReplica(ctx, g, n, topic, first)
 				return err
 			})
 			if err != nil {
@@ -61,9 +61,11 @@ func locate(g *replicaGroup, homes map[int]string) (first int, err error) {
 	return first, nil
 }
 
-// readReplica reads the log of one node. first is the topic's number for the node's partition 0.
-func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, first int) (r check.Replica, err error) {
-	if a.plan.compacted { // only a leader serves such a topic
+// readReplica reads one node's log of a topic. first is the topic's number for the node's partition 0.
+func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, name string, first int) (
+	r check.Replica, err error,
+) {
+	if name == topic && a.plan.compacted { // only a leader serves such a topic
 		if _, err := a.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(n.ID)); err != nil {
 			return r, err
 		}
@@ -97,7 +99,7 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, fir
 	}
 	defer c.Close()
 	r = check.Replica{Node: n.Name, Removed: map[int]uint64{}}
-	removed, err := readAll(ctx, c, topic, func(m client.StoredMessage) error {
+	removed, err := readAll(ctx, c, name, func(m client.StoredMessage) error {
 		m.Partition += uint16(first)
 		r.Log = append(r.Log, a.entryOf(m))
 		return nil

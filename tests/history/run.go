@@ -113,6 +113,11 @@ func (r *run) perform(ctx context.Context) error {
 	if err := r.within(ctx, r.sendBacklogs); err != nil {
 		return err
 	}
+	copying := newImportRun(r)
+	defer copying.stop()
+	if err := copying.start(ctx); err != nil {
+		return err
+	}
 	hosts := hostFaults{r, map[int][]func(context.Context) error{}}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)
@@ -152,6 +157,9 @@ func (r *run) perform(ctx context.Context) error {
 		if err := r.redriveAtTheEnd(ctx, g); err != nil {
 			return err
 		}
+	}
+	if err := r.within(ctx, copying.complete); err != nil {
+		return err
 	}
 	if err := r.finish(ctx); err != nil {
 		return err

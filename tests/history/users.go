@@ -8,6 +8,7 @@ const (
 	operatorUser = "operator"
 	// auditorUser reads the final state. It may have to transfer leadership, and listing transactions needs publish.
 	auditorUser = "auditor"
+	importUser  = "importer"
 )
 
 func redriveUser(g *groupPlan) string { return "redrive-" + g.name }
@@ -28,7 +29,11 @@ func (p *Plan) users() []*user {
 	all, theTopic := []string{"*"}, []string{topic}
 	users := []*user{
 		{Name: operatorUser, Admin: all},
-		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, "$dlq.*"}},
+		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, importedTopic, "$dlq.*"}},
+	}
+	if p.imports {
+		copied := []string{importedTopic}
+		users = append(users, &user{Name: importUser, Admin: copied, Publish: copied, Consume: copied})
 	}
 	for _, producer := range p.producers {
 		u := &user{Name: producer.name, Publish: theTopic, Groups: []string{}, Quota: producer.quota}

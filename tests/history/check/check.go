@@ -57,6 +57,7 @@ func Explain(h *History) ([]Violation, Excuses) {
 	}
 	c.checkCopies()
 	c.checkFinalRedrive()
+	c.checkImport()
 	for _, r := range h.Replicas {
 		c.checkReplica(r)
 	}

@@ -48,6 +48,8 @@ type History struct {
 	Replicas []Replica
 	// Redrive is a redrive that was recorded apart from the history before it. Redrives is more general.
 	Redrive *Redrive
+	// Import is empty unless a second topic was imported.
+	Import Import
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
 }

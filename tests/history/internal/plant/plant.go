@@ -46,6 +46,7 @@ var kinds = []struct {
 	{"stamped ahead", (*trial).stampAhead},
 	{"stamped behind", (*trial).stampBehind},
 	{"delivered early", (*trial).deliverEarly},
+	{"imported wrongly", (*trial).damageImport},
 }
 
 // Count is the result for one kind of fault. Required are those that nothing can explain, and Reported those of them

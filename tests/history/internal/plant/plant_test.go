@@ -65,6 +65,7 @@ func TestRun_TheCheckerReportsEveryKind(t *testing.T) {
 		{"stamped ahead", 24, 24, 24},
 		{"stamped behind", 24, 24, 24},
 		{Kind: "delivered early"}, // this needs delays
+		{Kind: "imported wrongly"},
 	}
 	if len(missed) > 0 || !slices.Equal(counts, want) {
 		t.Errorf("got %v, want %v; missed: %v", counts, want, missed)
