@@ -1,4 +1,4 @@
-// Kafka groups and a stuck key in a follower's console. TestInteropConsoleGroups prepares them and sets the environment.
+// Kafka groups and work queues in a follower's console. TestInteropConsoleGroups prepares them and sets the environment.
 
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
@@ -6,7 +6,9 @@ import { chromium } from "playwright-core";
 const { CHROMIUM, MARKUP = "", TOKEN = "", ADMIN, MORTARMQ_SCREENSHOTS } = process.env;
 
 const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
-const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+const desktop = { width: 1280, height: 800 };
+const phone = { width: 390, height: 844 };
+const page = await browser.newPage({ viewport: desktop });
 page.setDefaultTimeout(120_000);
 /** @type {unknown[]} */
 const problems = [];
@@ -24,9 +26,28 @@ const press = (name, within = main) => within.getByRole("button", { name, exact:
 const rowOf = (text) => main.getByRole("row").filter({ hasText: text }).first();
 
 /** @param {string} name */
+const tile = (name) => main.locator(".tiles > div").filter({ has: page.getByText(name, { exact: true }) });
+/** @param {string} name */
+const open = (name) => follow(name, page.getByRole("navigation"));
+
+/**
+ * Checks the current page at both widths.
+ * @param {string} name
+ */
 async function look(name) {
   assert.equal(await page.locator(":is(main, dialog) :is(img, script)").count(), 0, `${name}: markup became elements`);
-  if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path: `${MORTARMQ_SCREENSHOTS}/groups-${name}.png`, fullPage: !await modal.count() });
+  for (const [suffix, viewport] of Object.entries({ "-phone": phone, "": desktop })) {
+    await page.setViewportSize(viewport);
+    await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth); // the charts resize
+    const path = `${MORTARMQ_SCREENSHOTS}/groups-${name}${suffix}.png`;
+    if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path, fullPage: !await modal.count() });
+  }
+}
+
+/** @param {string} token */
+async function signIn(token) {
+  await page.getByLabel("Token").fill(token);
+  await page.keyboard.press("Enter");
 }
 
 async function resetALaggingKafkaGroup() {
@@ -59,10 +80,13 @@ async function resetALaggingKafkaGroup() {
 }
 
 async function findAStuckKey() {
-  await follow("Groups", page.getByRole("navigation"));
+  await open("Groups");
   await see("stuck key", rowOf("workers"));
+  await see("work queue", rowOf("workers"));
   await look("list");
-  await follow("workers");
+  await open("Overview");
+  await see("iB", tile("Free disk"));
+  await follow("workers", main.getByRole("note").filter({ hasText: "a key is stuck" }));
   await see(`with the key ${MARKUP}, which has failed 1 time`);
   await look("stuck");
   await page.goto(`http://${ADMIN}/ui/#/topics/jobs/partitions/0/messages/2`);
@@ -96,16 +120,58 @@ async function manageAShareGroup() {
   await deleteKafkaGroup("resizers");
 }
 
+async function createAQueue() {
+  await press("Create queue");
+  await modal.getByLabel("Topic").fill("emails");
+  await modal.getByLabel("Name").fill("senders");
+  await modal.getByLabel("Order").selectOption("key");
+  await press("Create", modal);
+  await see("emails", modal.getByRole("alert"));
+  await modal.getByLabel("Create it if it does not exist").check();
+  await look("create-queue");
+  await press("Create", modal);
+  await see("Work queue of emails");
+  await see("work queue, each key in order");
+}
+
+async function purgeATopic() {
+  await page.goto(`http://${ADMIN}/ui/#/topics/photos`);
+  await press("Purge");
+  await see("This deletes 7 messages", modal);
+  assert.ok(await modal.getByRole("button", { name: "Purge topic" }).isDisabled());
+  await modal.getByLabel("Type the topic's name").fill("photos");
+  await look("purge");
+  await press("Purge topic", modal);
+  await see("Purged 7 messages from photos.", page);
+  await tile("Messages").getByText("0", { exact: true }).waitFor();
+}
+
+/** The user reader has only the consume grant. */
+async function meetMissingGrants() {
+  await open("Overview");
+  await press("Sign out", page);
+  await signIn("reader");
+  await see("Signed in as reader", page);
+  await page.goto(`http://${ADMIN}/ui/#/topics/jobs`);
+  await press("Purge");
+  await see("admin", modal.getByRole("alert"));
+  await page.keyboard.press("Escape");
+  await open("Connections");
+  await see("admin", main.getByRole("alert"));
+}
+
 try {
   await page.goto(`http://${ADMIN}/ui/`);
-  await page.getByLabel("Token").fill(TOKEN);
-  await page.keyboard.press("Enter");
+  await signIn(TOKEN);
   await resetALaggingKafkaGroup();
   await findAStuckKey();
-  await follow("Groups", page.getByRole("navigation"));
+  await open("Groups");
   await follow(MARKUP);
   await deleteKafkaGroup(MARKUP);
   await manageAShareGroup();
+  await createAQueue();
+  await purgeATopic();
+  await meetMissingGrants();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(problems, await page.locator("body").innerText());

@@ -38,6 +38,26 @@ const exactMembers = (name, value, context) => (name === "member" && value ? (co
 /** The node that serves this console, if it passed the last request for /cluster to the leader. @type {number | undefined} */
 export let via;
 
+/** A response with an error status. */
+export class Refusal extends Error {
+  /**
+   * @param {string} message
+   * @param {number} status
+   * @param {string} [code] the name of the broker's error code, such as UNKNOWN_TOPIC
+   */
+  constructor(message, status, code) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @param {string} code
+ */
+export const refusedWith = (error, code) => error instanceof Refusal && error.code === code;
+
 /**
  * Calls the API. A 401 response also fires "unauthorized" on the window.
  * @template T
@@ -53,13 +73,16 @@ export async function request(method, route, { query = {}, body, signal } = {}) 
   const response = await fetch("../api/v1" + route + search(query), { method, headers, signal, body: JSON.stringify(body) }).catch((cause) => {
     throw new Error("This node is not responding. In a cluster, the console of any other node works too.", { cause });
   });
-  if (route === "/cluster") via = response.headers.has("Mortarmq-Via") ? Number(response.headers.get("Mortarmq-Via")) : undefined;
+  if (route === "/cluster" && query.node === "leader") {
+    via = response.headers.has("Mortarmq-Via") ? Number(response.headers.get("Mortarmq-Via")) : undefined;
+  }
   if (response.ok) return JSON.parse(await response.text(), exactMembers);
   if (response.status === 401) dispatchEvent(new Event("unauthorized"));
-  /** @type {{detail?: string, errors?: {message: string, location: string}[]}} */
+  /** @type {{title?: string, detail?: string, errors?: {message: string, location: string}[]}} */
   const problem = await response.json().catch(() => ({}));
   const fields = problem.errors?.map((e) => `${e.location}: ${e.message}`).join("; ");
-  throw new Error(fields || problem.detail || `The request failed with status ${response.status}.`);
+  const message = fields || problem.detail || `The request failed with status ${response.status}.`;
+  throw new Refusal(message, response.status, problem.title);
 }
 
 /**

@@ -1,6 +1,6 @@
 // Building blocks of the pages. Strings only ever become text nodes or attribute values, so users' data cannot turn into markup.
 
-import { search } from "./api.js";
+import { search, session } from "./api.js";
 
 /** @typedef {Node | string | number | false | null | undefined} Child */
 
@@ -129,6 +129,14 @@ export const failure = (error) => notice("bad", error instanceof Error ? error.m
 export const empty = (title, ...hint) => h("div", { className: "empty" }, h("strong", {}, title), muted(...hint));
 
 /**
+ * Is like empty, for a list from which the broker omits what the user may not see.
+ * @param {string} title
+ * @param {...Child} hint
+ */
+export const noneVisible = (title, ...hint) =>
+  empty(title, ...hint, session.token() && h("div", {}, "Only what your grants cover is listed."));
+
+/**
  * @param {string} title
  * @param {...Child} children
  */
@@ -170,16 +178,21 @@ export const terms = new Map([
   ["Total lag", "The messages after the committed offsets, in all partitions together. Lists show it as both Due and Lag."],
   ["Ack floor", "The sequence up to which everything is finished."],
   ["In flight", "Delivered, and not yet acknowledged."],
+  ["Publish p99", "The time that the broker takes to confirm a publish: 99 of 100 recent ones were faster."],
+  ["Dead letters", "Those that are stored and have not been redriven."],
+  ["Free disk", "The free space on the fullest data disk."],
 ]);
 
 /**
  * Lists names with values, leaving out those that have none.
- * @param {"facts" | "facts terms" | "tiles"} className
+ * @param {"facts" | "facts terms" | "tiles" | "tiles eight"} className
  * @param {Record<string, Child>} entries
  */
 export function facts(className, entries) {
   const given = Object.entries(entries).filter(([, value]) => nodes([value]).length);
-  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, h("dt", { title: (className === "tiles" && terms.get(name)) || "" }, name), h("dd", {}, value))));
+  /** @param {string} name */
+  const term = (name) => h("dt", { title: (className.startsWith("tiles") && terms.get(name)) || "" }, name);
+  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, term(name), h("dd", {}, value))));
 }
 
 /** Columns of names that users chose. They wrap, so that a long one does not push the figures out of view. */

@@ -1,5 +1,6 @@
 // Form fields, dialogs and confirmations.
 
+import { get } from "./api.js";
 import { button, failure, h, muted, stack } from "./dom.js";
 
 /** @import { Child } from "./dom.js" */
@@ -88,6 +89,26 @@ export function dialog({ title, body, confirm = "", destructive, action, extra }
   document.body.append(element);
   element.showModal();
   return submit;
+}
+
+/**
+ * Returns a field for a topic's name that suggests existing ones.
+ * @param {Parameters<typeof input>[0]} properties
+ * @param {AbortSignal} [signal]
+ */
+export function topicField(properties, signal) {
+  const control = input({ required: true, autocapitalize: "none", ...properties });
+  const names = h("datalist", { id: "topic-names" });
+  control.setAttribute("list", names.id);
+  control.onfocus = control.oninput = async () => {
+    /** @type {{topics: {name: string}[]}} */
+    const { topics } = await get("/topics", signal, { contains: control.value, limit: 20 })
+      .catch(() => ({ topics: [] })); // suggestions are optional
+    names.replaceChildren(...topics.map((t) => h("option", { value: t.name })));
+  };
+  const element = field("Topic", control);
+  element.append(names);
+  return { element, control };
 }
 
 /**

@@ -1,7 +1,7 @@
 // The samples that the broker keeps for charts.
 
 import { get } from "./api.js";
-import { count } from "./format.js";
+import { count, duration } from "./format.js";
 
 /** @import { Sample } from "./types.js" */
 
@@ -40,5 +40,11 @@ export class History extends EventTarget {
   rate(field) {
     const s = this.samples.at(-1);
     return !s || (s.partial && this.of.topic) ? "–" : count(s[field]) + (s.partial ? "+" : "");
+  }
+
+  /** Returns the newest 99th percentile of the publish latency as text. */
+  publishP99() {
+    const ms = this.samples.at(-1)?.publish_latency?.p99_ms;
+    return ms === undefined ? "–" : ms < 1 ? `${count(ms * 1000)} µs` : duration(ms);
   }
 }

@@ -74,11 +74,12 @@ export const replicaGroupColumn = (rows) => (rows?.[0]?.replica_group ? { "Repli
  * @param {string | ((signal: AbortSignal, query: Query) => Promise<T>)} source.route a route of the API, or a function that loads a page
  * @param {Query} [source.query]
  * @param {string} [source.title]
+ * @param {Child} [source.action] goes beside the title
  * @param {string} [source.filter] labels the filter field; without it there is none
  * @param {{name: string, label: string, options: Record<string, string>}} [source.choice] a menu for a query parameter
  * @param {(page: T) => Child | Promise<Child>} show
  */
-export function pagedList(signal, { route, query, title = "", filter, choice }, show) {
+export function pagedList(signal, { route, query, title = "", action, filter, choice }, show) {
   let offset = 0;
   const remembered = new URLSearchParams(filter && location.hash.split("?")[1]);
   const text = input({ type: "search", maxLength: 255, placeholder: filter, ariaLabel: filter, value: remembered.get("filter") ?? "" });
@@ -104,5 +105,7 @@ export function pagedList(signal, { route, query, title = "", filter, choice }, 
     turnTo(0);
     remember({ filter: text.value, ...(choice && { [choice.name]: menu.value }) });
   };
-  return Object.assign(card(title, filter && Object.assign(row(text, choice && menu), { className: "row filters" }), list), { refresh: list.refresh });
+  const filters = filter && Object.assign(row(text, choice && menu), { className: "row filters" });
+  const header = title && h("header", {}, h("h2", {}, title), action);
+  return Object.assign(card("", header, filters, list), { refresh: list.refresh });
 }

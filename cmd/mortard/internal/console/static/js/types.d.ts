@@ -15,10 +15,19 @@ export interface Cluster {
   feature_level: number;
   connections: number;
   nodes: ClusterNode[];
-  totals: { topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number; due: number; disk_bytes: number };
+  // A leader of release 0.4.0 has none of the optional fields.
+  listeners?: Listeners;
+  disk_free_bytes?: number;
+  blocked_groups?: { topic: string; group: string; stall: Stall }[];
+  totals: {
+    topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number;
+    due: number; disk_bytes: number; open_dead_letters?: number; dead_letters_partial?: boolean; blocked_groups?: number;
+  };
   latency?: { p50_ms: number; p99_ms: number };
   stale: boolean;
 }
+
+export type Listeners = Record<"native" | "websocket" | "kafka" | "rocketmq" | "http", number>;
 
 export interface Sample {
   time: string;

@@ -1,9 +1,11 @@
-import { button, empty, heading, muted, row, table, visit } from "../dom.js";
-import { bytes, duration } from "../format.js";
-import { pagedList } from "../live.js";
+import { get } from "../api.js";
+import { button, empty, facts, heading, muted, row, table, visit } from "../dom.js";
+import { bytes, count, duration } from "../format.js";
+import { live, pagedList } from "../live.js";
 import { cluster } from "../monitor.js";
+import { listeners } from "../nodes.js";
 
-/** @import { Connection, Visit } from "../types.js" */
+/** @import { Cluster, Connection, Visit } from "../types.js" */
 
 /** @param {Visit} visit */
 export function connectionsPage({ query, signal }) {
@@ -13,9 +15,16 @@ export function connectionsPage({ query, signal }) {
     const choice = button(`Node ${id}${id === c.leader_id ? " (leader)" : ""}`, () => visit(`/connections?node=${id}`));
     return Object.assign(choice, { ariaPressed: String(node === String(id) || (node === "leader" && id === c.node_id)) });
   })), () => {}); // the list shows the error
+  const counts = live(signal, async () => {
+    /** @type {Cluster} */
+    const c = await (node === "leader" ? cluster() : get("/cluster", signal, { node }));
+    return [facts("tiles", Object.fromEntries(listeners(c).map(([name, open]) => [name, count(open)])))];
+  });
   return [
     heading("Connections", "In a cluster, producers and consumers connect to the leader.", nodes),
+    counts,
     pagedList(signal, { route: "/connections", query: { node }, filter: "Filter by client, user or address" }, connectionTable),
+    muted("HTTP and RocketMQ clients are listed only while they use topics. HTTP also counts consoles and scrapers."),
   ];
 }
 

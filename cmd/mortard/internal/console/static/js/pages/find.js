@@ -1,25 +1,20 @@
 import { get, path, search } from "../api.js";
 import { messageTable } from "../content.js";
-import { button, card, empty, h, heading, link, muted, notice, row, visit } from "../dom.js";
+import { button, card, empty, heading, link, muted, notice, row, visit } from "../dom.js";
 import { plural } from "../format.js";
-import { field, form, input, select, submitButton } from "../forms.js";
+import { field, form, input, select, submitButton, topicField } from "../forms.js";
 import { live } from "../live.js";
 
-/** @import { Message, Topic, Visit } from "../types.js" */
+/** @import { Message, Visit } from "../types.js" */
 
 /** @param {Visit} visit */
 export function findPage({ query, signal }) {
-  const topic = input({ required: true, value: query.get("topic") ?? "", autofocus: !query.has("topic") });
+  const { element: topicChoice, control: topic } =
+    topicField({ value: query.get("topic") ?? "", autofocus: !query.has("topic") }, signal);
   const by = select({ key: "Exact key", id: "Message id", text: "Text in the value" }, query.get("by"));
   const term = input({ required: true, value: query.get("term") ?? "", autofocus: query.has("topic") && !query.has("term") });
   const since = select({ "": "Any time", "15m": "Last 15 minutes", "1h": "Last hour", "24h": "Last 24 hours", "7d": "Last 7 days" }, query.get("since"));
 
-  const names = h("datalist", { id: "topic-names" });
-  topic.setAttribute("list", names.id);
-  topic.onfocus = topic.oninput = () => /** @type {Promise<{topics: Topic[]}>} */ (get("/topics", signal, { contains: topic.value, limit: 20 })).then(
-    ({ topics }) => names.replaceChildren(...topics.map((t) => h("option", { value: t.name }))),
-    () => {}, // suggestions are optional
-  );
   const submit = () => visit(by.value === "text"
     ? path`/topics/${topic.value}/messages` + search({ contains: term.value })
     : "/find" + search({ topic: topic.value, by: by.value, term: term.value, since: since.value }));
@@ -27,7 +22,7 @@ export function findPage({ query, signal }) {
   by.onchange = () => (sinceField.hidden = by.value === "text");
   return [
     heading("Find", "Look a message up by its key, its id or a word in its value, then trace it through every group."),
-    card("", form("row filters", submit, field("Topic", topic), field("By", by), field("Look for", term), sinceField, submitButton("Find"), names)),
+    card("", form("row filters", submit, topicChoice, field("By", by), field("Look for", term), sinceField, submitButton("Find"))),
     query.has("term") && card("Results", results(signal, topic.value, { [by.value]: term.value, since: since.value })),
   ];
 }

@@ -18,6 +18,7 @@ export function groupPage({ path: { topic, group }, signal }) {
   const route = path`/topics/${topic}/groups/${group}`;
   const history = new History(signal, { topic, group });
   const explain = stallText(topic, signal);
+  const kind = h("span", {}, "Consumer group");
   const actions = row();
   const details = stack();
   const rest = stack(columns(rateChart(signal, history), dueChart(signal, history)), details);
@@ -29,6 +30,7 @@ export function groupPage({ path: { topic, group }, signal }) {
   const summary = live(signal, async () => {
     [g] = await Promise.all([/** @type {Promise<Group>} */ (get(route, signal)), history.refresh()]);
     rest.hidden = false;
+    render(kind, g.settings.shared ? "Work queue" : "Consumer group");
     render(actions,
       button(g.settings.paused ? "Resume" : "Pause", () => setPaused(route, g, summary.refresh)),
       button("Reset", () => reset(route, g, summary.refresh)),
@@ -48,7 +50,7 @@ export function groupPage({ path: { topic, group }, signal }) {
       g.partitions?.[0]?.replica_group && localCharts(),
     ];
   });
-  return [heading(group, h("span", {}, "Consumer group of ", link(path`/topics/${topic}`, topic)), actions), summary, rest];
+  return [heading(group, h("span", {}, kind, " of ", link(path`/topics/${topic}`, topic)), actions), summary, rest];
 }
 
 /** @param {Member} m */

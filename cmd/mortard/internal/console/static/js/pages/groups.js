@@ -1,8 +1,9 @@
 import { get, path } from "../api.js";
-import { badge, empty, h, heading, link, muted, table } from "../dom.js";
+import { badge, button, h, heading, link, muted, noneVisible, row, table } from "../dom.js";
 import { count } from "../format.js";
 import { pagedList } from "../live.js";
 import { stallBadge } from "../stall.js";
+import { createQueue } from "./create-queue.js";
 
 /** @import { Query } from "../api.js" */
 /** @import { Group, GroupPage, ListedGroup, KafkaGroup, Visit } from "../types.js" */
@@ -15,6 +16,9 @@ export const groupState = (g) => (g.stall ? stallBadge(g.stall) : stateBadge(g.s
 
 /** @param {{type?: string}} g */
 const typeName = ({ type = "native" }) => (type === "native" ? type : `Kafka ${type}`);
+
+/** @param {ListedGroup} g */
+export const isQueue = (g) => g.type === "share" || ("settings" in g && !!g.settings?.shared);
 
 /** @param {ListedGroup} g */
 export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.group}` : path`/kafka-groups/${g.group}`, g.group);
@@ -80,7 +84,7 @@ export const laggingKafkaGroups = async (topic) =>
  * @param {boolean} [oneTopic] leaves out the topic's column
  */
 export const groupTable = (page, oneTopic) => table(page.groups, {
-  Group: groupLink,
+  Group: (g) => row(groupLink(g), isQueue(g) && badge("work queue")),
   ...(!oneTopic && { Topic: (/** @type {ListedGroup} */ g) => (g.topic ? link(path`/topics/${g.topic}`, g.topic) : muted("–")) }),
   Type: typeName,
   State: groupState,
@@ -90,12 +94,12 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
   "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),
   "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),
-}, empty("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
+}, noneVisible("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
 
 const orders = { name: "By name", due: "By due" };
 
 /** @param {Visit} visit */
 export const groupsPage = ({ signal }) => [
-  heading("Consumer groups", ""),
+  heading("Consumer groups", "", button("Create queue", () => createQueue(), "primary")),
   pagedList(signal, { route: allGroups, filter: "Group or topic", choice: { name: "sort", label: "Order", options: orders } }, groupTable),
 ];

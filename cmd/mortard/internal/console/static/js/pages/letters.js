@@ -1,12 +1,13 @@
 import { get, path, request, search } from "../api.js";
 import { contentView, errorView, explain, messageRoute, preview, valueButton } from "../content.js";
-import { badge, button, card, empty, h, heading, link, muted, notice, row, table, visit } from "../dom.js";
+import { badge, button, card, empty, h, heading, link, muted, notice, row, stack, table, visit } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { dialog, field, form, input, select, submitButton } from "../forms.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { cluster } from "../monitor.js";
 import { retention } from "./topic-settings.js";
 
-/** @import { DeadLetter, Group, LetterPage, Redrive, Topic, Visit } from "../types.js" */
+/** @import { Cluster, DeadLetter, Group, LetterPage, Redrive, Topic, Visit } from "../types.js" */
 /** @import { Query } from "../api.js" */
 
 const prefix = "$dlq.";
@@ -18,16 +19,22 @@ const redriveGroup = "mortarmq.redrive";
 export const letterTopicsPage = ({ signal }) => [
   heading("Dead letters", "Messages that a group rejected, or that used up their attempts."),
   pagedList(signal, { route: "/topics", query: { contains: prefix } }, async (/** @type {{topics: Topic[], total: number}} */ page) => {
-    /** @type {{groups: Group[]}} */
-    const { groups } = await get("/groups", signal, { contains: redriveGroup, limit: 1000 });
+    /** @type {[{groups: Group[]}, Cluster]} */
+    const [{ groups }, { totals }] =
+      await Promise.all([get("/groups", signal, { contains: redriveGroup, limit: 1000 }), cluster()]);
     const unfinished = new Map(groups.filter((g) => g.group === redriveGroup).map((g) => [g.topic, g.in_flight + g.waiting]));
-    return table(page.topics.filter((t) => t.name.startsWith(prefix)), {
+    const topics = page.topics.filter((t) => t.name.startsWith(prefix));
+    const denied = totals.dead_letters_partial && notice("bad",
+      `You may not see the dead letters of ${topics.length ? "some of " : ""}your groups. `,
+      "Reading them needs the consume grant on the topic ", h("code", {}, prefix + "GROUP"), ".");
+    if (denied && !topics.length) return denied;
+    return stack(denied, table(topics, {
       Group: (t) => link(path`/dead-letters/${t.name.slice(prefix.length)}`, t.name.slice(prefix.length)),
       "#Open": (t) => count(Math.min(unfinished.get(t.name) ?? Infinity, t.messages)),
       "#Stored": (t) => count(t.messages),
       "#Size": (t) => bytes(t.disk_bytes),
       Retention: retention,
-    }, empty("No dead letters", "No group that you may see has dead-lettered a message."));
+    }, empty("No dead letters", "No group that you may see has dead-lettered a message.")));
   }),
 ];
 

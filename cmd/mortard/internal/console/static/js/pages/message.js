@@ -1,6 +1,6 @@
 import { get, path, search } from "../api.js";
 import { contentView, errorView, explain, letterOrigin, original } from "../content.js";
-import { badge, card, empty, h, heading, link, notice, row, table } from "../dom.js";
+import { badge, card, empty, h, heading, link, noneVisible, notice, row, table } from "../dom.js";
 import { duration, plural, preciseTime, time } from "../format.js";
 import { live } from "../live.js";
 import { stallText } from "../stall.js";
@@ -62,7 +62,7 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
         State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),
         Details: story,
-      }, empty("No native group reads this topic", "Kafka consumer groups are not traced. The topic's summary shows their lag.")),
+      }, noneVisible("No native group reads this topic", "Kafka consumer groups are not traced. The topic's summary shows their lag.")),
       !!omitted && notice("warn", `${plural(omitted, "more group")} are not shown.`),
     ];
   });

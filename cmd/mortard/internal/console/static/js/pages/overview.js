@@ -1,11 +1,14 @@
 import { get, path, via } from "../api.js";
 import { dueChart, latencyChart, publishChart, rateChart, stageChart } from "../chart.js";
-import { badge, card, columns, empty, facts, h, heading, link, muted, notice, row, table } from "../dom.js";
-import { bytes, count, duration, time } from "../format.js";
+import {
+  badge, card, columns, empty, facts, h, heading, link, muted, noneVisible, notice, row, table,
+} from "../dom.js";
+import { bytes, count, duration, plural, time } from "../format.js";
 import { History } from "../history.js";
 import { leaderlessNotice, live } from "../live.js";
 import { cluster, events, health } from "../monitor.js";
-import { allGroups, due, groupLink, groupState } from "./groups.js";
+import { listeners, NodeFigures } from "../nodes.js";
+import { allGroups, due, groupLink, groupState, isQueue } from "./groups.js";
 import { sizeColumn } from "./topics.js";
 
 /** @import { Cluster, GroupPage, Topic, Visit } from "../types.js" */
@@ -16,55 +19,95 @@ const rankingMs = 10_000;
 /** @param {Visit} visit */
 export function overviewPage({ signal }) {
   const history = new History(signal);
+  const figures = new NodeFigures(signal);
   const summary = live(signal, async () => {
     const [c] = await Promise.all([cluster(), history.refresh()]);
     const [, tone] = health(c);
+    const nodes = c.nodes.length ? c.nodes : [c];
+    figures.update(c);
     return [
       tone !== "good" && notice(tone, ...c.nodes.map((n) => !n.reachable && `Node ${n.node_id} is unreachable. `), `Node ${c.node_id}: ${c.state}.`),
       leaderlessNotice(c.stale),
-      facts("tiles", {
-        "Published/s": history.rate("published_per_s"), "Acknowledged/s": history.rate("acknowledged_per_s"), Due: count(c.totals.due),
-        "Size on disk": bytes(c.totals.disk_bytes), Topics: count(c.totals.topics), Groups: count(c.totals.groups),
+      blockedNotice(c),
+      facts("tiles eight", {
+        "Published/s": history.rate("published_per_s"),
+        "Acknowledged/s": history.rate("acknowledged_per_s"),
+        "Publish p99": history.publishP99(),
+        Due: count(c.totals.due),
+        "Dead letters": deadLetters(c.totals),
+        "Free disk": figures.freeDisk(nodes),
+        "Size on disk": bytes(c.totals.disk_bytes),
+        Connections: link("/connections", figures.connections(nodes)),
       }),
     ];
   });
-  const details = live(signal, () => cluster().then(
-    (c) => [c.nodes.length > 0 && replication(c), columns(nodeFacts(c), c.nodes.length > 0 && recentChanges())],
-    () => [], // the summary shows the error
-  ));
+  // If the cluster's state cannot be read, the summary shows the error.
+  const ranked = live(signal, () => cluster().then(() => rankings(signal), () => []), { every: () => rankingMs });
+  const details = live(signal, () => cluster().then((c) => {
+    const replicated = c.nodes.length > 0;
+    figures.update(c);
+    return [replicated && replication(c, figures), columns(nodeFacts(c), replicated && recentChanges())];
+  }, () => []));
   return [
     heading("Overview", ""),
     summary,
-    columns(rateChart(signal, history), dueChart(signal, history), latencyChart(signal, history)),
-    live(signal, () => rankings(signal).catch(() => []), { every: () => rankingMs }),
-    columns(publishChart(signal, history), stageChart(signal, history)),
+    columns(rateChart(signal, history), publishChart(signal, history), dueChart(signal, history)),
+    ranked,
+    columns(stageChart(signal, history), latencyChart(signal, history)),
     details,
   ];
 }
 
+/**
+ * Names the groups that need a person. The ranking would hide one with few messages behind the busy ones.
+ * @param {Cluster} c
+ */
+function blockedNotice({ blocked_groups: listed = [], totals }) {
+  const more = (totals.blocked_groups ?? 0) - listed.length;
+  return listed.length > 0 && notice("warn",
+    ...listed.map(({ topic, group, stall }) => h("div", {}, link(path`/groups/${topic}/${group}`, group),
+      ` on ${topic} is not moving: ${stall.detail}. That holds up ${plural(stall.messages, "message")}.`)),
+    more > 0 && link("/groups?sort=due", `${plural(more, "more group")} ${more === 1 ? "is" : "are"} blocked.`));
+}
+
+/** @param {Cluster["totals"]} totals */
+function deadLetters({ open_dead_letters: open, dead_letters_partial: hidden }) {
+  if (open === undefined) return muted("–");
+  const text = !hidden ? count(open) : open ? `${count(open)}+` : "No grant";
+  return Object.assign(link("/dead-letters", text), { className: open ? "bad" : "" });
+}
+
 /** @param {AbortSignal} signal */
 async function rankings(signal) {
-  /** @type {[{topics: Topic[]}, GroupPage]} */
-  const [{ topics }, { groups }] = await Promise.all([
+  /** @type {[{topics: Topic[], total: number}, GroupPage]} */
+  const [{ topics, total: topicCount }, { groups, total: groupCount }] = await Promise.all([
     get("/topics", signal, { sort: "disk_bytes", limit: rankingSize }), allGroups(signal, { sort: "due", limit: rankingSize })]);
   /**
    * @param {string} title
    * @param {string} route
+   * @param {number} total
    * @param {Node} content
    */
-  const ranking = (title, route, content) => card("", h("header", {}, h("h2", {}, title), link(route, "Show all")), content);
+  const ranking = (title, route, total, content) =>
+    card("", h("header", {}, h("h2", {}, title), link(route, `Show all (${count(total)})`)), content);
+  const idle = groups.length ? empty("Nothing is due", "The groups have caught up.") : noneVisible("No groups");
   return [columns(
-    ranking("Largest topics", "/topics?sort=disk_bytes", table(topics, {
+    ranking("Largest topics", "/topics?sort=disk_bytes", topicCount, table(topics, {
       Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": sizeColumn(topics),
-    }, empty("No topics yet", ""), "grid")),
-    ranking("Groups with the most due", "/groups?sort=due", table(groups.filter(due), {
-      Group: (g) => h("span", {}, groupLink(g), muted(` on ${g.topic}`)), State: groupState, "#Due": (g) => count(due(g)),
-    }, empty("Nothing is due", "Every consumer group has caught up."), "grid")),
+    }, noneVisible("No topics"), "grid")),
+    ranking("Groups with the most due", "/groups?sort=due", groupCount, table(groups.filter(due), {
+      Group: (g) => h("span", {}, groupLink(g), muted(`${isQueue(g) ? ", a work queue" : ""} on ${g.topic}`)),
+      State: groupState,
+      "#Due": (g) => count(due(g)),
+    }, idle, "grid")),
   )];
 }
 
-/** @param {Cluster} c */
-function replication(c) {
+/**
+ * @param {Cluster} c
+ * @param {NodeFigures} figures
+ */
+function replication(c, figures) {
   /**
    * @param {number | undefined} value
    * @param {(value: number) => string} format
@@ -74,7 +117,8 @@ function replication(c) {
     Node: (n) => row(`Node ${n.node_id}`, n.node_id === (via ?? c.node_id) && muted("(this console)")),
     Role: (n) => (!n.reachable ? badge("unreachable", "bad") : n.node_id === c.leader_id ? badge("leader", "good") : badge("follower")),
     "Client address": (n) => n.client_addr,
-    Disk: (n) => (n.disk_full ? badge("full", "bad") : n.reachable ? "ok" : muted("–")),
+    "#Free disk": (n) => (n.disk_full ? badge("full", "bad") : figures.freeDisk([n])),
+    "#Connections": (n) => figures.connections([n]),
     "#Behind": (n) => known(n.lag_bytes, bytes),
     "#Flush": (n) => known(n.reachable ? n.flush_ms : undefined, duration),
     "#Round trip": (n) => known(n.reachable ? n.round_trip_ms : undefined, duration),
@@ -83,7 +127,8 @@ function replication(c) {
 
 /** @param {Cluster} c */
 const nodeFacts = (c) => card(c.nodes.length ? `Node ${c.node_id}` : "Broker", facts("facts", {
-  State: c.state, Version: c.version, Uptime: duration(c.uptime_s * 1000), Connections: link("/connections", count(c.connections)),
+  State: c.state, Version: c.version, Uptime: duration(c.uptime_s * 1000),
+  Connections: listeners(c).filter(([, open]) => open).map(([name, open]) => `${name} ${count(open)}`).join(", "),
   "Disk I/O": c.io_backend, "Feature level": c.feature_level,
 }));
 

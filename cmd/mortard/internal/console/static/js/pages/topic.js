@@ -5,7 +5,9 @@ import { bytes, count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
 import { History } from "../history.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { createQueue } from "./create-queue.js";
 import { allGroups, groupTable } from "./groups.js";
+import { purge } from "./purge.js";
 import { editTopic, topicSettings } from "./topic-settings.js";
 
 /** @import { Topic, Visit } from "../types.js" */
@@ -30,9 +32,10 @@ export function topicPage({ path: { topic }, signal }) {
   const route = path`/topics/${topic}`;
   const history = new History(signal, { topic });
   const details = columns();
+  const action = !topic.startsWith("$") && button("Create queue", () => createQueue(topic));
   const rest = stack(
     columns(rateChart(signal, history), dueChart(signal, history)),
-    pagedList(signal, { route: allGroups, query: { topic }, title: "Groups" }, (page) => groupTable(page, true)),
+    pagedList(signal, { route: allGroups, query: { topic }, title: "Groups", action }, (page) => groupTable(page, true)),
     details);
   rest.hidden = true;
   const edit = Object.assign(button("Settings", () => editTopic(t, summary.refresh)), { disabled: true });
@@ -67,6 +70,7 @@ export function topicPage({ path: { topic }, signal }) {
     heading(topic, "Topic",
       !topic.startsWith("$") && button("Publish", () => publish(topic, summary.refresh)),
       edit,
+      button("Purge", () => purge(topic, summary.refresh), "danger"),
       button("Delete", remove, "danger")),
     topicTabs(topic, "Summary"),
     summary,

@@ -1,5 +1,5 @@
 import { path, request } from "../api.js";
-import { badge, button, empty, h, heading, link, muted, row, share, table } from "../dom.js";
+import { badge, button, h, heading, link, muted, noneVisible, row, share, table } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { dialog, field, input, select } from "../forms.js";
 import { pagedList } from "../live.js";
@@ -30,7 +30,7 @@ const topicTable = (page) => table(page.topics, {
   "#Published/s": (t) => (t.published_per_s === undefined ? muted("–") : count(t.published_per_s)),
   "#Partitions": (t) => count(t.partitions),
   Retention: retention,
-}, empty("No topics yet", "Create one here, or run ", h("code", {}, "mortarmq topics create NAME"), "."));
+}, noneVisible("No topics yet", "Create one here, or run ", h("code", {}, "mortarmq topics create NAME"), "."));
 
 function createTopic() {
   const name = input({ required: true });
