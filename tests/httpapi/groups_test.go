@@ -39,7 +39,9 @@ type groupSite struct {
 }
 
 func startGroupSite(t *testing.T) groupSite {
-	auth := authFile(t, map[string]grants{"root": allGrants, "operator": {"admin": {"*"}}, "reader": {"consume": {"*"}}})
+	auth := authFile(t, map[string]grants{
+		"root": allGrants, "operator": {"admin": {"*"}}, "reader": {"consume": {"*"}}, "worker": {"consume": {"jobs"}},
+	})
 	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth, "peer_tls": true}})
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker", f.Site.Host)

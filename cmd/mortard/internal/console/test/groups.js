@@ -146,12 +146,14 @@ async function purgeATopic() {
   await tile("Messages").getByText("0", { exact: true }).waitFor();
 }
 
-/** The user reader has only the consume grant. */
+/** The user worker may consume the topic jobs, and nothing else. */
 async function meetMissingGrants() {
   await open("Overview");
   await press("Sign out", page);
-  await signIn("reader");
-  await see("Signed in as reader", page);
+  await signIn("worker");
+  await follow("No grant", tile("Dead letters"));
+  await see("needs the consume grant", main.getByRole("alert"));
+  await look("letters-denied");
   await page.goto(`http://${ADMIN}/ui/#/topics/jobs`);
   await press("Purge");
   await see("admin", modal.getByRole("alert"));

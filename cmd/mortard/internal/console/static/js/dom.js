@@ -174,8 +174,8 @@ export function share(text, fraction) {
 /** Explains the labels that are easy to confuse. */
 export const terms = new Map([
   ["Due", "The work that is waiting: unacknowledged messages whose delay, if any, has passed."],
-  ["Lag", "The distance from the ack floor to the end, in the partition where it is largest. One unfinished message keeps it high. For a Kafka consumer group it equals Due."],
-  ["Total lag", "The messages after the committed offsets, in all partitions together. Lists show it as both Due and Lag."],
+  ["Lag", "The distance from a partition's ack floor to its end. A member has that of its furthest partition."],
+  ["Total lag", "The messages from the oldest unfinished one on, in all partitions. One stuck message keeps it high."],
   ["Ack floor", "The sequence up to which everything is finished."],
   ["In flight", "Delivered, and not yet acknowledged."],
   ["Publish p99", "The time that the broker takes to confirm a publish: 99 of 100 recent ones were faster."],

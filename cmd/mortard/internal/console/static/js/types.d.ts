@@ -143,7 +143,8 @@ export interface Group {
   topic: string;
   state: string;
   due: number;
-  lag: number;
+  /** A leader of release 0.4.0 does not report it. */
+  total_lag?: number;
   in_flight: number;
   waiting: number;
   delayed: number;

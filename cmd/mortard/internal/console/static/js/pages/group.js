@@ -7,7 +7,7 @@ import { History } from "../history.js";
 import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { stallBadge, stallNotice, stallText } from "../stall.js";
 import { editGroup, groupSettings } from "./group-settings.js";
-import { groupState, lettersLink } from "./groups.js";
+import { groupState, lettersLink, totalLag } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -43,10 +43,10 @@ export function groupPage({ path: { topic, group }, signal }) {
       g.stall && stallNotice(g.stall, await explain(g.stall)),
       g.type === "share" && h("p", {}, "This work queue belongs to the Kafka share group ", link(path`/kafka-groups/${group}`, group), "."),
       facts("tiles", {
-        State: groupState(g), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
-        Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
+        State: groupState(g), Due: count(g.due), "Total lag": totalLag(g), "In flight": count(g.in_flight),
+        Delayed: g.delayed > 0 && count(g.delayed), Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
-      facts("facts terms", { Due: terms.get("Due"), Lag: terms.get("Lag") }),
+      facts("facts terms", { Due: terms.get("Due"), "Total lag": terms.get("Total lag") }),
       g.partitions?.[0]?.replica_group && localCharts(),
     ];
   });

@@ -29,6 +29,12 @@ export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.gr
  */
 export const due = (g) => ("due" in g ? g.due : g.lag);
 
+/** @param {ListedGroup} g */
+export function totalLag(g) {
+  const lag = "due" in g ? g.total_lag : g.lag;
+  return lag === undefined ? muted("–") : count(lag);
+}
+
 /** @param {Group} g */
 export const lettersLink = (g) => (g.dlq ? link(path`/dead-letters/${g.group}`, count(g.dlq)) : "0");
 
@@ -90,7 +96,7 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
   "#Due": (g) => count(due(g)),
-  "#Lag": (g) => count(g.lag),
+  "#Total lag": totalLag,
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
   "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),
   "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),
