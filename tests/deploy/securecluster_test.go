@@ -88,6 +88,8 @@ func setUpASecureCluster(t *testing.T, deb string) {
 			# => mortarmq_network_tls_failures_total 0`)
 	}
 	o.replaceCA(follower)
+	o.restartEveryNode()
+	o.diagnose()
 
 	o.follow("Remove a user", nodeNames[:2]...)
 	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)
