@@ -28,6 +28,7 @@ type Config struct {
 	NodeID         int
 	Peers          []Peer
 	LeaderPriority []int
+	Rack           string
 	ListenClient   string
 	ListenPeer     string
 	ListenAdmin    string
@@ -228,6 +229,7 @@ func (c *Config) Validate() error {
 	}
 	errs = append(errs, c.checkCluster()...)
 	errs = append(errs, c.checkKafka()...)
+	errs = append(errs, c.checkRack()...)
 	errs = append(errs, c.checkRocketMQ()...)
 	options := c.EngineOptions(nil)
 	if err := options.Validate(); err != nil {

@@ -10,7 +10,7 @@ import (
 var safeText = []string{
 	"peers", "listen_client", "listen_peer", "listen_ws", "listen_kafka", "listen_rocketmq", "listen_admin",
 	"kafka_addr", "admin_hosts", "ws_origins", "data_dir", "log_level", "io_backend",
-	"listen_kafka_external", "kafka_external_addr",
+	"listen_kafka_external", "kafka_external_addr", "rack",
 }
 
 // SafeSettings returns the safe settings by key. Any other has the value "(hidden)" if it is set.

@@ -22,6 +22,8 @@ var settings = []setting{
 		"all nodes of the cluster, including this one; empty for a standalone broker"},
 	{"leader_priority", "node ids", func(c *Config) any { return &c.LeaderPriority },
 		"preferred leaders first; they start elections sooner. Other nodes follow in the order of peers"},
+	{"rack", "up to 255 bytes", func(c *Config) any { return &c.Rack },
+		"this node's zone; Kafka consumers with the same client.rack read from it, even if it is a follower"},
 	{"listen_client", "host:port", func(c *Config) any { return &c.ListenClient },
 		"address for clients; one that is not loopback requires tokens or client certificates"},
 	{"listen_peer", "host:port", func(c *Config) any { return &c.ListenPeer },
