@@ -2,10 +2,12 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -54,6 +56,34 @@ func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16,
 		return 0, fmt.Errorf("add partitions to %q: %w", topic, err)
 	}
 	return int(result.Added), nil
+}
+
+func init() {
+	clienthook.Murmur2 = murmur2Partition
+	clienthook.FirstPartitionCount = func(ctx context.Context, c any, topic string, current uint16) (uint16, error) {
+		return firstPartitionCount(ctx, c.(*Client), topic, current)
+	}
+}
+
+// firstPartitionCount finds the count that a topic was created with. A lookup accepts every count from that to the
+// current one. Most topics have never grown, so the search begins just below the current count.
+func firstPartitionCount(ctx context.Context, c *Client, topic string, current uint16) (uint16, error) {
+	if features, err := c.Features(ctx); err != nil || !features.Has(protocol.FeatureGrowth) {
+		return current, err
+	}
+	refused, accepted := uint16(0), current
+	for count := current - 1; refused+1 < accepted; count = refused + (accepted-refused)/2 {
+		lookup := &protocol.Declare{Topic: []byte(topic), Partitions: count, Flags: protocol.DeclareFlagLookup}
+		switch _, err := c.declareLocal(ctx, "look up", lookup); {
+		case err == nil:
+			accepted = count
+		case errors.Is(err, ErrTopicExistsMismatch):
+			refused = count
+		default:
+			return 0, err
+		}
+	}
+	return accepted, nil
 }
 
 // countEveryTicks is how often a session asks for its topic's partition count.

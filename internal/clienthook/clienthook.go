@@ -1,8 +1,12 @@
-// Package clienthook gives the broker's own listeners what the Go client does not export. Package client sets the
+// Package clienthook gives our own listeners and tools what the Go client does not export. Package client sets the
 // variables when it is initialized.
 package clienthook
 
-import "github.com/mortarmq/mortarmq/internal/batch"
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
 
 // Stored sets to to the stored form of a *client.Message, without copying bytes. Unlike Message.Properties, it keeps
 // the positions of the reserved headers, the excess headers and the timestamp type. Size, DelayMs and Batched are zero.
@@ -14,3 +18,9 @@ var DropContents func(messages any)
 // ReadAhead lets a *client.Consumer of a work queue have this many unfinished messages even while no Receive waits.
 // When the number is lowered, those that nobody takes are released.
 var ReadAhead func(consumer any, window int)
+
+// Murmur2 is the hash of client.ProducerOptions.Murmur2.
+var Murmur2 func(key []byte, partitions uint16) uint16
+
+// FirstPartitionCount asks through a *client.Client with how many partitions a topic was created that has current now.
+var FirstPartitionCount func(ctx context.Context, client any, topic string, current uint16) (uint16, error)

@@ -19,6 +19,7 @@ type Origins struct {
 type sourceTopic struct {
 	client.Topic
 	incarnation uint64
+	partitioner partitioner
 	err         error
 	targetErr   error // from checkTarget
 }
@@ -32,6 +33,9 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 		t.Topic, t.err = o.Client.Lookup(ctx, name)
 		if t.err == nil {
 			t.incarnation, t.err = o.Client.TopicIncarnation(ctx, name)
+		}
+		if t.err == nil {
+			t.partitioner, t.err = newPartitioner(ctx, o.Client, t.Topic)
 		}
 		if t.err == nil && o.OnlyGroup != "" {
 			t.targetErr = o.checkTarget(ctx, name)
@@ -52,4 +56,9 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 		return t.targetErr
 	}
 	return nil
+}
+
+// partitionOf returns the partition to which l is republished. l has passed Check.
+func (o *Origins) partitionOf(l *Letter) uint16 {
+	return o.topics[string(l.Envelope.Topic)].partitioner.partitionOf(l.Key, l.Envelope.Partition)
 }

@@ -35,7 +35,7 @@ const (
 // again.
 var ErrUnconfirmed = errors.New("the redrive did not end cleanly")
 
-// Redrive republishes dead letters to their source partitions, oldest first.
+// Redrive republishes dead letters to their source topics, oldest first. See partitioner for the partitions.
 type Redrive struct {
 	// Topic is the dead-letter topic.
 	Topic string
@@ -384,7 +384,7 @@ func (r *run) producer(ctx context.Context, l *Letter) (*client.Producer, error)
 		return nil, errKeyFailed
 	}
 	r.Warnings.Selected(ctx, r.origins.Client, l)
-	to := target{string(l.Envelope.Topic), l.Envelope.Partition}
+	to := target{string(l.Envelope.Topic), r.origins.partitionOf(l)}
 	if p := r.producers[to]; p != nil {
 		return p, nil
 	}
