@@ -38,6 +38,9 @@ const (
 	CodeDLQPathOverflow ErrorCode = 0x0030
 	CodeDLQUnavailable  ErrorCode = 0x0031
 
+	CodeMessageInFlight    ErrorCode = 0x0038
+	CodeMessageNotRetrying ErrorCode = 0x0039
+
 	CodeTxLimit        ErrorCode = 0x0048
 	CodeTxUnknown      ErrorCode = 0x0049
 	CodeTxCommitted    ErrorCode = 0x004A

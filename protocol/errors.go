@@ -48,6 +48,11 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeDLQPathOverflow: {name: "DLQ_PATH_OVERFLOW", text: "a message in a dead-letter topic used up its attempts and stays in that topic: inspect it with 'mortarmq dlq list'"},
 	CodeDLQUnavailable:  {name: "DLQ_UNAVAILABLE", retriable: true, text: "the dead-letter topic cannot be written, so the source message is kept: back off and retry"},
 
+	CodeMessageInFlight: {name: "MESSAGE_IN_FLIGHT",
+		text: "a consumer has the message, and nothing was changed: wait for its outcome, or dead-letter it by force"},
+	CodeMessageNotRetrying: {name: "MESSAGE_NOT_RETRYING",
+		text: "the message does not wait for a retry, and nothing was changed: see 'mortarmq trace'"},
+
 	CodeTxLimit:        {name: "TX_LIMIT", text: "too many transactions are pending: commit or roll back some; see 'mortarmq tx list'"},
 	CodeTxUnknown:      {name: "TX_UNKNOWN", text: "the transaction is not pending and its outcome is not remembered, so it ended long ago or never existed: check the handle"},
 	CodeTxCommitted:    {name: "TX_COMMITTED", text: "the transaction is already committed and cannot be rolled back: publish a compensating message if needed"},

@@ -42,6 +42,7 @@ var opNames = [...]string{
 	OpPartitions: "PARTITIONS",
 	OpIdentify:   "IDENTIFY",
 	OpReauth:     "REAUTH",
+	OpRetries:    "RETRIES",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

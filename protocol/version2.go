@@ -29,8 +29,9 @@ const (
 	OpPartitions
 	OpIdentify
 	OpReauth
+	OpRetries
 
-	lastOpV2 = OpReauth
+	lastOpV2 = OpRetries
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

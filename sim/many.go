@@ -143,7 +143,8 @@ func Required() []string {
 	for _, k := range faultKinds {
 		list = append(list, k.name)
 	}
-	return slices.Concat(list, requiredSituations, kafkaSituations, clockSituations, importSituations)
+	return slices.Concat(list, requiredSituations, kafkaSituations, clockSituations, importSituations,
+		operatorSituations)
 }
 
 // requiredPercent is in how many of a hundred seeds each of Required has to occur.

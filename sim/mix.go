@@ -14,6 +14,8 @@ type mix struct {
 	clocks bool
 	// imports: a topic with gap records is copied from Kafka.
 	imports bool
+	// operator: an operator retries and dead-letters the failed jobs of a group.
+	operator bool
 }
 
 // drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
@@ -26,6 +28,6 @@ func (w *world) drawMix() mix {
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
 		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
 		queues: w.seed%queueRuns == queueSeed, workers: w.seed%workerRuns == workerSeed,
-		clocks: w.chance(0.15), imports: imports,
+		clocks: w.chance(0.15), imports: imports, operator: w.seed%operatorRuns == operatorSeed,
 	}
 }

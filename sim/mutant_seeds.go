@@ -34,6 +34,8 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"key-blocks-partition":        {5, queueRuns},
 	"age-ignores-delay":           {5, queueRuns},
 	"redrive-reaches-all":         {5, queueRuns},
+	"override-forgotten":          {19, operatorRuns},
+	"override-takes-job":          {19, operatorRuns},
 	"pause-forgotten":             {62, plotRuns},
 	"unread-removed":              {78, 1},
 	"added-partition-skipped":     {928, resizeRuns},

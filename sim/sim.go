@@ -108,11 +108,12 @@ type scenario struct {
 	storedAt map[place]int64
 	search   searches
 	txs      txLoad
-	queues   *queues     // nil in most runs
-	workers  *workerLoad // nil in most runs
-	archive  *archive    // nil in most runs
-	kafka    *kafkaLoad  // nil in most runs
-	imported *importLoad // nil in most runs
+	queues   *queues       // nil in most runs
+	workers  *workerLoad   // nil in most runs
+	archive  *archive      // nil in most runs
+	kafka    *kafkaLoad    // nil in most runs
+	imported *importLoad   // nil in most runs
+	operator *operatorLoad // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -140,6 +141,9 @@ func (s *scenario) run(o Options) {
 	}
 	if p.needs != nil {
 		p.needs(w, &m)
+	}
+	if m.operator && !plotted { // it needs the newest feature level, and a topic
+		m.baseLevel, m.previousLevel, m.reuse = false, false, false
 	}
 	if m.baseLevel || m.previousLevel {
 		s.beginAtOlderLevel(m.baseLevel)
@@ -272,6 +276,9 @@ func (s *scenario) beginLoad(m mix) {
 	}
 	if m.imports && w.topicIDs == 0 {
 		s.beginImport()
+	}
+	if m.operator && !s.upgrade.pending && w.topicIDs == 0 {
+		s.beginOperator()
 	}
 	s.fetch()
 	s.detach()

@@ -186,6 +186,7 @@ func (s *scenario) finish() {
 	s.txs.check(c)
 	s.short.check(w)
 	s.queues.check()
+	s.operator.check()
 	s.resized.check()
 	s.compareFolded()
 	if w.failed == "" {
@@ -202,6 +203,7 @@ func (s *scenario) stopGroups() {
 	s.queues.stop()
 	s.archive.stop()
 	s.workers.stop()
+	s.operator.stop()
 	s.resized.stop()
 	if s.short.group != nil {
 		s.short.group.stop()

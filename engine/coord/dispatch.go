@@ -102,6 +102,8 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 				step()
 			})
 		})
+	case protocol.OpRetries:
+		c.pauser.paused().Retries(r, payload)
 	case protocol.OpTransfer: // a cluster node handles it itself
 		c.sessions.respondErr(from, protocol.CodeTransferRefused,
 			"this is a standalone broker, so there is no other node to transfer the leadership to")

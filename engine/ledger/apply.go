@@ -141,7 +141,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		return nil
 	}
 	e := r.openSet.at(pos)
-	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing) {
+	override := f.overrides(e)
+	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing && !override) {
 		return nil // already applied: a snapshot may be newer than the record
 	}
 	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
@@ -155,7 +156,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		// This book did not queue the failure, so queueFailure has not set the due time.
 		e.dueAt = roundUpDeadline(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	if r.openSet.opts.outOfAttempts(e) {
+	// The group's MaxAttempts may have been lowered since the failure. An override must not turn into a dead letter.
+	if r.openSet.opts.outOfAttempts(e) && (!override || f.Reason == ReasonRejected) {
 		r.openSet.setState(pos, exhausted)
 		onExhausted(e)
 		return nil

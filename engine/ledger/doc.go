@@ -75,7 +75,7 @@
 // delivery ids of a run count up from delivery_id.
 //
 // In a FAIL, failures is the total including this one, so applying it twice does no harm. Attempt numbers are not
-// recorded: a delivery's attempt is 1 + the committed failures.
+// recorded: a delivery's attempt is 1 + the committed failures. override.go describes the FAIL that repeats a total.
 //
 // Version 3 lacks FILTER, tables and spans, version 2 also DEFER, and version 1 also members' cursors. A record is
 // written in the lowest version that has all its items.

@@ -15,14 +15,18 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 }
 
 // Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
-// one that Peek or NextReview has just returned. Fresh ones get a placeholder DELIVER and then a FILTER, so the cursor
-// continues without waiting for the commit. After a crash between the two items, the messages are simply examined
-// again.
+// one that Peek or the Waitlist has just returned. Fresh ones get a placeholder DELIVER and then a FILTER, so the
+// cursor continues without waiting for the commit. After a crash between the two items, the messages are simply
+// examined again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
 	if first != c.openSet.nextFresh {
-		c.openSet.setState(c.retries.dequeue(first), dropping)
+		pos, blocked := c.openSet.findInState(first, keyBlocked)
+		if !blocked {
+			pos = c.retries.dequeue(first)
+		}
+		c.openSet.setState(pos, dropping)
 		c.book.cursorsByWakeTime.set(c, 0) // the next retry may need a timer
 		return
 	}

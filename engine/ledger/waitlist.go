@@ -109,3 +109,37 @@ func (r *retryQueues) applyNewOptions() {
 	r.suspectHeap = nil
 	r.resetRetryReviews()
 }
+
+// NextWaiting returns the first open message from a sequence on that waits for a consumer, a retry or its key. Unlike
+// Peek it needs no owner. The host may Filter the message, but must not deliver it.
+func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
+	w := l.r.openSet
+	if w.countByState[waiting]+w.countByState[keyBlocked] == 0 {
+		return 0, false
+	}
+	for pos, _ := w.find(from); pos < w.ringEnd(); pos++ { // in a restored book, runs are in flight
+		if e := w.ringEntry(pos); e.state == waiting || e.state == keyBlocked {
+			return e.seq, true
+		}
+	}
+	return 0, false
+}
+
+// NextDeferred is like NextWaiting, for the deferred message that has been due for the longest time.
+func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
+	if e := l.r.pruneAndPeek(&l.r.deferredHeap); e != nil && l.r.openSet.clock.dueTime(e) <= now {
+		return e.seq, true
+	}
+	return 0, false
+}
+
+// HasCapacity reports whether a fresh message may be opened in order to Filter it.
+func (l Waitlist) HasCapacity() bool {
+	w := l.r.openSet
+	return w.nonDeferredCount() < w.capacity.active.cursorLimit(w.opts.MaxOpen)
+}
+
+// OnlyDropping reports whether every open message is being skipped or dropped.
+func (l Waitlist) OnlyDropping() bool {
+	return l.r.openSet.openCount == int(l.r.openSet.countByState[dropping])
+}

@@ -63,6 +63,8 @@ var (
 	KafkaGroupTypes     = Feature{"kafka-group-types", 4, "Kafka's consumer protocol, share groups and group configs"}
 
 	Import = Feature{"import", 5, "mortarmq import kafka: topics are copied from Kafka with every offset kept"}
+
+	RetryNow = Feature{"retry-now", 5, "groups retry and groups dead-letter: a message's wait for its retry is ended"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -73,7 +75,7 @@ func All() []Feature {
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
-		Import,
+		Import, RetryNow,
 	}
 }
 

@@ -169,6 +169,10 @@ var operations = []struct {
 	{"reset a group", groupFrame("reset.billing", protocol.DeclareFlagReset), admins},
 	{"preview a reset", wire(&protocol.Declare{Topic: []byte("orders.eu"), Group: []byte("billing"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{Options: protocol.ResetDryRun}}), members + " " + admins},
+	{"list retries", retriesFrame(protocol.RetriesList, 0), members + " " + admins},
+	{"retry now", retriesFrame(protocol.RetriesRetry, 0), admins},
+	{"dead-letter now", retriesFrame(protocol.RetriesDeadLetter, protocol.RetriesAllMessages), admins},
+	{"preview a retry", retriesFrame(protocol.RetriesRetry, protocol.RetriesDryRun), members + " " + admins},
 	{"delete a group", groupFrame("billing", protocol.DeclareFlagDelete), admins},
 	{"delete a temporary group", groupFrame(protocol.LookPrefix+"1", protocol.DeclareFlagDelete), readers + " " + admins},
 }
@@ -249,4 +253,11 @@ func TestAccess_TheTableListsEveryOperation(t *testing.T) {
 
 func definitionFrame(scope protocol.DefinitionScope, write string) []byte {
 	return wire(&protocol.Definition{Scope: scope, Topic: "orders.eu", Group: "billing", Write: []byte(write)})
+}
+
+func retriesFrame(action protocol.RetriesAction, flags uint8) []byte {
+	return wire(&protocol.Retries{
+		TopicID: ordersID, Incarnation: protocol.UnknownIncarnation, Action: action, Sequence: 7,
+		Group: []byte("billing"), Flags: flags,
+	})
 }

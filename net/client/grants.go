@@ -108,6 +108,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		if op == protocol.OpTrace {
 			g.hideTraceErrors(payload, r.Topic)
 		}
+		if op == protocol.OpRetries {
+			g.hideRetryErrors(payload, r.Topic)
+		}
 		if r.isLongLived {
 			g.addLongLivedGrant(r.Need, op)
 		}

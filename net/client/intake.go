@@ -282,7 +282,8 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (ke
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
-		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer, protocol.OpStats:
+		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer,
+		protocol.OpStats, protocol.OpRetries:
 		c.handleRequest(op, payload)
 	}
 	return false
@@ -375,6 +376,9 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 	}
 	if op == protocol.OpTransfer {
 		c.auditTransfer(req, payload)
+	}
+	if op == protocol.OpRetries {
+		c.auditRetries(req, payload)
 	}
 	if op == protocol.OpSetRoute {
 		c.auditSetRoute(req, payload)

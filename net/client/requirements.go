@@ -72,6 +72,8 @@ func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 			return accessRequirement{}, err
 		}
 		return accessRequirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
+	case protocol.OpRetries:
+		return retriesRequirement(payload)
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {

@@ -25,6 +25,7 @@ type groupDelivery struct {
 	opts            *ledger.Options
 	handoverTimeout time.Duration
 	paused          bool
+	withheld        bool       // it is paused because its settings are not confirmed; see Withholder
 	filter          *tagFilter // nil if the group gets every message
 	maxAgeMs        uint64     // 0 if no message is too old
 	workQueue       *workQueue // nil unless the group is a work queue
@@ -193,6 +194,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	}
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
+	rd.loop.ageSweeps.watch(rd)
 	return rd
 }
 
@@ -235,6 +237,7 @@ func (s *Service) GroupConfigured(group uint16) {
 			rd.releaseColdReads()
 		}
 		rd.cur.Configure(g.opts)
+		rd.loop.ageSweeps.watch(rd)
 		rd.loop.wakeReader(rd)
 	}
 }
@@ -244,7 +247,8 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
 	g.opts, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
-	g.paused = g.paused || s.isWithheld(g.id)
+	g.withheld = s.isWithheld(g.id)
+	g.paused = g.paused || g.withheld
 }
 
 // GroupStarted reports whether the group's start in each partition is committed. For a broadcast group, see

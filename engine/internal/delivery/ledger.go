@@ -87,6 +87,8 @@ type pendingResponse struct {
 	latencySampleSinceMs uint64          // of an ACK: latencySample.deliverableAtMs, or 0 if the message was not sampled
 	nackedReader         *groupReader    // of a NACK: the message's reader
 	nackedSeq            ledger.Sequence // of a NACK: the message
+	// instead, if set, gets the outcome in place of a client. Its error is a *port.Refusal.
+	instead func(error)
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {

@@ -43,6 +43,7 @@ type Loop struct {
 	deadLetters   deadLetterWriter
 	keys          keyReader
 	delays        delayScheduler
+	ageSweeps     ageSweeper
 	timerStore    timerStore
 	txns          *txn.Manager
 	latency       latencyWindow
@@ -160,6 +161,7 @@ func newLoop(s *Service, journal int) *Loop {
 		spansEnabled:  s.TimersEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
+	d.ageSweeps = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
 	d.timerStore = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
 		journalOf: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
@@ -296,6 +298,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.expireDrains()
 	d.expirePulls()
 	d.serveConsumers()
+	d.ageSweeps.tick()
 	if at, ok := l.book.NextTimer(); ok && d.retriesReviewedThisTurn {
 		next = earliest(next, max(at, now, 1))
 	}
@@ -337,7 +340,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
-	pull = earliest(pull, d.suspectDrainTimers.nextDeadline())
+	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeps.visits.nextDeadline()))
 	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
 		earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {

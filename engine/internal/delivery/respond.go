@@ -63,16 +63,19 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 
 // respondNow responds to an ACK or NACK with code, where 0 is OK.
 func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text string) {
-	if code != 0 {
+	switch {
+	case a.instead != nil && code != 0:
+		a.instead(port.Refused(code, text))
+	case a.instead != nil:
+		a.instead(nil)
+	case code != 0:
 		x.respondErr(a.client, a.requestID, a.op, code, text)
-		return
-	}
-	if a.op == protocol.OpAckRanges {
+	case a.op == protocol.OpAckRanges:
 		x.frame = (&protocol.AckRangesResult{Unknown: a.notInFlightCount}).AppendOK(x.frame[:0])
 		x.Reply(a.client, a.requestID, x.frame)
-		return
+	default:
+		x.respondOK(a.client, a.requestID, a.op)
 	}
-	x.respondOK(a.client, a.requestID, a.op)
 }
 
 // refuseRead responds with refusal unless it is nil. A stale topic id closes the connection; see Topic.RefuseStale.

@@ -52,6 +52,11 @@ func (a *disconnectedMembers) markResumed(member uint64) {
 	}
 }
 
+// mayResume reports whether a new leader still waits for members to resume their leases. now is real time.
+func (a *disconnectedMembers) mayResume(now time.Duration) bool {
+	return now < a.resumeDeadline && a.count.Load() > 0
+}
+
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
@@ -59,7 +64,7 @@ func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load()
 // wake-up to check again.
 func (rd *groupReader) waitForHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
-	if (d.monotonicNow >= a.resumeDeadline || a.count.Load() == 0) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
+	if !a.mayResume(d.monotonicNow) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
 		return false
 	}
 	d.delays.wakeAfter(rd, resumePollInterval)

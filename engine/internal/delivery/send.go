@@ -321,6 +321,9 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= n * skipBudgetBytes
 			continue
 		}
+		if rd.group.maxAgeMs > 0 && rd.holdIfAgeInDoubt(&d.currentRecord.Record) {
+			return stopEmpty
+		}
 		if left := d.remainingDelay(rd, seq); left > 0 {
 			if !d.deferMessage(rd, seq, left) {
 				return stopEmpty

@@ -64,6 +64,20 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	return n
 }
 
+// ageInDoubtPollInterval is how often a reader looks again at a message that holdIfAgeInDoubt has held back.
+const ageInDoubtPollInterval = 100 * time.Millisecond
+
+// holdIfAgeInDoubt reports whether a record that skipUnwanted has kept must wait, and then schedules a wake-up. Ages
+// stop while no peer confirms the time. A leader without a quorum would otherwise deliver what is too old by now.
+func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
+	d := rd.loop
+	if d.s.state.Frozen == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
+		return false
+	}
+	d.delays.wakeAfter(rd, ageInDoubtPollInterval)
+	return true
+}
+
 // skipUnwantedRetries skips the failed messages that an ordered group no longer wants, because of their age or its
 // tags, so that those after them need not wait for the retry. It returns stopNone when no review is due.
 func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {

@@ -57,6 +57,7 @@ var routes = [256]route{
 	protocol.OpRoute:      {owner: Coordinator, passive: always, read: always},
 	protocol.OpSetRoute:   {owner: Coordinator},
 	protocol.OpTrace:      {owner: Coordinator},
+	protocol.OpRetries:    {owner: Coordinator},
 	protocol.OpBackup:     {owner: Backups},
 	protocol.OpTransfer:   {owner: Node},
 }

@@ -73,6 +73,12 @@ var usages = map[string]usage{
 	"delete-group":      {tagGroups, needsAdmin},
 	"reset-group":       {tagGroups, needsAdmin + " The group's deliveries in flight and its retries are discarded."},
 
+	"list-retries": {tagGroups, needsEither},
+	"retry-now": {tagGroups, needsAdmin + " The messages keep their count of failed attempts. " +
+		"The status is 409 if the one message that is named is with a consumer, or does not wait for a retry."},
+	"dead-letter-now": {tagGroups, needsAdmin + " The dead letters have the reason `rejected`. " +
+		"The status is 409 if the one message that is named does not wait for a retry, unless `force` takes it."},
+
 	"get-kafka-group":      {tagGroups, anyGrant},
 	"delete-kafka-group":   {tagGroups, "Needs `admin` on all its topics. A share group loses its work queues." + idle},
 	"delete-kafka-offsets": {tagGroups, needsAdmin + " If that is its only topic, the group is deleted." + idle},

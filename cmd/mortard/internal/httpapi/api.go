@@ -129,6 +129,12 @@ func (a *API) addRoutes() {
 	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, a.updateGroup))
 	handle(a, "DELETE "+group, "delete-group", needs(access.ManageGroup), "Delete a group with its positions", connected(a, deleteGroup))
 	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
+	handle(a, "GET "+group+"/retries", "list-retries", needs(access.DescribeGroup),
+		"List the messages that wait for a retry", connected(a, listRetries))
+	handle(a, "POST "+group+"/retry", "retry-now", needs(access.ManageGroup),
+		"Retry one or all waiting messages now", connected(a, retryNow))
+	handle(a, "POST "+group+"/dead-letter", "dead-letter-now", needs(access.ManageGroup),
+		"Dead-letter one or all waiting messages now", connected(a, deadLetterNow))
 
 	handle(a, "GET "+kafka, "get-kafka-group", anyGrant, "Show a Kafka group's members and offsets", a.getKafkaGroup)
 	handle(a, "DELETE "+kafka, "delete-kafka-group", anyGrant, "Delete a Kafka group", a.deleteKafkaGroup)

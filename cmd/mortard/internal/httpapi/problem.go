@@ -65,7 +65,8 @@ func statusOf(code protocol.ErrorCode) int {
 	case protocol.CodeUnknownTopic, protocol.CodeUnknownGroup, protocol.CodeUnknownPartition:
 		return http.StatusNotFound
 	case protocol.CodeTopicExistsMismatch, protocol.CodeGroupExistsMismatch, protocol.CodeFeatureNotEnabled, protocol.CodeGroupMemberLimit,
-		protocol.CodeOutdatedClient:
+		protocol.CodeOutdatedClient, protocol.CodeMessageInFlight, protocol.CodeMessageNotRetrying,
+		protocol.CodeDLQPathOverflow:
 		return http.StatusConflict
 	case protocol.CodeQuotaExceeded, protocol.CodeRateLimited:
 		return http.StatusTooManyRequests

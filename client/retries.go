@@ -1,0 +1,112 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The refusals of a request to retry or dead-letter one message; see package client/admin.
+const (
+	// ErrMessageInFlight says that a consumer has the message.
+	ErrMessageInFlight = protocol.CodeMessageInFlight
+	// ErrMessageNotRetrying says that the message has not failed, is out of attempts or is finished.
+	ErrMessageNotRetrying = protocol.CodeMessageNotRetrying
+)
+
+// Retries sends a RETRIES request to the leaders of a topic's partitions, and merges their results. It sets the
+// request's topic and group. Applications use the typed calls of package client/admin instead.
+//
+// On a spread topic the result covers the replica groups that succeeded, and the error has a *ShareError for each of
+// the others.
+func (c *Client) Retries(
+	ctx context.Context, topic, group string, m protocol.Retries,
+) (r protocol.RetriesResult, err error) {
+	if err := validateGroup(topic, group); err != nil {
+		return r, err
+	}
+	m.Group, m.Incarnation = []byte(group), protocol.UnknownIncarnation
+	if err := new(protocol.Retries).Decode(m.AppendFrame(nil)[protocol.HeaderSize:]); err != nil {
+		return r, err // the broker would close the connection
+	}
+	var t Topic
+	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = c.lookUpLocal(ctx, topic)
+		return err
+	})
+	switch {
+	case err != nil:
+		return r, err
+	case route != nil:
+		return spreadRetries(ctx, c, route, m)
+	}
+	return localRetries(ctx, c, t, m)
+}
+
+func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RetriesResult, err error) {
+	m.TopicID = uint32(t.ID)
+	result, err := c.link.Call(ctx, m.AppendFrame(nil))
+	if errors.Is(err, protocol.CodeUnknownOp) {
+		return r, fmt.Errorf("%w: it cannot list, retry or dead-letter waiting messages", ErrBrokerTooOld)
+	}
+	if err == nil {
+		err = r.Decode(result)
+	}
+	return r, err
+}
+
+// spreadRetries is Client.Retries on a spread topic. A share that does not have the group yet has no retries.
+func spreadRetries(ctx context.Context, c *Client, route *Route, m protocol.Retries) (protocol.RetriesResult, error) {
+	home, local, inside := route.Locate(int(m.Partition))
+	onePartition := !m.Has(protocol.RetriesAllPartitions)
+	if onePartition && !inside {
+		return protocol.RetriesResult{}, &Error{Code: protocol.CodeUnknownPartition,
+			Message: fmt.Sprintf("partition %d is outside 0..%d", m.Partition, route.Partitions()-1)}
+	}
+	results, unknown := make([]protocol.RetriesResult, len(route.Shares)), make([]error, len(route.Shares))
+	err := c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
+		request := m
+		switch {
+		case inside && i == home:
+			request.Partition = local
+		case onePartition:
+			return nil
+		case inside && i > home:
+			request.Partition, request.Sequence = 0, 0
+		default: // a list begins after this share, which is only counted
+			request.Partition = protocol.AnyPartition
+		}
+		t, err := share.lookUpLocal(ctx, route.Topic)
+		if err == nil {
+			results[i], err = localRetries(ctx, share, t, request)
+		}
+		if errors.Is(err, ErrUnknownGroup) && !onePartition {
+			unknown[i], err = err, nil
+		}
+		return err
+	})
+	if !slices.Contains(unknown, nil) {
+		err = unknown[0]
+	}
+	return mergeRetries(route, results, int(m.Limit)), err
+}
+
+// mergeRetries adds up the results of a route's shares, and numbers their partitions as the topic does.
+func mergeRetries(route *Route, results []protocol.RetriesResult, limit int) (all protocol.RetriesResult) {
+	for i, r := range results {
+		all.Messages += r.Messages
+		all.InFlight += r.InFlight
+		all.Taken, all.More = all.Taken || r.Taken, all.More || r.More
+		for _, w := range r.List {
+			w.Partition += uint16(route.FirstPartition(i))
+			all.List = append(all.List, w)
+		}
+	}
+	if len(all.List) > limit {
+		all.List, all.More = all.List[:limit], true
+	}
+	return all
+}

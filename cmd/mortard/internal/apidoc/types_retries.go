@@ -1,0 +1,13 @@
+package apidoc
+
+var retryTypes = map[string]goType{
+	"httpapi.retryPage": {about: "A page of the messages that wait for a retry"},
+	"msgjson.Retry": {"A message that has failed and waits for its next attempt", fields{
+		"partition": partition,
+		"sequence":  doc("The message's position in the partition, from 1"),
+		"due_at":    timestamp,
+	}},
+	"httpapi.RetryRequest":      {"Which messages to retry", fields{"all": object{}.example(true)}},
+	"httpapi.deadLetterRequest": {about: "Which messages to dead-letter"},
+	"httpapi.intervention":      {about: "The change is durable, unless this was a dry run"},
+}

@@ -1,0 +1,245 @@
+package delivery
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxAwaitedDeadLetters is for how many stored dead letters the response to one RETRIES waits. For the other messages
+// it waits only until the ledger has the decision, so that a large request does not outlast its client's timeout.
+const maxAwaitedDeadLetters = 1000
+
+// retriesRequest is a RETRIES request in progress. It reads and overrides all its cursors in one pause; see
+// ledger.Overrides.
+type retriesRequest struct {
+	protocol.Retries
+	s       *Service
+	request Request
+	result  protocol.RetriesResult
+	// changedLoops have overrides to commit, and awaitedLetters are the messages whose dead letters are awaited.
+	changedLoops   map[*Loop]bool
+	awaitedLetters []pendingResponse
+}
+
+// Retries serves a RETRIES request. payload is borrowed.
+func (s *Service) Retries(r *Request, payload []byte) {
+	q := &retriesRequest{s: s, request: *r, changedLoops: map[*Loop]bool{}}
+	if err := q.Decode(payload); err != nil {
+		s.loops[0].refuseMalformed(r, err)
+		return
+	}
+	readers, refusal := q.selectReaders()
+	switch {
+	case refusal != nil:
+	case q.Action == protocol.RetriesList:
+		q.list(readers)
+	case q.Has(protocol.RetriesAllMessages):
+		q.overrideAll(readers)
+	default:
+		refusal = q.overrideOne(readers[0])
+	}
+	if refusal != nil {
+		s.loops[0].refuseRead(r, refusal)
+		return
+	}
+	q.respondWhenDurable()
+}
+
+// selectReaders returns the readers of the partitions that the request selects, or why it cannot be served.
+func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
+	s, partition := q.s, q.Partition
+	if s.state.Frozen != "" { // another leader may have moved on
+		return nil, port.Refused(protocol.CodeReadOnlyDegraded, s.state.Frozen)
+	}
+	if q.Has(protocol.RetriesAllPartitions) {
+		partition = 0
+	}
+	p, refusal := s.loopOf(uint16(q.TopicID), partition).
+		readablePartition(q.request.Client, q.TopicID, q.Incarnation, partition, protocol.NodeLeading)
+	if refusal != nil {
+		return nil, refusal
+	}
+	m := s.cfg.Host.Meta().GroupByName(string(q.Group), p.topic)
+	if m == nil || s.groups[m.ID] == nil {
+		return nil, port.Refused(protocol.CodeUnknownGroup,
+			"the topic has no such group; Kafka groups that commit offsets have no retries")
+	}
+	g := s.groups[m.ID]
+	if g.broadcast {
+		return nil, port.Refused(protocol.CodeGroupExistsMismatch,
+			"each member of a broadcast group has its own retries and no dead letters: restart the member instead")
+	}
+	readers := g.readerSets[0].readers
+	if !q.Has(protocol.RetriesAllPartitions) {
+		readers = readers[partition : partition+1]
+	}
+	if q.Action == protocol.RetriesList {
+		return readers, nil
+	}
+	return readers, q.checkChange(readers)
+}
+
+// checkChange returns why the readers' retries cannot be overridden now, or nil.
+func (q *retriesRequest) checkChange(readers []*groupReader) *port.Refusal {
+	if err := q.s.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
+		return port.Refused(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
+	}
+	for _, rd := range readers {
+		if refusal := rd.loop.tables.Unwritable(); refusal != nil {
+			return refusal
+		}
+	}
+	switch rd := readers[0]; {
+	case q.Action == protocol.RetriesDeadLetter && rd.part.holdsDeadLetters:
+		return port.Refused(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
+			"whose messages cannot be dead-lettered again: reset the group to skip them")
+	case rd.group.disconnected.mayResume(rd.loop.monotonicNow):
+		// Until then, a message that a worker is running looks like one that waits.
+		return port.Refused(protocol.CodeBackpressure,
+			"the leader has changed, and the group's members are still reporting their jobs: retry in a few seconds")
+	}
+	return nil
+}
+
+func (q *retriesRequest) list(readers []*groupReader) {
+	for _, rd := range readers {
+		for seq := range q.waiting(rd) {
+			q.result.Messages++
+			switch id := rd.part.id; {
+			case id < q.Partition, id == q.Partition && uint64(seq) < q.Sequence:
+			case len(q.result.List) == int(q.Limit):
+				q.result.More = true
+			default:
+				q.result.List = append(q.result.List, q.describe(rd, seq))
+			}
+		}
+	}
+}
+
+// waiting yields the messages of a reader that wait for a retry, and counts the other failed ones that are in flight.
+func (q *retriesRequest) waiting(rd *groupReader) iter.Seq[ledger.Sequence] {
+	return func(yield func(ledger.Sequence) bool) {
+		for seq, standing := range ledger.OverridesOf(rd.cur).Failed() {
+			switch standing {
+			case ledger.AwaitsRetry:
+				if !yield(seq) {
+					return
+				}
+			case ledger.WithConsumer, ledger.OutcomePending:
+				q.result.InFlight++
+			case ledger.NotRetrying:
+			}
+		}
+	}
+}
+
+func (q *retriesRequest) describe(rd *groupReader, seq ledger.Sequence) protocol.WaitingRetry {
+	d, p := rd.loop, rd.cur.Progress(seq)
+	w := protocol.WaitingRetry{
+		Partition: rd.part.id, Sequence: uint64(seq),
+		Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
+	}
+	if p.At > d.leaseNow {
+		w.DueMs = d.wallMs + uint64((p.At - d.leaseNow).Milliseconds())
+	}
+	if ledger.OverridesOf(rd.cur).BlocksOthers(seq) {
+		w.Flags |= protocol.RetryFlagBlocks
+	}
+	if q.Has(protocol.RetriesErrors) {
+		w.Error = rd.cur.LastError(seq)
+	}
+	return w
+}
+
+func (q *retriesRequest) overrideAll(readers []*groupReader) {
+	for _, rd := range readers {
+		for seq := range q.waiting(rd) {
+			q.override(rd, seq)
+		}
+	}
+}
+
+func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
+	seq := ledger.Sequence(q.Sequence)
+	switch ledger.OverridesOf(rd.cur).Standing(seq) {
+	case ledger.NotRetrying:
+		return port.Refused(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
+	case ledger.OutcomePending:
+		return port.Refused(protocol.CodeBackpressure, "the outcome of the message's attempt is being stored: retry")
+	case ledger.WithConsumer:
+		if !q.Has(protocol.RetriesForce) && !mutant.Is("override-takes-job") {
+			member, _ := rd.cur.Holder(seq)
+			return port.Refused(protocol.CodeMessageInFlight,
+				fmt.Sprintf("member %d has the message and may be running it, so nothing was changed", member))
+		}
+		q.result.Taken = q.Has(protocol.RetriesForce)
+	case ledger.AwaitsRetry:
+	}
+	q.override(rd, seq)
+	return nil
+}
+
+func explainNotRetrying(rd *groupReader, seq ledger.Sequence) string {
+	switch p := rd.cur.Progress(seq); {
+	case seq == 0 || seq > ledgerSeq(rd.part.Last):
+		return fmt.Sprintf("there is no such message: the partition ends at sequence %d", rd.part.Last)
+	case p.Behind:
+		return "the message has not failed: it waits for an earlier one of its key"
+	case p.Stage == ledger.StagePending:
+		return "the message has not failed: it waits for its first attempt"
+	case p.Stage == ledger.StageExhausted:
+		return "the message is already being dead-lettered"
+	default:
+		return "the message is finished, dead-lettered, skipped or delayed: 'mortarmq trace' shows which"
+	}
+}
+
+func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
+	q.result.Messages++
+	if !q.Changes() {
+		return
+	}
+	q.changedLoops[rd.loop] = true
+	if q.Action == protocol.RetriesRetry {
+		ledger.OverridesOf(rd.cur).Retry(seq)
+		return
+	}
+	ledger.OverridesOf(rd.cur).Reject(seq)
+	if len(q.awaitedLetters) < maxAwaitedDeadLetters {
+		q.awaitedLetters = append(q.awaitedLetters, pendingResponse{nackedReader: rd, nackedSeq: seq})
+	}
+}
+
+// respondWhenDurable responds once the overrides are committed and the awaited dead letters are stored, or one of those
+// has failed. That may be on any loop.
+func (q *retriesRequest) respondWhenDurable() {
+	client, req, ok := q.request.Client, q.request.Req, q.result.AppendOK(nil)
+	if len(q.changedLoops) == 0 {
+		q.s.loops[0].Reply(client, req, ok)
+		return
+	}
+	finish := doneAfterNCalls(len(q.changedLoops)+len(q.awaitedLetters), func(err error) {
+		frame := ok
+		if refusal := (*port.Refusal)(nil); errors.As(err, &refusal) {
+			frame = protocol.AppendErr(nil, refusal.Code, protocol.OpRetries, refusal.Text)
+		}
+		client.Complete(req, frame)
+		client.Flush()
+	})
+	for _, d := range q.s.loops {
+		if q.changedLoops[d] {
+			d.ledger.respondAfterCommit(pendingResponse{instead: finish})
+		}
+	}
+	for _, a := range q.awaitedLetters { // each waits as the NACK that rejects a message does
+		a.instead = finish
+		a.nackedReader.loop.ledger.respondAfterCommit(a)
+	}
+}
