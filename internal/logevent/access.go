@@ -16,7 +16,8 @@ var (
 	AccessKeysLoaded = define("access.keys_loaded",
 		"An OIDC issuer's keys were loaded, for the first time or after a failure.")
 	AccessKeysFailed = define("access.keys_failed", "An OIDC issuer's keys cannot be fetched. Previous keys still "+
-		"apply, but a new key or a restart would lock its clients out. The record says why.")
+		"apply, but a new key, or a restart over 24 hours after the last fetch, would lock its clients out. "+
+		"The record says why.")
 	AuditExpired = define("audit.expired", "A connection was closed or suspended because its OIDC token expired. "+
 		"Have the client renew its token in time.")
 )

@@ -19,8 +19,8 @@ var (
 	ConfigNoTokens          = define("config.no_tokens", "Any local client has full access. Set auth_file or auth_token_digests to require a token.")
 	ConfigAdminExposed      = define("config.admin_exposed", "The admin port has no authentication and is not on loopback. Restrict it with a firewall or network policy.")
 	ConfigSecretReadable    = define("config.secret_readable", "Every local user can read peer_secret_file. Run chmod o-r on it.")
-	CertificateReloaded     = define("tls.certificate_reloaded", "The certificate files changed, and new connections use the new certificate.")
-	CertificateReloadFailed = define("tls.reload_failed", "The changed certificate or key is unusable, so the previous pair stays in use. Fix the files; the broker retries.")
+	CertificateReloaded     = define("tls.certificate_reloaded", "A certificate or a file of CAs changed, and new connections use it.")
+	CertificateReloadFailed = define("tls.reload_failed", "A changed certificate, key or file of CAs is unusable, so the previous one stays in use. Fix it before the next restart.")
 	MetricsFailed           = define("admin.metrics_failed", "A scrape of /metrics was incomplete. Check /healthz.")
 )
 

@@ -1,0 +1,65 @@
+package credfile
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/textio"
+)
+
+// OpenSecret reads a token or password. check, which may be nil, refuses unusable content with an error that continues
+// the file's path, such as "is too long". A nil log discards the reports of reloads.
+func OpenSecret(s Source, check func(textio.Secret) error, log *slog.Logger) (*File[textio.Secret], error) {
+	return open(format[textio.Secret]{
+		what: "token or password", reloaded: logevent.SecretReloaded, failed: logevent.SecretReloadFailed,
+		read: func(path string) ([]byte, error) {
+			secret, err := textio.ReadSecret(path)
+			return secret.Raw, err
+		},
+		parse: func(contents [][]byte, previous *textio.Secret) (textio.Secret, error) {
+			secret := textio.ParseSecret(contents[0])
+			var err error
+			if previous != nil {
+				err = checkReplacement(*previous, secret)
+			}
+			if err == nil && check != nil {
+				err = check(secret)
+			}
+			if err != nil {
+				return secret, fmt.Errorf("%s %w", s.Path, err)
+			}
+			return secret, nil
+		},
+	}, log, s)
+}
+
+// OneLine is the check for a secret that is used as text.
+func OneLine(secret textio.Secret) error {
+	if secret.Text == "" {
+		return errors.New("must have one line of text")
+	}
+	return nil
+}
+
+// checkReplacement refuses what is evidently not a whole secret. A part of a random token looks like any other token.
+func checkReplacement(previous, next textio.Secret) error {
+	switch {
+	case strings.TrimSpace(string(next.Raw)) == "":
+		return errors.New("is empty")
+	case previous.Text == "":
+		return nil // any bytes will do
+	case hasJWTHeader(next.Text) && isJWT(previous.Text) && !isJWT(next.Text):
+		return errors.New("has only a part of a JWT")
+	}
+	return OneLine(next)
+}
+
+// hasJWTHeader reports whether token starts like a JSON object in base64.
+func hasJWTHeader(token string) bool { return strings.HasPrefix(token, "eyJ") }
+
+func isJWT(token string) bool {
+	return hasJWTHeader(token) && strings.Count(token, ".") == 2 && !strings.HasSuffix(token, ".")
+}
