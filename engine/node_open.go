@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -237,7 +238,8 @@ func (n *Node) setDamagedDataAside(reason error) error {
 		if err != nil {
 			return err
 		}
-		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName)
+		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName,
+			keycache.FileName, keycache.TempName)
 		return wal.SetAside(deviceWaiter(d), n.opts.Engine.DataDir, to, keep)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
@@ -40,6 +41,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Now is the clock by which tokens expire. It defaults to time.Now.
 	Now func() time.Time
+	// KeyCache stores the keys of issuers. Without it they are only in memory.
+	KeyCache *keycache.Cache
 }
 
 // Origin says where a connection comes from, for the audit log.
@@ -95,6 +98,7 @@ func New(o Options) *Controller {
 	if o.Now == nil {
 		c.wallClock = time.Now
 	}
+	c.oidc.keyCache = o.KeyCache
 	c.oidc.verifying = make(chan struct{}, handshake.Shared.Stats().Places)
 	for _, d := range o.TokenDigests {
 		c.static[d] = true
@@ -120,7 +124,7 @@ func (c *Controller) Update(rules *Rules) {
 	c.updating.Lock()
 	defer c.updating.Unlock()
 	old := c.current.Load()
-	next := old.successor(rules)
+	next := old.successor(rules, c.newIssuer)
 	for _, u := range rules.Users {
 		p := &principal{u, new(account)}
 		if was := old.byName[u.Name]; was != nil {

@@ -49,6 +49,13 @@ func TestOIDC_SessionsFollowTokensAndRules(t *testing.T) {
 		t.Errorf("a large token: got %v", err)
 	}
 
+	overage := id.Sign("ann", testissuer.Claims{
+		"_claim_names": testissuer.Claims{"groups": "src1"}, "_claim_sources": testissuer.Claims{"src1": struct{}{}},
+	})
+	if _, err := c.Login([]byte(overage), Origin{}); !strings.Contains(fmt.Sprint(err), `left out the claim "groups"`) {
+		t.Errorf("a token with too many groups: got %v", err)
+	}
+
 	now = now.Add(90 * time.Minute)
 	later := login(second)
 	if newest, _ := s.TokenSource()(t.Context()); newest != second || later.LoginKey() != s.LoginKey() {
@@ -80,6 +87,14 @@ func TestOIDC_SessionsFollowTokensAndRules(t *testing.T) {
 	load(id.AuthFile(team, shop))
 	if login(first).User() != "team" || s.Revoked() || c.RulesDigest() == before {
 		t.Error("the order of users must decide new logins and the digest, and end no session")
+	}
+	for audience, revoked := range map[string]bool{
+		`"other"`: true, `"mq", "audience_claim": "azp"`: true, `"mq", "audience_claim": "aud"`: false,
+	} {
+		load([]byte(strings.Replace(string(id.AuthFile(team, shop)), `"mq"`, audience, 1)))
+		if _, resumed := c.Resume(sent, "http"); resumed == revoked {
+			t.Errorf("with the audience %s: resumed %v", audience, resumed)
+		}
 	}
 	load([]byte(strings.Replace(string(id.AuthFile(team, shop)), `"mq"`, `"other"`, 1)))
 	if !s.Revoked() {
@@ -157,6 +172,11 @@ func TestParse_RefusesUnsafeOrUselessLogins(t *testing.T) {
 		{issuers(`, "jwks_url": "http://id.example/"`), "only on loopback"},
 		{issuers(`, "jwks_url": "https://a:hunter2@id.example/"`), "password"},
 		{issuers(`, "jwks_file": "keys"`), "absolute"},
+		{issuers(`, "token_file": "token"`), "absolute"},
+		{issuers(`, "jwks_file": "/keys", "token_file": "/token"`), "nothing is fetched"},
+		{issuers(`, "audience_claim": "client_id"`), `has no "audience"`},
+		{issuers(`, "audience_claim": ""`), "must have 1 to"},
+		{issuers(`, "audience_claim": "iss"`), "all tokens of the issuer share"},
 		{rule(`{"sub": "a"}`), `line 2: issuer "i" is not in "issuers"`},
 		{rule(`{}`), "1 to 16 claims"},
 		{rule(`null`), "1 to 16 claims"},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -38,7 +39,8 @@ type matcher struct {
 
 // oidcState outlives reloads.
 type oidcState struct {
-	newest newestTokens
+	newest   newestTokens
+	keyCache *keycache.Cache
 	// verifying is a semaphore for the signature checks of LoginInTurn.
 	verifying chan struct{}
 
@@ -60,6 +62,10 @@ func (c *Controller) oidcStats() OIDCStats {
 		}
 	}
 	return stats
+}
+
+func (c *Controller) newIssuer(config issuer.Config) *issuer.Issuer {
+	return issuer.New(config, c.oidc.keyCache, c.log)
 }
 
 // HasIssuers reports whether any JWT could be accepted.
@@ -120,7 +126,23 @@ func (rules *snapshot) verify(name, token string, now time.Time) (Credential, *i
 			return proved, t, nil
 		}
 	}
-	return proved, nil, errors.New("the token's claims match no user in the broker's auth_file")
+	return proved, nil, trusted.explainMismatch(t.Claims)
+}
+
+// explainMismatch returns the error for a valid token that no rule admits.
+func (i *trustedIssuer) explainMismatch(claims issuer.Claims) error {
+	const mismatch = "the token's claims match no user in the broker's auth_file"
+	// Microsoft Entra ID replaces a long list of groups with a reference (OpenID Connect Core, section 5.6.2).
+	elsewhere, _ := claims["_claim_names"].(map[string]any)
+	for _, rule := range i.rules {
+		for name := range rule.claims {
+			if elsewhere[name] != nil {
+				return fmt.Errorf("%s: the issuer has left out the claim %q, and the broker does not fetch claims",
+					mismatch, name)
+			}
+		}
+	}
+	return errors.New(mismatch)
 }
 
 // AwaitLogin is LoginInTurn for callers that may wait longer. After a key rotation it waits briefly for the new keys.

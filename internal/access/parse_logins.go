@@ -16,7 +16,7 @@ const (
 )
 
 var (
-	issuerKeys = []string{"issuer", "audience", "jwks_url", "jwks_file", "ca_file"}
+	issuerKeys = []string{"issuer", "audience", "jwks_url", "jwks_file", "ca_file", "token_file", "audience_claim"}
 	// subjectSyntax is RFC 2253 with the attribute names that package pkix prints.
 	subjectSyntax = regexp.MustCompile(
 		`^(?:(?:CN|O|OU|C|L|ST|STREET|POSTALCODE|SERIALNUMBER|[0-9.]+)=(?:[^,+\\]|\\.)+(?:[,+]\b|$))+$`)
@@ -40,7 +40,7 @@ func (p *parser) nonEmpty(v value, what string) string {
 
 func (p *parser) issuer(v value, rules *Rules) {
 	var c issuer.Config
-	fields := []*string{&c.Name, &c.Audience, &c.KeysURL, &c.KeysFile, &c.CAFile}
+	fields := []*string{&c.Name, &c.Audience, &c.KeysURL, &c.KeysFile, &c.CAFile, &c.TokenFile, &c.AudienceClaim}
 	p.object(v, "an issuer", issuerKeys, issuerKeys[:2], func(key string, v value) {
 		text := p.nonEmpty(v, `"`+key+`"`)
 		if text != "" && strings.HasSuffix(key, "_file") && text[0] != '/' {
@@ -48,13 +48,20 @@ func (p *parser) issuer(v value, rules *Rules) {
 		}
 		*fields[slices.Index(issuerKeys, key)] = text
 	})
+	switch c.AudienceClaim {
+	case "aud":
+		c.AudienceClaim = "" // the default
+	case "iss":
+		p.problem(v.at, `"audience_claim" cannot be "iss", which all tokens of the issuer share: `+
+			`use a claim such as "client_id"`)
+	}
 	switch {
 	case c.Name == "":
 	case rules.hasIssuer(c.Name):
 		p.problem(v.at, "issuer %.100q appears twice: keep one", c.Name)
 	case c.KeysFile != "":
-		if c.KeysURL != "" || c.CAFile != "" {
-			p.problem(v.at, `with "jwks_file" nothing is fetched: remove "jwks_url" and "ca_file"`)
+		if c.KeysURL != "" || c.CAFile != "" || c.TokenFile != "" {
+			p.problem(v.at, `with "jwks_file" nothing is fetched: remove "jwks_url", "ca_file" and "token_file"`)
 		}
 	case c.KeysURL != "":
 		if err := issuer.CheckURL(c.KeysURL); err != nil {

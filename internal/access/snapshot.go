@@ -23,7 +23,7 @@ type snapshot struct {
 }
 
 // successor returns the next generation, without users yet. Unchanged issuers keep their keys.
-func (rules *snapshot) successor(source *Rules) *snapshot {
+func (rules *snapshot) successor(source *Rules, newIssuer func(issuer.Config) *issuer.Issuer) *snapshot {
 	next := &snapshot{
 		generation: rules.generation + 1, source: source, replaced: make(chan struct{}),
 		byEntry: map[Entry]*principal{}, byName: map[string]*principal{},
@@ -33,7 +33,7 @@ func (rules *snapshot) successor(source *Rules) *snapshot {
 		if was := rules.issuers[config.Name]; was != nil && was.Config == config {
 			next.issuers[config.Name] = &trustedIssuer{Issuer: was.Issuer}
 		} else {
-			next.issuers[config.Name] = &trustedIssuer{Issuer: issuer.New(config)}
+			next.issuers[config.Name] = &trustedIssuer{Issuer: newIssuer(config)}
 		}
 	}
 	return next
@@ -55,7 +55,11 @@ func (rules *snapshot) add(p *principal) {
 	}
 	for _, rule := range p.OIDC {
 		trusted := rules.issuers[rule.Issuer] // the parser has checked that it is listed
-		entry := Entry{KindOIDC, digestOfJSON(rule, trusted.Audience)}
+		admits := []any{rule, trusted.Audience}
+		if trusted.AudienceClaim != "" { // without it, the digest is the one that older nodes compute
+			admits = append(admits, trusted.AudienceClaim)
+		}
+		entry := Entry{KindOIDC, digestOfJSON(admits...)}
 		rules.byEntry[entry], trusted.rules = p, append(trusted.rules, matcher{rule.Claims, entry})
 	}
 }

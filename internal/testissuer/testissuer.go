@@ -44,11 +44,17 @@ type Issuer struct {
 	signed []string
 }
 
-// New starts an issuer that ends with the test.
-func New(t testing.TB) *Issuer {
-	i := new(Issuer)
+// NewSigner returns an issuer that only signs, and has no server.
+func NewSigner() *Issuer {
+	i := &Issuer{URL: "signer"}
 	i.SetLifetime(Lifetime)
 	i.Rotate()
+	return i
+}
+
+// New starts an issuer that ends with the test.
+func New(t testing.TB) *Issuer {
+	i := NewSigner()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(i.serve))
 	i.URL = "http://" + server.Listener.Addr().String()
 	server.Start()
@@ -113,6 +119,14 @@ func (i *Issuer) Rotate() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.keys = append(i.keys, key)
+}
+
+// Withdraw is Rotate, but stops publishing the old keys.
+func (i *Issuer) Withdraw() {
+	key := newKey()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.keys = []jose.JSONWebKey{key}
 }
 
 func (i *Issuer) key() jose.JSONWebKey {

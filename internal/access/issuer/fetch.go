@@ -2,13 +2,12 @@ package issuer
 
 import (
 	"context"
-	"crypto/rsa"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -16,8 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
-
+	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -25,8 +23,6 @@ const (
 	fetchTimeout     = 10 * time.Second
 	maxDocumentBytes = 1 << 20
 	maxRedirects     = 5
-
-	minRSABits, maxRSABits = 2048, 8192
 )
 
 // CheckURL reports why keys must not be fetched from a URL. The error does not repeat it.
@@ -47,47 +43,100 @@ func CheckURL(text string) error {
 }
 
 // CheckFiles reports whether the files that c names can be used. It does not use the network.
-func (c Config) CheckFiles() (err error) {
+func (c Config) CheckFiles() error {
 	if c.KeysFile != "" {
-		_, err = c.readKeys()
-	} else {
-		_, err = c.roots()
+		_, err := c.readKeys()
+		return err
+	}
+	return (&fetcher{Config: c}).openFiles()
+}
+
+// fetcher gets an issuer's keys from where its Config says. One goroutine uses it at a time.
+type fetcher struct {
+	Config
+	log *slog.Logger
+
+	// These are nil if they are not configured, and until they have been read once.
+	roots *credfile.File[credfile.CAs]
+	token *credfile.File[textio.Secret]
+}
+
+func (f *fetcher) openFiles() (err error) {
+	if err := errors.Join(checkRegular("ca_file", f.CAFile), checkRegular("token_file", f.TokenFile)); err != nil {
+		return err
+	}
+	if f.CAFile != "" && f.roots == nil {
+		f.roots, err = credfile.OpenCAs(credfile.Source{Name: "ca_file", Path: f.CAFile}, f.log)
+	}
+	if err == nil && f.TokenFile != "" && f.token == nil {
+		source := credfile.Source{Name: "token_file", Path: f.TokenFile}
+		f.token, err = credfile.OpenSecret(source, credfile.OneLine, f.log)
 	}
 	return err
 }
 
-func (c Config) fetch(ctx context.Context) ([]jose.JSONWebKey, error) {
-	if c.KeysFile != "" {
-		return c.readKeys()
+func (f *fetcher) fetch(ctx context.Context) (keySet, error) {
+	if f.KeysFile != "" {
+		return f.readKeys()
 	}
-	roots, err := c.roots()
-	if err != nil {
-		return nil, err
+	if err := f.openFiles(); err != nil {
+		return keySet{}, err
+	}
+	secure, token := new(tls.Config), ""
+	if f.roots != nil {
+		secure.RootCAs = f.roots.Current().Pool
+	}
+	if f.token != nil {
+		token = f.token.Current().Text
 	}
 	web := &http.Client{CheckRedirect: checkRedirect, Transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true,
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true,
 	}}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	from := c.KeysURL
-	if from == "" {
-		if from, err = discover(ctx, web, c.Name); err != nil {
-			return nil, fmt.Errorf("discovery: %w", err)
-		}
-	}
-	text, err := get(ctx, web, from)
+	text, err := f.download(ctx, web, token)
 	if err != nil {
-		return nil, err
+		return keySet{}, err
 	}
 	return parseKeys(text)
+}
+
+func (f *fetcher) download(ctx context.Context, web *http.Client, token string) ([]byte, error) {
+	if f.KeysURL != "" {
+		return get(ctx, web, f.KeysURL, token)
+	}
+	from, err := discover(ctx, web, f.Name, token)
+	if err != nil {
+		return nil, fmt.Errorf("discovery: %w", err)
+	}
+	// Kubernetes names its API server by address, and that needs the token. Hosted clusters name a public server
+	// instead, which should not see it.
+	if token != "" && !sameOrigin(f.Name, from) {
+		text, err := get(ctx, web, from, "")
+		if !errors.Is(err, errTokenNeeded) {
+			return text, err
+		}
+	}
+	return get(ctx, web, from, token)
+}
+
+func sameOrigin(a, b string) bool {
+	first, firstErr := url.Parse(a)
+	second, secondErr := url.Parse(b)
+	return firstErr == nil && secondErr == nil && first.Scheme == second.Scheme &&
+		strings.EqualFold(first.Host, second.Host)
 }
 
 func checkRedirect(next *http.Request, via []*http.Request) error {
 	if len(via) > maxRedirects {
 		return fmt.Errorf("more than %d redirects", maxRedirects)
 	}
-	if err := checkReferral(via[0].URL.String(), next.URL.String()); err != nil {
+	from, to := via[0].URL.String(), next.URL.String()
+	if err := checkReferral(from, to); err != nil {
 		return fmt.Errorf("redirect: %w", err)
+	}
+	if !sameOrigin(from, to) {
+		next.Header.Del("Authorization") // net/http would send it to other ports and to subdomains
 	}
 	return nil
 }
@@ -102,8 +151,8 @@ func checkReferral(from, to string) error {
 }
 
 // discover returns the URL of an issuer's keys. oidc.NewProvider would read a response of any size.
-func discover(ctx context.Context, web *http.Client, name string) (string, error) {
-	text, err := get(ctx, web, strings.TrimSuffix(name, "/")+"/.well-known/openid-configuration")
+func discover(ctx context.Context, web *http.Client, name, token string) (string, error) {
+	text, err := get(ctx, web, strings.TrimSuffix(name, "/")+"/.well-known/openid-configuration", token)
 	if err != nil {
 		return "", err
 	}
@@ -123,10 +172,16 @@ func discover(ctx context.Context, web *http.Client, name string) (string, error
 	return document.KeysURL, nil
 }
 
-func get(ctx context.Context, web *http.Client, from string) ([]byte, error) {
+var errTokenNeeded = errors.New("if it needs a bearer token, set the issuer's token_file")
+
+// get sends token unless it is empty.
+func get(ctx context.Context, web *http.Client, from, token string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from, http.NoBody)
 	if err != nil {
 		return nil, err
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	resp, err := web.Do(req)
 	if err != nil {
@@ -134,7 +189,7 @@ func get(ctx context.Context, web *http.Client, from string) ([]byte, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s responded with status %d", req.URL.Host, resp.StatusCode)
+		return nil, statusError(resp, token != "")
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDocumentBytes+1))
 	if len(text) > maxDocumentBytes {
@@ -143,59 +198,37 @@ func get(ctx context.Context, web *http.Client, from string) ([]byte, error) {
 	return text, err
 }
 
-// roots returns nil, which means the system's CAs, unless c has a CA file.
-func (c Config) roots() (*x509.CertPool, error) {
-	if c.CAFile == "" {
-		return nil, nil
+func statusError(resp *http.Response, hasToken bool) error {
+	err := fmt.Errorf("%.200s responded with status %d", resp.Request.URL.Host, resp.StatusCode)
+	switch {
+	case resp.StatusCode != http.StatusUnauthorized && resp.StatusCode != http.StatusForbidden:
+		return err
+	case !hasToken:
+		return fmt.Errorf("%w: %w", err, errTokenNeeded)
+	case resp.Request.Header.Get("Authorization") == "":
+		return fmt.Errorf("%w: the token does not follow a redirect to another server, so set jwks_url", err)
 	}
-	text, err := readRegular(c.CAFile)
-	if err != nil {
-		return nil, fmt.Errorf("ca_file: %w", err)
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("ca_file: no PEM certificate found in %s", c.CAFile)
-	}
-	return roots, nil
+	return fmt.Errorf("%w: it refuses the token in token_file", err)
 }
 
-func (c Config) readKeys() ([]jose.JSONWebKey, error) {
-	text, err := readRegular(c.KeysFile)
+func (c Config) readKeys() (keySet, error) {
+	if err := checkRegular("jwks_file", c.KeysFile); err != nil {
+		return keySet{}, err
+	}
+	text, err := textio.ReadFile(c.KeysFile)
 	if err != nil {
-		return nil, fmt.Errorf("jwks_file: %w", err)
+		return keySet{}, fmt.Errorf("jwks_file: %w", err)
 	}
 	keys, err := parseKeys(text)
 	if err != nil {
-		return nil, fmt.Errorf("jwks_file: %s: %w", c.KeysFile, err)
+		return keySet{}, fmt.Errorf("jwks_file: %s: %w", c.KeysFile, err)
 	}
 	return keys, nil
 }
 
-func readRegular(path string) ([]byte, error) {
+func checkRegular(key, path string) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file, so it could not be reloaded", path)
+		return fmt.Errorf("%s: %s is not a regular file, so it could not be reloaded", key, path)
 	}
-	return textio.ReadFile(path)
-}
-
-// parseKeys returns the public signing keys of a JWK set. It skips the others, as RFC 7517, section 5, advises.
-func parseKeys(text []byte) (keys []jose.JSONWebKey, err error) {
-	var set struct{ Keys []json.RawMessage }
-	if json.Unmarshal(text, &set) != nil {
-		return nil, errors.New(`the keys are not a JWK set: expected JSON of the form {"keys": [...]}`)
-	}
-	for _, raw := range set.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) != nil || !key.Valid() || !key.IsPublic() || key.Use != "" && key.Use != "sig" {
-			continue
-		}
-		if r, isRSA := key.Key.(*rsa.PublicKey); !isRSA || r.N.BitLen() >= minRSABits && r.N.BitLen() <= maxRSABits {
-			keys = append(keys, key)
-		}
-	}
-	if keys == nil {
-		return nil, fmt.Errorf("the JWK set has no public signing key: use ECDSA, Ed25519, or RSA with %d to %d bits",
-			minRSABits, maxRSABits)
-	}
-	return keys, nil
+	return nil
 }

@@ -4,16 +4,20 @@ package issuer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 )
 
 // MaxTokenBytes is the size limit of a JWT.
@@ -23,9 +27,12 @@ const MaxTokenBytes = 16 << 10
 type Config struct {
 	Name     string // the claim iss
 	Audience string
-	KeysURL  string
-	KeysFile string
-	CAFile   string
+	// AudienceClaim is the claim that must have Audience. Empty means aud.
+	AudienceClaim string
+	KeysURL       string
+	KeysFile      string
+	CAFile        string
+	TokenFile     string // a bearer token for discovery and keys
 }
 
 // Errors of Verify that callers tell apart. No error of this package repeats a token.
@@ -56,8 +63,10 @@ type Issuer struct {
 	*Keys
 }
 
-// New returns an Issuer.
-func New(c Config) *Issuer { return &Issuer{c, newKeys(c.fetch)} }
+// New returns an Issuer. cache may be nil.
+func New(c Config, cache *keycache.Cache, log *slog.Logger) *Issuer {
+	return &Issuer{c, newKeys(newKeySource(c, cache, log).next)}
+}
 
 // Token is a verified JWT.
 type Token struct {
@@ -73,7 +82,7 @@ func Claimed(token string) (name string, ok bool) {
 		return "", false
 	}
 	var claims struct{ Iss string }
-	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
+	payload, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "=")) // Verify explains padding
 	if err != nil || json.Unmarshal(payload, &claims) != nil {
 		return "", false
 	}
@@ -85,15 +94,29 @@ func (i *Issuer) Verify(token string, now time.Time) (*Token, error) {
 	if len(token) > MaxTokenBytes {
 		return nil, fmt.Errorf("the token has %d bytes, and the limit for a JWT is %d", len(token), MaxTokenBytes)
 	}
-	config := &oidc.Config{ClientID: i.Audience, Now: func() time.Time { return now }}
+	if strings.Contains(token, "=") {
+		return nil, errors.New("the token has base64 padding, which a JWT must not have")
+	}
+	// The verifier can check only aud, so checkAudience takes its place.
+	config := &oidc.Config{SkipClientIDCheck: true, Now: func() time.Time { return now }}
 	for _, algorithm := range algorithms {
 		config.SupportedSigningAlgs = append(config.SupportedSigningAlgs, string(algorithm))
 	}
 	signature := &signatureCheck{keys: i.Keys, err: errAlgorithm}
 	verified, err := oidc.NewVerifier(i.Name, signature, config).Verify(context.Background(), token)
-	switch expiry, expired := errors.AsType[*oidc.TokenExpiredError](err); {
-	case signature.err != nil:
+	if signature.err != nil {
 		return nil, signature.err
+	}
+	var claims Claims
+	dec := json.NewDecoder(bytes.NewReader(signature.payload))
+	dec.UseNumber() // large ids must not be rounded
+	if dec.Decode(&claims) != nil {
+		return nil, errors.New("the token's claims are not a JSON object")
+	}
+	if err := i.checkAudience(claims); err != nil {
+		return nil, err
+	}
+	switch expiry, expired := errors.AsType[*oidc.TokenExpiredError](err); {
 	case expired && expiry.Expiry.IsZero():
 		return nil, errors.New("the token has no exp claim")
 	case expired:
@@ -101,10 +124,23 @@ func (i *Issuer) Verify(token string, now time.Time) (*Token, error) {
 	case err != nil:
 		return nil, fmt.Errorf("the token's claims are not valid: %.300s", strings.TrimPrefix(err.Error(), "oidc: "))
 	}
-	t := &Token{Subject: verified.Subject, Issued: verified.IssuedAt, Expires: verified.Expiry}
-	dec := json.NewDecoder(bytes.NewReader(signature.payload))
-	dec.UseNumber() // large ids must not be rounded
-	return t, dec.Decode(&t.Claims)
+	return &Token{Subject: verified.Subject, Issued: verified.IssuedAt, Expires: verified.Expiry, Claims: claims}, nil
+}
+
+func (c Config) checkAudience(claims Claims) error {
+	name := cmp.Or(c.AudienceClaim, "aud")
+	value := claims.lookUp(name)
+	switch {
+	case c.Audience != "" && claims.has(name, c.Audience):
+		return nil
+	case value != nil:
+		return fmt.Errorf("the token is for another audience: its claim %s is %.200q, not %q",
+			name, fmt.Sprint(value), c.Audience)
+	case c.AudienceClaim == "":
+		return errors.New("the token has no aud claim: have the issuer add the audience, " +
+			"or set audience_claim to a claim that names it, such as client_id")
+	}
+	return fmt.Errorf("the token has no %s claim, which is the issuer's audience_claim", name)
 }
 
 // signatureCheck is an oidc.KeySet for one token. It keeps its error, which the verifier does not wrap.

@@ -18,8 +18,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
-
 	"github.com/mortarmq/mortarmq/internal/testissuer"
 )
 
@@ -28,13 +26,13 @@ func TestKeys_FollowRotationsAndOutlastOutagesWithFewFetches(t *testing.T) {
 	id, stranger := testissuer.New(t), testissuer.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		var fetches atomic.Int32
-		i := New(Config{Name: id.URL, Audience: testissuer.Audience})
-		i.Keys.fetch = func(context.Context) ([]jose.JSONWebKey, error) {
+		i := New(Config{Name: id.URL, Audience: testissuer.Audience}, nil, quiet)
+		i.Keys.fetch = func(context.Context) (keySet, error) {
 			if fetches.Add(1); id.KeysDown.Load() {
-				return nil, errors.New("down")
+				return keySet{}, errors.New("down")
 			}
 			keys := id.PublicKeys().Keys
-			return keys[max(len(keys)-2, 0):], nil
+			return keySet{keys: keys[max(len(keys)-2, 0):]}, nil
 		}
 		want := func(token string, wantErr error, wantFetches int32) {
 			t.Helper()
@@ -112,7 +110,7 @@ func TestFetch_TrustsOnlyWhatIsConfigured(t *testing.T) {
 		at("/large"):                           "exceeds",
 		at("/symmetric"):                       "no public signing key",
 	} {
-		_, err := config.fetch(t.Context())
+		_, err := (&fetcher{Config: config}).fetch(t.Context())
 		if got := fmt.Sprint(err); !strings.Contains(got, want) || strings.Contains(got, "secret") {
 			t.Errorf("%+v: got %v, want %q", config, err, want)
 		}

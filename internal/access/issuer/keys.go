@@ -2,6 +2,7 @@ package issuer
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -21,11 +22,12 @@ const (
 
 // Keys holds an issuer's public keys. It keeps them while they cannot be refreshed.
 type Keys struct {
-	fetch  func(context.Context) ([]jose.JSONWebKey, error)
+	// fetch may return older keys with an error.
+	fetch  func(context.Context) (keySet, error)
 	wanted chan struct{} // asks Run for a fetch
 
 	mu      sync.Mutex
-	keys    []jose.JSONWebKey
+	set     keySet
 	failing bool
 	// Fetches are numbered. An id is known to be wrong once a fetch that began after its first use has succeeded.
 	begun, succeeded uint64
@@ -33,7 +35,7 @@ type Keys struct {
 	fetched          chan struct{}
 }
 
-func newKeys(fetch func(context.Context) ([]jose.JSONWebKey, error)) *Keys {
+func newKeys(fetch func(context.Context) (keySet, error)) *Keys {
 	return &Keys{
 		fetch: fetch, wanted: make(chan struct{}, 1), unknown: map[string]uint64{}, fetched: make(chan struct{}),
 	}
@@ -72,12 +74,15 @@ func (k *Keys) refresh(ctx context.Context) error {
 	k.mu.Lock()
 	k.begun++
 	k.mu.Unlock()
-	keys, err := k.fetch(ctx)
+	set, err := k.fetch(ctx)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.failing = err != nil
+	if set.keys != nil {
+		k.set = set
+	}
 	if err == nil {
-		k.keys, k.succeeded = keys, k.begun
+		k.succeeded = k.begun
 	}
 	close(k.fetched)
 	k.fetched = make(chan struct{})
@@ -94,13 +99,13 @@ func (k *Keys) Status() (failing bool, fetched <-chan struct{}) {
 // verify returns the payload of a token that one of the keys has signed.
 func (k *Keys) verify(signed *jose.JSONWebSignature) ([]byte, error) {
 	k.mu.Lock()
-	keys := k.keys
+	set := k.set
 	k.mu.Unlock()
-	if keys == nil {
+	if set.keys == nil {
 		return nil, ErrKeysPending // Run is trying already
 	}
 	header, tried := signed.Signatures[0].Header, 0
-	for _, key := range keys {
+	for _, key := range set.keys {
 		if header.KeyID != "" && header.KeyID != key.KeyID || tried == maxTriedKeys {
 			continue
 		}
@@ -111,7 +116,8 @@ func (k *Keys) verify(signed *jose.JSONWebSignature) ([]byte, error) {
 			return payload, nil
 		}
 	}
-	pending := tried == 0 && k.mayBeNew(header.KeyID)
+	known, refusal := set.explainRefusal(header, tried)
+	pending := !known && k.mayBeNew(header.KeyID)
 	select {
 	case k.wanted <- struct{}{}: // also for a known id, whose key may have been replaced
 	default:
@@ -119,14 +125,32 @@ func (k *Keys) verify(signed *jose.JSONWebSignature) ([]byte, error) {
 	if pending {
 		return nil, ErrKeysPending
 	}
-	return nil, errSignature
+	return nil, refusal
+}
+
+// explainRefusal says why no key has verified a token, after it was tried with this many. known means that the set
+// lists the token's key.
+func (s keySet) explainRefusal(header jose.Header, tried int) (known bool, err error) {
+	if tried > 0 {
+		if header.Nonce != "" {
+			return true, fmt.Errorf("%w: its header has a nonce, like the tokens that only Microsoft's own APIs "+
+				"can verify; request one for the broker's audience", errSignature)
+		}
+		return true, errSignature
+	}
+	for _, key := range s.skipped {
+		if key.id == header.KeyID {
+			return true, fmt.Errorf("the broker cannot use the token's key: the issuer's %s", key)
+		}
+	}
+	return false, errSignature
 }
 
 // mayBeNew reports whether the issuer may have a key with an id that verify did not find.
 func (k *Keys) mayBeNew(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, key := range k.keys {
+	for _, key := range k.set.keys {
 		if key.KeyID == id {
 			return true // it has just arrived
 		}
