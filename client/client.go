@@ -52,6 +52,9 @@ func Dial(ctx context.Context, addr string, opts ...Option) (*Client, error) {
 		opt(&cfg)
 	}
 	addrs, err := parseAddrs(addr)
+	if err == nil {
+		err = cfg.openFiles()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}

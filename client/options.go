@@ -20,6 +20,10 @@ type config struct {
 	link    link.Config
 	reads   ReadPreference
 	gateway MemoryLimit // nil without WithGateway
+
+	// openFiles turns these into sources for link.
+	tokenFile *string
+	tlsFiles  *TLSFiles
 }
 
 // problems collects everything that is wrong with some options.
@@ -60,13 +64,13 @@ func WithToken(token string) Option { return func(c *config) { c.link.Token = []
 //
 // The Client calls source when it first connects, and again once half of the token's lifetime has passed. If source
 // fails or returns the same token, it is called again later. A token that does not expire is requested for each new
-// connection. Calls do not overlap, and must return when ctx ends.
+// connection, also after the broker has revoked it. Calls do not overlap, and must return when ctx ends.
 //
 // If a token expires before there is a new one, publishes and deliveries wait, and handlers have ten minutes to finish.
 func WithTokenSource(source func(ctx context.Context) (string, error)) Option {
 	return func(c *config) {
 		if source != nil {
-			c.link.Tokens = link.NewTokens(source)
+			c.link.Tokens, c.tokenFile = link.NewTokens(source), nil
 		}
 	}
 }
@@ -76,12 +80,9 @@ const ErrTokenExpired = protocol.CodeTokenExpired
 
 // WithTLS makes connections use TLS. Each node's certificate must be valid for the host in its address, or for
 // c.ServerName. A nil c is the default configuration, which trusts the machine's certificate authorities. Do not change
-// c afterwards.
+// c afterwards. For certificates that are renewed, see WithTLSFiles and WithTLSSource.
 func WithTLS(c *tls.Config) Option {
-	if c == nil {
-		c = new(tls.Config)
-	}
-	return func(cfg *config) { cfg.link.TLS = c }
+	return WithTLSSource(func(context.Context) (*tls.Config, error) { return c, nil })
 }
 
 // WithLogger sets the logger for handler errors, lost connections, retries and refusals. The default is slog.Default;

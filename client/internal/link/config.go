@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// TLSSource returns the TLS configuration for a new connection. A nil result is the default configuration.
+type TLSSource func(context.Context) (*tls.Config, error)
+
 // Config says how a Link connects and retries. It does not change after New.
 type Config struct {
 	Token       []byte
@@ -21,11 +24,11 @@ type Config struct {
 	BackoffMin  time.Duration
 	BackoffMax  time.Duration
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
-	TLS         *tls.Config // nil for plain TCP
-	Lean        bool        // connections keep only small buffers; see leanBuffer
-	LocalShares bool        // the broker is to treat its shares of spread topics as plain topics
-	ClusterID   [16]byte    // the only one to accept; zero for any
-	DefaultPort string      // suggested when an address turns out to be an admin port
+	TLS         TLSSource // nil for plain TCP
+	Lean        bool      // connections keep only small buffers; see leanBuffer
+	LocalShares bool      // the broker is to treat its shares of spread topics as plain topics
+	ClusterID   [16]byte  // the only one to accept; zero for any
+	DefaultPort string    // suggested when an address turns out to be an admin port
 }
 
 const (

@@ -126,7 +126,15 @@ func (n *Nodes) checkCluster(conn *Conn) error {
 }
 
 // secure performs the TLS handshake, and closes nc if that fails.
-func secure(ctx context.Context, c *tls.Config, nc net.Conn, addr string) (net.Conn, error) {
+func secure(ctx context.Context, source TLSSource, nc net.Conn, addr string) (net.Conn, error) {
+	c, err := source(ctx)
+	if err != nil {
+		_ = nc.Close()
+		return nil, errors.New("TLS source: " + err.Error()) // it must not look like the end of the caller's context
+	}
+	if c == nil {
+		c = new(tls.Config)
+	}
 	if c.ServerName == "" {
 		host, _, err := net.SplitHostPort(addr)
 		if err != nil {

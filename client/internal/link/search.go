@@ -1,6 +1,7 @@
 package link
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -72,12 +73,19 @@ func (s *search) failed(addr string, opened bool, err error) {
 	s.tried = append(s.tried, addr)
 	s.nodes.demote(addr)
 	s.follow(addr, leaderOf(err))
-	if IsFatal(err) {
+	if IsFatal(err) && !s.mayHaveNewToken(err) {
 		s.refused = err
 		return
 	}
 	s.accepted = s.accepted || opened
 	s.waitFor(err)
+}
+
+// mayHaveNewToken reports whether err has revoked the token of an open connection, and a source can be asked for
+// another. If that is refused too, the error comes from connecting.
+func (s *search) mayHaveNewToken(err error) bool {
+	_, connecting := errors.AsType[*connectError](err)
+	return s.cfg.Tokens != nil && !connecting && errors.Is(err, protocol.CodeAuthFailed)
 }
 
 // follow decides where to go after the node at from has failed and named leader, which may be "". A known address is
