@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"log/slog"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/pflag"
 
@@ -14,7 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
-	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
 const defaultEtcdPort = "2379"
@@ -22,6 +24,13 @@ const defaultEtcdPort = "2379"
 // envFlag defines a flag that defaults to an environment variable.
 func envFlag(f *pflag.FlagSet, value *string, name, env, usage string) {
 	f.StringVar(value, name, os.Getenv(env), usage+" (env "+env+")")
+}
+
+// useCredentials has the credential files opened at their first use, and their reloads reported to log. They stay open,
+// so that a file which is unusable for a while does not prevent a reconnect.
+func (a *app) useCredentials(log *slog.Logger) {
+	a.etcd.config = sync.OnceValues(func() (etcdstore.Config, error) { return a.etcd.load(log) })
+	a.brokers.options = sync.OnceValues(func() ([]client.Option, error) { return a.brokers.load(log) })
 }
 
 // tlsFlags say how to speak TLS with etcd or with the brokers.
@@ -39,49 +48,33 @@ func (t *tlsFlags) add(f *pflag.FlagSet, name, env, peer string) {
 	f.StringVar(&t.key, name+"-key", "", "PEM `file` with the private key for --"+name+"-cert")
 }
 
-// config reads the files. It returns nil if TLS is off.
-func (t tlsFlags) config() (*tls.Config, error) {
+// open reads the files. It returns nil if TLS is off.
+func (t tlsFlags) open(log *slog.Logger) (*credfile.ClientTLS, error) {
 	if !t.on && t.ca == "" && t.cert == "" && t.key == "" {
 		return nil, nil
 	}
-	c := new(tls.Config)
-	if t.ca != "" {
-		text, err := textio.ReadFile(t.ca)
-		if err != nil {
-			return nil, exit.Usagef("--%s-ca: %w", t.name, err)
-		}
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(text) {
-			return nil, exit.Usagef("--%s-ca: no PEM certificate found in %s", t.name, t.ca)
-		}
+	files, err := credfile.OpenClientTLS(
+		credfile.Source{Name: "--" + t.name + "-ca", Path: t.ca},
+		credfile.Source{Name: "--" + t.name + "-cert", Path: t.cert},
+		credfile.Source{Name: "--" + t.name + "-key", Path: t.key}, log)
+	if err != nil {
+		return nil, exit.Usagef("%w", err)
 	}
-	if (t.cert == "") != (t.key == "") {
-		return nil, exit.Usagef("--%[1]s-cert and --%[1]s-key must be used together", t.name)
-	}
-	if t.cert != "" {
-		pair, err := textio.LoadKeyPair(t.cert, t.key)
-		if err != nil {
-			return nil, exit.Usagef("--%[1]s-cert, --%[1]s-key: %[2]w", t.name, err)
-		}
-		c.Certificates = []tls.Certificate{pair}
-	}
-	return c, nil
+	return files, nil
 }
 
-// readSecret returns the one line of a flag's file or, without a file, the value of a variable. Secrets are never flags, which other
-// users can see.
-func readSecret(flag, file, env string) (string, error) {
-	if file == "" {
-		return strings.TrimRight(os.Getenv(env), "\r\n"), nil // a Kubernetes secret made from a file keeps its line ending
+// openSecret returns a function for the current line of a flag's file or, without a file, the value of a variable.
+// Secrets are never flags, which other users can see.
+func openSecret(flag, path, env string, log *slog.Logger) (func() string, error) {
+	if path == "" {
+		// A Kubernetes secret made from a file keeps its line ending.
+		return func() string { return strings.TrimRight(os.Getenv(env), "\r\n") }, nil
 	}
-	secret, err := textio.ReadSecret(file)
+	file, err := credfile.OpenSecret(credfile.Source{Name: "--" + flag, Path: path}, credfile.OneLine, log)
 	if err != nil {
-		return "", exit.Usagef("--%s: %w", flag, err)
+		return nil, exit.Usagef("%w", err)
 	}
-	if secret.Text == "" {
-		return "", exit.Usagef("--%s: %s must have one line of text", flag, file)
-	}
-	return secret.Text, nil
+	return func() string { return file.Current().Text }, nil
 }
 
 // splitAddrs parses a comma-separated list of host[:port].
@@ -102,6 +95,8 @@ type etcdFlags struct {
 	endpoints, prefix  string
 	user, passwordFile string
 	tls                tlsFlags
+	// config returns the result of load. See app.useCredentials.
+	config func() (etcdstore.Config, error)
 }
 
 func (e *etcdFlags) add(f *pflag.FlagSet) {
@@ -112,15 +107,18 @@ func (e *etcdFlags) add(f *pflag.FlagSet) {
 	e.tls.add(f, "etcd-tls", "MORTARCTL_ETCD_TLS", "etcd")
 }
 
-func (e *etcdFlags) config() (c etcdstore.Config, err error) {
+func (e *etcdFlags) load(log *slog.Logger) (c etcdstore.Config, err error) {
 	if e.endpoints == "" {
 		return c, exit.Usagef("etcd's address is missing: give it with --etcd or MORTARCTL_ETCD")
 	}
 	secure := e.tls
 	secure.on = secure.on || strings.Contains(e.endpoints, "https://")
-	c.TLS, err = secure.config()
+	files, err := secure.open(log)
 	if err != nil {
 		return c, err
+	}
+	if files != nil {
+		c.TLS = files.Config
 	}
 	if c.TLS != nil && strings.Contains(e.endpoints, "http://") {
 		return c, exit.Usagef("--etcd has an http:// address although TLS is on: use https://, or omit the scheme")
@@ -129,18 +127,18 @@ func (e *etcdFlags) config() (c etcdstore.Config, err error) {
 	if err != nil {
 		return c, err
 	}
-	c.Password, err = readSecret("etcd-password-file", e.passwordFile, "MORTARCTL_ETCD_PASSWORD")
+	c.Password, err = openSecret("etcd-password-file", e.passwordFile, "MORTARCTL_ETCD_PASSWORD", log)
 	if err != nil {
 		return c, err
 	}
-	if (e.user == "") != (c.Password == "") {
+	if (e.user == "") != (c.Password() == "") {
 		return c, exit.Usagef("--etcd-user and a password (--etcd-password-file or MORTARCTL_ETCD_PASSWORD) must be used together")
 	}
 	c.User, c.Prefix = e.user, cmp.Or(e.prefix, "/mortarmq/")
 	return c, nil
 }
 
-// open connects to etcd. Each call reads the credentials again.
+// open connects to etcd.
 func (e *etcdFlags) open(ctx context.Context) (*etcdstore.Store, error) {
 	c, err := e.config()
 	if err != nil {
@@ -153,6 +151,8 @@ func (e *etcdFlags) open(ctx context.Context) (*etcdstore.Store, error) {
 type brokerFlags struct {
 	tokenFile string
 	tls       tlsFlags
+	// options returns the result of load. See app.useCredentials.
+	options func() ([]client.Option, error)
 }
 
 func (b *brokerFlags) add(f *pflag.FlagSet) {
@@ -160,29 +160,29 @@ func (b *brokerFlags) add(f *pflag.FlagSet) {
 	b.tls.add(f, "tls", "MORTAR_TLS", "the brokers")
 }
 
-func (b *brokerFlags) options() ([]client.Option, error) {
-	token, err := readSecret("token-file", b.tokenFile, "MORTAR_TOKEN")
+func (b *brokerFlags) load(log *slog.Logger) ([]client.Option, error) {
+	token, err := openSecret("token-file", b.tokenFile, "MORTAR_TOKEN", log)
 	if err != nil {
 		return nil, err
 	}
-	opts := []client.Option{client.WithToken(token)}
-	if info, err := os.Stat(b.tokenFile); err == nil && info.Mode().IsRegular() && token != "" {
-		opts = append(opts, client.WithTokenSource(func(context.Context) (string, error) {
-			return readSecret("token-file", b.tokenFile, "MORTAR_TOKEN")
-		}))
+	opts := []client.Option{client.WithToken(token())}
+	if info, err := os.Stat(b.tokenFile); err == nil && info.Mode().IsRegular() {
+		opts = append(opts, client.WithTokenSource(func(context.Context) (string, error) { return token(), nil }))
 	}
-	secure, err := b.tls.config()
-	if secure != nil {
-		opts = append(opts, client.WithTLS(secure))
+	files, err := b.tls.open(log)
+	if files != nil {
+		opts = append(opts, client.WithTLSSource(func(context.Context) (*tls.Config, error) {
+			return files.Config(), nil
+		}))
 	}
 	return opts, err
 }
 
-// dial connects to a replica group. Each call reads the credentials again.
+// dial connects to a replica group.
 func (b *brokerFlags) dial(ctx context.Context, g control.Group, more ...client.Option) (control.Conn, error) {
 	opts, err := b.options()
 	if err != nil {
 		return control.Conn{}, err
 	}
-	return control.Dial(ctx, g, append(opts, more...)...)
+	return control.Dial(ctx, g, slices.Concat(opts, more)...)
 }

@@ -68,18 +68,19 @@ type candidate struct {
 }
 
 func (a *app) runController(ctx context.Context, listen string) error {
-	if _, err := a.etcd.config(); err != nil {
-		return err
-	}
-	if _, err := a.brokers.options(); err != nil {
-		return err
-	}
 	host, _ := os.Hostname()       // the name is only for display
 	signal.Ignore(syscall.SIGPIPE) // the controller outlives whoever reads its log
 	a.logs = logqueue.New(a.stderr)
 	c := &candidate{
 		app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()),
 		log: a.logs.Logger(slog.LevelInfo), monitor: newMonitor(a.logs.Stats),
+	}
+	a.useCredentials(c.log)
+	if _, err := a.etcd.config(); err != nil {
+		return err
+	}
+	if _, err := a.brokers.options(); err != nil {
+		return err
 	}
 	logqueue.CaptureLibraries(c.log)
 	c.definitions = control.NewDefinitions(func(ctx context.Context, g control.Group) (control.DefinitionConn, error) {

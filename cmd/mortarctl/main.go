@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -40,6 +41,7 @@ func main() { os.Exit(run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr
 // run executes one command line and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	a := &app{stdout: stdout, stderr: stderr, terminal: cli.IsTerminal(stdout)}
+	a.useCredentials(slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	root := a.root()
 	root.SetOut(stdout)
 	root.SetErr(stderr)

@@ -72,9 +72,13 @@ func TestProblems_NameWhatToDo(t *testing.T) {
 	}
 }
 
-func TestReadSecret_DropsTheLineEndingOfAVariable(t *testing.T) {
+func TestOpenSecret_DropsTheLineEndingOfAVariable(t *testing.T) {
 	t.Setenv("MORTAR_TOKEN", "a token\n")
-	if got, err := readSecret("token-file", "", "MORTAR_TOKEN"); got != "a token" || err != nil {
-		t.Errorf("got %q, %v", got, err)
+	token, err := openSecret("token-file", "", "MORTAR_TOKEN", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := token(); got != "a token" {
+		t.Errorf("got %q", got)
 	}
 }

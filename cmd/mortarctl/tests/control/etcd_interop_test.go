@@ -88,7 +88,8 @@ func TestInteropScaleOut_AnIdleStoreKeepsOneWatchAndOneLogin(t *testing.T) {
 		counter := regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`)
 		return string(counter.FindSubmatch(text)[1])
 	}
-	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{addr}, User: "root", Password: "password"})
+	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{addr}, User: "root",
+		Password: func() string { return "password" }})
 	harness.Check(t, err)
 	defer store.Close()
 	waiting, cancel := context.WithTimeout(ctx, await.Limit)

@@ -1,12 +1,11 @@
 package invocation
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -16,9 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// MaxTokenLen is the longest token that the wire format allows, in bytes.
-const MaxTokenLen = 1<<16 - 1
 
 // RequestContext bounds one request.
 func (inv *Invocation) RequestContext(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -39,20 +35,20 @@ func (inv *Invocation) Dial(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	logger := slog.New(slog.NewTextHandler(lineWriter{inv},
-		&slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: withoutTime}))
 	ctx, cancel := inv.RequestContext(ctx)
 	defer cancel()
-	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(inv.Timeout, 5*time.Second)),
-		client.WithReadPreference(inv.readFrom.value)}
+	opts := []client.Option{client.WithLogger(inv.Logger()),
+		client.WithDialTimeout(min(inv.Timeout, 5*time.Second)), client.WithReadPreference(inv.readFrom.value)}
 	opts = append(opts, client.WithDialer(inv.dialTCP))
 	if inv.clientName != "" {
 		opts = append(opts, client.WithName(inv.clientName))
 	}
-	if secure, err := inv.TLSConfig(); err != nil {
+	if files, err := inv.tlsFiles(); err != nil {
 		return nil, err
-	} else if secure != nil {
-		opts = append(opts, client.WithTLS(secure))
+	} else if files != nil {
+		opts = append(opts, client.WithTLSSource(func(context.Context) (*tls.Config, error) {
+			return files.Config(), nil
+		}))
 	}
 	return inv.dialWithToken(ctx, token, opts)
 }
@@ -69,45 +65,24 @@ func (inv *Invocation) Request(ctx context.Context, do func(ctx context.Context,
 	return do(ctx, c)
 }
 
-func withoutTime(groups []string, attr slog.Attr) slog.Attr {
-	if len(groups) == 0 && attr.Key == slog.TimeKey {
-		return slog.Attr{}
-	}
-	return attr
-}
-
-// readToken returns the token from the flag, the file or the environment, in this order.
-func (inv *Invocation) readToken() (textio.Secret, error) {
-	switch {
-	case inv.token != "" && inv.tokenFile != "":
-		return textio.Secret{}, exit.Usagef("--token and --token-file cannot be used together")
-	case inv.tokenFile == "":
-		return textio.ParseSecret([]byte(cmp.Or(inv.token, os.Getenv(EnvToken)))), nil
-	}
-	token, err := textio.ReadSecret(inv.tokenFile)
-	if err != nil {
-		return token, exit.Usagef("--token-file: %w", err)
-	}
-	token.Raw = bytes.TrimRight(token.Raw, "\r\n")
-	if len(token.Raw) > MaxTokenLen {
-		return token, exit.Usagef("--token-file: %s has %d bytes; the limit for a token is %d",
-			inv.tokenFile, len(token.Raw), MaxTokenLen)
-	}
-	return token, nil
-}
-
 func asSaved(token textio.Secret) string { return string(token.Raw) }
 func asText(token textio.Secret) string  { return token.Text }
 
 // withToken has the client read a regular file again whenever it needs a token, so that another program can renew it.
 func (inv *Invocation) withToken(token textio.Secret, form func(textio.Secret) string) client.Option {
-	if info, err := os.Stat(inv.tokenFile); err != nil || !info.Mode().IsRegular() || form(token) == "" {
+	if !isRegularFile(inv.tokenFile) || form(token) == "" {
 		return client.WithToken(form(token))
 	}
 	return client.WithTokenSource(func(context.Context) (string, error) {
 		current, err := inv.readToken()
 		return form(current), err
 	})
+}
+
+// isRegularFile is false for a pipe. A client must not promise the broker to renew a token that came from one.
+func isRegularFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // dialWithToken first sends the token as it was saved, because the broker may hold the digest of exactly those bytes.

@@ -31,6 +31,7 @@ type Invocation struct {
 	token, tokenFile string
 	clientName       string
 	tls              tlsFlags
+	credentials      credentials
 	context          contextChoice
 	readFrom         readFromFlag // only some commands have this flag
 	serverNames      sync.Map     // see ServerNameOf

@@ -1,27 +1,26 @@
 package invocation
 
 import (
-	"crypto/tls"
 	"net"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// ListenerLogin returns the token and the TLS configuration for another listener of the broker, such as Kafka's.
-// Call CheckListenerHost before each connection.
-func (inv *Invocation) ListenerLogin() (textio.Secret, *tls.Config, error) {
-	if err := inv.useContext(); err != nil {
-		return textio.Secret{}, nil, err
+// ListenerLogin returns the current token and TLS configuration for another listener of the broker, such as Kafka's.
+// secure is nil if TLS is off. Call CheckListenerHost before each connection.
+func (inv *Invocation) ListenerLogin() (token func() textio.Secret, secure *credfile.ClientTLS, err error) {
+	if _, err := inv.readToken(); err != nil {
+		return nil, nil, err
 	}
-	token, err := inv.readToken()
-	if err != nil {
-		return token, nil, err
-	}
-	secure, err := inv.TLSConfig()
-	return token, secure, err
+	secure, err = inv.tlsFiles()
+	return func() textio.Secret {
+		current, _ := inv.readToken() // only the first call can fail
+		return current
+	}, secure, err
 }
 
 // CheckListenerHost keeps a context's token from going to a host that the context does not name. It ignores the port,

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"log/slog"
 	"os"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
-	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
 // tlsFlags configure TLS for the client port.
@@ -50,33 +51,17 @@ func TLSAdvice(err error) string {
 	return ""
 }
 
-// TLSConfig returns the configuration that the TLS flags describe, or nil if TLS is off.
-func (inv *Invocation) TLSConfig() (*tls.Config, error) {
-	t := &inv.tls
+// open reads the files. It returns nil if TLS is off.
+func (t *tlsFlags) open(log *slog.Logger) (*credfile.ClientTLS, error) {
 	if t.off() || !t.on && t.ca == "" && t.cert == "" && t.key == "" {
 		return nil, nil
 	}
-	c := new(tls.Config)
-	if t.ca != "" {
-		text, err := textio.ReadFile(t.ca)
-		if err != nil {
-			return nil, exit.Usagef("--tls-ca: %w", err)
-		}
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(text) {
-			return nil, exit.Usagef("--tls-ca: no PEM certificate found in %s", t.ca)
-		}
-	}
-	if t.cert == "" && t.key == "" {
-		return c, nil
-	}
-	if t.cert == "" || t.key == "" {
-		return nil, exit.Usagef("--tls-cert and --tls-key must be used together")
-	}
-	pair, err := textio.LoadKeyPair(t.cert, t.key)
+	files, err := credfile.OpenClientTLS(
+		credfile.Source{Name: "--tls-ca", Path: t.ca},
+		credfile.Source{Name: "--tls-cert", Path: t.cert},
+		credfile.Source{Name: "--tls-key", Path: t.key}, log)
 	if err != nil {
-		return nil, exit.Usagef("--tls-cert, --tls-key: %w", err)
+		return nil, exit.Usagef("%w", err)
 	}
-	c.Certificates = []tls.Certificate{pair}
-	return c, nil
+	return files, nil
 }

@@ -53,7 +53,7 @@ func withMove(inv *invocation.Invocation, c *cobra.Command, action func(context.
 			return err
 		}
 		m := &move{selection: topics, retry: newRetrier(inv), note: inv.Note}
-		m.kafka, err = from.connect(ctx, inv.Timeout)
+		m.kafka, err = from.connect(ctx, inv)
 		if err != nil {
 			return err
 		}
@@ -67,12 +67,12 @@ func withMove(inv *invocation.Invocation, c *cobra.Command, action func(context.
 	})
 }
 
-func (s *sourceFlags) connect(ctx context.Context, timeout time.Duration) (*cluster, error) {
-	l, err := s.login()
+func (s *sourceFlags) connect(ctx context.Context, inv *invocation.Invocation) (*cluster, error) {
+	l, err := s.login(inv.Logger())
 	if err != nil {
 		return nil, err
 	}
-	return l.connect(ctx, timeout)
+	return l.connect(ctx, inv.Timeout)
 }
 
 func newRetrier(inv *invocation.Invocation) retrier {
@@ -260,7 +260,7 @@ narrower or wider. An ALLOW that overlaps a DENY or names a host is left out.`,
 }
 
 func printGrants(ctx context.Context, inv *invocation.Invocation, from *sourceFlags) error {
-	kafka, err := from.connect(ctx, inv.Timeout)
+	kafka, err := from.connect(ctx, inv)
 	if err != nil {
 		return err
 	}

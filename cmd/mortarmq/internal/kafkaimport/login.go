@@ -1,11 +1,10 @@
 package kafkaimport
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"strings"
@@ -16,12 +15,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -39,9 +40,9 @@ type login struct {
 	side, flag, addrs string
 	// advice names the flags to check if the connection fails.
 	advice          string
-	tls             *tls.Config
+	tls             *credfile.ClientTLS // nil if TLS is off
 	mechanism, user string
-	password        textio.Secret
+	password        func() textio.Secret // returns the current one; nil if Kafka needs no login
 	// checkAddr, if set, refuses the addresses that must not get the password.
 	checkAddr func(addr string) error
 }
@@ -70,12 +71,12 @@ func (s *sourceFlags) add(c *cobra.Command) {
 	_ = c.MarkFlagRequired("from") // it fails only for an unknown flag
 }
 
-func (s *sourceFlags) login() (l login, err error) {
+func (s *sourceFlags) login(log *slog.Logger) (l login, err error) {
 	l = login{
 		side: "Kafka", flag: "--from", addrs: s.addrs, advice: "--from, --from-tls and --from-sasl",
 		mechanism: strings.ToLower(s.mechanism), user: s.user,
 	}
-	l.tls, err = s.tlsConfig()
+	l.tls, err = s.openTLS(log)
 	if err != nil {
 		return l, err
 	}
@@ -89,46 +90,37 @@ func (s *sourceFlags) login() (l login, err error) {
 	default:
 		return l, exit.Usagef("--from-sasl is %q: use plain, scram-sha-256 or scram-sha-512", s.mechanism)
 	}
-	l.password = textio.ParseSecret([]byte(os.Getenv(envPassword)))
-	if s.passwordFile != "" {
-		l.password, err = textio.ReadSecret(s.passwordFile)
-		if err != nil {
-			return l, exit.Usagef("--from-password-file: %w", err)
-		}
+	l.password, err = s.openPassword(log)
+	if err == nil && (s.user == "" || len(l.password().Raw) == 0) {
+		err = exit.Usagef("--from-sasl needs --from-user, and a password in --from-password-file or %s", envPassword)
 	}
-	if s.user == "" || len(l.password.Raw) == 0 {
-		return l, exit.Usagef("--from-sasl needs --from-user, and a password in --from-password-file or %s",
-			envPassword)
-	}
-	return l, nil
+	return l, err
 }
 
-func (s *sourceFlags) tlsConfig() (*tls.Config, error) {
+func (s *sourceFlags) openPassword(log *slog.Logger) (func() textio.Secret, error) {
+	if s.passwordFile == "" {
+		return func() textio.Secret { return textio.ParseSecret([]byte(os.Getenv(envPassword))) }, nil
+	}
+	file, err := credfile.OpenSecret(credfile.Source{Name: "--from-password-file", Path: s.passwordFile}, nil, log)
+	if err != nil {
+		return nil, exit.Usagef("%w", err)
+	}
+	return file.Current, nil
+}
+
+// openTLS returns nil if TLS is off.
+func (s *sourceFlags) openTLS(log *slog.Logger) (*credfile.ClientTLS, error) {
 	if !s.tls && s.ca == "" && s.cert == "" && s.key == "" {
 		return nil, nil
 	}
-	config := new(tls.Config)
-	if s.ca != "" {
-		text, err := textio.ReadFile(s.ca)
-		if err != nil {
-			return nil, exit.Usagef("--from-tls-ca: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, exit.Usagef("--from-tls-ca: no PEM certificate found in %s", s.ca)
-		}
+	files, err := credfile.OpenClientTLS(
+		credfile.Source{Name: "--from-tls-ca", Path: s.ca},
+		credfile.Source{Name: "--from-tls-cert", Path: s.cert},
+		credfile.Source{Name: "--from-tls-key", Path: s.key}, log)
+	if err != nil {
+		return nil, exit.Usagef("%w", err)
 	}
-	if (s.cert == "") != (s.key == "") {
-		return nil, exit.Usagef("--from-tls-cert and --from-tls-key must be used together")
-	}
-	if s.cert != "" {
-		pair, err := textio.LoadKeyPair(s.cert, s.key)
-		if err != nil {
-			return nil, exit.Usagef("--from-tls-cert, --from-tls-key: %w", err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
-	return config, nil
+	return files, nil
 }
 
 // targetLogin uses the token and the TLS settings that all commands share.
@@ -138,18 +130,25 @@ func targetLogin(inv *invocation.Invocation, addrs string) (l login, err error) 
 		advice: "that --to is the Kafka listener, and --tls-ca and --token-file",
 	}
 	l.password, l.tls, err = inv.ListenerLogin()
-	if len(l.password.Raw) > 0 {
+	if err == nil && len(l.password().Raw) > 0 {
 		l.mechanism = saslPlain
 	}
 	return l, err
 }
 
+// A passwordForm says which reading of a password file is sent.
+type passwordForm func(textio.Secret) string
+
+func asSaved(password textio.Secret) string { return strings.TrimRight(string(password.Raw), "\r\n") }
+func asText(password textio.Secret) string  { return password.Text }
+
 // connect first sends the password as it was saved, and then without what an editor may have added.
 func (l login) connect(ctx context.Context, timeout time.Duration) (*cluster, error) {
-	saved := strings.TrimRight(string(l.password.Raw), "\r\n")
-	c, err := l.connectWith(ctx, timeout, saved)
-	if errors.Is(err, kerr.SaslAuthenticationFailed) && cmp.Or(l.password.Text, saved) != saved {
-		c, err = l.connectWith(ctx, timeout, l.password.Text)
+	c, err := l.connectWith(ctx, timeout, asSaved)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) && l.password != nil {
+		if password := l.password(); password.Text != "" && password.Text != asSaved(password) {
+			c, err = l.connectWith(ctx, timeout, asText)
+		}
 	}
 	switch {
 	case err == nil || exit.HasCode(err) || ctx.Err() != nil:
@@ -160,7 +159,7 @@ func (l login) connect(ctx context.Context, timeout time.Duration) (*cluster, er
 	return nil, exit.Unreachablef("cannot reach %s at %s: %w; check %s", l.side, l.addrs, err, l.advice)
 }
 
-func (l login) connectWith(ctx context.Context, timeout time.Duration, password string) (*cluster, error) {
+func (l login) connectWith(ctx context.Context, timeout time.Duration, form passwordForm) (*cluster, error) {
 	// Later versions of these requests identify topics only by id, and a cluster with ZooKeeper may have no ids.
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12)
@@ -173,13 +172,8 @@ func (l login) connectWith(ctx context.Context, timeout time.Duration, password 
 		kgo.RequestTimeoutOverhead(min(max(timeout, time.Second), 15*time.Minute)), // the range that kgo accepts
 		kgo.RequestRetries(2), kgo.Dialer(l.dialer(timeout)),
 	}
-	switch l.mechanism {
-	case saslPlain:
-		opts = append(opts, kgo.SASL(plain.Auth{User: l.user, Pass: password}.AsMechanism()))
-	case saslScram256:
-		opts = append(opts, kgo.SASL(scram.Auth{User: l.user, Pass: password}.AsSha256Mechanism()))
-	case saslScram512:
-		opts = append(opts, kgo.SASL(scram.Auth{User: l.user, Pass: password}.AsSha512Mechanism()))
+	if l.mechanism != "" {
+		opts = append(opts, kgo.SASL(l.sasl(form)))
 	}
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
@@ -194,6 +188,22 @@ func (l login) connectWith(ctx context.Context, timeout time.Duration, password 
 	return &cluster{name: l.side, client: client}, nil
 }
 
+// sasl returns a mechanism that gets the current password for each login.
+func (l login) sasl(form passwordForm) sasl.Mechanism {
+	scramAuth := func(context.Context) (scram.Auth, error) {
+		return scram.Auth{User: l.user, Pass: form(l.password())}, nil
+	}
+	switch l.mechanism {
+	case saslScram256:
+		return scram.Sha256(scramAuth)
+	case saslScram512:
+		return scram.Sha512(scramAuth)
+	}
+	return plain.Plain(func(context.Context) (plain.Auth, error) {
+		return plain.Auth{User: l.user, Pass: form(l.password())}, nil
+	})
+}
+
 func (l login) dialer(timeout time.Duration) func(context.Context, string, string) (net.Conn, error) {
 	tcp := &net.Dialer{Timeout: timeout}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -205,6 +215,6 @@ func (l login) dialer(timeout time.Duration) func(context.Context, string, strin
 		if l.tls == nil {
 			return tcp.DialContext(ctx, network, addr)
 		}
-		return (&tls.Dialer{NetDialer: tcp, Config: l.tls}).DialContext(ctx, network, addr)
+		return (&tls.Dialer{NetDialer: tcp, Config: l.tls.Config()}).DialContext(ctx, network, addr)
 	}
 }

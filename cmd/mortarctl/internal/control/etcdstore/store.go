@@ -41,9 +41,11 @@ var errDeposed = errors.New("this controller is no longer the elected one")
 type Config struct {
 	Endpoints []string
 	// Prefix starts every key, so that several deployments can share an etcd.
-	Prefix         string
-	TLS            *tls.Config // nil: none
-	User, Password string
+	Prefix string
+	// TLS is called for each connection, and Password for each login. Either may be nil.
+	TLS      func() *tls.Config
+	User     string
+	Password func() string
 }
 
 // Error is a failure of etcd, or of the connection to it.
@@ -82,15 +84,19 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	defer context.AfterFunc(ctx, cancel)()
 	reconnect := backoff.DefaultConfig
 	reconnect.BaseDelay, reconnect.MaxDelay = 100*time.Millisecond, time.Second
+	password := ""
+	if c.Password != nil {
+		password = c.Password()
+	}
 	var err error
 	s.client, err = clientv3.New(clientv3.Config{
-		Context: life, Endpoints: c.Endpoints, TLS: c.TLS, Username: c.User, Password: c.Password,
+		Context: life, Endpoints: c.Endpoints, Username: c.User, Password: password,
 		DialTimeout: requestTimeout, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 5 * time.Second,
 		Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{
+		DialOptions: append(c.credentialOptions(),
 			grpc.WithChainUnaryInterceptor(s.noteFailure),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: requestTimeout}),
-		},
+		),
 	})
 	if err != nil {
 		cancel()
