@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
@@ -19,12 +21,37 @@ func (b *broker) startAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.access = access.New(access.Options{TokenDigests: digests, Rules: rules, Logger: b.log, Now: b.source.confirmedNow})
+	b.issuerKeys = keycache.Open(b.config.DataDir, b.source.confirmedNow, b.log)
+	b.access = access.New(access.Options{
+		TokenDigests: digests, Rules: rules, Logger: b.log, Now: b.source.confirmedNow, KeyCache: b.issuerKeys,
+	})
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the audit log outlives the listeners
 	var running sync.WaitGroup
 	running.Go(func() { b.access.Run(ctx, b.config.AuthFile) })
 	b.stopAccess = func() { cancel(); running.Wait() }
 	return nil
+}
+
+// keyCacheTimeout is how long a stop waits for the last write of the issuers' keys.
+const keyCacheTimeout = 5 * time.Second
+
+// storeIssuerKeys keeps the issuers' keys in the data directory until b.stopAccess is called. It must follow open,
+// which tells a new directory by its being empty.
+func (b *broker) storeIssuerKeys(ctx context.Context) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stopFetching, done := b.stopAccess, make(chan struct{})
+	go func() {
+		defer close(done)
+		b.issuerKeys.Run(ctx)
+	}()
+	b.stopAccess = func() {
+		stopFetching()
+		cancel()
+		select {
+		case <-done:
+		case <-time.After(keyCacheTimeout):
+		}
+	}
 }
 
 // httpAuthFailures accepts a nil api, because the admin port opens before that is set.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -25,7 +24,7 @@ type adminPort struct {
 }
 
 // startAdmin opens the admin port. secure is the client port's TLS configuration, or nil.
-func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
+func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	c := b.config
 	if !peer.Loopback(c.ListenAdmin) && !c.AdminAuth {
 		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; set admin_auth to protect them",
@@ -53,10 +52,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		o.Authorizer = gate
 	}
 	if c.AdminTLS {
-		o.TLS = secure.Clone()
-		if o.TLS.ClientCAs != nil {
-			o.TLS.ClientAuth = tls.VerifyClientCertIfGiven // health probes have none; the gate asks for it
-		}
+		o.TLS = secure.Admin()
 	}
 	server = admin.New(o)
 	if err := server.Start(ctx); err != nil {
@@ -86,7 +82,7 @@ func (b *broker) consoleURL() string {
 type apiDialer struct {
 	config  *config.Config
 	source  *source
-	secure  *tls.Config
+	secure  *config.TLS
 	local   func(srv *client.Server, remote string) func(context.Context, string, string) (net.Conn, error)
 	options []goclient.Option
 }
@@ -111,6 +107,6 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...gocl
 			if addr == self {
 				return local(ctx, network, addr)
 			}
-			return dialBroker(ctx, d.config, d.secure, addr)
+			return dialBroker(ctx, d.secure, addr)
 		}))...)
 }

@@ -25,33 +25,27 @@ const (
 	forwardingGrace = 4 * time.Second
 )
 
-var errForwardingFiles = errors.New("tls_ca_file or tls_forward_cert_file is unusable")
-
 // forwardingHandshakes paces this node's own crowd: after a failover, all its gateway sessions dial the new leader.
 var forwardingHandshakes = handshake.Shared.NewQueue()
 
 // dialBroker connects to another broker's client port, with TLS if this node's own port has it.
-func dialBroker(ctx context.Context, c *config.Config, secure *tls.Config, addr string) (net.Conn, error) {
+func dialBroker(ctx context.Context, secure *config.TLS, addr string) (net.Conn, error) {
 	if secure == nil {
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
 	}
-	forwarding, err := c.ForwardingTLS(secure)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errForwardingFiles, err)
-	}
-	return forwardingHandshakes.Dial(ctx, addr, forwarding)
+	return forwardingHandshakes.Dial(ctx, addr, secure.Forwarding())
 }
 
 // newForwardingCheck tests the TLS connections that this node needs to forward requests. It tests those to followers
 // too, so that a problem shows before a failover does.
-func newForwardingCheck(c *config.Config, secure *tls.Config, peers func() []config.Peer, log *slog.Logger) *peerCheck {
+func newForwardingCheck(secure *config.TLS, peers func() []config.Peer, log *slog.Logger) *peerCheck {
 	return &peerCheck{
 		interval: forwardingInterval, grace: forwardingGrace,
 		applies: func(n peer.Neighbor) bool { return n.Status != nil && n.Status.Healthy },
 		test: func(ctx context.Context, id replica.NodeID) (string, error) {
 			all := peers()
 			p := all[slices.IndexFunc(all, func(p config.Peer) bool { return config.ReplicaID(p.NodeID) == id })]
-			conn, err := dialBroker(ctx, c, secure, p.ClientAddr)
+			conn, err := dialBroker(ctx, secure, p.ClientAddr)
 			if err == nil {
 				err = awaitAcceptance(ctx, conn.(*tls.Conn))
 			}
@@ -86,8 +80,6 @@ func isTLSAlert(err error) bool {
 func forwardingAdvice(err error) string {
 	invalid, isInvalid := errors.AsType[*tls.CertificateVerificationError](err)
 	switch {
-	case errors.Is(err, errForwardingFiles):
-		return errForwardingFiles.Error()
 	case isTLSAlert(err):
 		return "it refuses this node's client certificate (see tls_forward_cert_file)"
 	case !isInvalid:

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -26,10 +25,10 @@ type securityHealth struct {
 }
 
 // watchSecurity starts the checks that apply to this broker. They end with ctx.
-func (b *broker) watchSecurity(ctx context.Context, secure *tls.Config) {
+func (b *broker) watchSecurity(ctx context.Context, secure *config.TLS) {
 	c, h := b.config, &b.source.security
 	if secure != nil {
-		h.watchValidity(ctx, c.ValidityCheck(secure), b.log)
+		h.watchValidity(ctx, secure.Validity, b.log)
 	}
 	if b.node == nil {
 		return
@@ -39,7 +38,7 @@ func (b *broker) watchSecurity(ctx context.Context, secure *tls.Config) {
 		h.rules.Load().start(ctx, b.node.transport.Neighbors)
 	}
 	if secure != nil {
-		h.forwarding.Store(newForwardingCheck(c, secure, b.source.currentPeers, b.log))
+		h.forwarding.Store(newForwardingCheck(secure, b.source.currentPeers, b.log))
 		h.forwarding.Load().start(ctx, b.node.transport.Neighbors)
 	}
 }
@@ -67,19 +66,25 @@ func (h *securityHealth) watchValidity(ctx context.Context, check func(time.Time
 func (h *securityHealth) remarks() []string {
 	var warnings []string
 	if v := h.validity.Load(); v != nil {
-		warnings = v.Warnings
+		warnings = slices.Clone(v.Warnings)
+		for _, key := range v.Unusable {
+			warnings = append(warnings, "cannot reload "+key+", so its previous content is in use")
+		}
 	}
 	return slices.Concat(warnings, h.forwarding.Load().problems(), h.rules.Load().problems())
 }
 
 func (h *securityHealth) counters() []admin.Counter {
 	var expires int64
+	var unusable []string
 	if v := h.validity.Load(); v != nil {
-		expires = v.Expires.Unix()
+		expires, unusable = v.Expires.Unix(), v.Unusable
 	}
 	return []admin.Counter{
 		{Name: "mortarmq_tls_certificate_expiry_timestamp_seconds", Gauge: true, Value: float64(expires),
 			Help: "Unix time at which the first of the broker's certificates or their CAs expires; 0 without TLS."},
+		{Name: "mortarmq_tls_files_broken", Gauge: true, Value: float64(len(unusable)),
+			Help: "TLS settings whose files cannot be loaded, so that their previous content is in use."},
 		{Name: "mortarmq_tls_forwarding_failing", Gauge: true, Value: float64(len(h.forwarding.Load().problems())),
 			Help: "Healthy nodes to which this one cannot forward requests, because a TLS connection fails."},
 		{Name: "mortarmq_access_rules_differ", Gauge: true, Value: float64(min(len(h.rules.Load().problems()), 1)),

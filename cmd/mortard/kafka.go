@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"syscall"
@@ -19,14 +18,14 @@ import (
 var autoKafkaAddr = config.AutoKafkaAddr
 
 // startKafka opens the Kafka port if it is configured.
-func (b *broker) startKafka(secure *tls.Config) error {
+func (b *broker) startKafka(secure *config.TLS) error {
 	c := b.config
 	if c.ListenKafka == config.Off {
 		return nil
 	}
 	o := kafka.Options{
 		Addr: c.ListenKafka, Broker: b.engine, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
-		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
+		TLS: secure.Server(), TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 		Sendfile: c.KafkaSendfile, Queues: sharequeue.New(b.dialForShareGroup),
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}

@@ -76,7 +76,7 @@ func certificateWarnings(c *config.Config) []string {
 	if secure == nil {
 		return nil
 	}
-	return c.ValidityCheck(secure)(time.Now()).Warnings
+	return secure.Validity(time.Now()).Warnings
 }
 
 // describeNode says whether the broker is standalone or part of a cluster.

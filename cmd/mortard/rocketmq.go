@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"syscall"
@@ -27,7 +26,7 @@ var rocketMQFeature = feature.Feature{Name: "the RocketMQ listener", Level: 3}
 const rocketMQDrainTimeout = 3 * time.Second
 
 // startRocketMQ opens the RocketMQ port if it is configured.
-func (b *broker) startRocketMQ(secure *tls.Config) error {
+func (b *broker) startRocketMQ(secure *config.TLS) error {
 	c := b.config
 	if c.ListenRocketMQ == config.Off {
 		return nil
@@ -45,7 +44,7 @@ func (b *broker) startRocketMQ(secure *tls.Config) error {
 	dialer.options = []goclient.Option{goclient.WithBackoff(50*time.Millisecond, time.Second)} // calls have seconds
 	o := rocketmq.Options{
 		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable, Now: b.source.now,
-		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure, TLSOptional: c.TLSOptional, Logger: b.log,
+		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure.Server(), TLSOptional: c.TLSOptional, Logger: b.log,
 	}
 	if auto {
 		o.Addr = autoRocketMQAddr

@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/access/keycache"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -51,6 +52,7 @@ type broker struct {
 
 	access     *access.Controller
 	stopAccess func()
+	issuerKeys *keycache.Cache
 }
 
 // serve runs the broker until the context ends.
@@ -127,10 +129,11 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.storeIssuerKeys(ctx)
 	b.watchSecurity(ctx, secure)
 	o := client.Options{
-		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
-		NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
+		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure.Server(),
+		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

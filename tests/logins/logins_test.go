@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/access/issuer"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testissuer"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -49,9 +50,15 @@ func (r *rig) refused(what string, err error, wanted ...string) {
 	}
 }
 
+// largestToken returns a token within three bytes of the limit.
+func (r *rig) largestToken() string {
+	padded := func(n int) string { return r.id.Sign("shop", testissuer.Claims{"groups": strings.Repeat("x", n)}) }
+	return padded((issuer.MaxTokenBytes - len(padded(0))) / 4 * 3) // base64 encodes 3 bytes as 4
+}
+
 func (r *rig) checkInvalidTokens() {
 	invalid := r.id.InvalidTokens("shop")
-	largest := r.id.Sign("shop", testissuer.Claims{"groups": strings.Repeat("x", 11_000)}) // about 15 KiB
+	largest := r.largestToken()
 	var ports sync.WaitGroup
 	const httpFailures = "mortarmq_http_auth_failures_total"
 	before := r.sum(httpFailures)

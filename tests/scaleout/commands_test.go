@@ -99,7 +99,9 @@ func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {
 	broker := site.Prepare(t, site.Options{})
 	brokerAddr := broker.Addrs()
 	host := func(addr string) string { h, _, _ := net.SplitHostPort(addr); return h }
-	cert, key := ca.Issue("server", host(etcd.Addr()), host(brokerAddr))
+	cert, key := ca.Issue("server", host(etcd.Addr()))
+	brokerCA := testca.New(t)
+	brokerCert, brokerKey := brokerCA.Issue("broker", host(brokerAddr))
 	etcd.URL = "https://" + etcd.Addr()
 	etcd.Flags = []string{
 		"--cert-file", cert, "--key-file", key, "--client-cert-auth", "--trusted-ca-file", ca.File,
@@ -107,7 +109,7 @@ func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {
 	}
 	startEtcd(t, etcd)
 	maps.Copy(broker.Nodes[0].Config, site.Config{
-		"tls_cert_file": cert, "tls_key_file": key,
+		"tls_cert_file": brokerCert, "tls_key_file": brokerKey, "tls_client_ca_file": brokerCA.File,
 		"auth_token_digests": []string{fmt.Sprintf("%x", sha256.Sum256([]byte("token")))},
 	})
 	broker.Start()
@@ -129,7 +131,8 @@ func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {
 	}
 	ctl := ctl{t, []string{"--etcd", "https://" + etcd.Addr(), "--etcd-tls-ca", ca.File, "--etcd-tls-cert",
 		cert, "--etcd-tls-key", key,
-		"--etcd-user", "ctl", "--etcd-password-file", secret("password"), "--tls-ca", ca.File, "--token-file", secret("token")}}
+		"--etcd-user", "ctl", "--etcd-password-file", secret("password"), "--token-file", secret("token"),
+		"--tls-ca", brokerCA.File, "--tls-cert", brokerCert, "--tls-key", brokerKey}}
 	ctl.controller()
 	ctl.do("groups add g --server " + brokerAddr)
 	ctl.want("topics create t", 0, "g:4")
@@ -138,6 +141,18 @@ func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {
 	ctl.want("status --etcd-prefix /other/", 4, "permission denied")
 	ctl.want("status --timeout 1s --etcd-tls-ca "+testca.New(t).File, 3, "certificate")
 	ctl.want("groups add g --server "+brokerAddr+" --token-file "+secret("wrong"), 4, "AUTH_FAILED")
+
+	// The running controller follows the broker to a new CA and token.
+	broker.Stop(0)
+	next := testca.New(t)
+	newCert, newKey := next.Issue("broker", host(brokerAddr))
+	next.Replace(brokerCA.File, next.File)
+	next.Replace(brokerCert, newCert)
+	next.Replace(brokerKey, newKey)
+	next.Replace(filepath.Join(dir, "token"), secret("next"))
+	broker.Nodes[0].Config["auth_token_digests"] = []string{fmt.Sprintf("%x", sha256.Sum256([]byte("next")))}
+	broker.Restart(0)
+	ctl.want("topics create renewed --groups g", 0, "g:4")
 }
 
 func TestInteropScaleOut_ClusterDev(t *testing.T) {

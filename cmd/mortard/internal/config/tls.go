@@ -2,127 +2,85 @@ package config
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
-	"os"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
 // RequiresClientCerts reports whether clients must present a certificate.
 func (c *Config) RequiresClientCerts() bool { return c.TLSClientCAFile != "" && !c.TLSOptional }
 
-// TLSConfig returns the client port's TLS configuration, or nil if TLS is off.
-func (c *Config) TLSConfig(log *slog.Logger) (*tls.Config, error) {
-	if err := c.checkForwardingTLS(); err != nil {
+// TLS holds the broker's certificates and CAs, which follow their files. It is safe for concurrent use.
+type TLS struct {
+	server *tls.Config
+	own    *credfile.File[tls.Certificate]
+	// These are nil if their setting is empty.
+	forward        *credfile.File[tls.Certificate]
+	cas, clientCAs *credfile.File[credfile.CAs]
+}
+
+// TLSConfig reads the files of the TLS settings. It returns nil if TLS is off. A nil log discards the reports of
+// reloads.
+func (c *Config) TLSConfig(log *slog.Logger) (*TLS, error) {
+	if err := c.checkTLSSettings(); err != nil || c.TLSCertFile == "" {
 		return nil, err
 	}
-	if c.TLSCertFile == "" && c.TLSKeyFile == "" {
-		if c.TLSClientCAFile != "" || c.TLSOptional {
-			return nil, errors.New("tls_client_ca_file and tls_optional need tls_cert_file and tls_key_file")
-		}
-		return nil, nil
-	}
-	if c.TLSCertFile == "" || c.TLSKeyFile == "" {
-		return nil, errors.New("tls_cert_file and tls_key_file go together: set both")
-	}
-	own := &certificate{certFile: c.TLSCertFile, keyFile: c.TLSKeyFile, log: log}
-	if err := own.load(); err != nil {
+	var t TLS
+	var errs [4]error
+	t.own, errs[0] = openKeyPair("tls", c.TLSCertFile, c.TLSKeyFile, log)
+	t.forward, errs[1] = openKeyPair("tls_forward", c.TLSForwardCertFile, c.TLSForwardKeyFile, log)
+	t.cas, errs[2] = openCAs("tls_ca_file", c.TLSCAFile, log)
+	t.clientCAs, errs[3] = openCAs("tls_client_ca_file", c.TLSClientCAFile, log)
+	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
-	t := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: own.get}
-	if c.TLSClientCAFile == "" {
-		return t, nil
-	}
-	text, err := textio.ReadFile(c.TLSClientCAFile)
-	if err != nil {
-		return nil, fmt.Errorf("tls_client_ca_file: %w", err)
-	}
-	t.ClientCAs, t.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
-	if !t.ClientCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("tls_client_ca_file: no PEM certificate found in %s", c.TLSClientCAFile)
-	}
-	return t, nil
+	t.server = credfile.ServerTLS(t.own, t.clientCAs)
+	return &t, nil
 }
 
-// recheckInterval is how often the certificate files are checked for changes.
-const recheckInterval = 10 * time.Second
-
-// recheckTimeout is how long the handshake that starts a check waits for it. No other handshake waits, so a file system
-// that hangs does not keep clients out.
-const recheckTimeout = time.Second
-
-// certificate is the broker's certificate. It reloads changed files, so that a renewal needs no restart.
-type certificate struct {
-	certFile, keyFile string
-	log               *slog.Logger
-	current           atomic.Pointer[tls.Certificate]
-
-	// checking is held during a check, and guards the fields below.
-	checking sync.Mutex
-	checked  time.Time
-	changed  [2]time.Time // the files' modification times when they were read
-}
-
-// get implements tls.Config.GetCertificate.
-func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if !c.checking.TryLock() {
-		return c.current.Load(), nil
+func (c *Config) checkTLSSettings() error {
+	switch {
+	case (c.TLSForwardCertFile == "") != (c.TLSForwardKeyFile == ""):
+		return errors.New("tls_forward_cert_file and tls_forward_key_file go together: set both")
+	case c.TLSCertFile == "" && (c.TLSCAFile != "" || c.TLSForwardCertFile != ""):
+		return errors.New("tls_ca_file and tls_forward_cert_file need tls_cert_file and tls_key_file")
+	case (c.TLSCertFile == "") != (c.TLSKeyFile == ""):
+		return errors.New("tls_cert_file and tls_key_file go together: set both")
+	case c.TLSCertFile == "" && (c.TLSClientCAFile != "" || c.TLSOptional):
+		return errors.New("tls_client_ca_file and tls_optional need tls_cert_file and tls_key_file")
 	}
-	if time.Since(c.checked) < recheckInterval {
-		c.checking.Unlock()
-		return c.current.Load(), nil
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		defer c.checking.Unlock()
-		c.reloadIfChanged()
-	}()
-	select {
-	case <-done:
-	case <-time.After(recheckTimeout):
-	}
-	return c.current.Load(), nil
-}
-
-func (c *certificate) reloadIfChanged() {
-	c.checked = time.Now()
-	if c.times() == c.changed {
-		return
-	}
-	if err := c.load(); err != nil {
-		c.log.Error("TLS certificate reload failed; keeping the previous certificate",
-			logevent.CertificateReloadFailed.Attr(), "error", err)
-		return
-	}
-	c.log.Info("TLS certificate reloaded", logevent.CertificateReloaded.Attr(), "tls_cert_file", c.certFile)
-}
-
-func (c *certificate) load() error {
-	times := c.times()
-	pair, err := textio.LoadKeyPair(c.certFile, c.keyFile)
-	if err != nil {
-		return fmt.Errorf(
-			"tls_cert_file is %s and tls_key_file %s: expected a PEM certificate and its matching private key: %w",
-			c.certFile, c.keyFile, err)
-	}
-	c.current.Store(&pair)
-	c.changed, c.checked = times, time.Now()
 	return nil
 }
 
-func (c *certificate) times() (t [2]time.Time) {
-	for i, name := range []string{c.certFile, c.keyFile} {
-		if info, err := os.Stat(name); err == nil {
-			t[i] = info.ModTime()
-		}
+func openKeyPair(prefix, cert, key string, log *slog.Logger) (*credfile.File[tls.Certificate], error) {
+	if cert == "" {
+		return nil, nil
 	}
-	return t
+	return credfile.OpenKeyPair(credfile.Source{Name: prefix + "_cert_file", Path: cert},
+		credfile.Source{Name: prefix + "_key_file", Path: key}, log)
+}
+
+func openCAs(setting, path string, log *slog.Logger) (*credfile.File[credfile.CAs], error) {
+	if path == "" {
+		return nil, nil
+	}
+	return credfile.OpenCAs(credfile.Source{Name: setting, Path: path}, log)
+}
+
+// Server returns the configuration of the listeners for clients, or nil if t is nil.
+func (t *TLS) Server() *tls.Config {
+	if t == nil {
+		return nil
+	}
+	return t.server
+}
+
+// Admin returns the configuration of the admin port. Health probes have no certificate, so the handshake does not
+// require one; the HTTP API's gate does.
+func (t *TLS) Admin() *tls.Config {
+	if t.clientCAs == nil {
+		return t.server
+	}
+	return credfile.Adjust(t.server, func(c *tls.Config) { c.ClientAuth = tls.VerifyClientCertIfGiven })
 }

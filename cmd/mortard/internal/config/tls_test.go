@@ -1,17 +1,15 @@
 package config
 
 import (
-	"bytes"
 	"crypto/tls"
 	"errors"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
 )
 
@@ -41,66 +39,55 @@ func TestTLSConfig_SaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// A renewal writes two files, one after the other: in between the certificate from before is used.
-func TestCertificate_HalfARenewalChangesNothing(t *testing.T) {
-	ca := testca.New(t)
-	cert, key := ca.Issue("broker")
-	var logs bytes.Buffer
-	c := certificate{certFile: cert, keyFile: key, log: slog.New(slog.NewTextHandler(&logs, nil))}
-	if err := c.load(); err != nil {
-		t.Fatal(err)
-	}
-	first := c.current.Load()
-	newCert, newKey := ca.Issue("renewed")
-	for i, from := range []string{newKey, newCert} {
-		to := []string{key, cert}[i]
-		if err := os.Rename(from, to); err != nil {
-			t.Fatal(err)
-		}
-		later := time.Now().Add(time.Duration(i+1) * time.Hour) // whatever the file system's clock has for a tick
-		if err := os.Chtimes(to, later, later); err != nil {
-			t.Fatal(err)
-		}
-		c.checked = time.Time{}
-		_, err := c.get(nil)
-		got := c.afterCheck()
-		if err != nil || (got == first) != (i == 0) {
-			t.Errorf("after %d files: %v, the one from before: %v", i+1, err, got == first)
-		}
-	}
-	if !strings.Contains(logs.String(), "reload failed") || !strings.Contains(logs.String(), "certificate reloaded") {
-		t.Errorf("the log says\n%s", logs.String())
-	}
-}
-
-// afterCheck waits for a check that is running, and returns the certificate.
-func (c *certificate) afterCheck() *tls.Certificate {
-	c.checking.Lock()
-	defer c.checking.Unlock()
-	return c.current.Load()
-}
-
-func TestCertificate_AReadThatHangsDoesNotBlockHandshakes(t *testing.T) {
+func TestTLS_EveryFileIsReplacedOrKept(t *testing.T) {
 	t.Parallel()
-	ca := testca.New(t)
-	cert, key := ca.Issue("broker")
-	c := certificate{certFile: cert, keyFile: key, log: slog.New(slog.DiscardHandler)}
-	text, err := os.ReadFile(cert)
-	// Opening a named pipe blocks until it has a writer.
-	if err := errors.Join(err, c.load(), os.Remove(cert), syscall.Mkfifo(cert, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	first := c.current.Load()
-	c.checked, c.changed = time.Time{}, [2]time.Time{}
-	for range 3 {
-		if got, err := c.get(nil); got != first || err != nil {
-			t.Fatalf("the previous certificate is not served: %v", err)
+	paths := func(ca *testca.Authority) (c Config, files []string) {
+		c.TLSCertFile, c.TLSKeyFile = ca.Issue("broker")
+		c.TLSForwardCertFile, c.TLSForwardKeyFile = ca.Issue("forward")
+		c.TLSCAFile, c.TLSClientCAFile = ca.File, ca.Copy("clients.crt")
+		return c, []string{
+			c.TLSCertFile, c.TLSKeyFile, c.TLSForwardCertFile, c.TLSForwardKeyFile, c.TLSCAFile, c.TLSClientCAFile,
 		}
 	}
-	if err := os.WriteFile(cert, text, 0o600); err != nil {
+	old, next := testca.New(t), testca.New(t)
+	c, files := paths(old)
+	_, nextFiles := paths(next)
+	secure, err := c.TLSConfig(nil)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if c.afterCheck() == first {
-		t.Error("the certificate was not reloaded when the read ended")
+	// The other side trusts only ca, and has a certificate from it.
+	worksWith := func(ca *testca.Authority) error {
+		forwarding := secure.Forwarding()
+		forwarding.ServerName = "localhost"
+		return errors.Join(testca.Handshake(ca.Client(), secure.Server()),
+			testca.Handshake(ca.Client(), secure.Admin()), testca.Handshake(forwarding, ca.Server()))
+	}
+	unusable := func() int { return len(secure.Validity(time.Now()).Unusable) }
+
+	for _, file := range files {
+		if err := os.Truncate(file, 100); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await.Equal(t, "all settings are reported", 4, unusable)
+	if err := worksWith(old); err != nil {
+		t.Errorf("with half-written files: %v", err)
+	}
+
+	for i, file := range files {
+		old.Replace(file, nextFiles[i])
+	}
+	await.Equal(t, "no setting is reported", 0, unusable)
+	if err := worksWith(next); err != nil {
+		t.Errorf("with new files: %v", err)
+	}
+	retired, probe := old.Client(), &tls.Config{RootCAs: next.Pool, ServerName: "localhost"}
+	retired.RootCAs = next.Pool
+	if testca.Handshake(retired, secure.Server()) == nil || testca.Handshake(probe, secure.Server()) == nil {
+		t.Error("a client without a certificate from the new CA is accepted")
+	}
+	if err := testca.Handshake(probe, secure.Admin()); err != nil {
+		t.Errorf("a health probe: %v", err)
 	}
 }

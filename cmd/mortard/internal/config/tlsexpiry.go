@@ -1,7 +1,6 @@
 package config
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"slices"
@@ -17,25 +16,30 @@ type Validity struct {
 	Expires time.Time
 	// Warnings has at most one entry per setting. They give dates, so that they stay the same from day to day.
 	Warnings []string
+	// Unusable has the settings whose files cannot be loaded, so that their previous content is in use.
+	Unusable []string
 }
 
-// ValidityCheck returns a function that checks the certificates in use at a given time. server is the result of
-// TLSConfig. The function reads files, and makes the server load a renewed certificate even if no client connects.
-func (c *Config) ValidityCheck(server *tls.Config) func(now time.Time) Validity {
-	clientCAs, _ := readCAs("tls_client_ca_file", c.TLSClientCAFile) // the server does not reload these either
-	return func(now time.Time) (v Validity) {
-		if own, err := server.GetCertificate(nil); err == nil {
-			v.add(now, "tls_cert_file", chainOf(own))
+// Validity rereads the files, and checks the certificates in use at a given time. It thus makes the broker load a
+// renewed one even if no client connects.
+func (t *TLS) Validity(now time.Time) (v Validity) {
+	check := func(key string, chain []*x509.Certificate, err error) {
+		v.add(now, key, chain)
+		if err != nil {
+			v.Unusable = append(v.Unusable, key)
 		}
-		if forward, err := c.forwardCertificate(); err == nil {
-			v.add(now, "tls_forward_cert_file", chainOf(forward))
-		}
-		if cas, err := readCAs("tls_ca_file", c.TLSCAFile); err == nil {
-			v.add(now, "tls_ca_file", lastToExpire(cas))
-		}
-		v.add(now, "tls_client_ca_file", lastToExpire(clientCAs))
-		return v
 	}
+	check("tls_cert_file", chainOf(t.own.Current()), t.own.Err())
+	if t.forward != nil {
+		check("tls_forward_cert_file", chainOf(t.forward.Current()), t.forward.Err())
+	}
+	if t.cas != nil {
+		check("tls_ca_file", lastToExpire(t.cas.Current().Certificates), t.cas.Err())
+	}
+	if t.clientCAs != nil {
+		check("tls_client_ca_file", lastToExpire(t.clientCAs.Current().Certificates), t.clientCAs.Err())
+	}
+	return v
 }
 
 // add checks certificates that must all be valid.
@@ -63,9 +67,6 @@ func (v *Validity) add(now time.Time, key string, chain []*x509.Certificate) {
 
 // lastToExpire reduces a bundle of CAs to one. A bundle often keeps a retired CA beside its successor.
 func lastToExpire(cas []*x509.Certificate) []*x509.Certificate {
-	if len(cas) == 0 {
-		return nil
-	}
 	return []*x509.Certificate{slices.MaxFunc(cas, byExpiry)}
 }
 

@@ -51,7 +51,7 @@ func TestValidityCheck_WarnsAboutEveryCertificateInUse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := c.ValidityCheck(server)(now.Add(test.after))
+		v := server.Validity(now.Add(test.after))
 		if got := strings.Join(v.Warnings, "; "); !strings.HasPrefix(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("%s: warnings %q, want %q", name, got, test.want)
 		}

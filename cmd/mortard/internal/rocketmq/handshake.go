@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/mortarmq/mortarmq/internal/credfile"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
@@ -46,16 +47,16 @@ type handshaker struct {
 
 func newHandshaker(o *Options, n *counters, log *warnings) *handshaker {
 	queue := cmp.Or(o.Handshakes, handshake.Shared).NewQueue()
-	h := &handshaker{insecure.NewCredentials(), o.TLS.Clone(), queue, o.TLSOptional || o.TLS == nil, n, log}
-	if o.TLS == nil {
+	config := o.TLS
+	if config == nil {
 		certificate := sync.OnceValues(selfSigned)
-		h.config = &tls.Config{
+		config = &tls.Config{
 			MinVersion:     tls.VersionTLS12,
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate() },
 		}
 	}
-	h.config.NextProtos = []string{"h2"}
-	return h
+	config = credfile.Adjust(config, func(c *tls.Config) { c.NextProtos = []string{"h2"} })
+	return &handshaker{insecure.NewCredentials(), config, queue, o.TLSOptional || o.TLS == nil, n, log}
 }
 
 // ServerHandshake implements credentials.TransportCredentials. gRPC has set a deadline, and closes raw after an error.

@@ -25,6 +25,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/access/issuer"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
@@ -37,8 +38,9 @@ const (
 	// minClientPing is how often a client may ping. grpc-go's default of 5 minutes would disconnect Apache's clients.
 	minClientPing = time.Second
 
-	maxStreams     = 1024 // per connection; a client queues further calls
-	maxHeaderBytes = 16 << 10
+	maxStreams = 1024 // per connection; a client queues further calls
+	// maxHeaderBytes leaves 8 KiB beside the largest token.
+	maxHeaderBytes = issuer.MaxTokenBytes + 8<<10
 	// callWorkers are goroutines that keep their stacks between calls. Further calls get a new one, and must grow it.
 	callWorkers = 512
 	// streamWindow is what a client may send on a call that nobody reads. connWindow reserves no memory.
