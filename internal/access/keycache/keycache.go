@@ -81,7 +81,7 @@ func read(path string) (entries map[string]entry, err error) {
 	return entries, err
 }
 
-// Get returns the JWK set that Put got for an issuer with the same settings, and when. The error says why there is none.
+// Get returns the JWK set that Put got with the same settings, and when. The error says why there is none.
 func (c *Cache) Get(issuer, settings string) (keys []byte, fetched time.Time, err error) {
 	c.mu.Lock()
 	e, found := c.entries[issuer]
