@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// commitWatch counts, by follower, the probes that report the commit of the last round that was sent to it. It drops the
-// rounds for the node in starved.
+// commitWatch counts, by follower, the probes that report the commit of the last round that was sent to it. It drops
+// the rounds for the node in starved.
 type commitWatch struct {
 	Peers
 	lastRound, notices *[4]atomic.Uint64

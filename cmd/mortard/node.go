@@ -29,6 +29,7 @@ type node struct {
 	id        replica.NodeID
 	transport *peer.Transport
 	rules     rulesDigest
+	rack      string
 }
 
 // NewIngress implements client.Handler.
@@ -74,7 +75,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		defer cancel()
 		return nil, errors.Join(err, n.Close(ctx))
 	}
-	return &node{n, o.Self, t, rules}, nil
+	return &node{n, o.Self, t, rules, c.Rack}, nil
 }
 
 // openError says what keeps the node from its data directory.
@@ -162,6 +163,7 @@ func (n *node) complete(snap *admin.Snapshot) {
 	if id, err := strconv.Atoi(st.LeaderName); err == nil {
 		snap.LeaderID, snap.LeaderAddr = id, st.LeaderAddr
 	}
+	snap.Rack = n.rack
 	snap.NoMajority = st.Role == "leader" && !st.Serving
 	snap.Quorum = max(snap.Quorum, quorum(st.Quorum))
 	snap.Coord.Epoch = uint32(st.Epoch)

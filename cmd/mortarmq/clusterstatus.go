@@ -55,6 +55,7 @@ func (o optional) MarshalJSON() ([]byte, error) {
 type nodeRow struct {
 	Node     optional `json:"node"`
 	Admin    string   `json:"admin"`
+	Rack     string   `json:"rack,omitempty" column:"terminal"`
 	Role     string   `json:"role"`
 	Health   string   `json:"health"`
 	Version  string   `json:"version"`
@@ -170,7 +171,7 @@ func (o optional) order() uint64 {
 
 func ownRow(r *admin.NodeReport) nodeRow {
 	row := nodeRow{Node: optional{r.Broker.NodeID, true}, Admin: r.Host, Role: "follower", Health: healthBad,
-		Version: r.Broker.Version, State: r.Broker.State}
+		Version: r.Broker.Version, State: r.Broker.State, Rack: r.Broker.Rack}
 	if r.Broker.Healthy {
 		row.Health = healthGood
 	}

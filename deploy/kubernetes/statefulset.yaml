@@ -69,6 +69,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Kafka consumers whose client.rack is this zone read from this pod. It is empty, which turns that off,
+            # unless the pod has its machine's zone label; see docs/operating/kubernetes.md.
+            - name: MORTAR_RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             # The memory limit below, less 500 MiB and 384 MiB per shard; see docs/operating/sizing.md.
             - name: GOMEMLIMIT
               value: 2188MiB

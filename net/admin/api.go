@@ -25,6 +25,7 @@ type Broker struct {
 	State         string `json:"state"`
 	MetadataState string `json:"metadata_state"`
 	WritesFenced  bool   `json:"writes_fenced,omitempty"`
+	Rack          string `json:"rack,omitempty"`
 }
 
 // Leader is the response of /leader.
@@ -255,7 +256,7 @@ func (s *Server) broker(w http.ResponseWriter, r *http.Request) {
 	healthy, state := s.opts.Source.Healthy()
 	reply(w, http.StatusOK, Broker{
 		NodeID: snap.NodeID, UptimeSeconds: int64(snap.Uptime.Seconds()), Connections: snap.Connections,
-		Version: snap.Version, IOBackend: snap.IOBackend, IOReason: snap.IOReason,
+		Version: snap.Version, IOBackend: snap.IOBackend, IOReason: snap.IOReason, Rack: snap.Rack,
 		Healthy: healthy, State: state, MetadataState: snap.Coord.MetadataState, WritesFenced: snap.Coord.Fenced,
 	})
 }

@@ -33,6 +33,8 @@ type Snapshot struct {
 	// NoMajority: this node led last, and has lost touch with the majority: another one may lead by now.
 	NoMajority bool
 	Quorum     QuorumState
+	// Rack is the zone of a cluster node, or empty.
+	Rack string
 	// Nodes is how many the cluster has; 1 for a single node.
 	Nodes int
 	// Levels has the feature levels of every node on the leader, and of this node elsewhere.

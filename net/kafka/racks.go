@@ -185,11 +185,3 @@ func (r *racks) receive(text []byte, now time.Time) bool {
 	r.reports.Store(&reports)
 	return true
 }
-
-// Rack returns the rack of a node of the cluster, or "" if it has none or has not reported it lately.
-func (s *Server) Rack(node int) string {
-	if rack := s.racks.of(int32(node), time.Now()); rack != nil {
-		return *rack
-	}
-	return ""
-}

@@ -247,7 +247,8 @@ func TestRack_WithoutRacksResponsesAreUnchanged(t *testing.T) {
 			response := func(c *testConn, rack string) []byte {
 				return ask[*kmsg.FetchResponse](c, rackFetch(rack, "t", offset)).AppendTo(nil)
 			}
-			if plain := response(c, ""); !bytes.Equal(response(c, "b"), plain) || !bytes.Equal(response(other, ""), plain) {
+			plain := response(c, "")
+			if !bytes.Equal(response(c, "b"), plain) || !bytes.Equal(response(other, ""), plain) {
 				t.Errorf("offset %d, leading %t: a rack on one side changes the response", offset, role.leads)
 			}
 		}

@@ -53,6 +53,8 @@ type Plan struct {
 	redriven *groupPlan
 	// imports is set if a second topic is imported during the run; see importer.go.
 	imports bool
+	// racks is set if each node has a rack; see racks.go.
+	racks bool
 	// required are the events that a test needs from the run; see required.go.
 	required []event
 
@@ -201,6 +203,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.combineBlockingJobs()
 	p.addHostFaults()
 	p.addImport()
+	p.addRacks()
 	return p
 }
 

@@ -50,7 +50,8 @@ type followerState struct {
 	// up.
 	lastSampledIndex replica.Index
 	catchupTracker   catchupTracker
-	// expediteUntil is when the follower stops wanting each commit at once, or 0. expeditedCommit is the last that it got.
+	// expediteUntil is when the follower stops wanting each commit at once, or 0. expeditedCommit is the last commit
+	// index that it was sent for that reason.
 	expediteUntil   time.Duration
 	expeditedCommit replica.Index
 }

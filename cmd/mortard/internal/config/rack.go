@@ -16,7 +16,7 @@ func (c *Config) checkRack() []error {
 	case len(c.Rack) > maxRackBytes:
 		return []error{fmt.Errorf("rack has %d bytes: use at most %d", len(c.Rack), maxRackBytes)}
 	case !utf8.ValidString(c.Rack) || strings.ContainsFunc(c.Rack, invisible) || strings.TrimSpace(c.Rack) != c.Rack:
-		return []error{fmt.Errorf("rack is %q: use printable text without a space at either end, such as eu-west-1a", c.Rack)}
+		return []error{fmt.Errorf("rack is %q: use printable text without a space at either end", c.Rack)}
 	}
 	return nil
 }

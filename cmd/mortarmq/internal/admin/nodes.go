@@ -21,6 +21,7 @@ type NodeReport struct {
 		Healthy bool   `json:"healthy"`
 		State   string `json:"state"`
 		Fenced  bool   `json:"writes_fenced"`
+		Rack    string `json:"rack"`
 	}
 	Leader struct {
 		LeaderID    int    `json:"leader_id"`

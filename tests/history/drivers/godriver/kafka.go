@@ -29,6 +29,9 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 		versions.SetMaxKeyVersion(kmsg.ConsumerGroupHeartbeat.Int16(), 1) // or it falls back to the classic protocol
 		opts = append(opts, kgo.MaxVersions(versions))
 	}
+	if rack := s.options["rack"]; rack != "" {
+		opts = append(opts, kgo.Rack(rack), kgo.RecheckPreferredReplicaInterval(time.Second))
+	}
 	opts = append(opts, groupProtocols[s.options["protocol"]]...)
 	if s.login.tls != nil {
 		opts = append(opts, kgo.DialTLSConfig(s.login.tls))
