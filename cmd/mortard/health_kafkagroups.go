@@ -1,6 +1,11 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/net/admin"
+)
 
 // kafkaGroupRemarks reports the Kafka groups that a corrupt row has stopped.
 func (s *source) kafkaGroupRemarks() []string {
@@ -23,4 +28,14 @@ func corruptGroupRemarks(what string, groups []string, privateNames bool) []stri
 		remark += fmt.Sprintf(" %q", groups[:min(len(groups), maxNamedHolds)])
 	}
 	return []string{remark + ", see the leader's log"}
+}
+
+// corruptGroupsGauge counts a group once, even if it is in both lists.
+func corruptGroupsGauge(offsets, members []string) admin.Counter {
+	groups := slices.Concat(offsets, members)
+	slices.Sort(groups)
+	return admin.Counter{
+		Name: "mortarmq_kafka_corrupt_groups", Gauge: true, Value: float64(len(slices.Compact(groups))),
+		Help: "Kafka groups that are stopped by a corrupt stored offset, member or config; 0 on a follower.",
+	}
 }

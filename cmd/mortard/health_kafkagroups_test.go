@@ -19,3 +19,9 @@ func TestCorruptGroupRemarks_NameGroupsOnlyIfNamesArePublic(t *testing.T) {
 		t.Errorf("without corrupt groups: %q", remarks)
 	}
 }
+
+func TestCorruptGroupsGauge_CountsEachGroupOnce(t *testing.T) {
+	if got := corruptGroupsGauge([]string{"a", "c"}, []string{"a", "b"}).Value; got != 3 {
+		t.Errorf("got %v, want 3", got)
+	}
+}

@@ -104,6 +104,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	}
 	if srv := s.kafka.Load(); srv != nil {
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
+		snap.Network = append(snap.Network, corruptGroupsGauge(srv.CorruptGroups()))
 	}
 	snap.Network = append(snap.Network, gatewayCounters()...)
 	snap.Network = append(snap.Network, s.loops.counters()...)

@@ -119,6 +119,18 @@ tests:
           - exp_labels: {severity: warning, instance: "mq0:7190"}
             exp_annotations: {summary: 'mq0:7190 will soon refuse Kafka transactions; check its /healthz'}
 
+  - name: a corrupt Kafka group alerts at once
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_corrupt_groups{instance="mq0:7190"}', values: '0 1'}
+    alert_rule_test:
+      - {alertname: MortarMQKafkaGroupsCorrupt, eval_time: 0m, exp_alerts: []}
+      - alertname: MortarMQKafkaGroupsCorrupt
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "mq0:7190"}
+            exp_annotations: {summary: 'mq0:7190 has stopped Kafka groups whose stored state is corrupt; check its /healthz'}
+
   - name: stalled compaction is named
     interval: 1m
     input_series:

@@ -99,6 +99,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has lost messages; see event=storage.messages_lost in its log'
+      - alert: MortarMQKafkaGroupsCorrupt
+        expr: mortarmq_kafka_corrupt_groups > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has stopped Kafka groups whose stored state is corrupt; check its /healthz'
       - alert: MortarMQTransactionRanges
         expr: mortarmq_kafka_transaction_ranges > 0.75 * mortarmq_kafka_transaction_ranges_max
         for: 5m
