@@ -420,6 +420,18 @@ tests:
           - exp_labels: {severity: warning, instance: "bad"}
             exp_annotations: {summary: 'bad closed clients that stopped reading; see event=client.slow_consumer'}
 
+  - name: MortarMQTLSFileBroken fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_files_broken{instance="bad"}', values: '1x40'}
+      - {series: 'mortarmq_tls_files_broken{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQTLSFileBroken
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad cannot reload a certificate, key or file of CAs and may not restart; see /healthz'}
+
   - name: MortarMQAuthFileBroken fires only for the affected broker
     interval: 1m
     input_series:

@@ -228,6 +228,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'a certificate of {{ $labels.instance }} expires within 3 days, or has expired; see /healthz'
+      - alert: MortarMQTLSFileBroken
+        expr: mortarmq_tls_files_broken > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reload a certificate, key or file of CAs and may not restart; see /healthz'
       - alert: MortarMQForwardingFails
         expr: mortarmq_tls_forwarding_failing > 0
         for: 5m
