@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -143,7 +144,8 @@ func TestInteropConsoleGroups(t *testing.T) {
 	s.lagBehind("clicks", "analytics", kgo.ServerSideBalancer()).Close()
 	s.shareBehind("photos")
 	s.api.ok("POST topics/clicks/kafka-groups/"+url.PathEscape(markup)+"/reset", `{"to":"391","create":true}`)
-	s.stickKey(markup, 30)
+	s.stickKeyOnce(markup, 30)
+	s.failExports()
 
 	tour := exec.CommandContext(t.Context(), "node", "test/groups.js")
 	tour.Dir = "../../cmd/mortard/internal/console"
@@ -153,4 +155,43 @@ func TestInteropConsoleGroups(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	s.api.ok("GET kafka-groups?node=leader", "", "total=1", "groups.0.group=analytics", "groups.0.lag=0")
+	s.api.eventually("GET topics/jobs/groups/workers?node=leader", "acknowledged=30", "dlq=0")
+	s.api.eventually("GET topics/exports/groups/exporters?node=leader", "due=0", "dlq=13")
+}
+
+// work creates a topic and a work queue whose retries and leases take an hour, and starts a worker.
+func (s groupSite) work(topic, group string, ordered bool, handle func(context.Context, *client.Message) error) {
+	s.api.ok("PUT topics/"+topic, `{"partitions":1}`)
+	s.api.ok("PUT topics/"+topic+"/groups/"+group,
+		fmt.Sprintf(`{"settings":{"shared":true,"ordered":%t,"retry":[3600000],"lease_ms":3600000}}`, ordered))
+	k, err := s.dial().NewConsumer(site.Context(s.t), topic, group, client.ConsumerOptions{Concurrency: 8})
+	check(s.t, err)
+	go k.Run(s.t.Context(), handle)
+}
+
+// stickKeyOnce is stickKey with a handler that is fixed after its first failure.
+func (s groupSite) stickKeyOnce(key string, n int) {
+	var fixed atomic.Bool
+	s.work("jobs", "workers", true, func(context.Context, *client.Message) error {
+		if fixed.Swap(true) {
+			return nil
+		}
+		return errors.New("because " + markup)
+	})
+	s.fill("jobs", 0, n, key)
+	s.api.eventually("GET topics/jobs/groups/workers?node=leader", "stall.reason=stuck_key", "stall.failures=1")
+}
+
+// failExports leaves the group exporters with 12 jobs that always fail, and a 13th that hangs in its worker.
+func (s groupSite) failExports() {
+	s.work("exports", "exporters", false, func(_ context.Context, m *client.Message) error {
+		if string(m.Key) == "hangs" {
+			<-s.t.Context().Done()
+		}
+		return errors.New("the bucket is read-only")
+	})
+	s.fill("exports", 0, 12, "fails")
+	s.fill("exports", 0, 1, "hangs")
+	s.api.eventually("GET topics/exports/groups/exporters/retries?node=leader", "total=12")
+	s.api.eventually("GET topics/exports/groups/exporters?node=leader", "in_flight=1")
 }

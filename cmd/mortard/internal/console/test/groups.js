@@ -1,6 +1,7 @@
 // Kafka groups and work queues in a follower's console. TestInteropConsoleGroups prepares them and sets the environment.
 
 import assert from "node:assert/strict";
+import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 const { CHROMIUM, MARKUP = "", TOKEN = "", ADMIN, MORTARMQ_SCREENSHOTS } = process.env;
@@ -9,10 +10,30 @@ const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disa
 const desktop = { width: 1280, height: 800 };
 const phone = { width: 390, height: 844 };
 const page = await browser.newPage({ viewport: desktop });
-page.setDefaultTimeout(120_000);
+const patienceMs = 120_000;
+page.setDefaultTimeout(patienceMs);
 /** @type {unknown[]} */
 const problems = [];
 page.on("pageerror", (error) => problems.push(error.stack));
+await page.addInitScript(() => addEventListener("DOMContentLoaded", () => {
+  // A toast disappears after some seconds, so its texts are recorded.
+  const toast = document.getElementById("toast");
+  globalThis.toasts = [];
+  new MutationObserver(() => globalThis.toasts.push(toast.textContent)).observe(toast, { childList: true });
+}));
+
+/**
+ * @param {(text: string) => boolean} holds runs in the page
+ * @param {string} text its argument, which also names it in an error
+ */
+async function until(holds, text) {
+  for (const deadline = Date.now() + patienceMs; !await page.evaluate(holds, text); await delay(50)) {
+    assert.ok(Date.now() < deadline, `timed out: ${text}`);
+  }
+}
+
+/** @param {string} text */
+const announced = (text) => until((part) => globalThis.toasts.some((toast) => toast.includes(part)), text);
 
 const main = page.getByRole("main");
 const modal = page.getByRole("dialog");
@@ -38,7 +59,7 @@ async function look(name) {
   assert.equal(await page.locator(":is(main, dialog) :is(img, script)").count(), 0, `${name}: markup became elements`);
   for (const [suffix, viewport] of Object.entries({ "-phone": phone, "": desktop })) {
     await page.setViewportSize(viewport);
-    await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth); // the charts resize
+    await until(() => document.documentElement.scrollWidth <= innerWidth, `${name}${suffix} fits the window`);
     const path = `${MORTARMQ_SCREENSHOTS}/groups-${name}${suffix}.png`;
     if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path, fullPage: !await modal.count() });
   }
@@ -79,7 +100,7 @@ async function resetALaggingKafkaGroup() {
   await main.getByText("Not moving").waitFor({ state: "detached" });
 }
 
-async function findAStuckKey() {
+async function freeAStuckKey() {
   await open("Groups");
   await see("stuck key", rowOf("workers"));
   await see("work queue", rowOf("workers"));
@@ -88,10 +109,65 @@ async function findAStuckKey() {
   await see("iB", tile("Free disk"));
   await follow("workers", main.getByRole("note").filter({ hasText: "a key is stuck" }));
   await see(`with the key ${MARKUP}, which has failed 1 time`);
+  await see(`because ${MARKUP}`, rowOf("holds up others"));
   await look("stuck");
   await page.goto(`http://${ADMIN}/ui/#/topics/jobs/partitions/0/messages/2`);
   await see(`with the key ${MARKUP}`, rowOf("workers"));
   await look("trace");
+  await follow("workers");
+  await press("Retry now", main.getByRole("note"));
+  await see("will be delivered as soon as a worker is free", modal);
+  await look("retry");
+  await press("Retry now", modal);
+  await announced("Retrying message 0/1.");
+  await see("30", tile("Acknowledged"));
+  await main.getByText("Waiting for a retry").waitFor({ state: "detached" });
+}
+
+async function giveUpOnFailingJobs() {
+  await page.goto(`http://${ADMIN}/ui/#/groups/exports/exporters`);
+  await press("Retry all now");
+  await see("12 messages will be delivered", modal);
+  await press("Retry now", modal);
+  await announced("Retrying 12 messages.");
+  await failedTwice();
+  await press("Next");
+  await see("2 attempts", rowOf("0/12"));
+  await look("retries");
+  await press("Dead-letter now", rowOf("0/12"));
+  await press("Dead-letter now", modal);
+  await announced("Dead-lettered message 0/12.");
+  await see("Waiting for a retry: 11");
+  await press("Dead-letter all now");
+  await see("11 messages will get no further attempt", modal);
+  await look("dead-letter-all");
+  await press("Dead-letter now", modal);
+  await announced("Dead-lettered 11 messages.");
+}
+
+/** Waits until the page has read that all 12 jobs have failed again. */
+const failedTwice = () => page.waitForResponse(async (response) => {
+  if (!response.url().includes("/retries")) return false;
+  const { total, retries = [] } = await response.json().catch(() => ({}));
+  return total === 12 && retries.every((r) => r.failures === 2);
+});
+
+async function takeAJobFromItsWorker() {
+  await page.goto(`http://${ADMIN}/ui/#/topics/exports/partitions/0/messages/13`);
+  await press("Retry now", rowOf("in-flight"));
+  await see("A worker is running message 0/13", modal);
+  assert.ok(await modal.getByRole("button", { name: "Retry now" }).isDisabled());
+  await page.keyboard.press("Escape");
+  await look("running");
+  await press("Dead-letter now");
+  await see("the worker is not stopped", modal);
+  assert.ok(await modal.getByRole("button", { name: "Dead-letter now" }).isDisabled());
+  await modal.getByLabel("Take it from the worker").check();
+  await look("take");
+  await press("Dead-letter now", modal);
+  await announced("It was taken from a worker");
+  await open("Overview");
+  await see("13", tile("Dead letters"));
 }
 
 /** @param {string} name a Kafka group whose page is open */
@@ -142,38 +218,46 @@ async function purgeATopic() {
   await modal.getByLabel("Type the topic's name").fill("photos");
   await look("purge");
   await press("Purge topic", modal);
-  await see("Purged 7 messages from photos.", page);
+  await announced("Purged 7 messages from photos.");
   await tile("Messages").getByText("0", { exact: true }).waitFor();
 }
 
 /** The user worker may consume the topic jobs, and nothing else. */
 async function meetMissingGrants() {
-  await open("Overview");
-  await press("Sign out", page);
   await signIn("worker");
   await follow("No grant", tile("Dead letters"));
   await see("needs the consume grant", main.getByRole("alert"));
   await look("letters-denied");
-  await page.goto(`http://${ADMIN}/ui/#/topics/jobs`);
+  await page.goto(`http://${ADMIN}/ui/#/groups/jobs/workers`);
+  await press("Retry all now");
+  await see("admin", modal.getByRole("alert"));
+  assert.ok(await modal.getByRole("button", { name: "Retry now" }).isDisabled());
+  await look("retry-denied");
+  await page.keyboard.press("Escape");
+  await follow("jobs");
   await press("Purge");
   await see("admin", modal.getByRole("alert"));
   await page.keyboard.press("Escape");
   await open("Connections");
   await see("admin", main.getByRole("alert"));
+  await open("Overview");
+  await Promise.all([page.waitForEvent("load"), press("Sign out", page)]);
 }
 
 try {
   await page.goto(`http://${ADMIN}/ui/`);
+  await meetMissingGrants();
   await signIn(TOKEN);
   await resetALaggingKafkaGroup();
-  await findAStuckKey();
+  await freeAStuckKey();
+  await giveUpOnFailingJobs();
+  await takeAJobFromItsWorker();
   await open("Groups");
   await follow(MARKUP);
   await deleteKafkaGroup(MARKUP);
   await manageAShareGroup();
   await createAQueue();
   await purgeATopic();
-  await meetMissingGrants();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(problems, await page.locator("body").innerText());

@@ -19,9 +19,10 @@ export const stallBadge = (s) => Object.assign(badge(s.reason.replaceAll("_", " 
 /**
  * @param {Stall} s
  * @param {Node} [text] from stallText
+ * @param {Node | false} [actions]
  */
-export const stallNotice = (s, text) => notice(tone(s), text ?? `Not moving: ${s.detail}.`,
-  ` That holds up ${plural(s.messages, "message")} in ${plural(s.partitions, "partition")}. ${s.remedy}`);
+export const stallNotice = (s, text, actions) => notice(tone(s), text ?? `Not moving: ${s.detail}.`,
+  ` That holds up ${plural(s.messages, "message")} in ${plural(s.partitions, "partition")}. ${s.remedy}`, actions);
 
 /**
  * Returns a function that describes the stalls of a topic's groups. It reads the message of a stuck key once, so the

@@ -127,6 +127,27 @@ export interface Stall {
   retry_in_ms?: number;
 }
 
+export interface Position {
+  partition: number;
+  sequence: number;
+}
+
+export interface RetryPage {
+  retries: (Position & {
+    failures: number; last_failure: string; due_at?: string; blocks_others?: boolean; error?: string;
+  })[];
+  total: number;
+  in_flight: number;
+  next_partition?: number;
+  next?: number;
+}
+
+export interface RetryOutcome {
+  messages: number;
+  in_flight: number;
+  taken?: number;
+}
+
 export interface Move {
   partition: number;
   from: number;

@@ -5,6 +5,7 @@ import { count, plural } from "../format.js";
 import { confirmDeletion, dialog } from "../forms.js";
 import { History } from "../history.js";
 import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { Retries } from "../retries.js";
 import { stallBadge, stallNotice, stallText } from "../stall.js";
 import { editGroup, groupSettings } from "./group-settings.js";
 import { groupState, lettersLink, totalLag } from "./groups.js";
@@ -21,6 +22,9 @@ export function groupPage({ path: { topic, group }, signal }) {
   const kind = h("span", {}, "Consumer group");
   const actions = row();
   const details = stack();
+  const retries = new Retries(topic, group, () => Promise.all([summary.refresh(), waiting?.refresh()]));
+  /** @type {ReturnType<Retries["list"]> | undefined} */
+  let waiting;
   const rest = stack(columns(rateChart(signal, history), dueChart(signal, history)), details);
   rest.hidden = true;
   /** @type {Group} */
@@ -36,11 +40,17 @@ export function groupPage({ path: { topic, group }, signal }) {
       button("Reset", () => reset(route, g, summary.refresh)),
       button("Settings", () => editGroup(g, summary.refresh)),
       button("Delete", remove, "danger"));
+    if (!waiting && !g.settings.broadcast) {
+      waiting = retries.list(signal);
+      rest.prepend(waiting);
+    }
+    const { reason, partition = 0, sequence } = g.stall ?? {};
+    const unstick = reason === "stuck_key" && !!sequence && retries.buttons({ partition, sequence });
     render(details, members(g), card("Settings", groupSettings(g)), partitions(g));
     return [
       leaderlessNotice(g.stale),
       ...unreachableNotices(g),
-      g.stall && stallNotice(g.stall, await explain(g.stall)),
+      g.stall && stallNotice(g.stall, await explain(g.stall), unstick),
       g.type === "share" && h("p", {}, "This work queue belongs to the Kafka share group ", link(path`/kafka-groups/${group}`, group), "."),
       facts("tiles", {
         State: groupState(g), Due: count(g.due), "Total lag": totalLag(g), "In flight": count(g.in_flight),

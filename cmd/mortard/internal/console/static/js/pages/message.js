@@ -3,6 +3,7 @@ import { contentView, errorView, explain, letterOrigin, original } from "../cont
 import { badge, card, empty, h, heading, link, noneVisible, notice, row, table } from "../dom.js";
 import { duration, plural, preciseTime, time } from "../format.js";
 import { live } from "../live.js";
+import { Retries } from "../retries.js";
 import { stallText } from "../stall.js";
 
 /** @import { Group, GroupTrace, MessagePage, Visit } from "../types.js" */
@@ -53,6 +54,12 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
     ];
   }, { once: true });
   const whyOf = stallText(topic, signal);
+  const at = { partition: Number(partition), sequence: Number(sequence) };
+  /** @param {GroupTrace} g */
+  const unfinished = (g) => g.state === "retrying" || g.state === "in-flight";
+  /** @param {GroupTrace} g */
+  const actions = (g) => unfinished(g) && new Retries(topic, g.group, trace.refresh).buttons(at);
+  /** @type {ReturnType<typeof live>} */
   const trace = live(signal, async () => {
     /** @type {{groups: GroupTrace[], omitted?: number}} */
     const { groups, omitted } = await get(route + path`/${sequence}/trace`, signal);
@@ -62,6 +69,7 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
         State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),
         Details: story,
+        ...(rows.some(unfinished) && { Actions: actions }),
       }, noneVisible("No native group reads this topic", "Kafka consumer groups are not traced. The topic's summary shows their lag.")),
       !!omitted && notice("warn", `${plural(omitted, "more group")} are not shown.`),
     ];
