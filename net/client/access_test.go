@@ -250,6 +250,9 @@ func TestConnections_ListsEveryTransport(t *testing.T) {
 	if len(list) != len(peers) || list[0].Addr != peers[0].tcp().LocalAddr().String() || list[3].Addr != httpCaller {
 		t.Fatalf("got %+v", list)
 	}
+	if native, webSocket := r.srv.OpenConnections(); native != 2 || webSocket != 1 {
+		t.Errorf("%d native and %d WebSocket connections are open, want 2 and 1", native, webSocket)
+	}
 	for i, c := range list {
 		if want := (Connection{c.ID, c.Addr, "member", protocol.WireVersion2, "", transports[i], c.Age, in, out}); c != want || c.Age <= 0 {
 			t.Errorf("got %+v, want %+v", c, want)
@@ -257,6 +260,9 @@ func TestConnections_ListsEveryTransport(t *testing.T) {
 		_ = peers[i].conn.Close()
 	}
 	await.True(t, "the list is empty", func() bool { return len(r.srv.Connections()) == 0 })
+	if native, webSocket := r.srv.OpenConnections(); native != 0 || webSocket != 0 {
+		t.Errorf("%d native and %d WebSocket connections are still counted", native, webSocket)
+	}
 }
 
 func TestLocalDialer_ObeysTheLimitAndShutdown(t *testing.T) {
