@@ -235,6 +235,9 @@ func groupCreated(ctx context.Context, inv *invocation.Invocation, topic, name s
 			if err := invocation.PrintRow(inv, groupResultRow{"mismatch"}); err != nil {
 				return err
 			}
+			if !strings.Contains(err.Error(), "groups update") { // the broker says that no update would help
+				return exit.Refusedf("%w", err)
+			}
 			return exit.Refusedf("%w; see 'mortarmq groups describe %s --topic %s --settings', "+
 				"and change settings with 'mortarmq groups update %s --topic %s'",
 				err, name, topic, name, topic)

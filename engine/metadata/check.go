@@ -156,10 +156,20 @@ func (g *Group) CheckSameKind(broadcast bool) error {
 // CheckSameGroup checks the settings that a client names for a group that exists; nil names none. The error wraps
 // protocol.CodeGroupExistsMismatch.
 func (g *Group) CheckSameGroup(settings *GroupSettings) error {
-	if settings != nil && !settings.Equal(&g.Settings) {
-		return fmt.Errorf("group %q exists with %s, not with %s: give the same settings or none, or change them (mortarmq groups update; shared and broadcast are fixed): %w", g.Name, settingsText(&g.Settings), settingsText(settings), protocol.CodeGroupExistsMismatch)
+	if settings == nil || settings.Equal(&g.Settings) {
+		return nil
 	}
-	return nil
+	const replace = ": use another name, or stop its members and delete it (mortarmq groups delete), " +
+		"which forgets what it has finished"
+	advice := "give the same settings or none, or change them (mortarmq groups update)"
+	switch has := &g.Settings; {
+	case settings.Shared && !has.Shared:
+		advice = "it cannot become a work queue" + replace
+	case settings.Shared != has.Shared || settings.Broadcast != has.Broadcast || settings.ByKey() != has.ByKey():
+		advice = "shared, broadcast and a work queue's order cannot be changed" + replace
+	}
+	return fmt.Errorf("group %q exists with %s, not with %s: %s: %w",
+		g.Name, settingsText(&g.Settings), settingsText(settings), advice, protocol.CodeGroupExistsMismatch)
 }
 
 // settingsText names settings in a sentence: JSON leaves out what is a default.

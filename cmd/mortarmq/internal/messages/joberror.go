@@ -23,6 +23,13 @@ const (
 	retryAfterPrefix = "retry-after:"
 )
 
+// A command that exits with rejectStatus (EX_DATAERR) rejects its message if its last line of standard error starts
+// with rejectPrefix. The status alone does not, because programs use it for their own reasons.
+const (
+	rejectStatus = 65
+	rejectPrefix = "reject:"
+)
+
 // stderrTail passes a command's standard error on and remembers its end.
 //
 // It owns the pipe, because os/exec would close one of its own while the command's background processes still write.
@@ -81,20 +88,33 @@ type jobError struct {
 	stderr string
 }
 
-// newJobError also applies the retry delay that the command has asked for.
+// newJobError also applies the retry delay or the rejection that the command has asked for.
 func newJobError(cause error, stderr string) error {
 	var status *exec.ExitError
-	if errors.As(cause, &status) && status.ExitCode() == retryAfterStatus {
+	switch {
+	case !errors.As(cause, &status):
+	case status.ExitCode() == retryAfterStatus:
 		if delay, ok := retryDelay(stderr); ok {
 			cause = client.RetryAfter(delay, cause)
 		}
+	case status.ExitCode() == rejectStatus && strings.HasPrefix(lastLine(stderr), rejectPrefix):
+		cause = rejection{cause}
 	}
 	return &jobError{cause, stderr}
 }
 
+// rejection is an error that also matches client.ErrReject.
+type rejection struct{ error }
+
+func (r rejection) Unwrap() []error { return []error{r.error, client.ErrReject} }
+
+// lastLine returns the last line in lower case.
+func lastLine(stderr string) string {
+	return strings.ToLower(stderr[strings.LastIndexByte(stderr, '\n')+1:])
+}
+
 func retryDelay(stderr string) (delay time.Duration, ok bool) {
-	line := strings.ToLower(stderr[strings.LastIndexByte(stderr, '\n')+1:])
-	text, ok := strings.CutPrefix(line, retryAfterPrefix)
+	text, ok := strings.CutPrefix(lastLine(stderr), retryAfterPrefix)
 	if text = strings.TrimSpace(text); strings.Trim(text, "0123456789") == "" { // seconds, as in HTTP
 		text += "s"
 	}

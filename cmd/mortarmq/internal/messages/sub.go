@@ -30,6 +30,7 @@ type subOptions struct {
 	format       string
 	formatGiven  bool
 	exec         execOptions
+	queue        queueOptions
 }
 
 // Messages are written and then acknowledged in batches.
@@ -76,6 +77,7 @@ The lease is renewed while a command runs, however long that takes. With
 --concurrency, messages with the same key run one at a time. Commands cannot prompt on the terminal.
 The last KiB of a failed command's standard error is kept as the reason; see 'trace' and 'dlq show'. To choose
 the retry delay, end standard error with a line such as "retry-after: 30s" and exit with status 75.
+To dead-letter the message at once, end it with a line such as "reject: no such user" and exit with 65.
 
 A command gets SIGTERM, and SIGKILL 1s later, if it exceeds --exec-timeout or its partition moves to
 another member. Use 'groups update --handover' to make a rebalance wait for long jobs.
@@ -88,8 +90,9 @@ A second signal exits at once and, except on Windows, kills running commands.
 moves it. Members beyond the number of partitions wait as spares. With --broadcast every member gets
 every message, nothing is retried, and no position is kept for the next run.
 
-In a shared group ('groups create --shared') there are no spares and no order, even within a key.
-Each member holds one message per --concurrency, or up to 64 without --exec.
+--shared asks for a work queue: a missing group is created as one, and a group of another kind is
+refused. A work queue has no spares, and no order unless it is created with --ordered. Each member
+holds one message per --concurrency, or up to 64 without --exec.
 
 --format value prints the value and a newline. --format json (or --json) prints one object per line,
 with key_base64 or value_base64 for bytes that are not UTF-8; time is the time of receipt and stored_at
@@ -114,7 +117,7 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		Example: `  mortarmq sub orders --from 5m
   mortarmq sub orders --last 10 --exit-empty --format '%{trace-id} %v\n'
   mortarmq sub orders --partition 3 --from 1200 --count 1 --json
-  mortarmq sub jobs --group workers --exec ./process.sh --concurrency 4
+  mortarmq sub jobs --group workers --shared --exec ./process.sh --concurrency 4
   mortarmq sub lines --group copy --exit-empty > words.txt
   mortarmq sub events --from latest --format '%p %s %k=%v\n'
   mortarmq sub prices --group tickers --broadcast --from latest`,
@@ -134,6 +137,7 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 	f.StringVarP(&o.format, "format", "f", "value", "output format: value, json or a template")
 	f.IntVarP(&o.partition, "partition", "p", -1, "read only this partition; not with --group or --exec")
 	o.exec.add(f)
+	o.queue.add(f)
 	inv.AddReadFrom(c)
 	f.BoolVar(&o.leaderless, "continue-without-leader", false,
 		"with --group: keep reading from the last node of a cluster; those messages are delivered again later")
@@ -157,6 +161,9 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 			o.from = "latest"
 		}
 		if err := o.exec.check(f); err != nil {
+			return err
+		}
+		if err := o.queue.check(&o); err != nil {
 			return err
 		}
 		return sub(ctx, inv, &o)
@@ -280,6 +287,8 @@ func joinFrom(ctx context.Context, inv *invocation.Invocation, c *client.Client,
 	case err != nil:
 	case temporary:
 		_, err = beginGroup(ctx, inv, c, o.topic, o.group, o.start, tempGroupSettings)
+	case o.queue.shared:
+		created, err = o.queue.require(ctx, inv, c, o)
 	case o.fromGiven && !o.broadcast:
 		created, err = beginGroup(ctx, inv, c, o.topic, o.group, o.start, "")
 	}
@@ -290,7 +299,7 @@ func joinFrom(ctx context.Context, inv *invocation.Invocation, c *client.Client,
 		return nil, err
 	}
 	k, err := consume(ctx, inv, c, o.topic, o.group, opts)
-	if err == nil && !created {
+	if err == nil && !created && o.fromGiven {
 		inv.Note("group %q exists and resumes from its position, so --from has no effect; to move it, "+
 			"stop its members and run: mortarmq groups reset %s --topic %s --to '%s'", o.group,
 			o.group, o.topic, o.from)
