@@ -47,6 +47,11 @@ export interface Connection {
   /** Creates a topic unless it exists. Without `partitions` it uses the existing count or the broker's default. */
   create(name: string, partitions?: number): Promise<Topic>;
   /**
+   * Creates a consumer group unless it exists, and resolves to whether it did. It fails with 0x2002 if the group exists
+   * with other settings. Without settings, any group will do.
+   */
+  createGroup(topic: string, group: string, options?: GroupOptions): Promise<boolean>;
+  /**
    * Resolves when the broker has stored the message. After a ConnectionError, or a BrokerError from 0x6001 to 0x6006, the message may or
    * may not be stored. Value and headers have at most 16,776,192 bytes. A null value, headers, tag, id and time need feature level 2;
    * otherwise the publish fails with 0x2007.
@@ -55,7 +60,7 @@ export interface Connection {
   /**
    * Joins a consumer group. The handler gets one message at a time per partition. The message is acknowledged when the handler returns
    * or its promise resolves, and retried when it throws or rejects. The broker keeps the first KiB of the error's text
-   * for `mortarmq trace` and the dead letter. Throw a `RetryAfter` to choose the delay.
+   * for `mortarmq trace` and the dead letter. Throw a `RetryAfter` to choose the delay, or a `Reject` to give up.
    */
   subscribe(topic: string, group: string, handler: (message: Message) => unknown, options?: SubscribeOptions): Promise<Subscription>;
   /** Closes the connection. Close subscriptions first, or messages whose handlers are still running are redelivered. */
@@ -85,7 +90,37 @@ export interface PublishOptions {
   time?: Date | undefined;
 }
 
+/** Durations are in milliseconds. docs/reference/settings.md has the ranges and the defaults. */
+export interface GroupOptions {
+  /** Makes the group a work queue, whose members take single messages from all partitions. It cannot be changed. */
+  shared?: boolean | undefined;
+  /** Delivers a message only when the earlier ones of its partition, or with `shared` of its key, are finished. */
+  ordered?: boolean | undefined;
+  /** The attempts after which a message is dead-lettered. */
+  maxAttempts?: number | undefined;
+  /** The delays between attempts. The last one of a list repeats. */
+  retry?: "exponential" | "rocketmq" | readonly number[] | undefined;
+  /** How long a member that stops renewing keeps a message. */
+  lease?: number | undefined;
+  /** Skips messages that were stored, or became due, longer ago. */
+  maxAge?: number | undefined;
+  /** Deletes the group after this long without members. */
+  idleExpiry?: number | undefined;
+  maxMembers?: number | undefined;
+  /** Skips messages without one of these tags. */
+  tags?: readonly string[] | undefined;
+  /** A new group starts with the next message instead of the oldest. */
+  latest?: boolean | undefined;
+}
+
 export interface SubscribeOptions {
+  /**
+   * Asks for a work queue. A missing group is created as one, and a group of another kind fails with 0x2002. Without
+   * it, an existing group of either kind is joined, and a missing one is created as a partitioned group.
+   */
+  shared?: boolean | undefined;
+  /** With `shared`, also asks for order per key. */
+  ordered?: boolean | undefined;
   /**
    * How many messages may be in transit or in handlers: 1 to 65,535, by default 64. From 256 on, one batch may exceed it.
    * In a shared group it is how many handlers run at once, by default 1.
@@ -105,8 +140,23 @@ export interface SubscribeOptions {
 export interface Subscription {
   /** The member id that the broker assigned. */
   readonly member: bigint;
-  /** Waits up to 4 seconds for running handlers, then leaves the group. Do not await it inside a handler. */
-  close(): Promise<void>;
+  /**
+   * Starts no more handlers, waits for the running ones, and leaves the group. They keep their messages and keys
+   * meanwhile, with `reconnect` also through a leader transfer.
+   *
+   * A call that a running handler made, even indirectly, returns after at most 4 seconds, since it may be waiting for
+   * itself. The subscription still leaves only when its handlers have ended. A browser cannot tell who calls, so there
+   * this applies to every call without a `timeout`.
+   */
+  close(options?: CloseOptions): Promise<void>;
+}
+
+export interface CloseOptions {
+  /**
+   * The milliseconds after which running handlers are abandoned: their messages' signals are aborted, their attempts
+   * fail, and `close` rejects with an error named TimeoutError. Leaving the group can take 4 more seconds.
+   */
+  timeout?: number | undefined;
 }
 
 /** A delivered message. The handler may keep or modify it. */
@@ -132,6 +182,8 @@ export interface Message {
   time: Date | undefined;
   /** The broker's time. A broker of the first release does not send it. */
   storedAt: Date | undefined;
+  /** Aborted when the `timeout` of `close` passes. Another worker may then get the message and its key. */
+  readonly signal: AbortSignal;
   /** Returns the last header of that name decoded as UTF-8, or undefined if there is none. */
   header(name: string): string | null | undefined;
   /** Returns the value decoded as UTF-8. */
@@ -147,6 +199,11 @@ export interface Message {
 export class RetryAfter extends Error {
   constructor(delay: number, message?: string, options?: { cause?: unknown });
   readonly delay: number;
+}
+
+/** A handler throws it when a retry would not help. Its message becomes a dead letter at once, with this reason. */
+export class Reject extends Error {
+  constructor(message?: string, options?: { cause?: unknown });
 }
 
 /** The broker refused a request. */

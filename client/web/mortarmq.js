@@ -33,6 +33,7 @@ var RESUMES_LEASES = 1 << 23;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
+var Declare = { SETTINGS: 4, GROUP: 8, DESCRIBE: 128 };
 var NO_TOPIC = "$none";
 var DELAY = 8;
 var STREAM = 1;
@@ -43,7 +44,7 @@ var LEASES = 1024;
 var RESUME = 1 << 14;
 var RELEASE = 1;
 var Nack = { DELAY: 2, ERROR: 4 };
-var NackReason = { LATER: 0, NOW: 1 };
+var NackReason = { LATER: 0, NOW: 1, REJECT: 2 };
 var Credit = { SET: 0, ADD: 1, RESIZE: 2 };
 var REVOKE = 1;
 var PROGRESS = 1;
@@ -58,6 +59,8 @@ var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
 var SHARED_GROUP = 88;
+var GROUP_MISMATCH = 8194;
+var INVALID_SETTINGS_TEXT = "group settings: ";
 var UNKNOWN_GROUP = 8197;
 var AUTH_FAILED = 6;
 var EXPIRED_TEXT = "the token has expired";
@@ -168,6 +171,60 @@ var Reader = class {
     return this.b.subarray(this.at, this.at += n);
   }
 };
+
+// src/groups.js
+var SETTINGS = /* @__PURE__ */ new Map([
+  ["shared", "shared"],
+  ["ordered", "ordered"],
+  ["maxAttempts", "max_attempts"],
+  ["retry", "retry"],
+  ["lease", "lease_ms"],
+  ["maxAge", "max_age_ms"],
+  ["idleExpiry", "idle_expiry_ms"],
+  ["maxMembers", "max_members"],
+  ["tags", "tags"]
+]);
+async function createGroup(connection, topic, group, { latest = false, ...settings } = {}) {
+  const result = await declare(connection, topic, group, 0, encodeSettings(settings), latest);
+  const existed = result.u8();
+  return !existed;
+}
+async function requireQueue(connection, topic, group, { ordered, latest }) {
+  try {
+    await createGroup(connection, topic, group, { shared: true, ordered: ordered || void 0, latest });
+  } catch (err) {
+    if (!(err instanceof BrokerError) || err.code !== GROUP_MISMATCH) throw err;
+    if (err.message.startsWith(INVALID_SETTINGS_TEXT)) throw err;
+    const result = await declare(connection, topic, group, LOOKUP | Declare.DESCRIBE);
+    result.u8();
+    const actual = JSON.parse(decoder.decode(result.take(result.u16())));
+    if (!actual.shared || ordered && !actual.ordered) throw err;
+  }
+}
+function encodeSettings(settings) {
+  const named = Object.entries(settings).filter(([, value]) => value !== void 0).map(([name, value]) => {
+    if (!SETTINGS.has(name)) {
+      throw new TypeError(`a group has no option ${name}: use latest, ${[...SETTINGS.keys()].join(", ")}`);
+    }
+    if (typeof value === "number" && !Number.isFinite(value)) {
+      throw new RangeError(`the option ${name} is ${value}: use an integer`);
+    }
+    return [SETTINGS.get(name), value];
+  });
+  return named.length > 0 ? bytes("list of settings", JSON.stringify(Object.fromEntries(named)), 65535) : void 0;
+}
+async function declare(connection, topic, group, flags, settings, latest = false) {
+  const [t, g] = [bytes("topic name", topic, MAX_KEY), bytes("group name", group, MAX_KEY)];
+  if (g.length === 0) throw new RangeError("the group name is empty");
+  const tail = settings ? [[2, settings.length], settings] : [];
+  flags |= Declare.GROUP | (settings ? Declare.SETTINGS : 0);
+  const result = await connection.request(
+    Op.DECLARE,
+    frame(Op.DECLARE, [2, t.length], t, [2, 0], [2, flags], ...tail, [2, g.length], g, [1, latest ? 1 : 0])
+  );
+  result.take(4);
+  return result;
+}
 
 // src/batch.js
 var TAG_HEADER = "mortarmq-tag";
@@ -293,6 +350,12 @@ function decodeBatch(batch) {
 
 // src/incoming.js
 var RECORD_IS_BATCH = 16;
+var controllers = /* @__PURE__ */ new WeakMap();
+function controllerOf(message) {
+  const controller = controllers.get(message) ?? new AbortController();
+  controllers.set(message, controller);
+  return controller;
+}
 var Message = class {
   /**
    * @param {number} partition
@@ -315,6 +378,9 @@ var Message = class {
     this.id = headerText(headers, ID_HEADER) ?? "";
     this.time = time > 0 ? new Date(time) : void 0;
     this.storedAt = storedAt === void 0 ? void 0 : new Date(storedAt);
+  }
+  get signal() {
+    return controllerOf(this).signal;
   }
   text() {
     return decoder.decode(this.value);
@@ -429,6 +495,16 @@ var RetryAfter = class extends Error {
     this.delay = within("delay in ms", delay, 0, MAX_NACK_DELAY);
   }
 };
+var Reject = class extends Error {
+  /**
+   * @param {string} [message]
+   * @param {ErrorOptions} [options]
+   */
+  constructor(message = void 0, options = void 0) {
+    super(message, options);
+    this.name = "Reject";
+  }
+};
 function errorText(err) {
   const text2 = new Uint8Array(MAX_NACK_ERROR);
   try {
@@ -450,8 +526,80 @@ function nackFields(err, detailed) {
     flags |= Nack.ERROR;
     details.push([2, text2.length], text2);
   }
-  return [[1, delay === 0 ? NackReason.NOW : NackReason.LATER], [2, flags], ...details];
+  const retry = delay === 0 ? NackReason.NOW : NackReason.LATER;
+  return [[1, err instanceof Reject ? NackReason.REJECT : retry], [2, flags], ...details];
 }
+
+// src/runtime.js
+var runtime = (
+  /** @type {Runtime} */
+  globalThis
+);
+
+// src/handlers.js
+var hooks = runtime.process?.getBuiltinModule?.("node:async_hooks");
+var currentJob = hooks && new hooks.AsyncLocalStorage();
+function insideHandler() {
+  return currentJob && (currentJob.getStore()?.running ?? false);
+}
+var Handlers = class {
+  constructor() {
+    this.jobs = /* @__PURE__ */ new Set();
+    this.waiters = [];
+  }
+  /**
+   * Calls the handler, and sends its ACK or NACK.
+   * @param {() => unknown} handle
+   * @param {Message} message
+   * @param {Lease} lease
+   */
+  async run(handle, message, lease) {
+    const { partition, sequence, attempt } = message;
+    const job = { lease, message, running: true };
+    this.jobs.add(job);
+    lease.resumable = true;
+    try {
+      await (currentJob ? currentJob.run(job, handle) : handle());
+      this.end(job, Op.ACK, [[2, 0]]);
+    } catch (err) {
+      queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
+      this.fail(job, err);
+    }
+  }
+  /** Resolves when no handler is running. */
+  async idle() {
+    if (this.jobs.size > 0) await new Promise((resolve) => this.waiters.push(resolve));
+  }
+  /**
+   * Stops waiting for the running handlers. Their attempts fail, because leaving the group would use none, and a
+   * message that no handler ever finishes would circulate forever.
+   * @param {Error} reason
+   */
+  abandon(reason) {
+    for (const job of this.jobs) {
+      controllerOf(job.message).abort(reason);
+      this.fail(job, reason);
+    }
+  }
+  /**
+   * @param {Job} job
+   * @param {unknown} err
+   */
+  fail(job, err) {
+    this.end(job, Op.NACK, nackFields(err, (job.lease.holder.connection.features & NACK_DETAILS) !== 0));
+  }
+  /**
+   * @param {Job} job
+   * @param {number} op
+   * @param {import("./wire.js").Field[]} fields
+   */
+  end(job, op, fields) {
+    if (!this.jobs.delete(job)) return;
+    job.running = false;
+    job.lease.finish(op, fields);
+    if (this.jobs.size === 0) this.waiters.splice(0).forEach((resolve) => resolve());
+  }
+};
 
 // src/lease.js
 var Lease = class {
@@ -539,6 +687,7 @@ function sleep(ms) {
 
 // src/subscription.js
 var UNTOLD_LEASE = 3e3;
+var CONFIRM_POLL = 5;
 var Subscription = class _Subscription {
   /**
    * @param {Connection} connection
@@ -550,10 +699,14 @@ var Subscription = class _Subscription {
   constructor(connection, topic, group, handler, options) {
     const { credit = 64, latest = false, lease } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
+    if (options.ordered && !options.shared) {
+      throw new TypeError("the option ordered is for work queues: add shared, or use createGroup for an ordered group");
+    }
     this.connection = connection;
     this.handler = handler;
+    this.handlers = options.rejoin instanceof _Subscription ? options.rejoin.handlers : new Handlers();
     this.credit = within("credit", credit, 1, 65535);
-    this.shared = false;
+    this.shared = Boolean(options.shared);
     this.sharedCredit = options.credit ?? 1;
     this.leaseOption = lease === void 0 ? void 0 : within("lease in ms", lease, 1e3, 4294967295);
     this.lease = Infinity;
@@ -564,6 +717,10 @@ var Subscription = class _Subscription {
     this.latest = latest;
     this.reconnects = false;
     this.leaving = false;
+    this.left = false;
+    this.closing = void 0;
+    this.expired = false;
+    this.abandoned = void 0;
     this.id = 0;
     this.member = 0n;
     this.membership = 0;
@@ -615,6 +772,7 @@ var Subscription = class _Subscription {
   async openWindow() {
     const mq = this.connection;
     if (this.resumed) await this.resumed;
+    if (this.leaving) return mq.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     const running = [...this.partitions.values(), ...this.predecessor?.values() ?? []];
     let free = this.sharedCredit - running.length;
     const grant = (mode, count) => {
@@ -635,16 +793,53 @@ var Subscription = class _Subscription {
     queueMicrotask(() => queueMicrotask(this.begin));
     return this;
   }
-  /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
-  async close() {
+  /**
+   * Starts no more handlers, and leaves the group when the running ones have ended.
+   * @param {CloseOptions} [options]
+   */
+  async close(options) {
+    const timeout = options?.timeout;
+    if (timeout !== void 0) within("timeout in ms", timeout, 0, 2 ** 31 - 1);
+    this.closing ??= this.drain();
+    if (timeout !== void 0) {
+      const timer = setTimeout(() => this.expire(timeout), timeout);
+      this.closing.catch(() => {
+      }).then(() => clearTimeout(timer));
+    }
+    const mayBeHandler = insideHandler() ?? timeout === void 0;
+    await (mayBeHandler ? soon(this.closing) : this.closing);
+  }
+  /** Rejects if handlers had to be abandoned. */
+  async drain() {
     if (this.shared && !this.leaving) this.connection.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     this.leaving = true;
-    await soon(Promise.all(this.partitions.values()));
-    await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
+    await this.handlers.idle();
+    const deadline = performance.now() + FIND;
+    while (this.awaitsConfirmation() && performance.now() < deadline) await sleep(CONFIRM_POLL);
+    await soon(this.leave());
+    if (this.abandoned) throw this.abandoned;
+  }
+  /** Reports whether the broker has yet to confirm an ACK or NACK, and that is worth waiting for. */
+  awaitsConfirmation() {
+    if (this.left || this.expired || this.connection.over && !this.reconnects) return false;
+    return [...this.open].some((lease) => lease.outcome);
+  }
+  /** @param {number} timeout that of close, in ms */
+  expire(timeout) {
+    this.expired = true;
+    if (this.handlers.jobs.size === 0) return;
+    this.abandoned = new Error(`a handler was still running ${timeout} ms after close`);
+    this.abandoned.name = "TimeoutError";
+    this.handlers.abandon(this.abandoned);
+  }
+  /** Ends the membership, so that others take over at once. */
+  async leave() {
+    const { connection, id } = this;
+    this.left = true;
+    await connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
       if (!(err instanceof BrokerError || this.reconnects)) throw err;
     });
-    const all = this.connection.subscriptions;
-    if (all.get(this.id) === this) all.delete(this.id);
+    if (connection.subscriptions.get(id) === this) connection.subscriptions.delete(id);
   }
   /** @param {number} state */
   heartbeat(state) {
@@ -667,24 +862,20 @@ var Subscription = class _Subscription {
   /** @param {Delivery} d */
   handle(d) {
     const { ownership, size, message: m } = d;
-    const { partition, sequence, attempt } = m;
+    const { partition } = m;
     const o = new Lease(this, d);
     const mq = this.connection;
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
-      if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
-        if (this.shared && this.negotiated) o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
+      const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
+      if (!gone && !this.leaving) {
+        await this.handlers.run(() => this.handler(m), m, o);
+      } else if (this.shared && this.negotiated) {
+        o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
-      } else {
-        o.resumable = true;
-        try {
-          await this.handler(m);
-          o.finish(Op.ACK, [[2, 0]]);
-        } catch (err) {
-          queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
-          o.finish(Op.NACK, nackFields(err, (mq.features & NACK_DETAILS) !== 0));
-        }
+      } else if (gone) {
+        this.open.delete(o);
       }
       this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));
@@ -787,6 +978,14 @@ var Connection = class {
     this.topics.set(name, Promise.resolve(t));
     return t;
   }
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {GroupOptions} [options]
+   */
+  createGroup(topic, group, options) {
+    return createGroup(this, topic, group, options);
+  }
   // leads throws what the broker answers unless it leads and has a majority.
   async leads() {
     await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
@@ -851,8 +1050,18 @@ var Connection = class {
    */
   async subscribe(topic, group, handler, options = {}) {
     const sub = new Subscription(this, topic, group, handler, options);
-    await this.join(sub, options.rejoin?.member);
+    await this.joinFirst(sub, group, options);
     return sub.start();
+  }
+  /**
+   * Binds a new subscription to this connection, once the group is of the kind that it asks for.
+   * @param {Subscription} sub
+   * @param {string} group
+   * @param {SubscribeOptions} options
+   */
+  async joinFirst(sub, group, { shared, ordered = false, latest = false, rejoin }) {
+    if (shared) await requireQueue(this, sub.topic, group, { ordered, latest });
+    await this.join(sub, rejoin?.member);
   }
   /**
    * Binds sub to this connection.
@@ -912,9 +1121,9 @@ var Connection = class {
   /** close ends the connection. Subscriptions should be closed before: messages whose handlers have not ended come again. */
   close() {
     for (const s of this.subscriptions.values()) {
-      if (!s.leaving) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {
+      if (!s.left) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {
       });
-      s.leaving = true;
+      s.leaving = s.left = true;
     }
     this.socket.close(1e3);
     soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
@@ -977,7 +1186,7 @@ var Connection = class {
     if (this.otherLeader) this.doubt();
     for (const s of this.subscriptions.values()) {
       this.request(Op.HEARTBEAT, s.heartbeat(0)).catch((err) => {
-        if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err);
+        if (!BUSY.has(err.code) && !s.left) this.giveUp(err);
       });
     }
   }
@@ -1197,6 +1406,10 @@ function finder(urls, login, Socket, limit) {
     }
   };
 }
+function unreachable(url) {
+  const trust = String(url).startsWith("wss:") ? ", or its certificate is not trusted (NODE_EXTRA_CA_CERTS)" : "";
+  return new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)${trust}`);
+}
 async function open(url, login, Socket, leads = false, limit = FIND, version = 2, retries = KEYS_RETRIES) {
   const { token: given, name } = login;
   const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [void 0, given];
@@ -1207,7 +1420,7 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
-      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
+      socket.onerror = socket.onclose = () => reject(unreachable(url));
       late = setTimeout(() => {
         const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1e3)} s`);
         if (c) c.giveUp(err);
@@ -1252,10 +1465,7 @@ function encodeName(name) {
   return encoded.subarray(0, new TextEncoder().encodeInto(defaultName(), encoded).written);
 }
 function defaultName() {
-  const { location, process } = (
-    /** @type {Runtime} */
-    globalThis
-  );
+  const { location, process } = runtime;
   if (location?.host) return `browser@${location.host}`;
   const script = process?.argv?.[1]?.split(/[/\\]/).pop() || "javascript";
   try {
@@ -1435,6 +1645,14 @@ var Session = class {
   }
   /**
    * @param {string} topic
+   * @param {string} group
+   * @param {GroupOptions} [options]
+   */
+  createGroup(topic, group, options) {
+    return this.retry((c) => c.createGroup(topic, group, options));
+  }
+  /**
+   * @param {string} topic
    * @param {Data | null} value
    * @param {PublishOptions} [options]
    */
@@ -1453,7 +1671,7 @@ var Session = class {
   async subscribe(topic, group, handler, options = {}) {
     const sub = new Subscription(this.connection, topic, group, handler, options);
     sub.reconnects = true;
-    await this.retry((c) => c.join(sub, options.rejoin?.member));
+    await this.retry((c) => c.joinFirst(sub, group, options));
     return sub.start();
   }
   close() {
@@ -1497,14 +1715,15 @@ var Session = class {
     }
   }
   /**
-   * A deleted group is not recreated, because that would replay its topic.
+   * A deleted group is not recreated, because that would replay its topic. A subscription that is closing rejoins too,
+   * so that its running handlers keep their keys.
    * @param {Subscription} sub
    */
   resume(sub) {
     return this.retry(async (c) => {
-      if (sub.leaving) return;
+      if (sub.left) return;
       await c.join(sub, sub.member, false);
-      if (sub.leaving) await sub.close();
+      if (sub.left) await sub.leave();
     }, Infinity);
   }
   /**
@@ -1558,6 +1777,7 @@ async function connect(urls, {
 export {
   BrokerError,
   ConnectionError,
+  Reject,
   RetryAfter,
   connect
 };

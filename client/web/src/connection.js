@@ -1,5 +1,6 @@
 // One WebSocket: framing, requests in order, keepalives.
 
+import { createGroup, requireQueue } from "./groups.js";
 import { readMsg, readMsgBatch } from "./incoming.js";
 import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
@@ -10,7 +11,7 @@ import {
   SHARED, SHARED_GROUP, STREAM, TELLS_LEASES, UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes,
   codeOf, decoder, frame, within,
 } from "./wire.js";
-/** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
+/** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
 
 /** @typedef {{ op: number, resolve: (r: Reader) => void, reject: (err: Error) => void, first: (r: Reader) => void }} Request */
@@ -117,6 +118,13 @@ export class Connection {
     return t;
   }
 
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {GroupOptions} [options]
+   */
+  createGroup(topic, group, options) { return createGroup(this, topic, group, options); }
+
   // leads throws what the broker answers unless it leads and has a majority.
   async leads() {
     await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
@@ -186,8 +194,19 @@ export class Connection {
    */
   async subscribe(topic, group, handler, options = {}) {
     const sub = new Subscription(this, topic, group, handler, options);
-    await this.join(sub, options.rejoin?.member);
+    await this.joinFirst(sub, group, options);
     return sub.start();
+  }
+
+  /**
+   * Binds a new subscription to this connection, once the group is of the kind that it asks for.
+   * @param {Subscription} sub
+   * @param {string} group
+   * @param {SubscribeOptions} options
+   */
+  async joinFirst(sub, group, { shared, ordered = false, latest = false, rejoin }) {
+    if (shared) await requireQueue(this, sub.topic, group, { ordered, latest });
+    await this.join(sub, rejoin?.member);
   }
 
   /**
@@ -244,8 +263,8 @@ export class Connection {
   /** close ends the connection. Subscriptions should be closed before: messages whose handlers have not ended come again. */
   close() {
     for (const s of this.subscriptions.values()) { // what no handler has begun is for others, and has used up no attempt
-      if (!s.leaving) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {});
-      s.leaving = true;
+      if (!s.left) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {});
+      s.leaving = s.left = true;
     }
     this.socket.close(1000);
     soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
@@ -311,7 +330,7 @@ export class Connection {
     if (this.otherLeader) this.doubt(); // also the keepalive
     for (const s of this.subscriptions.values()) {
       this.request(Op.HEARTBEAT, s.heartbeat(0)).catch((err) => {
-        if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err); // it is no member any more: others have its partitions
+        if (!BUSY.has(err.code) && !s.left) this.giveUp(err); // it is no member any more: others have its partitions
       });
     }
   }

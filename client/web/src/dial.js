@@ -61,6 +61,15 @@ function finder(urls, login, Socket, limit) {
 }
 
 /**
+ * Lists the usual causes, since a WebSocket does not tell why it failed.
+ * @param {string | URL} url
+ */
+function unreachable(url) {
+  const trust = String(url).startsWith("wss:") ? ", or its certificate is not trusted (NODE_EXTRA_CA_CERTS)" : "";
+  return new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)${trust}`);
+}
+
+/**
  * open connects to one node; if it has to lead, others are refused.
  * @param {string | URL} url
  * @param {Login} login
@@ -82,7 +91,7 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
-      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
+      socket.onerror = socket.onclose = () => reject(unreachable(url));
       late = setTimeout(() => {
         const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1000)} s`);
         if (c) c.giveUp(err);

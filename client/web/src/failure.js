@@ -17,6 +17,18 @@ export class RetryAfter extends Error {
   }
 }
 
+/** A handler throws it to have its message dead-lettered at once. */
+export class Reject extends Error {
+  /**
+   * @param {string} [message]
+   * @param {ErrorOptions} [options]
+   */
+  constructor(message = undefined, options = undefined) {
+    super(message, options);
+    this.name = "Reject";
+  }
+}
+
 /**
  * Returns the start of a thrown value's text, cut between characters.
  * @param {unknown} err
@@ -50,5 +62,6 @@ export function nackFields(err, detailed) {
     flags |= Nack.ERROR;
     details.push([2, text.length], text);
   }
-  return [[1, delay === 0 ? NackReason.NOW : NackReason.LATER], [2, flags], ...details];
+  const retry = delay === 0 ? NackReason.NOW : NackReason.LATER;
+  return [[1, err instanceof Reject ? NackReason.REJECT : retry], [2, flags], ...details];
 }

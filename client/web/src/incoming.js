@@ -8,6 +8,19 @@ const RECORD_IS_BATCH = 16;
 
 /** @typedef {{ topic: number, delivery: bigint, ownership: bigint, size: number, message: Message }} Delivery */
 
+/** @type {WeakMap<object, AbortController>} made on demand, and kept apart so that a message can be cloned */
+const controllers = new WeakMap();
+
+/**
+ * Returns the controller of a message's signal.
+ * @param {object} message
+ */
+export function controllerOf(message) {
+  const controller = controllers.get(message) ?? new AbortController();
+  controllers.set(message, controller);
+  return controller;
+}
+
 /** Owns copies of its bytes, so a handler may keep, change or transfer them. */
 class Message {
   /**
@@ -33,6 +46,7 @@ class Message {
     this.time = time > 0 ? new Date(time) : undefined;
     this.storedAt = storedAt === undefined ? undefined : new Date(storedAt);
   }
+  get signal() { return controllerOf(this).signal; }
   text() { return decoder.decode(this.value); }
   json() { return JSON.parse(this.text()); }
   /** @param {string} name */

@@ -6,7 +6,7 @@ import { Session } from "./session.js";
 import { Tokens } from "./tokens.js";
 import { bytes, within } from "./wire.js";
 
-export { RetryAfter } from "./failure.js";
+export { Reject, RetryAfter } from "./failure.js";
 export { BrokerError, ConnectionError } from "./wire.js";
 
 /** @type {typeof import("../mortarmq.js").connect} */

@@ -1,12 +1,7 @@
 // The name under which operators see a connection.
 
+import { runtime } from "./runtime.js";
 import { MAX_NAME, bytes } from "./wire.js";
-
-/**
- * @typedef {object} Runtime What a browser or Node.js may offer.
- * @property {{ host: string }} [location]
- * @property {{ argv?: string[], getBuiltinModule?: (id: string) => { hostname(): string } }} [process]
- */
 
 /**
  * Returns a name as it is sent.
@@ -20,7 +15,7 @@ export function encodeName(name) {
 
 /** Returns "script@host" under Node.js, and "browser@site" in a page. */
 function defaultName() {
-  const { location, process } = /** @type {Runtime} */ (globalThis);
+  const { location, process } = runtime;
   if (location?.host) return `browser@${location.host}`;
   const script = process?.argv?.[1]?.split(/[/\\]/).pop() || "javascript";
   try {

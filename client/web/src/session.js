@@ -5,7 +5,7 @@ import { Producer } from "./producer.js";
 import { Subscription } from "./subscription.js";
 import { RETRY, sleep } from "./timers.js";
 import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
-/** @import { Data, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
+/** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 
 const FIRST_BACKOFF = 100;
@@ -45,6 +45,13 @@ export class Session {
 
   /**
    * @param {string} topic
+   * @param {string} group
+   * @param {GroupOptions} [options]
+   */
+  createGroup(topic, group, options) { return this.retry((c) => c.createGroup(topic, group, options)); }
+
+  /**
+   * @param {string} topic
    * @param {Data | null} value
    * @param {PublishOptions} [options]
    */
@@ -64,7 +71,7 @@ export class Session {
   async subscribe(topic, group, handler, options = {}) {
     const sub = new Subscription(this.connection, topic, group, handler, options);
     sub.reconnects = true;
-    await this.retry((c) => c.join(sub, options.rejoin?.member));
+    await this.retry((c) => c.joinFirst(sub, group, options));
     return sub.start();
   }
 
@@ -108,14 +115,15 @@ export class Session {
   }
 
   /**
-   * A deleted group is not recreated, because that would replay its topic.
+   * A deleted group is not recreated, because that would replay its topic. A subscription that is closing rejoins too,
+   * so that its running handlers keep their keys.
    * @param {Subscription} sub
    */
   resume(sub) {
     return this.retry(async (c) => {
-      if (sub.leaving) return;
+      if (sub.left) return;
       await c.join(sub, sub.member, false);
-      if (sub.leaving) await sub.close(); // it was closed during the join
+      if (sub.left) await sub.leave(); // it left during the join
     }, Infinity);
   }
 

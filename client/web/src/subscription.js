@@ -1,17 +1,16 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
-import { nackFields } from "./failure.js";
+import { Handlers, insideHandler } from "./handlers.js";
 import { Lease } from "./lease.js";
-import { soon } from "./timers.js";
-import {
-  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, NACK_DETAILS, Op, RELEASE, TELLS_LEASES, bytes, frame, within,
-} from "./wire.js";
-/** @import { Message, SubscribeOptions } from "../mortarmq.js" */
+import { FIND, sleep, soon } from "./timers.js";
+import { BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, RELEASE, TELLS_LEASES, bytes, frame, within } from "./wire.js";
+/** @import { CloseOptions, Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
 /** @import { Reader } from "./wire.js" */
 
 const UNTOLD_LEASE = 3000; // ms that a lease is taken to last if the broker does not tell it
+const CONFIRM_POLL = 5; // ms between two checks of whether the last ACKs are confirmed
 
 export class Subscription {
   /**
@@ -24,10 +23,15 @@ export class Subscription {
   constructor(connection, topic, group, handler, options) {
     const { credit = 64, latest = false, lease } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
+    if (options.ordered && !options.shared) {
+      throw new TypeError("the option ordered is for work queues: add shared, or use createGroup for an ordered group");
+    }
     this.connection = connection;
     this.handler = handler;
+    /** @type {Handlers} */
+    this.handlers = options.rejoin instanceof Subscription ? options.rejoin.handlers : new Handlers();
     this.credit = within("credit", credit, 1, 0xffff);
-    this.shared = false;
+    this.shared = Boolean(options.shared);
     this.sharedCredit = options.credit ?? 1;
     this.leaseOption = lease === undefined ? undefined : within("lease in ms", lease, 1000, 0xffffffff);
     this.lease = Infinity; // until it has joined
@@ -37,7 +41,13 @@ export class Subscription {
     this.group = bytes("group name", group, MAX_KEY);
     this.latest = latest;
     this.reconnects = false;
-    this.leaving = false;
+    this.leaving = false; // no more handlers start
+    this.left = false; // it is no member any more
+    /** @type {Promise<void> | undefined} */
+    this.closing = undefined;
+    this.expired = false; // the timeout of close has passed
+    /** @type {Error | undefined} set if handlers were running then */
+    this.abandoned = undefined;
     this.id = 0;
     this.member = 0n;
     this.membership = 0;
@@ -96,6 +106,7 @@ export class Subscription {
   async openWindow() {
     const mq = this.connection;
     if (this.resumed) await this.resumed; // credit tells the leader that no more leases follow
+    if (this.leaving) return mq.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     const running = [...this.partitions.values(), ...(this.predecessor?.values() ?? [])];
     let free = this.sharedCredit - running.length;
     /** @type {(mode: number, count: number) => Promise<void> | undefined} */
@@ -119,16 +130,59 @@ export class Subscription {
     return this;
   }
 
-  /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
-  async close() {
+  /**
+   * Starts no more handlers, and leaves the group when the running ones have ended.
+   * @param {CloseOptions} [options]
+   */
+  async close(options) {
+    const timeout = options?.timeout;
+    if (timeout !== undefined) within("timeout in ms", timeout, 0, 2 ** 31 - 1);
+    this.closing ??= this.drain();
+    if (timeout !== undefined) {
+      const timer = setTimeout(() => this.expire(timeout), timeout);
+      this.closing.catch(() => {}).then(() => clearTimeout(timer));
+    }
+    // A handler that awaits this would wait for itself. The subscription then goes on closing without its caller.
+    const mayBeHandler = insideHandler() ?? timeout === undefined;
+    await (mayBeHandler ? soon(this.closing) : this.closing);
+  }
+
+  /** Rejects if handlers had to be abandoned. */
+  async drain() {
     if (this.shared && !this.leaving) this.connection.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     this.leaving = true;
-    await soon(Promise.all(this.partitions.values()));
-    await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
-      if (!(err instanceof BrokerError || this.reconnects)) throw err; // it has left already, or is taken for gone when its heartbeats stay away
+    await this.handlers.idle();
+    // An outcome may have to be repeated to a busy broker, or brought to a new leader.
+    const deadline = performance.now() + FIND;
+    while (this.awaitsConfirmation() && performance.now() < deadline) await sleep(CONFIRM_POLL);
+    await soon(this.leave());
+    if (this.abandoned) throw this.abandoned;
+  }
+
+  /** Reports whether the broker has yet to confirm an ACK or NACK, and that is worth waiting for. */
+  awaitsConfirmation() {
+    if (this.left || this.expired || (this.connection.over && !this.reconnects)) return false;
+    return [...this.open].some((lease) => lease.outcome);
+  }
+
+  /** @param {number} timeout that of close, in ms */
+  expire(timeout) {
+    this.expired = true;
+    if (this.handlers.jobs.size === 0) return;
+    this.abandoned = new Error(`a handler was still running ${timeout} ms after close`);
+    this.abandoned.name = "TimeoutError";
+    this.handlers.abandon(this.abandoned);
+  }
+
+  /** Ends the membership, so that others take over at once. */
+  async leave() {
+    const { connection, id } = this;
+    this.left = true;
+    await connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
+      // It has left already, or expires when its heartbeats stop.
+      if (!(err instanceof BrokerError || this.reconnects)) throw err;
     });
-    const all = this.connection.subscriptions;
-    if (all.get(this.id) === this) all.delete(this.id); // the broker gives the number away at once
+    if (connection.subscriptions.get(id) === this) connection.subscriptions.delete(id); // the broker reuses the id
   }
 
   /** @param {number} state */
@@ -154,25 +208,21 @@ export class Subscription {
   /** @param {Delivery} d */
   handle(d) {
     const { ownership, size, message: m } = d;
-    const { partition, sequence, attempt } = m; // the handler may change the message
+    const { partition } = m; // the handler may change the message
     const o = new Lease(this, d);
     const mq = this.connection;
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
       // What is skipped comes to another member, or to whoever connects next.
-      if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
-        if (this.shared && this.negotiated) o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
+      const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
+      if (!gone && !this.leaving) {
+        await this.handlers.run(() => this.handler(m), m, o);
+      } else if (this.shared && this.negotiated) {
+        o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
-      } else {
-        o.resumable = true;
-        try {
-          await this.handler(m);
-          o.finish(Op.ACK, [[2, 0]]);
-        } catch (err) {
-          queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err)); // which may throw, too
-          o.finish(Op.NACK, nackFields(err, (mq.features & NACK_DETAILS) !== 0));
-        }
+      } else if (gone) { // otherwise it is renewed until the member leaves, since an expired lease uses an attempt
+        this.open.delete(o);
       }
       this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** @type {typeof import("../../../client/web/mortarmq.js")} */
-export const { connect, ConnectionError, RetryAfter } = await import(process.argv[2]);
+export const { connect, ConnectionError, Reject, RetryAfter } = await import(process.argv[2]);
 export const args = process.argv.slice(3);
 
 /** @param {() => unknown} done */

@@ -1,0 +1,25 @@
+package web
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+func TestJobs_JavaScriptCreatesQueuesRejectsAndStopsCleanly(t *testing.T) {
+	t.Parallel()
+	d := startBroker(t)
+	runScript(t, "jobs.mjs", wsURL(d))
+	c := site.Dial(t, d.ClientAddr)
+	for topic, want := range map[string]string{
+		"rejects": "Reject: no such address",
+		"expires": "TimeoutError: a handler was still running 0 ms after close",
+	} {
+		trace, err := c.Trace(t.Context(), topic, 0, 1, client.TraceOptions{})
+		check(t, err)
+		if g := trace.Groups[0]; g.DeadLetter == 0 || g.Error != want {
+			t.Errorf("the trace of %s has %+v, want a dead letter with %q", topic, g, want)
+		}
+	}
+}
