@@ -16,7 +16,7 @@ import (
 )
 
 // needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
-var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocketmq-python.md"}
+var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/python.md"}
 
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
 var needKafkaTools = []string{

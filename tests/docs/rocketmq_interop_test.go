@@ -20,26 +20,50 @@ func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
 	if clients == nil {
 		return
 	}
-	for name, installed := range map[string]string{
-		"docs/guides/rocketmq-java.md":   "jars/rocketmq-client-java-VERSION.jar",
-		"docs/guides/rocketmq-python.md": "venv/lib/*/site-packages/rocketmq_python_client-VERSION.dist-info",
+	for name, install := range map[string]func(*testing.T, *shell, *rocketclients.Clients){
+		"docs/guides/rocketmq-java.md": installJava,
+		"docs/guides/python.md":        installPython,
 	} {
 		if !slices.Contains(needNamespace, name) {
 			t.Errorf("%s would also run outside the namespace", name)
 		}
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
-			s, blocks := withBroker(t), manual(t)[name].blocks
-			version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(blocks[0].code)
-			pattern := filepath.Join(clients.Dir, strings.Replace(installed, "VERSION", version, 1))
-			if found, _ := filepath.Glob(pattern); len(found) != 1 {
-				t.Fatalf("the page installs version %q, which is not the tested one", version)
-			}
-			top, _, _ := strings.Cut(installed, "/")
-			harness.Check(t, os.Symlink(filepath.Join(clients.Dir, top), filepath.Join(s.dir, top)))
-			s.env = append(s.env, "HOME="+s.dir,
-				"JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home="+s.dir)
-			s.run(t, blocks)
+			s := withBroker(t)
+			s.env = append(s.env, "HOME="+s.dir)
+			install(t, s, clients)
+			s.run(t, manual(t)[name].blocks)
 		})
 	}
+}
+
+func installJava(t *testing.T, s *shell, clients *rocketclients.Clients) {
+	jars := filepath.Join(clients.Dir, "jars")
+	installed(t, manual(t)["docs/guides/rocketmq-java.md"].blocks[0].code, jars+"/rocketmq-client-java-VERSION.jar")
+	harness.Check(t, os.Symlink(jars, filepath.Join(s.dir, "jars")))
+	s.env = append(s.env, "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home="+s.dir)
+}
+
+// installPython provides a venv with RocketMQ's client, which also sees the confluent-kafka of tools/interop-deps.
+func installPython(t *testing.T, s *shell, clients *rocketclients.Clients) {
+	p, venv := manual(t)["docs/guides/python.md"], filepath.Join(clients.Dir, "venv")
+	kafkaVenv, err := filepath.Abs(filepath.Join(root, ".bin", "librdkafka"))
+	harness.Check(t, err)
+	const packages = "/lib/*/site-packages/"
+	installed(t, blockWith(t, p, "rocketmqs-client", "pip"), venv+packages+"rocketmq_python_client-VERSION.dist-info")
+	kafka := installed(t, blockWith(t, p, "python", "pip"), kafkaVenv+packages+"confluent_kafka-VERSION.dist-info")
+	harness.Check(t, os.Symlink(venv, filepath.Join(s.dir, "venv")))
+	s.env = append(s.env, "PYTHONPATH="+filepath.Dir(kafka))
+}
+
+// installed returns the file that matches a pattern, with the version that a page's commands install in place of
+// VERSION.
+func installed(t *testing.T, commands, pattern string) string {
+	t.Helper()
+	version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(commands)
+	found, _ := filepath.Glob(strings.Replace(pattern, "VERSION", version, 1))
+	if len(found) != 1 {
+		t.Fatalf("the page installs version %q, which is not the tested one: %s", version, pattern)
+	}
+	return found[0]
 }

@@ -31,15 +31,15 @@ func Isolated() bool {
 	return err == nil && Restarted()
 }
 
-// Isolate returns a command that runs this program again with args, in a new network namespace. That needs no
-// privileges, because it belongs to a new user namespace.
+// Isolate returns a command that runs this program again with args, in a new network namespace and with its own
+// mounts. That needs no privileges, because both belong to a new user namespace.
 func Isolate(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, "unshare", append([]string{
-		"--user", "--map-root-user", "--net", "sh", "-c",
+		"--user", "--map-root-user", "--net", "--mount", "sh", "-c",
 		`PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$0" "$@"`, self,
 	}, args...)...)
 	cmd.Env = append(os.Environ(), marker+"=1", "no_proxy=*", "no_grpc_proxy=*")
