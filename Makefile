@@ -302,9 +302,10 @@ interop-kafka: build interop-deps
 interop-heavy: build interop-deps console-deps
 	$(INTEROP_GOTEST) -run $(call tests-in,heavy) $(call packages-in,heavy) | $(RECORD)
 
-lint-js: console-deps ## lint and type-check the JavaScript client, the console and the scripts for RocketMQ's clients
+lint-js: console-deps ## lint and type-check the JavaScript client, the console, the guides' workers and the test scripts
 	tools/rocketmq-clients lint
 	tools/schemathesis lint
+	tools/lint-guides $(TOOLS)
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
 	npm --prefix cmd/mortard/internal/console run lint
