@@ -35,6 +35,7 @@ func (b *broker) startKafka(secure *config.TLS) error {
 	if b.node != nil {
 		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
 	}
+	b.useRack(&o)
 	if o.Addr == config.Auto {
 		o.Addr = autoKafkaAddr
 	}
@@ -103,5 +104,5 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-	}, shareCounters(n.Share)...)
+	}, append(rackCounters(n), shareCounters(n.Share)...)...)
 }
