@@ -10,6 +10,7 @@ require (
 require (
 	github.com/klauspost/compress v1.20.4 // indirect
 	github.com/pierrec/lz4/v4 v4.2.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )
 
 replace github.com/mortarmq/mortarmq => ../..
