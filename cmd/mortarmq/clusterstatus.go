@@ -78,7 +78,7 @@ With --wait, first wait until all nodes are healthy and connected to each other,
 stopped. Every listed node must say so. After --timeout, here 10 minutes by default, the exit code is 3.
 
 Columns: node, admin, role (leader, follower, standalone or unknown), health (healthy, unhealthy,
-connected or unreachable), version, lag_bytes, state.`,
+connected or unreachable), version, lag_bytes, state. A terminal and --json also show the rack.`,
 		Example: `  mortarmq cluster status --admin node-1,node-2,node-3
   mortarmq cluster status --context prod --json
   mortarmq cluster status --wait --timeout 1h`,
