@@ -84,7 +84,7 @@ func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 	}
 	args := []string{
 		"groups", "create", g.name, "--topic", topic, "--lease", g.lease.String(),
-		"--max-attempts", values[maxAttempts], "--retry", "20ms,50ms",
+		"--max-attempts", values[maxAttempts], "--retry", g.retryDelays(),
 	}
 	if g.kind != plainGroup {
 		args = append(args, "--"+string(g.kind))

@@ -170,6 +170,7 @@ func (a *auditor) readLetters(ctx context.Context, c *client.Client, group strin
 			letters = append(letters, a.rec.sawLetter(check.Letter{
 				Content: contentOf(m.Key, value, m.Properties), Group: group, Reason: e.Reason.String(),
 				Sequence: e.Sequence, Attempts: int(e.Attempts), Written: m.StoredAt.Sub(a.rec.start),
+				Partition: int(e.Partition),
 			}))
 		}
 		return err

@@ -33,6 +33,7 @@ const (
 	longRetention = 30 * 24 * time.Hour
 	// tuningConfig is a Kafka config that has no effect.
 	tuningConfig = "segment.ms"
+	makeOrdered  = "make a group ordered"
 )
 
 var noChange = &change{
@@ -62,7 +63,7 @@ var changes = []*change{
 	groupChange("shorten a lease", leaseMs, millis(shortestLease), []string{"--lease", shortestLease.String()},
 		func(g *groupPlan) bool { return g.lastLease == defaultLease },
 		func(g *groupPlan) { g.lastLease = shortestLease }),
-	groupChange("make a group ordered", check.Ordered, "true", []string{"--ordered"},
+	groupChange(makeOrdered, check.Ordered, "true", []string{"--ordered"},
 		func(g *groupPlan) bool { return g.kind == plainGroup }, func(*groupPlan) {}),
 }
 

@@ -38,7 +38,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	t.Attr("report", "true")
 	programs := sharedPrograms(t)
 	plan := programs.NewPlan(seed, basic)
-	if !slices.ContainsFunc(events, func(e event) bool { return slices.Contains(hostEvents, e) }) {
+	if !slices.ContainsFunc(events, func(e event) bool { return slices.Contains(hostEvents, e) || e == retriedNow }) {
 		plan.DropHostFaults()
 	}
 	plan.imports = plan.imports && slices.Contains(events, importedMessages)

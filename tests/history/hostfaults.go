@@ -52,8 +52,13 @@ func (p *Plan) addHostFaults() {
 	}
 }
 
-// DropHostFaults leaves only the faults of the plan's steps.
-func (p *Plan) DropHostFaults() { p.episodes, p.droppedHostFaults = nil, len(p.episodes) > 0 }
+// DropHostFaults leaves only the faults of the plan's steps, so it also drops the operator's interventions.
+func (p *Plan) DropHostFaults() {
+	p.episodes, p.droppedHostFaults = nil, len(p.episodes) > 0
+	if g := p.attended(); g != nil {
+		g.attended, p.droppedHostFaults = false, true
+	}
+}
 
 // findEpisode returns the plan's host fault of type F, and when it happens.
 func findEpisode[F hostFault](p *Plan) (fault F, e episode, found bool) {

@@ -100,6 +100,8 @@ type groupPlan struct {
 	late bool
 	// byKey gives a shared group order per key.
 	byKey bool
+	// attended groups retry a message only when the operator asks; see interventions.go.
+	attended bool
 	// jobTime is how long a handler usually takes, and slowTime how long a slow one does.
 	jobTime, slowTime time.Duration
 	// special are the messages that are not handled as usual, by id.
@@ -202,6 +204,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addQuotas()
 	p.combineBlockingJobs()
 	p.addHostFaults()
+	p.addInterventions()
 	p.addImport()
 	p.addRacks()
 	return p
@@ -376,7 +379,7 @@ func (p *Plan) String() string {
 	}
 	for _, g := range p.groups {
 		fmt.Fprintf(&b, "group %s: %s%s%s%s%s%s, jobs of %v, %v, workers %v\n", g.name, g.kind,
-			when(g.byKey, " with order per key"), when(g == p.redriven, ", redriven"),
+			when(g.byKey, " with order per key"), when(g == p.redriven, ", redriven")+when(g.attended, ", attended"),
 			when(g.native() && !g.implicit, fmt.Sprintf(", lease %v, %d attempts", g.lease, g.maxAttempts)),
 			when(g.midway, ", midway"), when(g.late, ", late"), g.jobTime, g.special, g.workers)
 	}

@@ -118,6 +118,13 @@ func (r *run) perform(ctx context.Context) error {
 	if err := copying.start(ctx); err != nil {
 		return err
 	}
+	if g := r.plan.attended(); g != nil {
+		var attending sync.WaitGroup
+		defer attending.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		attending.Go(func() { (&operator{run: r, group: g.name}).attend(ctx) })
+	}
 	hosts := hostFaults{r, map[int][]func(context.Context) error{}}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)

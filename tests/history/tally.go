@@ -33,6 +33,9 @@ const (
 	rocketSends event = "RocketMQ sends"
 	rocketJobs  event = "RocketMQ jobs"
 
+	retriedNow      event = "messages retried by the operator"
+	deadLetteredNow event = "messages dead-lettered by the operator"
+
 	straddled    event = "jobs across a transfer"
 	declined     event = "publishes declined"
 	shareJobs    event = "jobs of share workers"

@@ -83,3 +83,19 @@ func TestAgeSweep_SkipsWhatADepartedMemberLeftButNoRunningJob(t *testing.T) {
 	w[0].wantResponse(req, nil)
 	r.wantBacklog(0, 3, 5)
 }
+
+func TestMaxAge_ALeaderWithoutAQuorumHoldsBackWhatMayBeTooOld(t *testing.T) {
+	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxAge: time.Second})
+	r.publishN(0, 1, 1)
+	lastConfirmed := r.wallMs
+	r.opts.Clock.Aging = func(time.Duration) uint64 { return lastConfirmed }
+	r.freeze("no quorum")
+	r.advanceTime(1500 * time.Millisecond)
+	w := r.workers(1, 16)[0]
+	w.want(0)
+	r.opts.Clock.Aging = nil
+	r.freeze("")
+	r.passTime(2 * ageInDoubtPollInterval)
+	w.want(0)
+	r.wantBacklog(0, 1, 2)
+}

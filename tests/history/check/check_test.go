@@ -142,7 +142,7 @@ func deadLettered(reason string, results ...Result) edit {
 			j.Result, j.Acknowledged = r, 0
 			h.Jobs = append(h.Jobs, &j)
 		}
-		h.Letters = append(h.Letters, Letter{j.Content, "g", reason, 3, 3, 20 * s, 21 * s})
+		h.Letters = append(h.Letters, Letter{j.Content, "g", reason, 3, 3, 20 * s, 21 * s, 0})
 	}
 }
 
@@ -163,7 +163,7 @@ func givenUp(r Result) edit {
 	return func(h *History) {
 		c := h.Messages[2].Content
 		h.Jobs = append(h.Jobs, slices.Repeat([]*Job{{Content: c, Group: "tx", Result: r}}, 3)...)
-		h.Letters = append(h.Letters, Letter{c, "tx", reasonUndecided, 0, 3, 20 * s, 21 * s})
+		h.Letters = append(h.Letters, Letter{c, "tx", reasonUndecided, 0, 3, 20 * s, 21 * s, 0})
 	}
 }
 

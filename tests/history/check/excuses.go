@@ -48,6 +48,7 @@ const (
 	faultAttempt       Excuse = "attempt lost in a fault"
 	unexplainedAttempt Excuse = "unexplained attempt"
 	bystander          Excuse = "bystander"
+	byOperator         Excuse = "given up by an operator"
 
 	shiftedClock Excuse = "clock shifted"
 

@@ -48,6 +48,7 @@ func (c *checker) checkGroup(group *Group) {
 			g.checkRedrives(m)
 		}
 	}
+	g.checkGiveUps()
 	g.checkOrder()
 	g.checkStepsBack()
 	g.checkRedriveOrder(letters)
@@ -60,6 +61,9 @@ func (g *groupChecker) jobsAt(m *Message, at Position) []*Job {
 
 func (g *groupChecker) lettersAt(m *Message, at Position) []Letter {
 	return filter(g.letters[m.ID()], func(l Letter) bool {
+		if from := g.letterAt(l); from.Partition != anyPartition && at.Partition >= 0 && from.Partition != at.Partition {
+			return false
+		}
 		return at.Sequence == 0 || l.Sequence == 0 || l.Sequence == at.Sequence
 	})
 }

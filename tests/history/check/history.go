@@ -35,6 +35,7 @@ type History struct {
 	Rollbacks    []Rollback
 	Shifts       []Shift
 	Redrives     []RedriveRequest
+	GiveUps      []GiveUp
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
 	Sendfile struct{ Native, Kafka uint64 }
 	// WrittenOnce counts the bytes that the brokers, since their last start, wrote only once. It is not checked either.
@@ -224,6 +225,8 @@ type Letter struct {
 	Attempts int
 	// Written is the broker's time. Seen is when a reader first got the dead letter, which proves it committed.
 	Written, Seen Time
+	// Partition is the message's, as its replica group numbers it.
+	Partition int
 }
 
 // Disturbance is a period in which deliveries could fail through no fault of a handler: a kill, a failover, or a

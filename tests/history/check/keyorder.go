@@ -71,10 +71,11 @@ func (g *groupChecker) checkRedriveOrder(letters []Letter) {
 			len(g.positions.of[l.ID()]) != 1 {
 			continue
 		}
-		copies, in := g.redrivenCopies(m), lane{originals[0].Partition, m.Key}
+		copies := g.redrivenCopies(m)
 		if len(copies) == 0 {
 			continue
 		}
+		in := lane{copies[0].Partition, m.Key}
 		if before := previous[in]; before.Sequence > copies[0].Sequence {
 			g.report(Reordered, "%s redrove %s to %s, but the earlier dead letter of %s to %s",
 				g.Name, m, copies[0], g.positions.owner[before], before)

@@ -22,10 +22,14 @@ func (g *groupChecker) checkLetter(l Letter) {
 	at, until := g.source(m, l), l.Written+clockSlack
 	g.checkSoleEnd(m, at)
 	if l.Reason == reasonRejected {
-		if g.count(m, at, Rejected) == 0 {
-			g.report(Blameless, "%s dead-lettered %s as rejected, but no handler rejected it", g.Name, m)
+		if g.count(m, at, Rejected) > 0 {
+			return
 		}
-		return
+		// An operator can only give up a message that has failed, so its attempts are judged as usual.
+		if !g.excuse(byOperator, g.askedToGiveUp(m, at, l)) {
+			g.report(Blameless, "%s dead-lettered %s as rejected, but no handler or operator rejected it", g.Name, m)
+			return
+		}
 	}
 	failures, faults := g.count(m, at, Errored), g.chargeable(m, at, until)
 	if !g.excuseAttempts(l.Attempts-failures, faults, m, at, until) {
@@ -42,7 +46,7 @@ func (g *groupChecker) source(m *Message, l Letter) Position {
 	if g.Checker {
 		return Position{Partition: m.told().Partition}
 	}
-	at := Position{anyPartition, l.Sequence}
+	at := g.letterAt(l)
 	if known := filter(slices.Concat(g.positions.of[m.ID()], g.redriven[m.ID()]), at.matches); len(known) == 1 {
 		return known[0]
 	}
@@ -57,7 +61,7 @@ func (g *groupChecker) checkSoleEnd(m *Message, at Position) {
 		g.report(Duplicate, "%s has several dead letters for %s", g.Name, m)
 	}
 	confirmed, inDoubt := g.redrivesSince(g.Name, 0)
-	ofCopy := confirmed+inDoubt > 0 && g.letteredBefore(g.Name, m.ID(), at.Sequence)
+	ofCopy := confirmed+inDoubt > 0 && g.letteredBefore(g.Name, m.ID(), at)
 	switch {
 	case g.Checker:
 		if len(known) > 0 {

@@ -25,15 +25,17 @@ func (c *checker) isOfCopy(j *Job, g *Group) bool {
 		if r.Sent > j.Started || r.Group != g.Name && !g.ByOffset {
 			return false
 		}
-		original := func(o *Job) bool { return o.At.Sequence < j.At.Sequence }
-		return c.letteredBefore(r.Group, j.ID(), j.At.Sequence) ||
+		original := func(o *Job) bool {
+			return o.At.Sequence < j.At.Sequence || c.copiesMayMove(j.ID()) && o.At.Partition != j.At.Partition
+		}
+		return c.letteredBefore(r.Group, j.ID(), j.At) ||
 			c.undone(j.At.Partition, r.Sent, r.Told) && slices.ContainsFunc(c.deliveries[j.ID()], original)
 	})
 }
 
-func (c *checker) letteredBefore(group, id string, sequence uint64) bool {
+func (c *checker) letteredBefore(group, id string, at Position) bool {
 	return slices.ContainsFunc(c.lettersOf[id], func(l Letter) bool {
-		return l.Group == group && l.Sequence < sequence
+		return l.Group == group && c.follows(l, at)
 	})
 }
 
@@ -51,7 +53,7 @@ func (c *checker) redrivesSince(group string, t Time) (confirmed, inDoubt int) {
 	return confirmed, inDoubt
 }
 
-// checkCopies requires each stored copy to follow a dead letter and a request, in the partition of its message.
+// checkCopies requires each stored copy to follow a dead letter and a request, in the partition of its key.
 func (c *checker) checkCopies() {
 	for _, e := range c.Log {
 		m := c.sent[e.ID()]
@@ -61,10 +63,11 @@ func (c *checker) checkCopies() {
 		asked := slices.ContainsFunc(c.Redrives, func(r RedriveRequest) bool {
 			return r.Group == e.RedrivenTo && c.positions.reached(e.At.Partition, r.Sent) < e.At.Sequence
 		})
-		if !asked || !c.letteredBefore(e.RedrivenTo, m.ID(), e.At.Sequence) {
+		if !asked || !c.letteredBefore(e.RedrivenTo, m.ID(), e.At) {
 			c.report(Phantom, "%s was redriven to %s without a dead letter or a request", m, e.At)
 		}
-		if from := c.positions.of[m.ID()]; c.promisedOnce(m) && len(from) > 0 && from[0].Partition != e.At.Partition {
+		if from := c.positions.of[m.ID()]; c.promisedOnce(m) && len(from) > 0 && from[0].Partition != e.At.Partition &&
+			!c.excuse(rehashed, c.movedAfterGrowth(e)) {
 			c.report(Misplaced, "%s was redriven from %s to %s", m, from[0], e.At)
 		}
 	}
@@ -105,13 +108,16 @@ func (g *groupChecker) redrivenCopies(m *Message) []Position {
 // checkRedriven requires a trace of l's copy. Only a purge may remove that before the group has got it.
 func (g *groupChecker) checkRedriven(m *Message, l Letter, copies []Position) {
 	partition := g.source(m, l).Partition
+	if g.copiesMayMove(m.ID()) {
+		partition = anyPartition
+	}
 	found := func(r RedriveRequest) bool {
 		return r.Group == g.Name && !r.Partial && l.Seen != 0 && l.Seen <= r.Sent && g.lasts(partition, r.Sent, r.Told)
 	}
-	later := func(at Position) bool { return at.Sequence > l.Sequence }
+	later := func(at Position) bool { return g.follows(l, at) }
 	ran := func(j *Job) bool { return later(j.At) && g.ofCopy[j] && (g.Compacted || g.removable(m, j.At)) }
 	failedAgain := func(o Letter) bool {
-		return o.Sequence > l.Sequence && !slices.ContainsFunc(g.copies[m.ID()], g.source(m, o).matches)
+		return later(g.letterAt(o)) && !slices.ContainsFunc(g.copies[m.ID()], g.source(m, o).matches)
 	}
 	if !slices.ContainsFunc(g.Redrives, found) || slices.ContainsFunc(copies, later) ||
 		slices.ContainsFunc(g.jobs[m.ID()], ran) || slices.ContainsFunc(g.letters[m.ID()], failedAgain) {

@@ -23,7 +23,7 @@ func copied(sequence uint64, r Result) edit {
 		h.Log = append(h.Log, Entry{Content: c, At: at, RedrivenTo: "g"})
 		h.Jobs = append(h.Jobs, &Job{Content: c, At: at, Group: "g", Attempt: 1, Result: r, Started: t, Ended: t + 1})
 		if r == Rejected {
-			h.Letters = append(h.Letters, Letter{c, "g", reasonRejected, sequence, 1, t + s, t + 2*s})
+			h.Letters = append(h.Letters, Letter{c, "g", reasonRejected, sequence, 1, t + s, t + 2*s, 0})
 		}
 	}
 }

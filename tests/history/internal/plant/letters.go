@@ -30,7 +30,7 @@ func (t *trial) deadLetter() (faults []fault) {
 			replaced[j] = true
 			t.Letters = append(t.Letters, check.Letter{
 				Content: j.Content, Group: g.Name, Reason: "expired", Sequence: j.At.Sequence,
-				Attempts: letterAttempts, Written: j.Started,
+				Attempts: letterAttempts, Written: j.Started, Partition: j.At.Partition,
 			})
 			excusable := t.attemptsAtRisk(g, j, queue) >= letterAttempts-1
 			faults = append(faults, fault{check.Blameless, g.Name + " dead-lettered " + j.ID(), excusable})

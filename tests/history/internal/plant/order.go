@@ -72,7 +72,7 @@ func (t *trial) reverseLetters() (faults []fault) {
 		if l.Key == "" || at.Sequence != l.Sequence || !slices.ContainsFunc(t.Log, isCopy) {
 			continue
 		}
-		in := lane{l.Group, l.Key, at.Partition}
+		in := lane{l.Group, l.Key, t.Log[slices.IndexFunc(t.Log, isCopy)].At.Partition}
 		if seen[in] && t.victims[l.ID()] {
 			faults = append(faults, fault{check.Reordered, l.Group + " redrove " + l.ID(), t.Compacted})
 		}

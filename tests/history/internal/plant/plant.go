@@ -39,6 +39,7 @@ var kinds = []struct {
 	{"lost on a follower", (*trial).loseOnFollowers},
 	{"skipped", (*trial).skip},
 	{"dead-lettered", (*trial).deadLetter},
+	{"given up unasked", (*trial).misdirectGiveUps},
 	{"declined", (*trial).decline},
 	{"stepped back", (*trial).stepBack},
 	{"redriven backwards", (*trial).reverseLetters},

@@ -60,6 +60,7 @@ func TestRun_TheCheckerReportsEveryKind(t *testing.T) {
 		{"lost on a follower", 24, 24, 24},
 		{"skipped", 30, 24, 24},
 		{"dead-lettered", 30, 28, 28},
+		{Kind: "given up unasked"}, // this needs an operator
 		{"declined", 24, 24, 24},
 		{Kind: "stepped back"}, {Kind: "redriven backwards"}, {Kind: "old partition count"}, // these need keys
 		{"stamped ahead", 24, 24, 24},
