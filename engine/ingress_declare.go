@@ -22,7 +22,20 @@ func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (result proto
 
 // DeclareRaw is Declare for any flags. It returns the encoded result, whose type depends on them.
 func (e *Engine) DeclareRaw(ctx context.Context, m *protocol.Declare) ([]byte, error) {
-	d, in := &declareClient{done: make(chan struct{})}, e.NewIngress()
+	return e.declareAs(ctx, &declareClient{done: make(chan struct{})}, m)
+}
+
+// DeclareInShare is Declare for a request that may concern the local share of a spread topic.
+func (e *Engine) DeclareInShare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
+	payload, err := e.declareAs(ctx, &declareClient{done: make(chan struct{}), followsRoutes: true}, m)
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	return result, err
+}
+
+func (e *Engine) declareAs(ctx context.Context, d *declareClient, m *protocol.Declare) ([]byte, error) {
+	in := e.NewIngress()
 	in.Request(d, 0, protocol.OpDeclare, m.AppendFrame(nil)[protocol.HeaderSize:])
 	if in.Flush() {
 		in.Lend()
@@ -40,7 +53,12 @@ type declareClient struct {
 	result []byte
 	err    error
 	done   chan struct{}
+
+	followsRoutes bool
 }
+
+// FollowsRoutes implements coord.RouteFollower.
+func (d *declareClient) FollowsRoutes() bool { return d.followsRoutes }
 
 // ID is the same for all declareClients, because they have no subscriptions. They share one session, which is never
 // closed.

@@ -43,6 +43,7 @@ var opNames = [...]string{
 	OpIdentify:   "IDENTIFY",
 	OpReauth:     "REAUTH",
 	OpRetries:    "RETRIES",
+	OpKafkaLink:  "KAFKA_LINK",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

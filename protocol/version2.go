@@ -30,8 +30,9 @@ const (
 	OpIdentify
 	OpReauth
 	OpRetries
+	OpKafkaLink
 
-	lastOpV2 = OpRetries
+	lastOpV2 = OpKafkaLink
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

@@ -42,10 +42,12 @@ type groupRow struct {
 	Addrs      list              `json:"addresses"`
 	ClusterID  control.ClusterID `json:"cluster_id" column:"-"`
 	Problems   list              `json:"problems" column:"-"`
+	KafkaRole  string            `json:"kafka_role,omitempty" column:"-"`
 }
 
 func (a *app) groupsCommand() *cobra.Command {
-	return cli.Group("groups", "Manage replica groups", a.groupsAdd(), a.groupsUpdate(), a.groupsRemove(), a.groupsList())
+	return cli.Group("groups", "Manage replica groups", a.groupsAdd(), a.groupsUpdate(), a.groupsRemove(), a.groupsList(),
+		a.groupsSetHome(), a.groupsJoinKafka())
 }
 
 func serverFlag(c *cobra.Command) *string {
@@ -89,7 +91,8 @@ func (a *app) groupsUpdate() *cobra.Command {
 		Long: `Change a replica group's addresses in all routes. They must reach the same cluster.
 
 A cluster that was restored from a backup has a new cluster id. With --restored it takes the place of
-the original, which must be stopped and must never be started again.
+the original, which must be stopped and must never be started again. For a secondary of the Kafka
+cluster, this first moves Kafka groups back to the end of the backup, and so needs the home.
 
 Columns: result (updated or unchanged).`,
 		Example: `  mortarctl groups update g1 --server mq-1,mq-2,mq-7
@@ -107,7 +110,11 @@ Columns: result (updated or unchanged).`,
 			if old, ok := r.Groups[g.Name]; ok && *restored && old.ClusterID != g.ClusterID && s.answers(ctx, old) {
 				return nil, exit.Refusedf("the original of replica group %q still answers at %s; stop all its nodes first", g.Name, strings.Join(old.Addrs, ","))
 			}
-			return r.UpdateGroup(g, held, *restored)
+			change, err := r.UpdateGroup(g, held, *restored)
+			if err != nil || !*restored {
+				return change, err
+			}
+			return s.replaceMember(ctx, r, g, change)
 		})
 		if err != nil {
 			return err
@@ -215,7 +222,8 @@ func (a *app) groupsRemove() *cobra.Command {
 		Use:   "remove NAME",
 		Short: "Deregister a replica group that holds no share",
 		Long: `Take all routes off a replica group and deregister it. Its plain topics are not affected. A group that
-holds a share of a spread topic cannot be removed, because partitions cannot be moved.
+holds a share of a spread topic cannot be removed, because partitions cannot be moved. A member of the
+Kafka cluster leaves that too; the home must be the last.
 
 Columns: result (removed or not_found).`,
 		Example: `  mortarctl groups remove g3`,
@@ -262,7 +270,9 @@ Columns: name, state (up, down, leaving or unknown), topics, partitions, address
 				if g.Leaving {
 					state = "leaving"
 				}
-				rows = append(rows, groupRow{name, state, len(r.TopicsOn(name)), load[name], g.Addrs, g.ClusterID, g.Problems})
+				rows = append(rows, groupRow{
+					name, state, len(r.TopicsOn(name)), load[name], g.Addrs, g.ClusterID, g.Problems, kafkaRole(r, name),
+				})
 			}
 			return printRows(a, rows, "no replica groups; add one with 'mortarctl groups add NAME --server ADDRESSES'")
 		}),

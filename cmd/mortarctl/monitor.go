@@ -34,6 +34,8 @@ var (
 	failedDesc        = describe("placements_failed", "Topics whose latest request to create or extend them was rolled back.")
 	groupUpDesc       = describe("replica_group_up", "1 while the controller reaches the group's leader.", "replica_group")
 	groupRefusingDesc = describe("replica_group_refusing", "1 while the group is up but refuses a route.", "replica_group")
+	kafkaProblemsDesc = describe("kafka_problems",
+		"Problems that mortarctl status lists for a Kafka cluster of several replica groups.")
 	groupFailuresDesc = describe("replica_group_failures_total", "Failed attempts to check or update the group.", "replica_group")
 )
 
@@ -135,6 +137,7 @@ func (m *monitor) Collect(ch chan<- prometheus.Metric) {
 	gauge(pendingDesc, float64(len(m.pendingSince)))
 	gauge(oldestPendingDesc, oldest.Seconds())
 	gauge(failedDesc, failed)
+	gauge(kafkaProblemsDesc, float64(len(m.registry.KafkaProblems())))
 	for name, g := range m.registry.Groups {
 		gauge(groupUpDesc, oneIf(g.Health == control.Up), name)
 		gauge(groupRefusingDesc, oneIf(g.Health == control.Up && len(g.Problems) > 0), name)

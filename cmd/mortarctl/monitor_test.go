@@ -47,7 +47,7 @@ func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
 	})
 	m.GroupFailed("a")
 	now = now.Add(time.Minute)
-	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, log_dropped_records_total 7, `+
+	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, kafka_problems 0, log_dropped_records_total 7, `+
 		`placement_oldest_seconds 60, placements_failed 1, placements_pending 1, `+
 		`replica_group_failures_total{replica_group="a"} 1, replica_group_refusing{replica_group="a"} 0, replica_group_up{replica_group="a"} 0`)
 
@@ -56,7 +56,7 @@ func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
 		Topics: map[string]control.Topic{"old": {}, "new": {}},
 	})
 	now = now.Add(time.Second)
-	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, log_dropped_records_total 7, `+
+	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, kafka_problems 0, log_dropped_records_total 7, `+
 		`placement_oldest_seconds 61, placements_failed 0, placements_pending 2, `+
 		`replica_group_failures_total{replica_group="b"} 0, replica_group_refusing{replica_group="b"} 1, replica_group_up{replica_group="b"} 1`)
 

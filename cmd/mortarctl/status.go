@@ -22,6 +22,8 @@ type statusRow struct {
 	Topics     int    `json:"topics"`
 	InProgress int    `json:"in_progress"`
 	Problems   list   `json:"problems" column:"-"`
+	// KafkaMembers has the replica groups of the Kafka cluster, the home first.
+	KafkaMembers list `json:"kafka_members,omitempty" column:"-"`
 }
 
 func (a *app) statusCommand() *cobra.Command {
@@ -29,7 +31,8 @@ func (a *app) statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show the controllers, and any problems",
 		Long: `Show which controller is elected, and count the replica groups and spread topics. Problems go to
-standard error, or into the JSON, and make the exit code 5.
+standard error, or into the JSON, and make the exit code 5. In a Kafka cluster of several replica
+groups, they include unequal feature levels, logins or listeners.
 
 Columns: controller, standby, groups, groups_up, topics, in_progress (topics with an unfinished request).`,
 		Example: `  mortarctl status`,
@@ -60,6 +63,12 @@ func showStatus(ctx context.Context, s session, _ []string) error {
 		if t.InProgress() {
 			row.InProgress++
 		}
+	}
+	for _, m := range r.Kafka.Members {
+		row.KafkaMembers = append(row.KafkaMembers, m.Group)
+	}
+	if members := row.KafkaMembers; len(members) > 0 && !s.json {
+		s.note("Kafka cluster: home %s, secondaries %s", members[0], members[1:])
 	}
 	if err := printRow(s.app, row); err != nil || len(row.Problems) == 0 {
 		return err
@@ -101,5 +110,5 @@ func problemsOf(r *control.Registry, controllers []string) (problems []string) {
 				"start that group, or replace it with 'mortarctl groups update --restored'", name, t.Growing))
 		}
 	}
-	return problems
+	return append(problems, r.KafkaProblems()...)
 }

@@ -65,6 +65,7 @@ type topicRow struct {
 	Shares        shareList `json:"shares"`
 	Unavailable   list      `json:"unavailable"`
 	Failure       string    `json:"failure"`
+	Kafka         bool      `json:"kafka,omitempty" column:"-"`
 }
 
 func (a *app) topicsCommand() *cobra.Command {
@@ -79,6 +80,9 @@ func (a *app) topicsCreate() *cobra.Command {
 		Short: "Create a spread topic",
 		Long: `Create a topic with its partitions divided evenly among replica groups: by default all that are up.
 Keys are hashed over these partitions for as long as the topic exists.
+
+Once a Kafka cluster has a home, the topic goes to the home and its secondaries, and Kafka clients see
+it. With --groups they see it only if those are the home and any of its secondaries.
 
 If a group has a plain topic of this name, the placement is rolled back and the exit code is 4.
 An existing topic keeps its settings; change them with 'mortarmq topics update'.
@@ -125,6 +129,9 @@ func (s session) createTopic(ctx context.Context, want control.Topic) error {
 	if err := t.Matches(&want); err != nil { // the controller may have adopted a topic of this name instead
 		return err
 	}
+	if r, err := control.Read(ctx, s.store); err == nil && r.Kafka.Home() != nil && !r.Kafka.Serves(&t.Route.TopicRoute) {
+		s.note("Kafka clients do not see topic %q, because its first share is not in the home", t.Name)
+	}
 	return s.printPlaced(&t, result(created, "created", "existed"))
 }
 
@@ -159,16 +166,29 @@ func (a *app) topicsExtend() *cobra.Command {
 		Short: "Add partitions to a spread topic on another replica group",
 		Long: `Give a spread topic a share on a replica group that has none, with the topic's current settings.
 Running producers and consumers start to use it within seconds. It takes only messages without a
-key, so every key keeps its partition. A share cannot be removed or resized.
+key, so every key keeps its partition. Kafka producers hash keys over all partitions, as in Kafka. A
+share cannot be removed or resized.
+
+With --adopt, a plain topic of the Kafka cluster's home first becomes a spread topic, with its id,
+messages and offsets. Kafka clients keep running; native producers and readers must be restarted. This
+cannot be undone. It is refused while the topic has a share group or work queue, an open Kafka
+transaction or a native consumer.
 
 Columns: result (extended or existed), partitions, shares.`,
 		Example: `  mortarctl topics extend orders g3
-  mortarctl topics extend orders g4 --partitions 8`,
+  mortarctl topics extend orders g4 --partitions 8
+  mortarctl topics extend clicks g2 --adopt`,
 		Args: cli.Names(2),
 	}
 	partitions := c.Flags().Uint16("partitions", 0, "number of partitions to add (default: as many as the first share has)")
+	adopt := c.Flags().Bool("adopt", false, "first make the home's plain topic of this name a spread topic")
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
 		name, group := args[0], args[1]
+		if *adopt {
+			if err := s.adoptTopic(ctx, name, group); err != nil {
+				return err
+			}
+		}
 		extended, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
 			return r.ExtendTopic(name, group, int(*partitions), func(t *control.Topic) ([]byte, error) { return s.currentSettings(ctx, r, t) })
 		})
@@ -299,7 +319,7 @@ unavailable (its groups that are not up), failure (why the latest request was ro
 				row := topicRow{Name: name, State: t.State(), Unavailable: r.Unavailable(&t), Failure: t.Failure}
 				row.Shares, row.Partitions = sharesOf(&t)
 				if t.Route != nil {
-					row.KeyPartitions = int(t.Route.KeyPartitions)
+					row.KeyPartitions, row.Kafka = int(t.Route.KeyPartitions), r.Kafka.Serves(&t.Route.TopicRoute)
 				}
 				rows = append(rows, row)
 			}

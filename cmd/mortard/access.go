@@ -25,9 +25,14 @@ func (b *broker) startAccess(ctx context.Context) error {
 	b.access = access.New(access.Options{
 		TokenDigests: digests, Rules: rules, Logger: b.log, Now: b.source.confirmedNow, KeyCache: b.issuerKeys,
 	})
+	b.homeTokens, err = openHomeTokens(b.config, b.access, b.log)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the audit log outlives the listeners
 	var running sync.WaitGroup
 	running.Go(func() { b.access.Run(ctx, b.config.AuthFile) })
+	running.Go(func() { b.homeTokens.follow(ctx) })
 	b.stopAccess = func() { cancel(); running.Wait() }
 	return nil
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
@@ -29,6 +31,8 @@ func (b *broker) startKafka(secure *config.TLS) error {
 		Sendfile: c.KafkaSendfile, Queues: sharequeue.New(b.dialForShareGroup),
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
+	o.DialMember = memberDialer{secure, b.homeTokens}.dial
+	o.LinkAccess = func() kafkahome.Access { return b.homeTokens.describe(b.access) }
 	if c.ListenKafkaExternal != config.Off {
 		o.ExternalAddr, o.Nodes[0].ExternalAddr = c.ListenKafkaExternal, c.KafkaExternalAddr
 	}
@@ -104,5 +108,5 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-	}, append(rackCounters(n), shareCounters(n.Share)...)...)
+	}, slices.Concat(rackCounters(n), shareCounters(n.Share), kafkaClusterCounters(n))...)
 }

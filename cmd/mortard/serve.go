@@ -52,6 +52,7 @@ type broker struct {
 
 	access     *access.Controller
 	stopAccess func()
+	homeTokens *homeTokens
 	issuerKeys *keycache.Cache
 }
 
@@ -134,6 +135,7 @@ func (b *broker) start(ctx context.Context) error {
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure.Server(),
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
+		KafkaLink: b.source.serveKafkaLink,
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -65,6 +65,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	}
 	state = withRemarks(state, clockRemarks(s.clockStatus(), s.privateNames))
 	state = withRemarks(state, s.kafkaGroupRemarks())
+	state = withRemarks(state, s.kafkaClusterRemarks())
 	state = withRemarks(state, logRemarks(s.diagnostics.logs.Stats()))
 	return ok, withRemarks(state, s.security.remarks())
 }

@@ -288,6 +288,25 @@ tests:
           - exp_labels: {severity: warning, replica_group: "g1"}
             exp_annotations: {summary: 'replica group g1 refuses a route; see mortarctl status'}
 
+  - name: the alerts of a Kafka cluster of several replica groups ignore a failover and a short rollout
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_replica_groups_silent{instance="a"}', values: '0 1 0 0 1x30'}
+      - {series: 'mortarctl_kafka_problems', values: '1x9 0 1x30'}
+    alert_rule_test:
+      - {alertname: MortarMQKafkaReplicaGroupSilent, eval_time: 3m, exp_alerts: []}
+      - alertname: MortarMQKafkaReplicaGroupSilent
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations: {summary: 'a does not hear from a replica group of its Kafka cluster; see mortarctl status'}
+      - {alertname: MortarMQKafkaClusterProblem, eval_time: 20m, exp_alerts: []}
+      - alertname: MortarMQKafkaClusterProblem
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: 'the replica groups of the Kafka cluster differ or are incomplete; see mortarctl status'}
+
   - name: MortarMQPublishLatency fires only for the affected broker
     interval: 1m
     input_series:

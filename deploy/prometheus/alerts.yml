@@ -290,6 +290,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} keeps refusing batches of Kafka producers'
+      - alert: MortarMQKafkaReplicaGroupSilent
+        expr: mortarmq_kafka_replica_groups_silent > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} does not hear from a replica group of its Kafka cluster; see mortarctl status'
       # Needs: topics
       - alert: MortarMQKafkaRebalancing
         expr: increase(mortarmq_kafka_group_rebalances_total{group!=""}[10m]) > 10
@@ -376,3 +382,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'replica group {{ $labels.replica_group }} refuses a route; see mortarctl status'
+      - alert: MortarMQKafkaClusterProblem
+        expr: mortarctl_kafka_problems > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the replica groups of the Kafka cluster differ or are incomplete; see mortarctl status'

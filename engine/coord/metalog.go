@@ -147,6 +147,8 @@ func (l *metaLog) publish(m metadata.Mutation) {
 			share = t.ID
 		}
 		l.topics.UpdateRoute(l.meta, share)
+	case *metadata.KafkaHomeChanged:
+		l.topics.UpdateKafkaHome(l.meta)
 	case *metadata.FeatureLevel:
 		l.topics.Load(l.meta)
 	}

@@ -12,6 +12,8 @@ import (
 // routeChange is the part of a declaration that is specific to SET_ROUTE.
 type routeChange struct {
 	wanted protocol.TopicRoute
+	// adopts lets a plain topic become the route's share.
+	adopts bool
 	// planned is the route to store and added is its size. They are set when it is the request's turn.
 	planned *metadata.Route
 	added   metadata.RouteUsage
@@ -67,7 +69,11 @@ func (c *catalog) planRoute(change *routeChange) error {
 	if cluster == [16]byte{} {
 		return fmt.Errorf("the cluster id is not known yet; try again: %w", protocol.CodeBackpressure)
 	}
-	change.planned, err = c.meta.PlanRoute(&change.wanted, cluster)
+	plan := c.meta.PlanRoute
+	if change.adopts {
+		plan = c.meta.PlanAdoption
+	}
+	change.planned, err = plan(&change.wanted, cluster)
 	if change.planned != nil {
 		change.added, err = c.meta.CheckRouteRoom(change.planned, c.routes)
 	}

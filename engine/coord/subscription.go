@@ -255,15 +255,20 @@ func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 // enforceKeyLimit ends the subscriptions that the settings of t rule out. It runs in the same pause as the change,
 // before a long key can reach a delivery loop.
 func (m *membership) enforceKeyLimit(t *metadata.Topic) {
+	m.endRefused(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
+}
+
+// endRefused ends the subscriptions to t for which check returns an error, which wraps code.
+func (m *membership) endRefused(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
 	for _, handle := range slices.Sorted(maps.Keys(m.byHandle)) {
 		s := m.byHandle[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}
-		if err := checkKeyLimit(t, s); err != nil && !s.open {
+		if err := check(s); err != nil && !s.open {
 			m.refuseJoiner(handle, err)
 		} else if err != nil {
-			m.endSub(s, protocol.CodeKeysTooLong, port.ErrorText(err, protocol.CodeKeysTooLong), true)
+			m.endSub(s, code, port.ErrorText(err, code), true)
 			m.sessionClosed(s)
 		}
 	}

@@ -155,6 +155,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = x
 	case TypeTopicGrown:
 		m = &TopicGrown{Topic: r.U16(), Partitions: r.U16()}
+	case TypeKafkaHomeChanged:
+		m = r.kafkaHomeChanged()
 	case TypeWriteFence:
 		m = r.writeFence()
 	case TypeFeatureLevel:

@@ -30,6 +30,7 @@
 //	14 route changed   local share u8 (its index + 1; 0: none), route str (protocol.TopicRoute.Append), owner 16 bytes,
 //	                   then a u8 that is 0, or the type and fields of the mutation that creates or deletes the share
 //	17 topic grown     topic u16, partitions u16
+//	18 Kafka home changed  length u32, a kafkahome.State as canonical JSON
 //
 // mutation_id and leader_epoch are not in the mutation: they are the sequence and the leader_epoch of the record that
 // carries it. Decoding is strict: what it accepts re-encodes to the same bytes.

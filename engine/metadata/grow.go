@@ -122,7 +122,7 @@ func (s *State) appendGrowth(dst []byte) []byte {
 func decodeGrown(b []byte) (*State, error) {
 	r := newReader(b[1:])
 	list := newReader(r.Take(r.count(grownLen) * grownLen))
-	if len(r.Rest) == 0 || r.Rest[0] == grownVersion {
+	if len(r.Rest) == 0 || r.Rest[0] >= grownVersion {
 		r.fail("no snapshot follows the added partitions")
 	}
 	if r.Bad {

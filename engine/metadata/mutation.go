@@ -24,6 +24,7 @@ const (
 	TypeDefinitionStamped
 	TypeWriteFence
 	TypeTopicGrown
+	TypeKafkaHomeChanged
 )
 
 func (t Type) String() string {
@@ -32,6 +33,8 @@ func (t Type) String() string {
 		return "write fence"
 	case TypeTopicGrown:
 		return "topic grown"
+	case TypeKafkaHomeChanged:
+		return "Kafka home changed"
 	case TypeTopicCreated:
 		return "topic created"
 	case TypeTopicDeleted:

@@ -150,7 +150,7 @@ func (s *State) routeChanged(epoch uint32, m *RouteChanged) error {
 	switch {
 	case feature.Level(s.level) < feature.SpreadTopics.Level:
 		return invalid("a route at feature level %d", s.FeatureLevel())
-	case stored == nil && (t != nil || r.State == protocol.RouteDeleted):
+	case stored == nil && (t != nil && !s.adopts(r, t) || r.State == protocol.RouteDeleted):
 		return invalid("topic %q has no route to change", r.Topic)
 	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
 		return invalid("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic, r.Epoch, stored.ID, stored.Epoch)

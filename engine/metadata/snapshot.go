@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Snapshot, version 1 to 6 (the payload of an MMMS file; integers big-endian, str as in a mutation):
+// Snapshot, version 1 to 7 (the payload of an MMMS file; integers big-endian, str as in a mutation):
 //
 //	u8 version | mutation_id u64 | leader_epoch u32 | leader u16 | last topic u16 | last group u16
 //	topics u32, each: id u16, partitions u16, created epoch u32, name str, settings str
@@ -22,6 +22,7 @@ import (
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
 //	version 6: see grownVersion
+//	version 7: see kafkaHomeVersion
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -46,7 +47,7 @@ const (
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed, stamps := s.trimmed(), s.stamps()
-	switch dst = s.appendGrowth(dst); {
+	switch dst = s.appendGrowth(s.appendKafkaHome(dst)); {
 	case len(stamps) > 0:
 		dst = append(dst, stampsVersion)
 	case !s.routes.empty():
@@ -157,11 +158,14 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 func DecodeSnapshot(b []byte) (*State, error) {
 	r := newReader(b)
 	v := r.U8()
+	if v == kafkaHomeVersion {
+		return decodeKafkaHome(b)
+	}
 	if v == grownVersion {
 		return decodeGrown(b)
 	}
 	if !r.Bad && (v < Version || v > stampsVersion) {
-		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, grownVersion, ErrMalformed)
+		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, NewestSnapshot(), ErrMalformed)
 	}
 	s := NewState()
 	s.lastID, s.epoch, s.leader = r.U64(), r.U32(), r.U16()
@@ -290,4 +294,4 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 }
 
 // NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
-func NewestSnapshot() uint8 { return grownVersion }
+func NewestSnapshot() uint8 { return kafkaHomeVersion }

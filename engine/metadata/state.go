@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -130,6 +131,7 @@ type State struct {
 	topicOrder order[*Topic] // by id
 	ids        topicIDs
 	routes     routes
+	kafkaHome  *kafkahome.State
 
 	groups     map[uint16]*Group
 	groupNames map[groupKey]*Group
@@ -244,6 +246,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		err = s.topicTrimmed(m)
 	case *TopicGrown:
 		err = s.topicGrown(m)
+	case *KafkaHomeChanged:
+		err = s.kafkaHomeChanged(m)
 	case *WriteFence:
 		err = s.writeFence(m)
 	case *FeatureLevel:

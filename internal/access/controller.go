@@ -35,6 +35,8 @@ var emptyToken = sha256.Sum256(nil)
 type Options struct {
 	// TokenDigests have full rights, whatever the rules say.
 	TokenDigests []Digest
+	// LinkDigests are the tokens of other replica groups; see Session.IsLink.
+	LinkDigests []Digest
 	// Rules are the first rules; nil if there is no auth file.
 	Rules *Rules
 	// Logger gets the audit log. It defaults to slog.Default().
@@ -65,6 +67,7 @@ type Controller struct {
 	authFails limiter // failed authentications
 
 	temporary temporaryGroups
+	link      *linkTokens
 
 	updating sync.Mutex
 	current  atomic.Pointer[snapshot]
@@ -94,7 +97,7 @@ func New(o Options) *Controller {
 		static:   map[Digest]bool{},
 		required: len(o.TokenDigests) > 0 || o.Rules != nil,
 	}
-	c.wallClock = o.Now
+	c.wallClock, c.link = o.Now, newLinkTokens(o.LinkDigests)
 	if o.Now == nil {
 		c.wallClock = time.Now
 	}
@@ -180,6 +183,9 @@ func (c *Controller) hasFullRights(token Digest) bool { return !c.required || c.
 // tokenSession returns the session of a static token, or nil.
 func (c *Controller) tokenSession(digest Digest, from Origin) *Session {
 	proved := Credential{Entry: Entry{KindToken, digest}}
+	if c.link.has(digest) && !c.IsClientToken(digest) {
+		return c.newSession(nil, c.link.principal, proved, from)
+	}
 	if c.hasFullRights(digest) {
 		return c.newSession(nil, c.unlisted, proved, from)
 	}
@@ -195,7 +201,7 @@ func (c *Controller) bind(rules *snapshot, proved Credential, from Origin) *Sess
 }
 
 func (c *Controller) newSession(rules *snapshot, p *principal, proved Credential, from Origin) *Session {
-	s := &Session{c: c, from: from, name: p.Name, fixed: p == c.unlisted}
+	s := &Session{c: c, from: from, name: p.Name, fixed: p == c.unlisted, link: p == c.link.principal}
 	s.bound.Store(&binding{rules: rules, principal: p, credential: proved, key: loginKey(p.Name, proved)})
 	return s
 }

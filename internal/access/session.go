@@ -14,6 +14,7 @@ type Session struct {
 	from  Origin
 	name  string
 	fixed bool
+	link  bool
 	bound atomic.Pointer[binding]
 	ended atomic.Bool // the revocation is logged
 }
@@ -33,6 +34,9 @@ var nobody = &principal{new(User), new(account)}
 func (s *Session) principal() *principal {
 	if s.fixed {
 		return s.c.unlisted
+	}
+	if s.link {
+		return s.c.link.principal
 	}
 	b := s.bound.Load()
 	if rules := s.c.current.Load(); b.rules != rules {

@@ -15,10 +15,7 @@ import (
 func OpenSecret(s Source, check func(textio.Secret) error, log *slog.Logger) (*File[textio.Secret], error) {
 	return open(format[textio.Secret]{
 		what: "token or password", reloaded: logevent.SecretReloaded, failed: logevent.SecretReloadFailed,
-		read: func(path string) ([]byte, error) {
-			secret, err := textio.ReadSecret(path)
-			return secret.Raw, err
-		},
+		read: readSecret,
 		parse: func(contents [][]byte, previous *textio.Secret) (textio.Secret, error) {
 			secret := textio.ParseSecret(contents[0])
 			var err error
@@ -34,6 +31,30 @@ func OpenSecret(s Source, check func(textio.Secret) error, log *slog.Logger) (*F
 			return secret, nil
 		},
 	}, log, s)
+}
+
+// OpenTokens reads tokens that are separated by white space. check is as for OpenSecret, and must refuse an empty list.
+func OpenTokens(s Source, check func(tokens []string) error, log *slog.Logger) (*File[[]string], error) {
+	return open(format[[]string]{
+		what: "token or password", reloaded: logevent.SecretReloaded, failed: logevent.SecretReloadFailed,
+		read: readSecret,
+		parse: func(contents [][]byte, _ *[]string) ([]string, error) {
+			text, err := textio.Decode(contents[0])
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", s.Path, err)
+			}
+			tokens := strings.Fields(string(text))
+			if err := check(tokens); err != nil {
+				return nil, fmt.Errorf("%s %w", s.Path, err)
+			}
+			return tokens, nil
+		},
+	}, log, s)
+}
+
+func readSecret(path string) ([]byte, error) {
+	secret, err := textio.ReadSecret(path)
+	return secret.Raw, err
 }
 
 // OneLine is the check for a secret that is used as text.

@@ -64,6 +64,8 @@ var (
 
 	Import = Feature{"import", 5, "mortarmq import kafka: topics are copied from Kafka with every offset kept"}
 
+	KafkaHome = Feature{"kafka-home", 5, "mortarctl groups set-home: several replica groups form one Kafka cluster"}
+
 	RetryNow = Feature{"retry-now", 5, "groups retry and groups dead-letter: a message's wait for its retry is ended"}
 )
 
@@ -75,7 +77,7 @@ func All() []Feature {
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
-		Import, RetryNow,
+		Import, KafkaHome, RetryNow,
 	}
 }
 

@@ -55,7 +55,7 @@ type KafkaTopic struct {
 type KafkaPartition struct {
 	Partition int `json:"partition"`
 	// Committed is the next offset to read, or -1 if none was committed. End is the offset of the next
-	// message to be published.
+	// message to be published. In a secondary's partition it is up to 5 s old, and -1 while it is unknown.
 	Committed int64 `json:"committed"`
 	End       int64 `json:"end"`
 	// Lag counts the retained messages from Committed on. It is 0 without a commit, because the client then chooses

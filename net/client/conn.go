@@ -84,6 +84,7 @@ type conn struct {
 	waitingPulls        atomic.Int32
 	hasPublishedOrRead  atomic.Bool // see Mixed
 	statsInProgress     atomic.Bool // a STATS request is in progress
+	kafkaLinkInProgress atomic.Bool // likewise for KAFKA_LINK
 	evicted             atomic.Bool // the loop must close it at once, see evictionCloser
 	hasFinalError       atomic.Bool // finalError is set, so the loop must stop reading requests
 	login               atomic.Pointer[loginInfo]

@@ -52,6 +52,8 @@ type Options struct {
 	Addr string
 	// Stats serves STATS requests. If it is nil, they are refused.
 	Stats StatsFunc
+	// KafkaLink serves KAFKA_LINK requests. If it is nil, they are refused.
+	KafkaLink KafkaLinkFunc
 	// Loops is the number of event loops, default 1.
 	Loops int
 	// TLS, if set, enables TLS on the port. The event loops encrypt and decrypt.

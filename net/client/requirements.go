@@ -113,6 +113,11 @@ func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 		var m protocol.Definition
 		err := m.Decode(payload)
 		return accessRequirement{Need: grantNeededForDefinition(&m)}, err
+	case protocol.OpKafkaLink: // no grant stands in for the link's token, which handleKafkaLink checks
+		var m protocol.KafkaLink
+		err := m.Decode(payload)
+		need := access.Need{Action: access.ManageCluster}
+		return accessRequirement{Need: need, needsNoGrant: m.Kind.NeedsLinkToken()}, err
 	case protocol.OpStats:
 		return accessRequirement{needsNoGrant: true}, nil // its result has only what the user may describe
 	case protocol.OpTransfer:

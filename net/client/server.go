@@ -35,6 +35,7 @@ type Server struct {
 	topics                TopicResolver // the handler, if it is one
 	registry              connRegistry
 	statsRequestsInFlight atomic.Int32 // in progress
+	kafkaLinksInFlight    atomic.Int32
 	localDialMu           sync.RWMutex // read-locked while LocalDialer adds a connection
 	loopEnrollMu          sync.Mutex   // see Server.handToLoop
 

@@ -83,7 +83,8 @@ func (c *conn) serve() {
 			c.Session.LogExpired()
 		}
 	}
-	if errors.Is(err, errNoData) || c.login.lapsing && c.login.step != rejected { // a refusal must reach the client
+	turnedAway := errors.Is(err, errNoData) || errors.Is(err, errNoHome)
+	if turnedAway || c.login.lapsing && c.login.step != rejected { // a refusal must reach the client
 		c.reset()
 	}
 	_ = c.nc.Close()
@@ -282,17 +283,12 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	} else if r.unserved {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/guides/kafka.md")
 	}
-	switch response, relayed, err := c.forward(forwarded[kmsg.Key(h.key)], frame); {
+	switch response, relayed, err := c.relay(h, frame); {
 	case err != nil:
 		return err
 	case relayed && len(response) == 0:
 		return c.rejectOverLimit(h, req)
 	case relayed:
-		if c.external {
-			if response, err = c.s.external.readdress(h, response); err != nil {
-				return err
-			}
-		}
 		return c.write(response)
 	}
 	defer c.fetcher.release()

@@ -51,6 +51,9 @@ func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
 		return refuse(code, "the topic is spread over replica groups: add a share with mortarctl")
 	} else if code != 0 {
 		return refusal{code: code}
+	} else if t.Route != nil {
+		return refuse(api.ErrPolicyViolation,
+			`the topic is spread over replica groups: run "mortarctl topics extend %s GROUP"`, t.Name)
 	}
 	switch added := int(asked.Count) - int(t.Partitions); {
 	case added <= 0 || asked.Count > metadata.MaxPartitionsPerTopic:

@@ -47,6 +47,9 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 // partition of the request.
 func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
 	t, code := c.ledTopic(asked.Topic, access.ManageTopic)
+	if code == 0 && t.Route != nil { // a spread topic can only be purged whole
+		code = api.ErrPolicyViolation
+	}
 	allowed := code == 0 && c.Enabled() == nil && (policyDeletes(t) || t.Settings.Import.Copying())
 	extents := make([]extent, len(asked.Partitions))
 	for i, p := range asked.Partitions {

@@ -60,9 +60,7 @@ func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
 	}
 	resp := kmsg.ResponseForKey(h.key)
 	resp.SetVersion(h.version)
-	in := cursor{rest: response, flexible: resp.IsFlexible()}
-	_, _ = in.int32(), in.int32() // the size and the correlation id
-	if in.skipTags(); in.bad || resp.ReadFrom(in.rest) != nil {
+	if !readResponse(response, resp) {
 		return nil, errors.New("the leader's response is malformed")
 	}
 	switch resp := resp.(type) {

@@ -151,7 +151,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			out.Default()
 			out.Partition, out.HighWatermark, out.RecordBatches = p.Partition, -1, []byte{}
 			out.ErrorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
-			if out.ErrorCode == 0 && (p.FetchOffset < 0 || int64(p.LastFetchedEpoch) > int64(c.View.Epoch)) {
+			if out.ErrorCode == 0 && (p.FetchOffset < 0 || int64(p.LastFetchedEpoch) > int64(c.LeaderEpoch())) {
 				out.ErrorCode = api.ErrOffsetOutOfRange
 			}
 			if out.ErrorCode != 0 {
@@ -160,7 +160,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			}
 			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
 			part.room, part.lastEpoch = part.maxBytes, p.LastFetchedEpoch
-			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: part.first, Sink: &f.reads}
+			part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.Partition), From: part.first, Sink: &f.reads}
 			part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
 			if w := f.watches[part.key()]; waits && w.serves(&part.read) && w.from == part.read.From {
 				part.atEnd = true
@@ -328,14 +328,14 @@ func (c *conn) passGap(p *fetchPart) {
 	if p.batches == nil {
 		p.batches = &batchList{loans: &c.s.memory.loans}
 	}
-	c.fetcher.bytes += p.batches.addMarker(r.From-1, c.View.Epoch, int64(r.Result.NowMs))
+	c.fetcher.bytes += p.batches.addMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
 	p.room = 0
 }
 
 // addBatches encodes as much of p's read as there is room for.
 func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
-	encoder.AppendTime = usesAppendTime(r.Topic)
+	encoder.AppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
 	if p.batches == nil {
 		p.batches = &batchList{loans: &c.s.memory.loans}
 	}

@@ -33,14 +33,14 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 		if names.registry == registry && names.cluster == c.View.ClusterID {
 			return name
 		}
-		if t, ok := registry.ByName(name); ok && api.TopicID(api.Origin(&c.View), t) == id {
+		if t, ok := registry.ByName(name); ok && api.IDOf(&c.View, t) == id {
 			return name
 		}
 	}
 	names = &topicNames{registry, c.View.ClusterID, map[[16]byte]string{}}
 	for _, t := range registry.Topics() {
 		if api.ValidTopic(t.Name) {
-			names.byID[api.TopicID(api.Origin(&c.View), t)] = t.Name
+			names.byID[api.IDOf(&c.View, t)] = t.Name
 		}
 	}
 	d.latest.Store(names)
@@ -55,7 +55,7 @@ func (c *conn) fetchedTopic(version int16, asked *kmsg.FetchRequestTopic) (*coor
 	switch name := c.s.directory.name(&c.Call, asked.TopicID); {
 	case name != "":
 		return c.fetcher.follower.topic(c, name)
-	case !c.View.Writable:
+	case !c.View.Writable, api.Secondary(&c.View):
 		return nil, api.ErrNotLeaderOrFollower
 	case c.View.Registry.Quarantined():
 		return nil, api.ErrKafkaStorageError

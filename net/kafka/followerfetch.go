@@ -119,7 +119,7 @@ func (f *followerFetch) sendToLeader(c *conn, out *kmsg.FetchResponseTopicPartit
 		leader = c.s.racks.lastLeader.Load() // it may be this node that is cut off
 	}
 	if leader >= 0 && leader != c.s.racks.self {
-		out.PreferredReadReplica = leader
+		out.PreferredReadReplica = c.BrokerID(leader)
 		c.s.counters.sentToLeader.Add(1)
 	}
 }

@@ -56,7 +56,7 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 	if cluster == nil || kind == notForwarded || c.View.Writable {
 		return nil, false, nil
 	}
-	request := append(appendIdentity(nil, c.Session.Identity()), frame...)
+	request := c.envelope(frame)
 	waitCtx, cancel := context.WithTimeout(c.Context, leaderWait)
 	defer cancel()
 	for !c.View.Writable {
@@ -109,13 +109,19 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
 	}
+	return s.serveEnvelope(ctx, request)
+}
+
+// serveEnvelope is ServeForwarded for a Kafka request, from another node or another replica group.
+func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []byte, served bool) {
+	request, external := bytes.CutPrefix(request, []byte(externalPrefix))
 	in := cursor{rest: request}
 	id := readIdentity(&in)
 	frame := in.rest
 	h := header{in.int16(), in.int16(), in.int32()}
 	r := s.routes[h.key]
-	if in.bad || forwarded[kmsg.Key(h.key)] == notForwarded || h.version < r.min || h.version > r.max ||
-		len(frame) > maxRequestBytes {
+	if in.bad || !s.takesForwarded(kmsg.Key(h.key)) || h.version < r.min || h.version > r.max ||
+		len(frame) > maxRequestBytes || external && s.external.listener == nil {
 		return nil, false
 	}
 	session, known := s.opts.Access.Resume(id, transport)
@@ -132,11 +138,17 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 		}
 		defer held.release()
 	}
-	c := &conn{s: s}
+	c := &conn{s: s, external: external}
 	c.Context, c.Broker, c.Session = ctx, s.opts.Broker, session
 	req, err := c.decode(h, frame)
 	if err != nil || !c.View.Writable {
 		return nil, false
+	}
+	switch response, relayed, err := c.askHome(c.forwardingOf(kmsg.Key(h.key)), frame); {
+	case err != nil:
+		return []byte(hangUp), true
+	case relayed:
+		return response, true
 	}
 	if resp := r.serve(c, req); resp != nil {
 		response = appendResponse(nil, h, resp)

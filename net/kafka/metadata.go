@@ -17,12 +17,19 @@ import (
 // Every node answers or forwards the requests in this file. The leader is the controller, and leads every partition and group.
 
 func (c *conn) endpoints() []endpoint {
-	nodes := c.s.nodes()
+	nodes, listener := c.s.nodes(), c.s.listener
 	if c.external {
-		nodes = *c.s.external.endpoints.Load()
+		nodes, listener = *c.s.external.endpoints.Load(), c.s.external.listener
 	}
 	if n := nodes[0]; n.host == "" {
-		local := c.tcp.LocalAddr().(*net.TCPAddr)
+		if own := api.Membership(&c.View).Own(); own != nil && (c.tcp == nil || own.ClusterID == c.View.ClusterID) {
+			addr := addressOf(n, own, listener)
+			return []endpoint{{id: n.id, host: addr.Host, port: addr.Port}}
+		}
+		local := listener.Addr().(*net.TCPAddr)
+		if c.tcp != nil { // a forwarded request has no connection
+			local = c.tcp.LocalAddr().(*net.TCPAddr)
+		}
 		return []endpoint{{id: n.id, host: local.IP.String(), port: int32(local.Port)}}
 	}
 	return nodes
@@ -51,7 +58,7 @@ func (c *conn) clusterID() string {
 
 // topicUUID differs between a topic and any later one with its name or id. It is zero, which means none, until the cluster has an id.
 func (c *conn) topicUUID(t *coord.Topic) [16]byte {
-	return api.TopicID(c.origin(), t)
+	return api.IDOf(&c.View, t)
 }
 
 // visibleTopics returns the topics that the caller may know of.
@@ -60,7 +67,7 @@ func (c *conn) visibleTopics() []*coord.Topic {
 		return nil
 	}
 	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool {
-		return !api.ValidTopic(t.Name) || t.Route != nil || !c.SeesTopic(t.Name)
+		return !api.Visible(c.View.Registry, t) || !c.SeesTopic(t.Name)
 	})
 }
 
@@ -74,7 +81,7 @@ func (c *conn) visibleName(id [16]byte) string {
 
 // visibleTopic returns a topic if the caller may know of it, or nil.
 func (c *conn) visibleTopic(name string) *coord.Topic {
-	if t, _ := c.Topic(name); t != nil && t.Route == nil && c.SeesTopic(name) {
+	if t, _ := c.Topic(name); t != nil && c.SeesTopic(name) {
 		return t
 	}
 	return nil
@@ -97,11 +104,16 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
 	where := c.placement()
+	if api.Secondary(&c.View) {
+		newStandIn(&c.Call, where.layout).metadata(req, resp)
+		return resp
+	}
 	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{
 			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
 		})
 	}
+	resp.Brokers = append(resp.Brokers, where.layout.SecondaryBrokers()...)
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		for _, t := range c.visibleTopics() {
 			resp.Topics = append(resp.Topics, c.describeTopic(t, where))
@@ -171,6 +183,9 @@ func (c *conn) describeName(ctx context.Context, name string, create bool, where
 }
 
 func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataResponseTopic {
+	if t.Route != nil {
+		return describeSpread(&c.View, t, &where.layout)
+	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
 	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
@@ -215,7 +230,7 @@ func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCo
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
 	case kind != groupCoordinator && kind != transactionCoordinator:
 		out.ErrorCode = api.ErrInvalidRequest
-	case n.id < 0:
+	case n.id < 0, api.Secondary(&c.View): // a secondary gets here only while its home is silent
 		out.ErrorCode = api.ErrCoordinatorNotAvailable
 	default:
 		out.NodeID, out.Host, out.Port = n.id, n.host, n.port
@@ -237,11 +252,17 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 		resp.ClusterAuthorizedOperations = clusterOperations(c.Session)
 	}
 	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
-	for _, n := range c.placement().brokers {
+	where := c.placement()
+	if api.Secondary(&c.View) {
+		resp.ControllerID, resp.Brokers = where.layout.Controller(), clusterBrokers(where.layout.Brokers)
+		return resp
+	}
+	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
 			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
 		})
 	}
+	resp.Brokers = append(resp.Brokers, clusterBrokers(where.layout.SecondaryBrokers())...)
 	return resp
 }
 
@@ -266,14 +287,15 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	for _, t := range topics {
 		out := kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name}
 		for p := uint16(0); p < t.Partitions && c.View.Engine != nil; p++ {
-			if _, named := slices.BinarySearch(asked[t.Name], int32(p)); !named && req.Topics != nil {
+			index := api.FirstPartition(t) + int32(p)
+			if _, named := slices.BinarySearch(asked[t.Name], index); !named && req.Topics != nil {
 				continue
 			}
 			size, err := c.View.Engine.PartitionBytes(t.ID, p)
 			if err != nil {
 				dir.ErrorCode = api.ErrKafkaStorageError
 			}
-			out.Partitions = append(out.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: int32(p), Size: size})
+			out.Partitions = append(out.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: index, Size: size})
 		}
 		if len(out.Partitions) > 0 {
 			dir.Topics = append(dir.Topics, out)

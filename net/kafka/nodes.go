@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
 )
 
 // Cluster connects the listener with the other nodes. Its methods are called from any goroutine.
@@ -102,11 +103,14 @@ func (s *Server) absent(leader int) (offline, lagging []int32) {
 type placement struct {
 	brokers                   []endpoint
 	replicas, inSync, offline []int32
+	// layout has the other replica groups of the Kafka cluster, if there are any.
+	layout homelink.Layout
 }
 
 func (c *conn) placement() placement {
+	layout := c.s.link.Layout(c.Context, &c.View, c.external)
 	offline, lagging := c.s.absent(c.View.Leader)
-	p := placement{offline: offline}
+	p := placement{offline: offline, layout: layout}
 	for _, n := range c.endpoints() {
 		p.replicas = append(p.replicas, n.id)
 		online := !slices.Contains(p.offline, n.id)

@@ -110,7 +110,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	for i, asked := range req.Topics {
 		t, code := c.ledTopic(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			e := extent{topic: t, partition: uint16(p.Partition), committed: req.IsolationLevel == readCommitted}
+			e := extent{topic: t, partition: api.LocalPartition(t, p.Partition)}
+			e.committed = req.IsolationLevel == readCommitted
 			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			switch {
 			case code == api.ErrTopicAuthorizationFailed:
@@ -133,7 +134,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			part := kmsg.NewListOffsetsResponseTopicPartition()
 			part.Partition, part.ErrorCode = p.Partition, code
 			if code == 0 && found.Sequence > 0 {
-				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch)
+				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch+c.EpochBase())
 				part.OldStyleOffsets = []int64{part.Offset}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
@@ -159,13 +160,16 @@ func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (reco
 	return found, code
 }
 
-// offsetForLeaderEpoch tells consumers that nothing they have read was truncated. That always holds, because only committed records are read.
+// offsetForLeaderEpoch tells consumers that nothing they have read was truncated, which holds because only committed
+// records are read. The exception is a consumer that comes from the original of a restored secondary.
 func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
 	var extents []extent
 	for _, asked := range req.Topics {
 		t, code := c.ledTopic(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			extents = append(extents, extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)})
+			e := extent{topic: t, partition: api.LocalPartition(t, p.Partition)}
+			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
+			extents = append(extents, e)
 		}
 	}
 	c.measure(extents)
@@ -174,8 +178,11 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}
 		for _, p := range asked.Partitions {
 			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].code, LeaderEpoch: -1, EndOffset: -1}
-			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.View.Epoch {
+			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
 				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].last)
+				if e := &extents[0]; uint32(p.LeaderEpoch) < c.EpochBase() {
+					part.EndOffset = api.Membership(&c.View).Restore.End(e.topic.Route.ID, int(e.partition))
+				}
 			}
 			out.Partitions, extents = append(out.Partitions, part), extents[1:]
 		}

@@ -28,5 +28,8 @@ func (s *Server) Administer(ctx context.Context, session *access.Session, req km
 	if resp == nil {
 		return nil, fmt.Errorf("kafka: %s was interrupted or exceeds a limit", key.Name())
 	}
+	if offsets, ok := resp.(*kmsg.ListOffsetsResponse); ok {
+		c.listSecondariesOffsets(req.(*kmsg.ListOffsetsRequest), offsets)
+	}
 	return resp, nil
 }

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
@@ -48,6 +50,10 @@ type Options struct {
 	// ExpediteCommits, if set, is called when a follower has consumers and so wants to learn of commits at once, for the
 	// time given. It must not block.
 	ExpediteCommits func(follower int, d time.Duration)
+	// DialMember connects to another replica group of the Kafka cluster, with the link's token. LinkAccess describes
+	// that token and the logins to the controller. Without them, this replica group cannot be a secondary.
+	DialMember func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
+	LinkAccess func() kafkahome.Access
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
 	TLSOptional bool

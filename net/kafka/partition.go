@@ -32,16 +32,18 @@ func (c *conn) ledTopic(name string, action access.Action) (*coord.Topic, int16)
 	return c.Topic(name)
 }
 
-// checkPartition continues from the result of ledTopic.
+// checkPartition continues from the result of ledTopic. After 0, api.LocalPartition gives the partition's number in t.
 func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch int32) int16 {
 	switch {
 	case code != 0:
 		return code
-	case partition < 0 || partition >= int32(t.Partitions):
+	case t.Route != nil && !c.Holds(t, partition): // even beyond the route, of which the client may know a longer one
+		return api.ErrNotLeaderOrFollower
+	case t.Route == nil && (partition < 0 || partition >= int32(t.Partitions)):
 		return api.ErrUnknownTopicOrPartition
-	case leaderEpoch < 0 || uint32(leaderEpoch) == c.View.Epoch:
+	case leaderEpoch < 0 || uint32(leaderEpoch) == c.LeaderEpoch():
 		return 0
-	case uint32(leaderEpoch) < c.View.Epoch:
+	case uint32(leaderEpoch) < c.LeaderEpoch():
 		return api.ErrFencedLeaderEpoch
 	}
 	return api.ErrUnknownLeaderEpoch

@@ -221,7 +221,7 @@ func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text stri
 // prepare fills in b.Append, or returns why the batch is refused. *inflatable is how many more bytes the request may
 // decompress to.
 func (c *conn) prepare(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
-	b.Topic, b.Partition = t, uint16(b.partition)
+	b.Topic, b.Partition = t, api.LocalPartition(t, b.partition)
 	if b.imported {
 		if code, text = b.readImport(&c.Call); code != 0 || b.Import.Gap > 0 {
 			return code, text

@@ -20,6 +20,9 @@ const (
 // in r.adding if necessary.
 func (r *produce) checkTransactional(b *producedBatch) (code int16, text string) {
 	c := r.c
+	if b.Topic.Route != nil { // clients abort after this code, and can begin another transaction
+		return api.ErrInvalidRecord, "a transaction cannot write to a spread topic; produce to it without one"
+	}
 	if r.transactionalID == "" {
 		return api.ErrTransactionalIDAuthorizationFailed, "a transactional batch needs a transactional id"
 	} else if err := c.TransactionsEnabled(); err != nil {

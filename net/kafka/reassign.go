@@ -22,7 +22,7 @@ const (
 // findPartition refuses a partition that does not exist.
 func (c *conn) findPartition(topic string, partition int32) refusal {
 	t, code := c.Topic(topic)
-	if code == 0 && (partition < 0 || partition >= int32(t.Partitions)) {
+	if code == 0 && (partition < 0 || partition >= api.Partitions(t)) {
 		code = api.ErrUnknownTopicOrPartition
 	}
 	return refusal{code: code}
@@ -46,6 +46,8 @@ func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest) km
 			case r.code != 0:
 			case p.Replicas == nil:
 				r.code = errNoReassignmentInProgress
+			case c.View.Registry.Spread(t.Topic):
+				r = refuse(api.ErrPolicyViolation, "the partitions of a spread topic stay where mortarctl has placed them")
 			case !c.distinctNodes(p.Replicas):
 				r = unknownNode
 			case len(p.Replicas) < nodes:
@@ -86,7 +88,9 @@ func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest) kmsg.Response {
 		out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			r := c.findPartition(t.Topic, p)
-			if r.code == 0 {
+			if topic, _ := c.Topic(t.Topic); r.code == 0 && p >= int32(topic.Partitions) { // it is a secondary's
+				r.code = errElectionNotNeeded
+			} else if r.code == 0 {
 				r = outcome
 			}
 			out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{

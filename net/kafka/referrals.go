@@ -66,7 +66,7 @@ func (r *referrals) refer(c *conn, rack string) {
 	var due []*fetchPart
 	for i := range f.parts {
 		p := &f.parts[i]
-		if t := p.read.Topic; t.Route == nil && !t.Settings.Compacted() && r.due(p.key(), p.first, now) {
+		if !p.read.Topic.Settings.Compacted() && r.due(p.key(), p.first, now) {
 			due = append(due, p)
 		}
 	}
@@ -79,7 +79,7 @@ func (r *referrals) refer(c *conn, rack string) {
 		}
 		r.record(p.key(), p.first)
 		p.reportExtent()
-		p.out.PreferredReadReplica, f.failed = followers[int(read.Partition)%len(followers)], true
+		p.out.PreferredReadReplica, f.failed = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
 		c.s.counters.sentToFollower.Add(1)
 	}
 	f.parts = slices.DeleteFunc(f.parts, func(p fetchPart) bool { return p.out.PreferredReadReplica >= 0 })

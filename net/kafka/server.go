@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 
@@ -41,6 +42,7 @@ type Server struct {
 	lags     lagWatch
 	racks    *racks
 
+	link   *homelink.Link
 	groups *groups.Coordinator
 	shares *share.Coordinator
 	memory *memory
@@ -77,6 +79,9 @@ func Listen(o Options) (*Server, error) {
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
+	s.link = homelink.New(homelink.Options{View: o.Broker.View, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
+	s.groups.SetRemoteExtent(s.link.Extent)
+	s.running.Go(func() { s.link.Run(s.ctx) })
 	s.addRoutes()
 	s.startShareGroups()
 	s.running.Go(func() { s.accept(s.listener) })

@@ -49,7 +49,7 @@ func (c *conn) mayManage(name string) refusal {
 	switch {
 	case !c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		return refuse(api.ErrTopicAuthorizationFailed, "the token has no admin grant for this topic")
-	case !c.View.Writable:
+	case !c.View.Writable, api.Secondary(&c.View):
 		return refusal{code: api.ErrNotController}
 	}
 	if err := c.Enabled(); err != nil {
@@ -63,7 +63,11 @@ func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (exi
 	if ctx.Err() != nil {
 		return false, refusal{code: api.ErrRequestTimedOut}
 	}
-	result, err := c.View.Engine.Declare(ctx, m)
+	declare := c.View.Engine.Declare
+	if op == updateOp { // the home's share has a spread topic's settings, and the controller copies them
+		declare = c.View.Engine.DeclareInShare
+	}
+	result, err := declare(ctx, m)
 	c.Refresh()
 	change := access.Change{Op: op, Topic: string(m.Topic), Detail: string(m.Settings)}
 	if m.Partitions > 0 {
@@ -303,8 +307,11 @@ func (c *conn) deleteTopic(ctx context.Context, name string) refusal {
 	if r := c.mayManage(name); r.code != 0 {
 		return r
 	}
-	if _, code := c.Topic(name); code != 0 {
+	if t, code := c.Topic(name); code != 0 {
 		return refusal{code: code}
+	} else if t.Route != nil {
+		return refuse(api.ErrPolicyViolation,
+			`the topic is spread over replica groups: run "mortarctl topics delete %s"`, name)
 	}
 	_, r := c.declare(ctx, deleteOp, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
 	return r

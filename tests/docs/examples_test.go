@@ -63,6 +63,11 @@ func TestExamples_RunAsWritten(t *testing.T) {
 		s.run(t, failover)
 	})
 
+	t.Run("scale-out", func(t *testing.T) {
+		t.Parallel()
+		withSpreadTopic(t).run(t, pages["docs/operating/scale-out.md"].blocks)
+	})
+
 	// The guides share a broker, as they do for a reader.
 	shared := withBroker(t)
 	for name, p := range pages {
@@ -72,9 +77,6 @@ func TestExamples_RunAsWritten(t *testing.T) {
 		t.Run(path.Base(name), func(t *testing.T) {
 			t.Parallel()
 			s := &shell{dir: t.TempDir(), env: slices.Clone(shared.env), addrs: shared.addrs}
-			if strings.HasPrefix(path.Base(name), "spread-") {
-				s = withSpreadTopic(t)
-			}
 			if path.Base(name) == "worker.md" {
 				s = withProductionBroker(t)
 			}

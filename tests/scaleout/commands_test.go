@@ -169,10 +169,11 @@ func TestInteropScaleOut_ClusterDev(t *testing.T) {
 	shell := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", exports+`
 		mortarctl topics create orders --partitions 8 --groups g1,g2 --timeout 3m
 		seq 1000 | mortarmq pub orders --timeout 3m >/dev/null
-		mortarmq sub orders --group billing --count 1000 --timeout 3m | wc -l`)
+		mortarmq sub orders --group billing --count 1000 --timeout 3m | wc -l
+		mortarctl groups list --json | grep -o '"kafka_role": *"[a-z]*"' | cut -d'"' -f4`)
 	shell.Env, shell.Stderr = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH")), t.Output()
 	out, err := shell.Output()
-	if want := "created\t8\tg1:4,g2:4\n1000\n"; err != nil || string(out) != want {
+	if want := "created\t8\tg1:4,g2:4\n1000\nhome\nsecondary\n"; err != nil || string(out) != want {
 		t.Errorf("%v, got %q, want %q", err, out, want)
 	}
 	harness.Check(t, dev.Stop(syscall.SIGINT))

@@ -25,6 +25,10 @@ var errNoRoutes = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
 
+// errNoKafkaLink stands for the response of a broker that lacks KAFKA_LINK.
+var errNoKafkaLink = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
+
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
 // connection between two attempts.
@@ -34,6 +38,16 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 
 // CallFor is Call for a request that depends on the features of the broker that gets it.
 func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
+	return ln.call(ctx, request, true)
+}
+
+// CallOnce is Call for a request that is not idempotent. It sends it again only after a refusal, and fails if a
+// connection breaks before the response.
+func (ln *Link) CallOnce(ctx context.Context, frame []byte) ([]byte, error) {
+	return ln.call(ctx, func(protocol.Features) []byte { return frame }, false)
+}
+
+func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte, idempotent bool) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx) // also ends with the Link, because Stop waits for the connection
 	defer cancel()
 	defer context.AfterFunc(ln.ctx, cancel)()
@@ -48,8 +62,11 @@ func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []b
 		case err != nil:
 			return nil, WithLastError(err, failures.last)
 		}
-		reused := conn != nil
-		result, addr, err := ln.tryCall(ctx, &conn, walk, request)
+		reused, sent := conn != nil, false
+		result, addr, err := ln.tryCall(ctx, &conn, walk, func(f protocol.Features) []byte {
+			sent = true
+			return request(f)
+		})
 		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
 		closed := conn == nil
 		ln.giveControl(conn)
@@ -65,6 +82,8 @@ func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []b
 		code, refused := protocol.CodeOf(err)
 		failures.add(addr, err)
 		switch {
+		case !refused && sent && !idempotent:
+			return nil, err
 		case !refused && reused:
 			continue // the old connection was dead; a new one is opened at once
 		case refused && !IsFatal(err) && !IsRedirect(err) && !code.Retriable():
@@ -110,6 +129,9 @@ func (ln *Link) tryCall(
 	}
 	if op == protocol.OpDefinition && !used.Broker.Features.Has(protocol.FeatureDefinitions) {
 		return nil, used.Addr, errNoDefinitions
+	}
+	if op == protocol.OpKafkaLink && !used.Broker.Features.Has(protocol.FeatureKafkaLink) {
+		return nil, used.Addr, errNoKafkaLink
 	}
 	stop := context.AfterFunc(ctx, used.Close)
 	stopWatching := ln.Watch(used)

@@ -6,3 +6,5 @@ resources:
 patches:
   - path: peers.yaml
     target: {kind: StatefulSet, name: mortarmq}
+  - path: home-token.yaml
+    target: {kind: StatefulSet, name: mortarmq}

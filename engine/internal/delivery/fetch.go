@@ -73,7 +73,8 @@ func (d *Loop) readablePartition(
 	case unnamed && port.IsStale(t, client):
 		return nil, port.Refused(protocol.CodeMutationFenced, port.StaleIDText)
 	}
-	if err := port.CheckShare(t.Route, client); err != nil {
+	// A read without a client is the Kafka listener's, which has translated the partition itself.
+	if err := port.CheckShare(t.Route, client); err != nil && client != nil {
 		code, _ := protocol.CodeOf(err)
 		return nil, port.Refused(code, port.ErrorText(err, code))
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -47,7 +48,17 @@ type Registry struct {
 	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
 	routes     *metadata.RouteTable
 	routeOwner metadata.RouteOwner
+	kafkaHome  *kafkahome.State
 }
+
+// KafkaHome is metadata.State.KafkaHome.
+func (r *Registry) KafkaHome() *kafkahome.State { return r.kafkaHome }
+
+// Routes returns the routes of all spread topics.
+func (r *Registry) Routes() metadata.RouteTable { return r.routeTable() }
+
+// Route returns the route of a spread topic, or nil.
+func (r *Registry) Route(name string) *metadata.Route { return r.routeTable().Find(name) }
 
 func (r *Registry) routeTable() metadata.RouteTable {
 	if r.routes == nil {

@@ -43,7 +43,7 @@ func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantin
 func (x *Topics) Load(meta *metadata.State) {
 	r := &Registry{
 		last: meta.LastTopic(), level: meta.FeatureLevel(), origin: meta.Origin(),
-		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(),
+		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
 	}
 	for _, t := range meta.Topics() {
 		page := &r.pages[t.ID/registryPage]
@@ -68,6 +68,13 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	if id != 0 {
 		r = r.with(id, x.Describe(meta, id))
 	}
+	x.current.Store(r)
+}
+
+// UpdateKafkaHome publishes a change of the replica group's part in a Kafka cluster.
+func (x *Topics) UpdateKafkaHome(meta *metadata.State) {
+	r := new(*x.Registry())
+	r.kafkaHome = meta.KafkaHome()
 	x.current.Store(r)
 }
 

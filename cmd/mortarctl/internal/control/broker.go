@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,6 +20,8 @@ type Broker interface {
 	SetRoute(ctx context.Context, r protocol.TopicRoute, settings []byte) error
 	// CopyGroups creates the consumer groups that the topic has in other shares in this group's share.
 	CopyGroups(ctx context.Context, topic string, from []protocol.Share) error
+	KafkaStatus(ctx context.Context, q kafkahome.StatusRequest) (kafkahome.Status, error)
+	ConfigureKafka(ctx context.Context, c kafkahome.Cluster) error
 	Close() error
 }
 

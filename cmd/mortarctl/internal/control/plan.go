@@ -48,13 +48,16 @@ func plan(r *Registry, views map[string]*view, newID func() uint64) []step {
 		}
 	}
 	p := &planner{r, views, r.Load(), newID}
+	if steps := p.adoptKafka(); len(steps) > 0 {
+		return steps
+	}
 	if steps := p.adopt(); len(steps) > 0 {
 		return steps
 	}
 	if steps := p.adoptSuccessors(); len(steps) > 0 {
 		return steps
 	}
-	var steps []step
+	steps := []step{p.readdressKafka()}
 	for _, name := range sortedKeys(r.Topics) {
 		steps = append(steps, p.advanceTopic(r.Topics[name]))
 	}
@@ -201,7 +204,7 @@ func (p *planner) advanceGroup(g Group) step {
 		}
 		g.Leaving = p.load[g.Name] == 0 // an adopted route has a share here
 	}
-	g.Health, g.Problems, g.Lagging = Up, p.problems(v), v.lagging
+	g.Health, g.Problems, g.Lagging, g.Kafka = Up, p.problems(v), v.lagging, p.kafkaHealth(&g)
 	if v.down != nil {
 		g.Health = Down
 		if before.Health == Down {
@@ -220,7 +223,7 @@ func (p *planner) advanceGroup(g Group) step {
 		return s.logs(slog.LevelWarn, logevent.ControlShareLags, "shares lag behind their topics' definitions",
 			"group", g.Name, "topics", g.Lagging)
 	case g.Leaving != before.Leaving || len(g.Problems) != len(before.Problems),
-		!slices.Equal(g.Lagging, before.Lagging):
+		!slices.Equal(g.Lagging, before.Lagging), !g.Kafka.equal(&before.Kafka):
 		return s
 	}
 	return step{}

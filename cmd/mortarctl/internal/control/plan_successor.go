@@ -45,7 +45,7 @@ func (p *planner) adoptSuccessors() (steps []step) {
 // obstacle says why another topic of the same name may not replace the registered one. It returns "" if every holder
 // of the other topic has it, and no replica group stores a share of the registered one.
 func (p *planner) obstacle(registered *Route, other *protocol.TopicRoute) string {
-	const conflict = `see "Two topics with one name" in docs/operating/scale-out.md`
+	const conflict = `see "Two topics with one name" in docs/reference/spread-topics.md`
 	for _, name := range sortedKeys(p.Groups) {
 		held, ok := p.heldBy(name, registered)
 		named := slices.ContainsFunc(held.Shares, func(s protocol.Share) bool { return s.Group == name })

@@ -32,6 +32,9 @@ func (p *planner) advanceTopic(t Topic) step {
 	if t.Route.State == protocol.RoutePlacing {
 		return p.activate(t)
 	}
+	if s := p.releaseToHome(t); s.change != nil {
+		return s
+	}
 	if t.Growing != "" {
 		return p.grow(t)
 	}
@@ -65,6 +68,7 @@ func (p *planner) place(t Topic) step {
 		groups = p.members()
 	}
 	slices.SortStableFunc(groups, func(a, b string) int { return cmp.Compare(p.load[a], p.load[b]) })
+	groups = p.orderForKafka(groups, len(want.Groups) > 0)
 	count := cmp.Or(want.Spread, min(len(groups), cmp.Or(want.Partitions, MaxGroups)))
 	if count == 0 || count > len(groups) {
 		return step{}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -54,6 +55,8 @@ type Group struct {
 	Health   Health   `json:"health,omitempty"`
 	Problems []string `json:"problems,omitempty"`
 	Lagging  []string `json:"lagging,omitempty"`
+	// Kafka is zero unless the group is a member of the Kafka cluster, and up.
+	Kafka KafkaHealth `json:"kafka,omitzero"`
 }
 
 // Health says whether the controller reaches a group's leader. It is empty until the controller has tried.
@@ -104,6 +107,9 @@ type Topic struct {
 	Announced bool `json:"announced,omitempty"`
 	// ExtendedTo is the cluster that was last given a new share. Only that share can be withdrawn, and only while its group is Growing.
 	ExtendedTo ClusterID `json:"extended_to,omitzero"`
+	// SecondariesHave is a partition count that every secondary of the Kafka cluster has had in its route. The home gets no
+	// route with more.
+	SecondariesHave int `json:"secondaries_have,omitempty"`
 	// Failure says why the latest request to create or extend the topic was rolled back.
 	Failure string `json:"failure,omitempty"`
 }
@@ -230,6 +236,7 @@ type Registry struct {
 	Groups     map[string]Group
 	Topics     map[string]Topic
 	Tombstones map[string]Tombstone // by FormatID of the route's id
+	Kafka      kafkahome.Cluster
 }
 
 // FormatID returns the text form of a route's id.
@@ -279,7 +286,7 @@ const (
 
 // with returns the registry after writes. An unreadable record is an error, never an absent one.
 func (r *Registry) with(revision int64, writes map[string][]byte) (*Registry, error) {
-	next := &Registry{revision, map[string]Group{}, map[string]Topic{}, map[string]Tombstone{}}
+	next := &Registry{revision, map[string]Group{}, map[string]Topic{}, map[string]Tombstone{}, r.Kafka}
 	maps.Copy(next.Groups, r.Groups)
 	maps.Copy(next.Topics, r.Topics)
 	maps.Copy(next.Tombstones, r.Tombstones)
@@ -298,11 +305,25 @@ func (r *Registry) with(revision int64, writes map[string][]byte) (*Registry, er
 				return FormatID(t.Route.ID), nil
 			})
 		}
+		if key == kafkaKey {
+			next.Kafka, err = decodeKafka(value)
+		}
 		if err != nil {
 			return nil, &RecordError{key, err}
 		}
 	}
 	return next, nil
+}
+
+// decodeKafka returns the zero value for a record that is deleted.
+func decodeKafka(value []byte) (c kafkahome.Cluster, err error) {
+	if value == nil {
+		return c, nil
+	}
+	if err := json.Unmarshal(value, &c); err != nil {
+		return c, err
+	}
+	return c, c.Validate()
 }
 
 // setRecord decodes value into records, or deletes the record if value is nil. check returns the name that the record claims.

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -109,17 +110,17 @@ func (r *Registry) register(g Group) (Change, error) {
 // RemoveGroup deregisters a group that holds no share. With force, the routes that it stores stay there.
 func (r *Registry) RemoveGroup(name string, force bool) (Change, error) {
 	g, ok := r.Groups[name]
-	if !ok {
+	if !ok && (!force || r.Kafka.Member(name) == nil) { // after etcd was emptied, a member that is gone is only that
 		return nil, nil
 	}
 	if topics := r.TopicsOn(name); len(topics) > 0 {
 		return nil, refused("replica group %q holds shares of spread topics (%d in all, such as %q); partitions cannot be moved, so delete those topics first", name, len(topics), topics[0])
 	}
 	if force {
-		return Change{groupsDir + name: nil}, nil
+		return r.leaveKafka(name, Change{groupsDir + name: nil})
 	}
 	g.Leaving = true
-	return g.put(), nil
+	return r.leaveKafka(name, g.put())
 }
 
 // CreateTopic asks for a topic, of which want has the name, placement and settings. It replaces a request that is not placed yet.
@@ -136,6 +137,9 @@ func (r *Registry) CreateTopic(want Topic) (Change, error) {
 		return nil, refused("no replica group is registered; add one with 'mortarctl groups add'")
 	case want.Placement.Spread > len(r.Groups):
 		return nil, refused("the topic is to be spread over %d replica groups, but %d are registered", want.Placement.Spread, len(r.Groups))
+	case r.Kafka.Home() != nil && want.Placement.Spread > len(r.Kafka.Members):
+		return nil, refused("the topic is to be spread over %d replica groups, but the Kafka cluster has %d; "+
+			"run 'mortarctl groups join-kafka', or name others with --groups", want.Placement.Spread, len(r.Kafka.Members))
 	}
 	for _, name := range want.Placement.Groups {
 		if err := r.checkTakesShares(name); err != nil {
@@ -174,7 +178,9 @@ func (r *Registry) checkTakesShares(group string) error {
 // ExtendTopic asks for a share on one more group. 0 partitions means as many as the first share has.
 func (r *Registry) ExtendTopic(name, group string, partitions int, currentSettings func(*Topic) ([]byte, error)) (Change, error) {
 	t, err := r.Topic(name)
-	if err != nil {
+	if err != nil && r.Kafka.Home() != nil {
+		return nil, refused("%v, or add --adopt if it is a plain topic of the home", err)
+	} else if err != nil {
 		return nil, err
 	}
 	if t.State() != protocol.RouteActive.String() {
@@ -186,7 +192,7 @@ func (r *Registry) ExtendTopic(name, group string, partitions int, currentSettin
 		}
 		return nil, nil
 	}
-	if err := r.checkTakesShares(group); err != nil {
+	if err := cmp.Or(r.checkTakesShares(group), r.checkExtendsInKafka(t.Route, group)); err != nil {
 		return nil, err
 	}
 	for _, s := range t.Shares() {

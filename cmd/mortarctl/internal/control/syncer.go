@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -30,6 +31,7 @@ type view struct {
 	offers map[uint64]offer
 	// lagging is the group's Group.Lagging.
 	lagging []string
+	kafka   kafkaView
 }
 
 // offer is the outcome of bringing a group in line with one epoch of a route.
@@ -48,7 +50,7 @@ func (v *view) describes(g *Group) bool {
 // repeats reports whether the view would lead to the same plan as the one before it.
 func (v *view) repeats(before *view) bool {
 	return before != nil && v.revision == before.revision && (v.down == nil) == (before.down == nil) &&
-		slices.Equal(v.lagging, before.lagging) &&
+		slices.Equal(v.lagging, before.lagging) && reflect.DeepEqual(v.kafka, before.kafka) &&
 		maps.EqualFunc(v.held, before.held, func(a, b protocol.TopicRoute) bool { return a.ID == b.ID && a.Epoch == b.Epoch }) &&
 		maps.EqualFunc(v.offers, before.offers, func(a, b offer) bool { return (a.refusal == nil) == (b.refusal == nil) })
 }
@@ -75,6 +77,9 @@ func (s *syncer) pass(ctx context.Context, r *Registry, g Group) *view {
 	v := &view{group: g, revision: r.Revision, offers: map[uint64]offer{}}
 	err := s.refresh(ctx, g)
 	if err == nil {
+		err = v.kafka.read(ctx, s.broker)
+	}
+	if err == nil {
 		err = s.removeDeleted(ctx, r, v) // first, because a new topic may have the same name
 	}
 	switch {
@@ -83,6 +88,9 @@ func (s *syncer) pass(ctx context.Context, r *Registry, g Group) *view {
 		err = s.forgetAll(ctx, v)
 	default:
 		err = s.offerTopics(ctx, r, v)
+	}
+	if err == nil {
+		err = v.kafka.configure(ctx, s.broker, r, &g)
 	}
 	if err != nil {
 		s.disconnect() // the outcome of a request may be unknown, so the next pass lists the routes again
@@ -141,6 +149,8 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 			err = s.deleteShare(ctx, t.Route)
 		case holder && share.ClusterID != v.group.ClusterID:
 			continue // a restored group would store this as another group's share; the next epoch has its new id
+		case ok && v.kafka.holdsBack(r, &t, &held, v.group.Name):
+			continue
 		case !ok || !held.Equal(&t.Route.TopicRoute):
 			s.defineNew(ctx, t.Route, held.State, v.group.Name)
 			err = s.set(ctx, t.Route.TopicRoute, t.Settings)

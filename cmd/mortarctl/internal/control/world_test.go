@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -72,6 +73,8 @@ type fakeGroup struct {
 	state *metadata.State
 	down  bool
 	full  bool // it refuses to create shares
+	// kafka is what it reports beside its stored state. Without it, the group has no Kafka listener.
+	kafka *kafkahome.Status
 	// created and deleted count the local topics by name.
 	created, deleted map[string]int
 }

@@ -52,6 +52,7 @@ var clusterTypes = map[string]goType{
 			"`unreadable`, with the most messages first. Only the leader has them"),
 	}},
 	"httpapi.Listeners":    {about: "Open connections, by listener. A listener that is off has 0"},
+	"httpapi.KafkaCluster": {about: "Several replica groups that Kafka clients see as one cluster"},
 	"httpapi.blockedGroup": {about: "A stalled consumer group that more consumers would not help"},
 	"httpapi.nodeState": {"A node of the cluster", fields{
 		"node_id":     doc("The node's id"),

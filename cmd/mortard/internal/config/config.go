@@ -65,6 +65,7 @@ type Config struct {
 	AuthTokenDigests []string
 	AuthFile         string
 	PeerSecretFile   string
+	HomeTokenFile    string
 	PeerTLS          bool
 	// TLSCertFile and TLSKeyFile enable TLS for clients. TLSClientCAFile also requires client certificates.
 	TLSCertFile     string

@@ -96,6 +96,9 @@ var settings = []setting{
 		"file with the nodes' shared secret of 16 to 4096 bytes; required unless all peer addresses are loopback"},
 	{"peer_tls", "true or false", func(c *Config) any { return &c.PeerTLS },
 		"encrypt connections between nodes; needs no certificate"},
+	{"home_token_file", "path", func(c *Config) any { return &c.HomeTokenFile },
+		"file with the token by which the replica groups of one Kafka cluster log in to each other; " +
+			"whoever has it can speak for any user"},
 	{"tls_cert_file", "path", func(c *Config) any { return &c.TLSCertFile },
 		"PEM certificate chain; enables TLS on the client, WebSocket, Kafka and RocketMQ ports"},
 	{"tls_key_file", "path", func(c *Config) any { return &c.TLSKeyFile },

@@ -35,7 +35,16 @@ type cluster struct {
 	Listeners     Listeners      `json:"listeners" doc:"The open connections of each of this node's listeners"`
 	DiskFreeBytes *uint64        `json:"disk_free_bytes,omitempty" doc:"Free space on this node's fullest data disk"`
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
+	KafkaCluster  *KafkaCluster  `json:"kafka_cluster,omitempty" doc:"Present if several replica groups form one"`
 	View
+}
+
+// KafkaCluster is a Kafka cluster of several replica groups.
+type KafkaCluster struct {
+	Self        string   `json:"replica_group" doc:"The name of this replica group"`
+	Home        string   `json:"home" doc:"The replica group that has the Kafka groups and the plain topics"`
+	Secondaries []string `json:"secondaries" doc:"The replica groups that only store partitions of spread topics"`
+	Silent      []string `json:"silent" doc:"The replica groups that this one's leader has not heard from for 3 s"`
 }
 
 // Listeners has the number of open connections of each listener.
@@ -74,6 +83,9 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 	}
 	out.Listeners, out.DiskFreeBytes = a.opts.Listeners(), diskFree(snap)
 	out.Healthy, out.State = a.opts.Source.Healthy()
+	if source, ok := a.opts.Source.(KafkaSource); ok {
+		out.KafkaCluster = source.KafkaCluster()
+	}
 	if s := snap.Coord; s != nil { // nil while the node recovers its data
 		out.LeaderID, out.LeaderEpoch, out.FeatureLevel, out.Stale = snap.LeaderID, s.Epoch, s.FeatureLevel, stale(snap)
 		census, err := a.monitor.Census(ctx)

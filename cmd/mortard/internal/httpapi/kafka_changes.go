@@ -29,6 +29,8 @@ func (a *API) changesKafkaGroup(r *http.Request) bool {
 // KafkaSource is an Options.Source that has a Kafka listener.
 type KafkaSource interface {
 	AdministerKafka(context.Context, *access.Session, kmsg.Request) (kmsg.Response, error)
+	// KafkaCluster returns nil unless the replica group is a home or a secondary.
+	KafkaCluster() *KafkaCluster
 }
 
 // ErrNoKafka is a KafkaSource's error while the listener is off.

@@ -174,11 +174,11 @@ func (d *cluster) place(port, groups int) error {
 		}
 		d.nodes = append(d.nodes, n)
 	}
-	ports.held = append(ports.held, kafkaListener.place(d, port)...)
+	ports.held = append(ports.held, kafkaListener.place(d, port, groups)...)
 	if d.mortardHas("listen-rocketmq") {
-		ports.held = append(ports.held, rocketMQListener.place(d, port)...)
+		ports.held = append(ports.held, rocketMQListener.place(d, port, 1)...)
 	}
-	ports.held = append(ports.held, wsListener.place(d, port)...)
+	ports.held = append(ports.held, wsListener.place(d, port, 1)...)
 	for g := range groups {
 		nodes, dir := d.nodes[g*groupSize:][:groupSize], d.dir
 		if g > 0 { // the first group keeps its place, so that --groups can be added to a kept directory
@@ -194,6 +194,7 @@ func (d *cluster) place(port, groups int) error {
 	if d.control == nil {
 		return nil
 	}
+	d.control.kafka = d.nodes[0].kafka != "" && d.mortardHas("home-token-file")
 	processes, err := d.control.place(ports, d.dir)
 	d.nodes = append(d.nodes, processes...)
 	return err

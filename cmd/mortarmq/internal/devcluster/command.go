@@ -42,7 +42,8 @@ use the client port +8, over WebSocket.
 
 With --groups 2 or more, run that many replica groups, named g1, g2 and so on, with etcd and the
 controller mortarctl. A third line sets MORTARCTL_ETCD. Spread topics can be created once the
-controller's state says that all groups are registered.
+controller's state says that all groups are registered. Kafka clients see one cluster, whose home is g1;
+its other nodes have the Kafka ports from 9095 on.
 
 Columns: node, pid, client, admin, state.`,
 		Example: `  mortarmq cluster dev

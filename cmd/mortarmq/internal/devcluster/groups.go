@@ -13,7 +13,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
+
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // controlPlane is what cluster dev adds for several replica groups: etcd, the controller, and the registration of the
@@ -23,6 +24,7 @@ type controlPlane struct {
 	endpoint        string                 // etcd's client address
 	groups          []string               // the client addresses of each group
 	admins          [][]string             // the admin addresses of each group
+	kafka           bool                   // the groups form one Kafka cluster
 	registration    atomic.Pointer[string] // its progress, for the controller's state
 }
 
@@ -91,12 +93,13 @@ func (c *controlPlane) startRegistering(ctx context.Context) (stop func()) {
 	wg.Go(func() {
 		for i := range c.groups {
 			c.registration.Store(new("registering " + groupName(i)))
-			for !c.tryRegister(ctx, i) {
-				select {
-				case <-ctx.Done():
-					return
-				case <-time.After(pollInterval):
-				}
+			if !repeat(ctx, func() bool { return c.tryRegister(ctx, i) }) {
+				return
+			}
+		}
+		for i := range c.groups {
+			if c.kafka && !repeat(ctx, func() bool { return c.tryJoinKafka(ctx, i) }) {
+				return
 			}
 		}
 		c.registration.Store(new("all groups registered"))
@@ -105,6 +108,29 @@ func (c *controlPlane) startRegistering(ctx context.Context) (stop func()) {
 		cancel()
 		wg.Wait()
 	}
+}
+
+// repeat calls try until it succeeds, and reports false if ctx ends first.
+func repeat(ctx context.Context, try func() bool) bool {
+	for !try() {
+		if ctxtime.Sleep(ctx, pollInterval) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// tryJoinKafka makes the first group the home of a Kafka cluster, and any other a secondary.
+func (c *controlPlane) tryJoinKafka(ctx context.Context, index int) bool {
+	verb := "join-kafka"
+	if index == 0 {
+		verb = "set-home"
+	}
+	err := c.changeGroup(ctx, verb, index)
+	if err != nil {
+		c.registration.Store(new(fmt.Sprintf("%s %s: %v", verb, groupName(index), err)))
+	}
+	return err == nil
 }
 
 // tryRegister registers a group if it and etcd are up. An earlier attempt would show connection errors during a normal
@@ -124,20 +150,22 @@ func (c *controlPlane) tryRegister(ctx context.Context, index int) bool {
 // register adds a group. In a kept directory the group may be registered with the ports of an earlier run, which are
 // then updated.
 func (c *controlPlane) register(ctx context.Context, index int) error {
-	change := func(verb string) error {
-		cmd := exec.CommandContext(ctx, c.mortarctl, "groups", verb, groupName(index), "--server", c.groups[index],
-			"--etcd", c.endpoint)
-		cmd.Env = ownEnvironment()
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			line, _, _ := bytes.Cut(out, []byte("\n"))
-			return fmt.Errorf("%s (%w)", line, err)
-		}
-		return nil
-	}
-	err := change("add")
-	if err != nil && change("update") == nil {
+	err := c.changeGroup(ctx, "add", index, "--server", c.groups[index])
+	if err != nil && c.changeGroup(ctx, "update", index, "--server", c.groups[index]) == nil {
 		return nil
 	}
 	return err
+}
+
+// changeGroup runs a command of "mortarctl groups".
+func (c *controlPlane) changeGroup(ctx context.Context, verb string, index int, flags ...string) error {
+	args := append([]string{"groups", verb, groupName(index), "--etcd", c.endpoint}, flags...)
+	cmd := exec.CommandContext(ctx, c.mortarctl, args...)
+	cmd.Env = ownEnvironment()
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		line, _, _ := bytes.Cut(out, []byte("\n"))
+		return fmt.Errorf("%s (%w)", line, err)
+	}
+	return nil
 }

@@ -37,7 +37,7 @@ func (p *portReserver) release() {
 	}
 }
 
-// optionalListener is a listener that the cluster can do without. Only the first replica group has it.
+// optionalListener is a listener that the cluster can do without.
 type optionalListener struct {
 	name string
 	// usualPort is the first node's port with the default --port, or 0 if offset applies there too.
@@ -65,9 +65,9 @@ func (f *optionalListener) portOf(node, firstPort int) int {
 	return firstPort + portStep*node + f.offset
 }
 
-// place gives the first group its ports, or none if one is taken. It returns the listeners that hold them.
-func (f *optionalListener) place(d *cluster, firstPort int) (held []net.Listener) {
-	for i := range groupSize {
+// place gives the first groups their ports, or none if one is taken. It returns the listeners that hold them.
+func (f *optionalListener) place(d *cluster, firstPort, groups int) (held []net.Listener) {
+	for i := range groups * groupSize {
 		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(f.portOf(i, firstPort))))
 		if err != nil {
 			d.inv.Note("continuing without the %s listener: %v", f.name, err)
@@ -75,7 +75,7 @@ func (f *optionalListener) place(d *cluster, firstPort int) (held []net.Listener
 		}
 		held = append(held, l)
 	}
-	for i, n := range d.nodes[:groupSize] {
+	for i, n := range d.nodes[:groups*groupSize] {
 		*f.addr(n) = held[i].Addr().String()
 	}
 	return held

@@ -78,8 +78,8 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 		return nil, ErrLeaderNotAvailable
 	case r.Quarantined():
 		return nil, ErrKafkaStorageError
-	case r.Spread(name): // Kafka clients do not follow routes, and do not retry after this code
-		return nil, ErrInvalidTopic
+	case r.Spread(name), r.KafkaHome().IsSecondary():
+		return c.spreadTopic(name)
 	}
 	if t, ok := r.ByName(name); ok {
 		return t, 0
@@ -102,7 +102,7 @@ func (c *Call) Enabled() error {
 // Coordinator returns 0 if this node can serve a group request, and otherwise the error code.
 func (c *Call) Coordinator() int16 {
 	switch {
-	case !c.View.Writable:
+	case !c.View.Writable, Secondary(&c.View):
 		return ErrNotCoordinator
 	case c.Enabled() != nil:
 		return ErrCoordinatorNotAvailable

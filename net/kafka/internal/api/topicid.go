@@ -10,7 +10,11 @@ import (
 )
 
 // Origin returns the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
+// A secondary has its home's, or zero until it has heard from that.
 func Origin(v *engine.View) [16]byte {
+	if s := Membership(v); s.IsSecondary() {
+		return s.Directory.ClusterID
+	}
 	if v.Registry != nil {
 		return cmp.Or(v.Registry.Origin(), v.ClusterID)
 	}

@@ -81,7 +81,7 @@ func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
 // Transactions runs f with exclusive access to the transaction coordinator, or returns an error code.
 func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 	switch {
-	case !c.View.Writable:
+	case !c.View.Writable, Secondary(&c.View):
 		return ErrNotCoordinator
 	case c.View.Engine.KafkaTransactions(f) != nil:
 		return ErrCoordinatorNotAvailable

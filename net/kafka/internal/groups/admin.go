@@ -100,7 +100,7 @@ func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 
 func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg.Response {
 	resp := kmsg.NewPtrListGroupsResponse()
-	if c.View.Engine == nil && c.View.Leader >= 0 {
+	if api.CoordinatesNothing(&c.View) {
 		return resp // clients ask every node and merge the lists
 	}
 	var all []summary

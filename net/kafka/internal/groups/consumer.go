@@ -168,7 +168,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 		if code := authorize(c, access.Join, group, name); code != 0 {
 			return fail(code, "user %q may not consume topic %.255q in group %q", h.User, name, group)
 		}
-		if c.View.Registry.Spread(name) {
+		if _, code := c.Topic(name); code == api.ErrInvalidTopic {
 			return fail(api.ErrInvalidTopic, "topic %q is spread over several clusters; use a MortarMQ client", name)
 		}
 	}

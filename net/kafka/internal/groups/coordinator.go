@@ -54,6 +54,9 @@ type Coordinator struct {
 
 	shares   Shares // nil if share groups are not served
 	patterns patternCache
+
+	remoteExtent RemoteExtent
+
 	// corruption is a copy for health checks, which must not wait for a lock.
 	corruption atomic.Pointer[Corruption]
 
@@ -104,7 +107,9 @@ func (co *Coordinator) Close() {
 
 // WriteBarrier makes a leader write a record that changes nothing. It does not wait for the outcome.
 func (co *Coordinator) WriteBarrier() {
-	if t := co.current(); t != nil {
+	if v := co.view(); v.Writable && api.Secondary(&v) { // it has no term
+		v.Engine.WriteKafkaRows(barrierRows(), func(error) {})
+	} else if t := co.current(); t != nil {
 		t.writeBarrier(func(error) {})
 	}
 }
@@ -166,7 +171,7 @@ func (co *Coordinator) current() *term {
 }
 
 func coordinates(v *engine.View) bool {
-	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() &&
+	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.Secondary(v) &&
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
 }
 

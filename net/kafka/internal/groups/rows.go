@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
 // The table has one row per group and one per offset. Integers are big-endian.
@@ -30,7 +31,7 @@ type partition struct {
 }
 
 func partitionOf(t *coord.Topic, index int32) (p partition, exists bool) {
-	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < int32(t.Partitions)
+	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < api.Partitions(t)
 }
 
 // topicIndex is the part of coord.Registry that offsets need.

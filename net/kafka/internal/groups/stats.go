@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
@@ -41,7 +42,7 @@ func (co *Coordinator) offsetGroupStats(
 ) ([]stat.KafkaGroup, error) {
 	view := co.view()
 	index := view.Registry
-	if index == nil {
+	if index == nil || api.Secondary(&view) {
 		return nil, nil
 	}
 	t := co.current()
@@ -67,7 +68,7 @@ func (co *Coordinator) offsetGroupStats(
 	}
 	list := make([]stat.KafkaGroup, len(reports))
 	for i, r := range reports {
-		if list[i] = r.stats(topics, topicsOf(&view)); t == nil {
+		if list[i] = r.stats(topics, topicsOf(&view), co.remoteExtent); t == nil {
 			list[i].State = stat.KafkaStateUnknown
 		}
 	}
@@ -123,7 +124,7 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 	return reports, nil
 }
 
-func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource) stat.KafkaGroup {
+func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtent) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
@@ -147,15 +148,13 @@ func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource) 
 			continue
 		}
 		out := stat.KafkaTopic{Topic: name, Partitions: []stat.KafkaPartition{}}
-		for i, bounds := range t.Parts {
+		for i := range partitionCount(t) {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
-			row := stat.KafkaPartition{Partition: i, Committed: noOffset.next, End: int64(bounds.LastSeq), Member: owners[p]}
-			if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
-				bounds.FirstSeq = t.LogStarts[i]
-			}
 			o, committed := r.offsets[p]
+			first, end := bounds(t, i, o.next, remote)
+			row := stat.KafkaPartition{Partition: i, Committed: noOffset.next, End: end, Member: owners[p]}
 			if committed && o.next >= 0 {
-				row.Committed, row.Lag = o.next, uint64(max(row.End-max(o.next, int64(bounds.FirstSeq)-1), 0))
+				row.Committed, row.Lag = o.next, uint64(max(end-max(o.next, first), 0))
 			}
 			if committed || row.Member != "" {
 				out.Partitions = append(out.Partitions, row)
@@ -191,7 +190,7 @@ func (r *report) owners(topics map[string]*coord.TopicStats) map[partition]strin
 		}
 		for _, at := range assignment.Topics {
 			for _, index := range at.Partitions {
-				if t := topics[at.Topic]; t != nil && index >= 0 && index < int32(t.Partitions) {
+				if t := topics[at.Topic]; t != nil && index >= 0 && int(index) < partitionCount(t) {
 					owners[partition{t.Incarnation, t.ID, uint16(index)}] = m.MemberID
 				}
 			}

@@ -220,10 +220,10 @@ func (t *term) loaded() *offsets {
 	return t.offsets
 }
 
-// writeBarrier deletes a row that cannot exist.
-func (t *term) writeBarrier(done func(error)) {
-	t.table.WriteKafkaRows([]coord.Row{{Key: groupKey("")}}, done)
-}
+// barrierRows deletes a row that cannot exist.
+func barrierRows() []coord.Row { return []coord.Row{{Key: groupKey("")}} }
+
+func (t *term) writeBarrier(done func(error)) { t.table.WriteKafkaRows(barrierRows(), done) }
 
 // load returns the offsets, which it reads from the table if necessary, or nil if that fails.
 func (t *term) load() *offsets {

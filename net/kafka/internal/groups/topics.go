@@ -34,13 +34,11 @@ func topicsOf(v *engine.View) topicSource { return topicSource{v.Registry, api.O
 // Find returns a topic that Kafka clients can read.
 func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 	t, ok := s.registry.ByName(name)
-	if !ok || !assignable(t) {
+	if !ok || !api.Visible(s.registry, t) {
 		return reconcile.Topic{}, false
 	}
-	return reconcile.Topic{ID: api.TopicID(s.origin, t), Partitions: int32(t.Partitions)}, true
+	return reconcile.Topic{ID: api.TopicID(s.origin, t), Partitions: api.Partitions(t)}, true
 }
-
-func assignable(t *coord.Topic) bool { return api.ValidTopic(t.Name) && t.Route == nil }
 
 // partition translates a partition of the registry.
 func (s topicSource) partition(p partition) reconcile.Partition {
@@ -94,7 +92,7 @@ func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]strin
 	names = nil
 	size := rowOverhead + len(pattern)
 	for _, t := range registry.Topics() {
-		if assignable(t) && re.MatchString(t.Name) {
+		if api.Visible(registry, t) && re.MatchString(t.Name) {
 			names, size = append(names, t.Name), size+rowOverhead
 		}
 	}

@@ -14,6 +14,8 @@ type Encoder struct {
 	decoder
 	// Borrow lets Append refer to large bodies instead of copying them. The records must then outlive the Batches.
 	Borrow bool
+	// EpochBase is added to the leader epoch of each record.
+	EpochBase uint32
 	// builder collects messages that have to be encoded again. They begin at sequence first.
 	builder batch.Builder
 	first   wal.Sequence
@@ -46,7 +48,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		if verbatim {
 			source.setTimes(&h, latest)
 			b.Own = e.flush(b.Own)
-			e.appendStored(&b, &rec, originOf(&rec, source), &h)
+			e.appendStored(&b, &rec, e.originOf(&rec, source), &h)
 		} else {
 			b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from))
 			if err != nil {
@@ -113,11 +115,12 @@ type origin struct {
 	appendedMs uint64
 }
 
-func originOf(rec *wal.Record, source timeSource) origin {
+func (e *Encoder) originOf(rec *wal.Record, source timeSource) origin {
+	epoch := rec.LeaderEpoch + wal.Epoch(e.EpochBase)
 	if source == appendTime {
-		return origin{rec.LeaderEpoch, rec.TimestampMs}
+		return origin{epoch, rec.TimestampMs}
 	}
-	return origin{epoch: rec.LeaderEpoch}
+	return origin{epoch: epoch}
 }
 
 // sizeOf returns the most that a record adds to the output.
@@ -144,7 +147,7 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header, position
 	if rec.DelayMs > 0 {
 		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
 	}
-	from := originOf(rec, e.sourceOf(rec, h))
+	from := e.originOf(rec, e.sourceOf(rec, h))
 	err := e.each(rec, h, func(seq wal.Sequence, m batch.Message) {
 		if rec.Flags&wal.FlagExcessHeaders != 0 {
 			m.Headers = m.Headers.Unfold()

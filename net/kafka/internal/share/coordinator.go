@@ -152,7 +152,7 @@ func (co *Coordinator) current() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	v := co.opts.View()
-	leads := v.Writable && !v.Registry.Quarantined() && co.ctx.Err() == nil
+	leads := v.Writable && !v.Registry.Quarantined() && !api.Secondary(&v) && co.ctx.Err() == nil
 	if t := co.term; t != nil && (!leads || t.engine != v.Engine || t.epoch != v.Epoch) {
 		t.end()
 		co.term = nil

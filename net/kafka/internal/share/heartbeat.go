@@ -45,8 +45,9 @@ func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Top
 		return nil, errTopicDenied
 	}
 	t, code := c.Topic(name)
-	if code == api.ErrInvalidTopic {
-		return nil, refuse(code, "%q is a spread topic, which share groups cannot consume: use a native client", name)
+	if code == api.ErrInvalidTopic || t != nil && t.Route != nil {
+		return nil, refuse(api.ErrInvalidTopic,
+			"%q is a spread topic, which share groups cannot consume: use a native client", name)
 	}
 	return t, refusal{code: code}
 }

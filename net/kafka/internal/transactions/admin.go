@@ -41,7 +41,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 			resp.UnknownStateFilters = append(resp.UnknownStateFilters, state)
 		}
 	}
-	if c.View.Engine == nil && c.View.Leader >= 0 {
+	if api.CoordinatesNothing(&c.View) {
 		return resp // clients ask every node and merge the lists
 	}
 	var all []kafkatxn.Description
@@ -161,7 +161,10 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	for _, rt := range req.Topics {
 		topic, missing := c.Topic(rt.Topic)
-		if missing = cmp.Or(refused, missing); !c.MayDescribe(rt.Topic) {
+		if topic == nil || topic.Route == nil { // no transaction writes a spread topic, so a secondary can say so
+			missing = cmp.Or(refused, missing)
+		}
+		if !c.MayDescribe(rt.Topic) {
 			missing = api.ErrTopicAuthorizationFailed
 		}
 		out := make([]kmsg.DescribeProducersResponseTopicPartition, len(rt.Partitions))

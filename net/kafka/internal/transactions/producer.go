@@ -94,19 +94,23 @@ func locate(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16)
 	switch {
 	case code != 0:
 		return kafkatxn.Partition{}, code
-	case index < 0 || index >= int32(t.Partitions):
+	case index < 0 || index >= api.Partitions(t):
 		return kafkatxn.Partition{}, api.ErrUnknownTopicOrPartition
 	}
 	return kafkatxn.Partition{Topic: t.ID, Partition: uint16(index), Incarnation: t.Incarnation}, 0
 }
 
 // addPartitions adds none of the partitions if one is unknown or not granted.
+//
+// Transactions cannot write spread topics, but librdkafka takes a refusal here as fatal. So such a partition only
+// begins the transaction. Produce refuses its batches, after which clients abort and go on.
 func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Response {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	refused := cmp.Or(c.MayTransact(caller), c.Coordinator())
 	var partitions []kafkatxn.Partition
 	var result int16
+	spread := false
 	for _, rt := range req.Topics {
 		topic, missing := c.Topic(rt.Topic)
 		if refused == 0 && !c.May(access.Need{Action: access.Publish, Topic: rt.Topic}) {
@@ -122,7 +126,11 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 			if code != 0 {
 				result = codeOperationNotAttempted
 			}
-			partitions = append(partitions, p)
+			if code == 0 && topic.Route != nil {
+				spread = true
+			} else {
+				partitions = append(partitions, p)
+			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.AddPartitionsToTxnResponseTopic{Topic: rt.Topic, Partitions: out})
 	}
@@ -130,6 +138,8 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		result = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
 			m.AddPartitions(caller, partitions, done)
 		})
+	} else if result == 0 && spread {
+		result = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {

@@ -19,6 +19,7 @@ export interface Cluster {
   listeners?: Listeners;
   disk_free_bytes?: number;
   blocked_groups?: { topic: string; group: string; stall: Stall }[];
+  kafka_cluster?: { replica_group: string; home: string; secondaries: string[]; silent: string[] };
   totals: {
     topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number;
     due: number; disk_bytes: number; open_dead_letters?: number; dead_letters_partial?: boolean; blocked_groups?: number;

@@ -28,6 +28,7 @@ export function overviewPage({ signal }) {
     return [
       tone !== "good" && notice(tone, ...c.nodes.map((n) => !n.reachable && `Node ${n.node_id} is unreachable. `), `Node ${c.node_id}: ${c.state}.`),
       leaderlessNotice(c.stale),
+      kafkaClusterNotice(c),
       blockedNotice(c),
       facts("tiles eight", {
         "Published/s": history.rate("published_per_s"),
@@ -68,6 +69,20 @@ function blockedNotice({ blocked_groups: listed = [], totals }) {
     ...listed.map(({ topic, group, stall }) => h("div", {}, link(path`/groups/${topic}/${group}`, group),
       ` on ${topic} is not moving: ${stall.detail}. That holds up ${plural(stall.messages, "message")}.`)),
     more > 0 && link("/groups?sort=due", `${plural(more, "more group")} ${more === 1 ? "is" : "are"} blocked.`));
+}
+
+/**
+ * Says that this is one of several replica groups, because Kafka clients see more than these figures cover.
+ * @param {Cluster} c
+ */
+function kafkaClusterNotice({ kafka_cluster: kafka }) {
+  if (!kafka) return false;
+  const { replica_group: self, home, secondaries, silent } = kafka;
+  const role = self === home
+    ? `the home of a Kafka cluster${secondaries.length ? ` with ${secondaries.join(", ")}` : ""}`
+    : `a secondary of a Kafka cluster. Its Kafka groups are in the console of the home, ${home}`;
+  return notice(silent.length ? "warn" : "", `These are the figures of replica group ${self}, ${role}.`,
+    silent.length > 0 && ` It does not hear from ${silent.join(", ")}, whose partitions Kafka clients may be unable to use.`);
 }
 
 /** @param {Cluster["totals"]} totals */

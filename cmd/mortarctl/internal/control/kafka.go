@@ -1,0 +1,253 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// This file has the operators' requests about the Kafka cluster; see package kafkahome.
+
+// kafkaKey is the key of Registry.Kafka.
+const kafkaKey = "kafka/cluster"
+
+// KafkaHealth is the controller's latest observation of a member of the Kafka cluster.
+type KafkaHealth struct {
+	// Ready says that the group has the current members and, if it is a secondary, that it and the home hear each other.
+	Ready bool `json:"ready,omitempty"`
+	// Version is that of the members that it has.
+	Version  uint64   `json:"version,omitempty"`
+	Problems []string `json:"problems,omitempty"`
+}
+
+func (h *KafkaHealth) equal(o *KafkaHealth) bool {
+	return h.Ready == o.Ready && h.Version == o.Version && slices.Equal(h.Problems, o.Problems)
+}
+
+// KafkaStatus implements Broker.
+func (c Conn) KafkaStatus(ctx context.Context, q kafkahome.StatusRequest) (kafkahome.Status, error) {
+	return kafkahome.Call[kafkahome.Status](ctx, c, protocol.KafkaLinkStatus, q)
+}
+
+// ConfigureKafka implements Broker.
+func (c Conn) ConfigureKafka(ctx context.Context, cluster kafkahome.Cluster) error {
+	_, err := kafkahome.Call[kafkahome.None](ctx, c, protocol.KafkaLinkConfigure, cluster)
+	return err
+}
+
+// Adopt makes a plain topic of the home g a spread topic with one share, unless it is one already. It returns the route.
+func (c Conn) Adopt(ctx context.Context, g Group, topic string, partitions int) (*Route, error) {
+	r := &Route{protocol.TopicRoute{
+		Topic: topic, ID: newRouteID(), Epoch: 1, State: protocol.RouteActive, KeyPartitions: uint16(partitions),
+		Shares: []protocol.Share{g.share(partitions)},
+	}}
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	encoded, err := kafkahome.Call[[]byte](ctx, c, protocol.KafkaLinkAdopt, r.Append(nil))
+	if err == nil {
+		err = r.Decode(encoded)
+	}
+	if err == nil {
+		err = r.Validate()
+	}
+	return r, err
+}
+
+func putKafka(c kafkahome.Cluster) Change { return Change{kafkaKey: c} }
+
+func (g *Group) member(slot int32) kafkahome.Member {
+	return kafkahome.Member{Group: g.Name, Slot: slot, ClusterID: kafkahome.ID(g.ClusterID), Addrs: g.Addrs}
+}
+
+// KafkaHome returns the home.
+func (r *Registry) KafkaHome() (Group, error) {
+	home := r.Kafka.Home()
+	if home == nil {
+		return Group{}, refused("no replica group is the home of a Kafka cluster; choose one with " +
+			"'mortarctl groups set-home'")
+	}
+	return r.Group(home.Group)
+}
+
+// checkJoins returns why a group, which has reported this status, cannot become a member.
+func (r *Registry) checkJoins(name string, status *kafkahome.Status) error {
+	switch err := r.checkTakesShares(name); {
+	case err != nil:
+		return err
+	case feature.Level(status.FeatureLevel) < feature.KafkaHome.Level:
+		return refused("replica group %q is at feature level %d, and this needs %d; upgrade it and run "+
+			"'mortarmq cluster finalize'", name, status.FeatureLevel, feature.KafkaHome.Level)
+	case status.Required && len(status.Tokens) == 0:
+		return refused("replica group %q asks clients to log in, so it needs home_token_file, with the same token in "+
+			"every replica group", name)
+	case status.Self != "" && status.Cluster.ID != r.Kafka.ID &&
+		status.Cluster.Member(status.Self).ClusterID == kafkahome.ID(r.Groups[name].ClusterID):
+		return refused("replica group %q belongs to another controller's Kafka cluster; remove it there with "+
+			"'mortarctl groups remove'", name)
+	}
+	return nil
+}
+
+// SetHome makes a group the home of the Kafka cluster. status is what it reports.
+func (r *Registry) SetHome(name string, status *kafkahome.Status) (Change, error) {
+	if home := r.Kafka.Home(); home != nil && home.Group == name {
+		return nil, nil
+	} else if home != nil {
+		return nil, refused("replica group %q is the home; that cannot change, because it has the topic ids and the "+
+			"offsets of all Kafka groups", home.Group)
+	}
+	if err := r.checkJoins(name, status); err != nil {
+		return nil, err
+	}
+	next, g := r.Kafka.Next(), r.Groups[name]
+	if next.ID == 0 {
+		next.ID = newRouteID()
+	}
+	next.Members = []kafkahome.Member{g.member(0)}
+	return putKafka(next), nil
+}
+
+// JoinKafka makes a group a secondary. status is what it reports, with its plain topics, and home what the home does.
+func (r *Registry) JoinKafka(name string, status, home *kafkahome.Status, force bool) (Change, error) {
+	if _, err := r.KafkaHome(); err != nil {
+		return nil, err
+	} else if m := r.Kafka.Member(name); m != nil && m.Slot == 0 {
+		return nil, refused("replica group %q is the home", name)
+	} else if m != nil {
+		return nil, nil
+	}
+	switch err := r.checkJoins(name, status); {
+	case err != nil:
+		return nil, err
+	case !linkable(home, status):
+		return nil, refused("replica group %q and the home need the same token in home_token_file", name)
+	case len(status.PlainTopics) > 0 && !force:
+		return nil, refused("replica group %q has plain topics, such as %q, which Kafka clients would no longer see; "+
+			"delete them, or add --force", name, status.PlainTopics)
+	case r.Kafka.LastSlot == kafkahome.MaxSlot:
+		return nil, refused("%d replica groups have joined this Kafka cluster, which is the limit", kafkahome.MaxSlot)
+	}
+	next, g := r.Kafka.Next(), r.Groups[name]
+	next.LastSlot++ // never one that was used before, whose brokers clients may remember
+	next.Members = append(next.Members, g.member(next.LastSlot))
+	return putKafka(next), nil
+}
+
+// linkable reports whether two groups accept each other's link token.
+func linkable(a, b *kafkahome.Status) bool {
+	if len(a.Tokens) == 0 || len(b.Tokens) == 0 {
+		return len(a.Tokens) == len(b.Tokens)
+	}
+	return slices.Contains(a.Tokens, b.Tokens[0]) && slices.Contains(b.Tokens, a.Tokens[0])
+}
+
+// ReplaceMember puts g, a restored copy, in the place of its original. For a secondary, the caller must first have
+// rewound the Kafka groups.
+func (r *Registry) ReplaceMember(g Group) (Change, error) {
+	next := r.Kafka.Next()
+	m := next.Member(g.Name)
+	if m == nil || m.ClusterID == kafkahome.ID(g.ClusterID) {
+		return nil, nil
+	}
+	m.ClusterID, m.Addrs = kafkahome.ID(g.ClusterID), g.Addrs
+	if m.Slot != 0 {
+		m.Restores++
+	}
+	return putKafka(next), next.Validate()
+}
+
+// leaveKafka adds to a change that removes a group what takes it out of the Kafka cluster.
+func (r *Registry) leaveKafka(name string, change Change) (Change, error) {
+	m := r.Kafka.Member(name)
+	if m == nil {
+		return change, nil
+	}
+	if others := r.Kafka.Secondaries(); m.Slot == 0 && len(others) > 0 {
+		return nil, refused("replica group %q is the home of the Kafka cluster; remove its secondaries first, such as %q",
+			name, others[0].Group)
+	}
+	next := r.Kafka.Next()
+	next.Members = slices.DeleteFunc(next.Members, func(m kafkahome.Member) bool { return m.Group == name })
+	change[kafkaKey] = next
+	return change, nil
+}
+
+// checkExtendsInKafka refuses to give a topic that Kafka clients use partitions that they could not reach.
+func (r *Registry) checkExtendsInKafka(route *Route, group string) error {
+	if r.Kafka.Serves(&route.TopicRoute) && r.Kafka.Member(group) == nil {
+		return refused("Kafka clients use topic %q, and could not reach replica group %q; run "+
+			"'mortarctl groups join-kafka %[2]s' first", route.Topic, group)
+	}
+	return nil
+}
+
+// CheckAdoption returns why a plain topic of the home cannot be adopted and extended to a group. An adoption cannot be
+// undone, so this covers what would refuse the extension.
+func (r *Registry) CheckAdoption(topic, group string) error {
+	home, err := r.KafkaHome()
+	if err == nil {
+		err = r.checkTakesShares(group)
+	}
+	switch t, exists := r.Topics[topic]; {
+	case err != nil:
+		return err
+	case group == home.Name:
+		return refused("topic %q is in the home %q already; name the replica group to extend it to", topic, group)
+	case t.Delete:
+		return refused("topic %q is being deleted; see 'mortarctl topics list'", topic)
+	case !exists && len(r.Topics) >= MaxTopics:
+		return refused("there are %d spread topics, which is the limit", len(r.Topics))
+	}
+	only := &Route{protocol.TopicRoute{Topic: topic, Shares: []protocol.Share{home.share(1)}}}
+	return r.checkExtendsInKafka(only, group)
+}
+
+// RecordAdoption registers a route that the home has adopted, unless the controller has found it first.
+func (r *Registry) RecordAdoption(route *Route) (Change, error) {
+	switch known := r.Topics[route.Topic].Route; {
+	case known == nil:
+		return adopted(route).withRoute(route).put(), nil
+	case known.ID != route.ID:
+		return nil, refused("another spread topic %q was created meanwhile; see 'mortarctl status'", route.Topic)
+	}
+	return nil, nil
+}
+
+// KafkaProblems lists what needs an operator's attention in the Kafka cluster.
+func (r *Registry) KafkaProblems() (problems []string) {
+	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	for _, m := range r.Kafka.Members {
+		g, registered := r.Groups[m.Group]
+		if !registered {
+			add("replica group %q belongs to the Kafka cluster but is not registered; add it with "+
+				"'mortarctl groups add'", m.Group)
+		}
+		for _, problem := range g.Kafka.Problems {
+			add("replica group %q of the Kafka cluster %s", m.Group, problem)
+		}
+	}
+	for _, name := range sortedKeys(r.Topics) {
+		t := r.Topics[name]
+		if t.State() != protocol.RouteActive.String() || !r.Kafka.Serves(&t.Route.TopicRoute) {
+			continue
+		}
+		for _, s := range t.Shares() {
+			if r.Kafka.Member(s.Group) == nil {
+				add("Kafka clients cannot reach the partitions of topic %q in replica group %q; run "+
+					"'mortarctl groups join-kafka %[2]s'", name, s.Group)
+			}
+		}
+		for _, m := range r.Kafka.Secondaries() {
+			if !t.Announced && t.SecondariesHave < t.Route.Partitions() && r.Groups[m.Group].Health == Down {
+				add("Kafka clients get new partitions of topic %q only when replica group %q, which is down, has its "+
+					"route", name, m.Group)
+			}
+		}
+	}
+	return problems
+}

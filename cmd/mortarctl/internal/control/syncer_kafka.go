@@ -1,0 +1,60 @@
+package control
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// kafkaView is what a syncer found of its group's part in the Kafka cluster.
+type kafkaView struct {
+	status kafkahome.Status
+	// refusal is why the group gives no status, or does not take the members. A group without a Kafka listener has one.
+	refusal string
+}
+
+// read asks for the group's status.
+func (k *kafkaView) read(ctx context.Context, b Broker) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	k.status, err = b.KafkaStatus(ctx, kafkahome.StatusRequest{})
+	return k.note(err)
+}
+
+// note keeps a refusal, and returns any other error.
+func (k *kafkaView) note(err error) error {
+	if Refused(err) {
+		k.refusal = err.Error()
+		return nil
+	}
+	return err
+}
+
+// configure gives the registry's members to a group that is one of them, or takes itself for one. It comes after the
+// routes, so that a new secondary never stands in for the home with old ones.
+func (k *kafkaView) configure(ctx context.Context, b Broker, r *Registry, g *Group) error {
+	held, m := &k.status.Cluster, r.Kafka.Member(g.Name)
+	joins := m != nil && m.ClusterID == kafkahome.ID(g.ClusterID)
+	leaves := m == nil && k.status.Self != "" && held.ID == r.Kafka.ID
+	newer := held.ID == r.Kafka.ID && held.Version > r.Kafka.Version // the planner adopts those
+	if k.refusal != "" || !joins && !leaves || newer || held.Equal(&r.Kafka) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := b.ConfigureKafka(ctx, r.Kafka); err != nil {
+		return k.note(err)
+	}
+	return k.read(ctx, b)
+}
+
+// holdsBack reports whether the group is the home, and must not have a topic's new partitions yet. A secondary stands
+// in for a silent home, and would then tell Kafka clients of fewer partitions than they know.
+func (k *kafkaView) holdsBack(r *Registry, t *Topic, held *protocol.TopicRoute, group string) bool {
+	route := &t.Route.TopicRoute
+	// After etcd was emptied, only the group itself may know that it is the home.
+	served := r.Kafka.Serves(route) || k.status.Self == group && k.status.Cluster.Serves(route)
+	return served && route.Shares[0].Group == group && held.ID == route.ID && held.State == protocol.RouteActive &&
+		route.Partitions() > max(held.Partitions(), t.SecondariesHave)
+}

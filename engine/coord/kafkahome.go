@@ -1,0 +1,77 @@
+package coord
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// kafkaHomeKey orders the changes of the kafkahome.State among the changes of topics. No topic has this name.
+const kafkaHomeKey = "$kafka home"
+
+// KafkaHomeEdit derives a replica group's next part in a Kafka cluster. It runs on the coordinator's goroutine, and
+// must neither block nor modify what its argument refers to.
+type KafkaHomeEdit = func(kafkahome.State) (kafkahome.State, error)
+
+// ChangeKafkaHome commits an edit. done runs once, on any goroutine, unless the coordinator stops first. After an error
+// of the log the change may still commit.
+func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
+	c.mailbox.do(func() { c.catalog.changeKafkaHome(edit, done) })
+}
+
+// AdoptTopic makes a plain topic of the home the only share of a valid route. done is as for ChangeKafkaHome.
+func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
+	c.mailbox.do(func() { c.catalog.adoptTopic(r, done) })
+}
+
+func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
+	if c.changes.byName.wait(kafkaHomeKey, func(error) { c.changeKafkaHome(edit, done) }) {
+		return
+	}
+	if err := cmp.Or(c.status.leading(), c.features.require(feature.KafkaHome)); err != nil {
+		done(err)
+		return
+	}
+	m, err := c.meta.PlanKafkaHome(edit)
+	if m == nil {
+		done(err)
+		return
+	}
+	err = c.log.propose(m, func(err error) {
+		done(err)
+		c.changes.finish(kafkaHomeKey)
+	})
+	if err != nil {
+		done(err)
+		return
+	}
+	c.changes.byName.begin(kafkaHomeKey)
+}
+
+func (c *catalog) adoptTopic(r protocol.TopicRoute, done func(error)) {
+	d := &declaration{
+		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
+		route: &routeChange{wanted: r, adopts: true},
+		system: func(_ uint16, err error) {
+			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil {
+				c.members.endUnrouted(t)
+			}
+			done(err)
+		},
+	}
+	err := c.status.leading()
+	if err == nil {
+		err = c.declare(d)
+	}
+	d.failOn(err)
+}
+
+// endUnrouted ends the subscriptions that began while t was being adopted. They take it for the whole topic.
+func (m *membership) endUnrouted(t *metadata.Topic) {
+	route := m.meta.Routes().Find(t.Name)
+	m.endRefused(t, protocol.CodeSpreadTopic, func(s *subscription) error { return port.CheckShare(route, s.client) })
+}

@@ -1,0 +1,33 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// ChangeKafkaHome commits an edit of the replica group's part in a Kafka cluster. If ctx ends first, the change may
+// still take effect.
+func (e *Engine) ChangeKafkaHome(ctx context.Context, edit coord.KafkaHomeEdit) error {
+	return awaitDone(ctx, func(done func(error)) { e.coord.ChangeKafkaHome(edit, done) })
+}
+
+// AdoptTopic makes a plain topic of the home the only share of a route. It keeps its id, messages and offsets.
+func (e *Engine) AdoptTopic(ctx context.Context, r protocol.TopicRoute) error {
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	return awaitDone(ctx, func(done func(error)) { e.coord.AdoptTopic(r, done) })
+}
+
+func awaitDone(ctx context.Context, start func(done func(error))) error {
+	result := make(chan error, 1)
+	start(func(err error) { result <- err })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

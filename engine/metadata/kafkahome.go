@@ -1,0 +1,145 @@
+package metadata
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// MaxKafkaHomeLen bounds the JSON of a kafkahome.State, in bytes.
+const MaxKafkaHomeLen = 2 << 20
+
+// A snapshot of a replica group that has a kafkahome.State wraps one of an earlier version:
+//
+//	u8 version (7) | length u32 | the state as canonical JSON | snapshot
+const kafkaHomeVersion = 7
+
+// KafkaHomeChanged replaces the replica group's part in a Kafka cluster.
+type KafkaHomeChanged struct{ State kafkahome.State }
+
+// Type returns TypeKafkaHomeChanged.
+func (*KafkaHomeChanged) Type() Type { return TypeKafkaHomeChanged }
+
+func (m *KafkaHomeChanged) appendFields(dst []byte) []byte {
+	text := kafkaHomeJSON(&m.State)
+	return append(be.AppendUint32(dst, uint32(len(text))), text...)
+}
+
+func kafkaHomeJSON(s *kafkahome.State) []byte {
+	text, _ := json.Marshal(s) // text and numbers always encode
+	return text
+}
+
+func (r *reader) kafkaHomeChanged() *KafkaHomeChanged {
+	m := new(KafkaHomeChanged)
+	text := r.Take(r.count(1))
+	if r.Bad {
+		return m
+	}
+	err := json.Unmarshal(text, &m.State)
+	if err == nil {
+		err = m.State.Validate()
+	}
+	if err != nil {
+		r.fail("the Kafka cluster: %v", err)
+	} else if !bytes.Equal(kafkaHomeJSON(&m.State), text) {
+		r.fail("the Kafka cluster is not in its canonical form")
+	}
+	return m
+}
+
+// KafkaHome returns the replica group's part in a Kafka cluster, or nil. Unlike the State, the result stays valid and
+// any goroutine may read it.
+func (s *State) KafkaHome() *kafkahome.State { return s.kafkaHome }
+
+// PlanKafkaHome returns the mutation that applies edit, or nil if that changes nothing. edit must not modify what its
+// argument refers to.
+func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error)) (*KafkaHomeChanged, error) {
+	var was kafkahome.State
+	if s.kafkaHome != nil {
+		was = *s.kafkaHome
+	}
+	next, err := edit(was)
+	if err == nil {
+		err = next.Validate()
+	}
+	switch text := kafkaHomeJSON(&next); {
+	case err != nil, bytes.Equal(text, kafkaHomeJSON(&was)):
+		return nil, err
+	case len(text) > MaxKafkaHomeLen:
+		return nil, fmt.Errorf("the record of the Kafka cluster has %d bytes, and the limit is %d: "+
+			"delete spread topics: %w", len(text), MaxKafkaHomeLen, protocol.CodeInvalidRoute)
+	}
+	return &KafkaHomeChanged{next}, nil
+}
+
+func (s *State) kafkaHomeChanged(m *KafkaHomeChanged) error {
+	if feature.Level(s.level) < feature.KafkaHome.Level {
+		return invalid("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
+	}
+	s.kafkaHome = &m.State
+	return nil
+}
+
+// appendKafkaHome appends the prefix of kafkaHomeVersion, or nothing.
+func (s *State) appendKafkaHome(dst []byte) []byte {
+	if s.kafkaHome == nil {
+		return dst
+	}
+	return (&KafkaHomeChanged{*s.kafkaHome}).appendFields(append(dst, kafkaHomeVersion))
+}
+
+// decodeKafkaHome is DecodeSnapshot for kafkaHomeVersion.
+func decodeKafkaHome(b []byte) (*State, error) {
+	r := newReader(b[1:])
+	m := r.kafkaHomeChanged()
+	if len(r.Rest) == 0 || r.Rest[0] == kafkaHomeVersion {
+		r.fail("no snapshot follows the Kafka cluster")
+	}
+	if r.Bad {
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.failure())
+	}
+	s, err := DecodeSnapshot(r.Rest)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.kafkaHomeChanged(m); err != nil {
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w: %w", len(b), err, ErrMalformed)
+	}
+	return s, nil
+}
+
+// adopts reports whether r, the first route of its name, makes the plain topic t its only share.
+func (s *State) adopts(r *Route, t *Topic) bool {
+	return s.kafkaHome.IsHome() && r.State == protocol.RouteActive && r.Local == 0 && len(r.Shares) == 1 &&
+		r.Shares[0].Partitions == t.Partitions
+}
+
+// PlanAdoption is PlanRoute for a route that makes a plain topic of the home a spread topic.
+func (s *State) PlanAdoption(r *protocol.TopicRoute, cluster [16]byte) (*Route, error) {
+	next, t := &Route{TopicRoute: *r, Local: r.ShareOf(cluster)}, s.topicNames[r.Topic]
+	refuse := func(format string, args ...any) (*Route, error) {
+		return nil, fmt.Errorf("topic %.64q cannot be adopted: %s: %w",
+			r.Topic, fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
+	}
+	switch {
+	case s.routes.table.Find(r.Topic) != nil:
+		return s.PlanRoute(r, cluster)
+	case t == nil || !s.adopts(next, t):
+		return refuse("the home has no such topic with %d partitions; repeat the command", r.Partitions())
+	}
+	for _, g := range t.Groups() {
+		switch {
+		case g.Settings.Shared:
+			return refuse("it has the share group or work queue %q; delete that first", g.Name)
+		case len(g.Members) > 0:
+			return refuse("its native consumer group %q has members, which would miss the new partitions; "+
+				"stop them until the topic is adopted", g.Name)
+		}
+	}
+	return next, nil
+}

@@ -1,0 +1,69 @@
+package groups
+
+import (
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The home keeps the offsets of a spread topic's partitions in every replica group. They are rows of its own share,
+// under the route's partition numbers.
+
+// RemoteExtent returns what a secondary last reported of a partition of a spread topic, if anything.
+type RemoteExtent func(r *protocol.TopicRoute, partition int) (coord.PartitionStats, bool)
+
+// SetRemoteExtent provides the ends of other replica groups' partitions. Call it before Stats.
+func (co *Coordinator) SetRemoteExtent(f RemoteExtent) { co.remoteExtent = f }
+
+// partitionCount returns how many partitions Kafka groups see in a topic.
+func partitionCount(t *coord.TopicStats) int {
+	if t.Route != nil {
+		return t.Route.Partitions()
+	}
+	return len(t.Parts)
+}
+
+// bounds returns a partition's first offset and its end, which is -1 if unknown. committed is a group's offset there.
+func bounds(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) (first, end int64) {
+	if index < len(t.Parts) {
+		first, end = int64(t.Parts[index].FirstSeq)-1, int64(t.Parts[index].LastSeq)
+		if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
+			first = int64(t.LogStarts[index]) - 1
+		}
+		return first, end
+	}
+	extent, known := remote(&t.Route.TopicRoute, index)
+	if !known {
+		return 0, -1
+	}
+	return int64(extent.FirstSeq) - 1, max(int64(extent.LastSeq), committed) // the report is some seconds old
+}
+
+// Rewind moves every group's offsets back to the ends of a restored secondary, and clears their leader epochs. endOf
+// returns false for the partitions of other replica groups. Rewind returns how many offsets were past their end, and
+// reports whether the change is committed.
+func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
+	t, topics := co.current(), co.topics()
+	if t == nil || topics == nil {
+		return 0, false
+	}
+	code := t.withOffsets(func(o *offsets) {
+		for name, g := range o.groups {
+			for p, was := range g.partitions {
+				topic := p.in(topics)
+				if topic == nil || topic.Route == nil {
+					continue
+				}
+				end, restored := endOf(&topic.Route.TopicRoute, int(p.index))
+				if !restored {
+					continue
+				}
+				if was.next > end {
+					moved++
+				}
+				g.partitions[p] = offset{min(was.next, end), noOffset.leaderEpoch, was.metadata}
+				o.unsent = append(o.unsent, offsetRow(name, p, g.partitions[p]))
+			}
+		}
+	})
+	return moved, code == 0
+}

@@ -1,0 +1,89 @@
+package homelink
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// measureEvery is how often a secondary tells the home where its partitions end, for the lag of Kafka groups.
+const measureEvery = 5 * time.Second
+
+// Extent has a partition's first and last sequence.
+type Extent [2]uint64
+
+// Measure returns the extents of the local partitions of all spread topics, by route id.
+func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error) {
+	registry := e.View().Registry
+	spread := &coord.Filter{Keep: func(topic, _ string) bool { return registry.Spread(topic) }}
+	stats, err := e.Stats(ctx, coord.Query{Topics: true, Filter: spread})
+	if err != nil {
+		return nil, err
+	}
+	extents := map[uint64][]Extent{}
+	for _, t := range stats.Coord.Topics {
+		if t.Route == nil {
+			continue
+		}
+		for _, p := range t.Parts {
+			extents[t.Route.ID] = append(extents[t.Route.ID], Extent{p.FirstSeq, p.LastSeq})
+		}
+	}
+	return extents, nil
+}
+
+// measureEnds has a goroutine of its own because it waits for the delivery loops, which reports must not.
+func (r *reporter) measureEnds(ctx context.Context) {
+	for {
+		if e := r.link.opts.View().Engine; e != nil {
+			if extents, err := Measure(ctx, e); err == nil {
+				r.extents.Store(&extents)
+			}
+		}
+		if ctxtime.Sleep(ctx, measureEvery) != nil {
+			return
+		}
+	}
+}
+
+// endTable has the extents that each secondary last reported to the home. It is safe for concurrent use.
+type endTable struct {
+	mu        sync.Mutex
+	byCluster map[kafkahome.ID]map[uint64][]Extent
+}
+
+// store replaces a secondary's extents, and forgets those of former members.
+func (t *endTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *kafkahome.Cluster) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byCluster == nil {
+		t.byCluster = map[kafkahome.ID]map[uint64][]Extent{}
+	}
+	t.byCluster[cluster] = extents
+	maps.DeleteFunc(t.byCluster, func(id kafkahome.ID, _ map[uint64][]Extent) bool {
+		return !slices.ContainsFunc(c.Members, func(m kafkahome.Member) bool { return m.ClusterID == id })
+	})
+}
+
+// Extent returns what a secondary last reported of a global partition of a route, if anything.
+func (l *Link) Extent(r *protocol.TopicRoute, partition int) (coord.PartitionStats, bool) {
+	share, local, ok := r.Locate(partition)
+	if !ok {
+		return coord.PartitionStats{}, false
+	}
+	l.ends.mu.Lock()
+	defer l.ends.mu.Unlock()
+	extents := l.ends.byCluster[r.Shares[share].ClusterID][r.ID]
+	if int(local) >= len(extents) {
+		return coord.PartitionStats{}, false
+	}
+	return coord.PartitionStats{FirstSeq: extents[local][0], LastSeq: extents[local][1]}, true
+}

@@ -1,0 +1,158 @@
+package homelink
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxForwards bounds the forwarded requests that a node has in progress at each other member. Each takes a connection.
+const maxForwards = 16
+
+// ErrHomeSilent says that the home cannot be reached, and that the request has had no effect there.
+var ErrHomeSilent = errors.New("the home is silent")
+
+// Forward has another member's leader serve a request. kind is protocol.KafkaLinkRead or protocol.KafkaLinkChange.
+func (l *Link) Forward(
+	ctx context.Context, to kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
+) ([]byte, error) {
+	return l.pool.call(ctx, to, protocol.KafkaLink{Kind: kind, Body: request})
+}
+
+// ForwardToHome is Forward on a secondary's leader. It gives up as soon as the home is silent, however it has failed.
+func (l *Link) ForwardToHome(
+	ctx context.Context, home kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
+) ([]byte, error) {
+	for !l.heardHomeWithin(silentAfter) {
+		if !l.isNew() || ctxtime.Sleep(ctx, pollEvery) != nil {
+			return nil, ErrHomeSilent
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for l.heardHomeWithin(silentAfter) && ctxtime.Sleep(ctx, pollEvery) == nil {
+		}
+		cancel(ErrHomeSilent)
+	}()
+	response, err := l.Forward(ctx, home, kind, request)
+	if err != nil && kind == protocol.KafkaLinkRead && errors.Is(context.Cause(ctx), ErrHomeSilent) {
+		err = ErrHomeSilent
+	}
+	return response, err
+}
+
+// pool lends connections to other members, each for one request at a time. It is safe for concurrent use.
+type pool struct {
+	dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
+
+	mu     sync.Mutex
+	closed bool
+	byName map[string]*memberConns
+}
+
+// memberConns are the connections to one member at one set of addresses.
+type memberConns struct {
+	member kafkahome.Member
+	// slots has a token for each request in progress.
+	slots chan struct{}
+	idle  []kafkahome.Conn // guarded by the pool's lock
+}
+
+func (p *pool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLink) ([]byte, error) {
+	conns := p.connsOf(to)
+	select {
+	case conns.slots <- struct{}{}:
+		defer func() { <-conns.slots }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	for conn := p.take(conns); conn != nil; conn = p.take(conns) {
+		result, err := conn.KafkaLink(ctx, m)
+		if !errors.Is(err, protocol.CodeAccessDenied) {
+			p.give(conns, conn)
+			return result, err
+		}
+		_ = conn.Close() // it logged in with a token that has been replaced
+	}
+	// Dial tries each node once, and during a failover none may take the connection.
+	for {
+		conn, err := p.dial(ctx, to)
+		if err == nil {
+			result, err := conn.KafkaLink(ctx, m)
+			p.give(conns, conn)
+			return result, err
+		}
+		if errors.Is(err, protocol.CodeAuthFailed) || ctxtime.Sleep(ctx, reportEvery) != nil {
+			return nil, err
+		}
+	}
+}
+
+// connsOf returns a member's connections, and closes those to its former addresses.
+func (p *pool) connsOf(m kafkahome.Member) *memberConns {
+	p.mu.Lock()
+	conns := p.byName[m.Group]
+	var outdated []kafkahome.Conn
+	if conns != nil && !conns.member.Equal(&m) {
+		outdated, conns.idle = conns.idle, nil
+		conns = nil
+	}
+	if conns == nil {
+		conns = &memberConns{member: m, slots: make(chan struct{}, maxForwards)}
+		if p.byName == nil {
+			p.byName = map[string]*memberConns{}
+		}
+		p.byName[m.Group] = conns
+	}
+	p.mu.Unlock()
+	closeAll(outdated)
+	return conns
+}
+
+// take returns an idle connection, or nil.
+func (p *pool) take(conns *memberConns) kafkahome.Conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last := len(conns.idle) - 1
+	if last < 0 {
+		return nil
+	}
+	conn := conns.idle[last]
+	conns.idle = slices.Delete(conns.idle, last, last+1)
+	return conn
+}
+
+func (p *pool) give(conns *memberConns, conn kafkahome.Conn) {
+	p.mu.Lock()
+	keep := !p.closed && p.byName[conns.member.Group] == conns
+	if keep {
+		conns.idle = append(conns.idle, conn)
+	}
+	p.mu.Unlock()
+	if !keep {
+		_ = conn.Close()
+	}
+}
+
+func (p *pool) close() {
+	p.mu.Lock()
+	var idle []kafkahome.Conn
+	for _, conns := range p.byName {
+		idle, conns.idle = append(idle, conns.idle...), nil
+	}
+	p.closed = true
+	p.mu.Unlock()
+	closeAll(idle)
+}
+
+func closeAll(conns []kafkahome.Conn) {
+	for _, conn := range conns {
+		_ = conn.Close()
+	}
+}

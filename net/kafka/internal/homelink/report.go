@@ -1,0 +1,204 @@
+package homelink
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// reportTimeout leaves the connection time to find a new leader past one that hangs.
+	reportTimeout = 5 * time.Second
+	// homeDoubt is how long the home may go unheard before secondaries report to each other. They then know of each
+	// other before what the home has told them expires.
+	homeDoubt = time.Second
+)
+
+// Report is the body of protocol.KafkaLinkReport.
+type Report struct {
+	Group Group `json:"group"`
+	// Directory is the digest of the sender's copy.
+	Directory kafkahome.ID `json:"directory"`
+	// Extents has the sender's partitions by route id, every measureEvery.
+	Extents map[uint64][]Extent `json:"extents,omitempty"`
+}
+
+// Response is its result.
+type Response struct {
+	Groups []Group `json:"groups"`
+	// Directory is set if the home's differs from the sender's copy.
+	Directory *kafkahome.Directory `json:"directory,omitempty"`
+}
+
+// ErrNotLeading is the error of a request that only the leader of a member serves.
+var ErrNotLeading = errors.New("this node does not lead")
+
+// Receive takes another member's report.
+func (l *Link) Receive(r Report) (Response, error) {
+	v := l.opts.View()
+	s := leads(&v)
+	var err error
+	switch {
+	case !v.Writable:
+		return Response{}, ErrNotLeading
+	case s == nil:
+		err = errors.New("this replica group is not a member of a Kafka cluster")
+	case r.Group.Name == s.Self:
+		err = errors.New("that is this replica group's own name")
+	default:
+		err = r.Group.check(&s.Cluster)
+	}
+	if err != nil {
+		return Response{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
+	}
+	l.table.merge(r.Group, time.Now())
+	response := Response{Groups: l.groups(&v, s)}
+	if !s.IsHome() {
+		return response, nil
+	}
+	if r.Extents != nil {
+		l.ends.store(r.Group.ClusterID, r.Extents, &s.Cluster)
+	}
+	if d := l.directory.of(&v); d.digest != r.Directory {
+		response.Directory = &d.Directory
+	}
+	return response, nil
+}
+
+// reporter sends a secondary's reports to one other member.
+type reporter struct {
+	link *Link
+	to   kafkahome.Member
+	conn kafkahome.Conn // nil while there is none
+	// extents waits for the next report.
+	extents atomic.Pointer[map[uint64][]Extent]
+}
+
+func (r *reporter) run(ctx context.Context) {
+	defer r.disconnect()
+	for {
+		if r.to.Slot == 0 {
+			r.noteOutcome(r.report(ctx))
+		} else if r.link.heardHomeWithin(homeDoubt) {
+			r.disconnect()
+		} else {
+			_ = r.report(ctx) // the member shows as silent
+		}
+		if ctxtime.Sleep(ctx, reportEvery) != nil {
+			return
+		}
+	}
+}
+
+func (r *reporter) noteOutcome(err error) {
+	if err == nil {
+		r.link.failure.Store(nil)
+	} else {
+		r.link.failure.Store(&err)
+	}
+}
+
+func (r *reporter) disconnect() {
+	if r.conn != nil {
+		_ = r.conn.Close()
+		r.conn = nil
+	}
+}
+
+func (r *reporter) report(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	l := r.link
+	if r.conn == nil {
+		conn, err := l.opts.Dial(ctx, r.to)
+		if err != nil {
+			return err
+		}
+		r.conn = conn
+	}
+	v := l.opts.View()
+	s := leads(&v)
+	if !s.IsSecondary() {
+		return ErrNotLeading
+	}
+	report := Report{Group: l.describe(&v, s), Directory: l.directory.of(&v).digest}
+	if extents := r.extents.Swap(nil); extents != nil {
+		report.Extents = *extents
+	}
+	response, err := kafkahome.Call[Response](ctx, r.conn, protocol.KafkaLinkReport, report)
+	if errors.Is(err, protocol.CodeAccessDenied) {
+		r.disconnect() // it logged in with a token that has been replaced
+	}
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	for _, g := range response.Groups {
+		if g.Name != s.Self && g.check(&s.Cluster) == nil {
+			l.table.merge(g, now)
+		}
+	}
+	if r.to.Slot != 0 {
+		return nil
+	}
+	l.homeAt.Store(&now)
+	if response.Directory == nil {
+		return nil
+	}
+	return v.Engine.ChangeKafkaHome(ctx, func(s kafkahome.State) (kafkahome.State, error) {
+		if s.IsSecondary() {
+			s.Directory = *response.Directory
+		}
+		return s, nil
+	})
+}
+
+// directoryCache computes a directory and its digest once for each registry.
+type directoryCache struct{ latest atomic.Pointer[directory] }
+
+type directory struct {
+	kafkahome.Directory
+	digest   kafkahome.ID
+	registry *coord.Registry
+}
+
+// of returns the directory of the home, or a secondary's copy.
+func (c *directoryCache) of(v *engine.View) *directory {
+	if d := c.latest.Load(); d != nil && d.registry == v.Registry {
+		return d
+	}
+	s := v.Registry.KafkaHome()
+	d := &directory{Directory: s.Directory, registry: v.Registry}
+	if s.IsHome() {
+		d.Directory = homeDirectory(v)
+	}
+	text, _ := json.Marshal(d.Directory) // numbers and ids always encode
+	sum := sha256.Sum256(text)
+	copy(d.digest[:], sum[:])
+	c.latest.Store(d)
+	return d
+}
+
+func homeDirectory(v *engine.View) kafkahome.Directory {
+	d := kafkahome.Directory{ClusterID: api.Origin(v)}
+	for _, route := range v.Registry.Routes() {
+		if t, ok := v.Registry.ByName(route.Topic); ok && api.Visible(v.Registry, t) {
+			d.Topics = append(d.Topics, kafkahome.Topic{Route: route.ID, ID: api.IDOf(v, t), Partitions: route.Partitions()})
+		}
+	}
+	slices.SortFunc(d.Topics, func(a, b kafkahome.Topic) int { return cmp.Compare(a.Route, b.Route) })
+	return d
+}

@@ -1,0 +1,233 @@
+package kafka
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// ErrNotLeading is the error of ServeLink on a node that does not lead. The request has had no effect.
+var ErrNotLeading = homelink.ErrNotLeading
+
+// ServeLink serves a KAFKA_LINK request, which the client port has allowed the session to make. Any error but
+// ErrNotLeading is for the client.
+func (s *Server) ServeLink(ctx context.Context, session *access.Session, m protocol.KafkaLink) ([]byte, error) {
+	r := linkRequest{ctx: ctx, s: s, session: session, view: s.opts.Broker.View()}
+	if !r.view.Writable {
+		return nil, ErrNotLeading
+	}
+	switch m.Kind {
+	case protocol.KafkaLinkStatus:
+		return kafkahome.Serve(m.Body, r.status)
+	case protocol.KafkaLinkConfigure:
+		return kafkahome.Serve(m.Body, r.configure)
+	case protocol.KafkaLinkAdopt:
+		return kafkahome.Serve(m.Body, r.adopt)
+	case protocol.KafkaLinkRestored:
+		return kafkahome.Serve(m.Body, r.restored)
+	case protocol.KafkaLinkRewind:
+		return kafkahome.Serve(m.Body, r.rewind)
+	case protocol.KafkaLinkReport:
+		return kafkahome.Serve(m.Body, s.link.Receive)
+	default:
+		return r.forwarded(m.Body)
+	}
+}
+
+// linkRequest is a KAFKA_LINK request on a leader.
+type linkRequest struct {
+	ctx     context.Context
+	s       *Server
+	session *access.Session
+	view    engine.View
+}
+
+func conflict(format string, args ...any) error {
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
+}
+
+func (r *linkRequest) forwarded(request []byte) ([]byte, error) {
+	if !api.Membership(&r.view).Includes(r.view.ClusterID) {
+		return nil, conflict("this replica group is not a member of a Kafka cluster")
+	}
+	response, served := r.s.serveEnvelope(r.ctx, request)
+	switch {
+	case served:
+		return response, nil
+	case !r.s.opts.Broker.View().Writable:
+		return nil, ErrNotLeading
+	}
+	return nil, conflict("this replica group does not know the caller's login, lacks its listener, or is out of memory")
+}
+
+func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error) {
+	o, registry := &r.s.opts, r.view.Registry
+	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.listeners()}
+	status.Silent = r.s.link.Unheard(&r.view)
+	if o.LinkAccess != nil {
+		status.Access = o.LinkAccess()
+	}
+	if s := registry.KafkaHome(); s != nil {
+		status.Cluster, status.Self = s.Cluster, s.Self
+	}
+	if !q.PlainTopics {
+		return status, nil
+	}
+	for _, t := range registry.Topics() {
+		if t.Route == nil && api.ValidTopic(t.Name) && len(status.PlainTopics) < kafkahome.MaxPlainTopics {
+			status.PlainTopics = append(status.PlainTopics, t.Name)
+		}
+	}
+	return status, nil
+}
+
+func (r *linkRequest) listeners() string {
+	o := &r.s.opts
+	facts := []string{"no TLS"}
+	if o.TLS != nil && o.TLSOptional {
+		facts[0] = "optional TLS"
+	} else if o.TLS != nil {
+		facts[0] = "TLS"
+	}
+	if o.TLS != nil && o.TLS.ClientCAs != nil {
+		facts = append(facts, "client certificates")
+	}
+	if o.ExternalAddr != "" {
+		facts = append(facts, "an external port")
+	}
+	return strings.Join(facts, ", ")
+}
+
+func (r *linkRequest) configure(c kafkahome.Cluster) (kafkahome.None, error) {
+	err := r.view.Engine.ChangeKafkaHome(r.ctx, func(s kafkahome.State) (kafkahome.State, error) {
+		return s.Configure(c, r.view.ClusterID)
+	})
+	if err == nil {
+		var members []string
+		for _, m := range c.Members {
+			members = append(members, m.Group+"@"+strings.Join(m.Addrs, "+"))
+		}
+		detail := fmt.Sprintf("version=%d members=%.1024s", c.Version, strings.Join(members, ","))
+		r.session.Changed(access.Change{Op: "kafka.configure", Detail: detail})
+	}
+	return kafkahome.None{}, err
+}
+
+// home returns the membership of the home, and an error in any other replica group.
+func (r *linkRequest) home() (*kafkahome.State, error) {
+	if s := api.Membership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
+		return s, nil
+	}
+	return nil, conflict("this replica group is not the home of a Kafka cluster")
+}
+
+// adopt makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
+func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
+	var route protocol.TopicRoute
+	if err := route.Decode(encoded); err != nil {
+		return nil, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
+	}
+	if _, err := r.home(); err != nil {
+		return nil, err
+	}
+	if held := r.view.Registry.Route(route.Topic); held != nil { // an earlier attempt has succeeded
+		return held.Append(nil), nil
+	}
+	// A transaction that begins after this check fails like any that writes a spread topic, and aborts.
+	if id := r.openTransaction(route.Topic); id != "" {
+		return nil, conflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
+			"and transactions cannot write spread topics", route.Topic, id)
+	}
+	if err := r.view.Engine.AdoptTopic(r.ctx, route); err != nil {
+		return nil, err
+	}
+	r.session.Changed(access.Change{Op: "topic.adopt", Topic: route.Topic})
+	return encoded, nil
+}
+
+// openTransaction returns the id of a transaction that writes to a topic, or "".
+func (r *linkRequest) openTransaction(topic string) (id string) {
+	t, ok := r.view.Registry.ByName(topic)
+	if !ok {
+		return ""
+	}
+	_ = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // without a coordinator there are none
+		for p, writers := range m.Writers() {
+			if p.Topic == t.ID && p.Incarnation == t.Incarnation {
+				id = writers[0].ID
+			}
+		}
+	})
+	return id
+}
+
+// restored records where the partitions end, unless this copy has done so before. A copy takes no messages until the
+// routes name it, which the controller arranges only afterward.
+func (r *linkRequest) restored(kafkahome.None) (kafkahome.Restore, error) {
+	extents, err := homelink.Measure(r.ctx, r.view.Engine)
+	if err != nil {
+		return kafkahome.Restore{}, err
+	}
+	restore := kafkahome.Restore{ClusterID: r.view.ClusterID, Ends: map[uint64][]int64{}}
+	for route, partitions := range extents {
+		for _, extent := range partitions {
+			restore.Ends[route] = append(restore.Ends[route], int64(extent[1]))
+		}
+	}
+	err = r.view.Engine.ChangeKafkaHome(r.ctx, func(s kafkahome.State) (kafkahome.State, error) {
+		if s.Restore.ClusterID != restore.ClusterID {
+			s.Restore = restore
+		}
+		return s, nil
+	})
+	if err != nil {
+		return kafkahome.Restore{}, err
+	}
+	return r.view.Engine.View().Registry.KafkaHome().Restore, nil
+}
+
+func (r *linkRequest) rewind(req kafkahome.Rewind) (kafkahome.Rewound, error) {
+	if _, err := r.home(); err != nil {
+		return kafkahome.Rewound{}, err
+	}
+	moved, ok := r.s.groups.Rewind(func(route *protocol.TopicRoute, partition int) (int64, bool) {
+		share, local, ok := route.Locate(partition)
+		return req.Restore.End(route.ID, int(local)), ok && route.Shares[share].Group == req.Group
+	})
+	if !ok {
+		return kafkahome.Rewound{}, fmt.Errorf("the offsets of Kafka groups cannot be changed now: %w",
+			protocol.CodeBackpressure)
+	}
+	detail := fmt.Sprintf("replica_group=%.64q offsets=%d", req.Group, moved)
+	r.session.Changed(access.Change{Op: "kafka.rewind", Detail: detail})
+	return kafkahome.Rewound{Offsets: moved}, nil
+}
+
+// Membership describes the replica group's part in a Kafka cluster of several.
+type Membership struct {
+	// Self is its name, and Members are the names of all, the home first. Both are empty if it is not a member.
+	Self    string
+	Members []string
+	// Silent names the members that this node does not hear from. Only a leader listens to them.
+	Silent []string
+}
+
+// Membership does not block.
+func (s *Server) Membership() (m Membership) {
+	v := s.opts.Broker.View()
+	if state := api.Membership(&v); state != nil {
+		m.Self, m.Silent = state.Self, s.link.Silent(&v)
+		for _, member := range state.Cluster.Members {
+			m.Members = append(m.Members, member.Group)
+		}
+	}
+	return m
+}

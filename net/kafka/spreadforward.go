@@ -1,0 +1,183 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// In a Kafka cluster of several replica groups, a request that a follower forwards to its leader travels on from a
+// secondary's leader to the home's, in the same envelope. The home's rules decide the caller's rights.
+
+const (
+	// externalPrefix precedes the envelope of a client that must be told external addresses. Only the leaders know those
+	// of other replica groups.
+	externalPrefix = "mortarmq kafka external client\n"
+	// hangUp takes the place of a response that the home has not given. Real ones are empty or longer.
+	hangUp = "\x00"
+	// otherMemberWait is how long a node without a leader waits for each of up to otherMembersAsked replica groups.
+	otherMemberWait   = time.Second
+	otherMembersAsked = 2
+)
+
+var errNoHome = errors.New("the home did not serve a forwarded request")
+
+// forwardedBySecondaries are the reads that a secondary forwards as well, because they concern the home.
+var forwardedBySecondaries = map[kmsg.Key]bool{
+	kmsg.FindCoordinator: true, kmsg.ElectLeaders: true, kmsg.AlterPartitionAssignments: true,
+}
+
+// forwardingOf returns how a node that cannot serve a request treats it.
+func (c *conn) forwardingOf(key kmsg.Key) forwarding {
+	if forwardedBySecondaries[key] && api.Secondary(&c.View) {
+		return forwardedRead
+	}
+	return forwarded[key]
+}
+
+// takesForwarded reports whether another node or replica group may forward a request to this one.
+func (s *Server) takesForwarded(key kmsg.Key) bool {
+	betweenMembers := forwardedBySecondaries[key] || key == kmsg.ListOffsets
+	return forwarded[key] != notForwarded || betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil
+}
+
+// envelope returns a request as it is forwarded.
+func (c *conn) envelope(frame []byte) []byte {
+	var request []byte
+	if c.external && api.Membership(&c.View) != nil {
+		request = append(request, externalPrefix...)
+	}
+	return append(appendIdentity(request, c.Session.Identity()), frame...)
+}
+
+// relay is forward, continued in other replica groups where the node's own cannot serve the request.
+func (c *conn) relay(h header, frame []byte) (response []byte, relayed bool, err error) {
+	kind := c.forwardingOf(kmsg.Key(h.key))
+	response, relayed, err = c.forward(kind, frame)
+	s := api.Membership(&c.View)
+	switch {
+	case relayed && string(response) == hangUp:
+		return nil, false, errNoHome
+	case relayed && len(response) > 0 && c.external && s == nil:
+		response, err = c.s.external.readdress(h, response)
+		return response, true, err
+	case relayed, err != nil, kind == notForwarded, s == nil:
+		return response, relayed, err
+	case c.View.Writable:
+		return c.askHome(kind, frame)
+	}
+	if kmsg.Key(h.key) == kmsg.Metadata {
+		if response, relayed = c.askOtherMembers(s, frame); relayed {
+			return response, true, nil
+		}
+	}
+	if s.IsSecondary() && !forwardedBySecondaries[kmsg.Key(h.key)] && kind == forwardedRead {
+		return nil, false, errNoData // it knows no broker that could serve the client
+	}
+	return nil, false, nil
+}
+
+// askHome runs on a leader. If relayed is false, the request has changed nothing and this node must serve it.
+func (c *conn) askHome(kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
+	s := api.Membership(&c.View)
+	if !s.IsSecondary() || kind == notForwarded {
+		return nil, false, nil
+	} else if !s.Includes(c.View.ClusterID) {
+		return nil, false, errNoData // a restored copy must not send clients to the original's cluster
+	}
+	linkKind := protocol.KafkaLinkRead
+	if kind == forwardedChange {
+		linkKind = protocol.KafkaLinkChange
+	}
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
+	defer cancel()
+	response, err = c.s.link.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.envelope(frame))
+	switch c.Refresh(); {
+	case err == nil:
+		c.s.counters.sentToHome.Add(1)
+		return response, true, nil
+	case !errors.Is(err, homelink.ErrHomeSilent):
+		c.s.warn(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
+			slog.String("request", kmsg.NameForKey(c.Key)), slog.String("user", c.Session.User()), slog.Any("error", err))
+		return nil, false, errNoHome
+	case !c.View.Writable || api.Origin(&c.View) == [16]byte{}: // it has never heard from the home
+		return nil, false, errNoData
+	}
+	return nil, false, nil
+}
+
+// askOtherMembers lets the clients of a replica group that has no leader find the other groups.
+func (c *conn) askOtherMembers(s *kafkahome.State, frame []byte) (response []byte, relayed bool) {
+	asked := 0
+	for _, m := range s.Cluster.Members {
+		if m.Group == s.Self || asked == otherMembersAsked || !s.Includes(c.View.ClusterID) {
+			continue
+		}
+		asked++
+		ctx, cancel := context.WithTimeout(c.Context, otherMemberWait)
+		response, err := c.s.link.Forward(ctx, m, protocol.KafkaLinkRead, c.envelope(frame))
+		cancel()
+		if err == nil && string(response) != hangUp {
+			return response, true
+		}
+	}
+	return nil, false
+}
+
+// listSecondariesOffsets completes the home's response to ListOffsets, for a caller that has no Kafka client to ask
+// each partition's leader with. Partitions that no secondary reports on keep their error.
+func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	s := api.Membership(&c.View)
+	if !s.IsHome() {
+		return
+	}
+	elsewhere := map[string]map[int32]*kmsg.ListOffsetsResponseTopicPartition{}
+	holders := map[string]bool{}
+	for _, t := range resp.Topics {
+		route := c.View.Registry.Route(t.Topic)
+		for i := 0; route != nil && i < len(t.Partitions); i++ {
+			p := &t.Partitions[i]
+			if share, _, ok := route.Locate(int(p.Partition)); ok && p.ErrorCode == api.ErrNotLeaderOrFollower {
+				if elsewhere[t.Topic] == nil {
+					elsewhere[t.Topic] = map[int32]*kmsg.ListOffsetsResponseTopicPartition{}
+				}
+				elsewhere[t.Topic][p.Partition], holders[route.Shares[share].Group] = p, true
+			}
+		}
+	}
+	for _, m := range s.Cluster.Secondaries() {
+		if !holders[m.Group] {
+			continue
+		}
+		frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeLen:]
+		response, err := c.s.link.Forward(c.Context, m, protocol.KafkaLinkRead, c.envelope(frame))
+		theirs := req.ResponseKind().(*kmsg.ListOffsetsResponse)
+		if err != nil || !readResponse(response, theirs) {
+			continue
+		}
+		for _, t := range theirs.Topics {
+			for _, p := range t.Partitions {
+				if ours := elsewhere[t.Topic][p.Partition]; ours != nil && p.ErrorCode != api.ErrNotLeaderOrFollower {
+					*ours = p
+				}
+			}
+		}
+	}
+}
+
+// readResponse decodes a whole frame into resp, whose version is set.
+func readResponse(frame []byte, resp kmsg.Response) bool {
+	in := cursor{rest: frame, flexible: resp.IsFlexible()}
+	_, _ = in.int32(), in.int32() // the size and the correlation id
+	in.skipTags()
+	return !in.bad && resp.ReadFrom(in.rest) == nil
+}

@@ -1,0 +1,142 @@
+package kafka
+
+import (
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Producers hash keys over the partitions that they are told of, so no node may report fewer than another one has. The
+// home's leader decides the count. A node that cannot be sure of it reports the topic as LEADER_NOT_AVAILABLE, without
+// partitions, and clients ask again.
+
+// describeNodes implements homelink.Options.Nodes.
+func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
+	offline, lagging := s.absent(v.Leader)
+	for i, n := range s.nodes() {
+		node := homelink.Node{ID: n.id, Offline: slices.Contains(offline, n.id), Lagging: slices.Contains(lagging, n.id)}
+		node.Internal = addressOf(n, own, s.listener)
+		if rack := s.racks.of(n.id, time.Now()); rack != nil {
+			node.Rack = *rack
+		}
+		if s.external.listener != nil {
+			node.External = addressOf((*s.external.endpoints.Load())[i], own, s.external.listener)
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes
+}
+
+// addressOf returns an endpoint's address. A standalone broker that advertises none has the host under which it is
+// registered, because a client that asks another replica group has no connection to take the host from.
+func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.Address {
+	if n.host != "" {
+		return homelink.Address{Host: n.host, Port: n.port}
+	}
+	host, _, _ := net.SplitHostPort(own.Addrs[0])
+	return homelink.Address{Host: host, Port: int32(l.Addr().(*net.TCPAddr).Port)}
+}
+
+// describeSpread is describeTopic for a spread topic in the home.
+func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
+	out := kmsg.NewMetadataResponseTopic()
+	out.Topic, out.TopicID = &t.Name, api.IDOf(v, t)
+	if v.Writable {
+		out.Partitions = layout.Partitions(&t.Route.TopicRoute)
+	} else {
+		out.ErrorCode = api.ErrLeaderNotAvailable
+	}
+	return out
+}
+
+// standIn responds for the home while that is silent. It runs on a secondary's leader, and calls no topic unknown.
+type standIn struct {
+	call   *api.Call
+	state  *kafkahome.State
+	layout homelink.Layout
+}
+
+func newStandIn(call *api.Call, layout homelink.Layout) *standIn {
+	return &standIn{call, api.Membership(&call.View), layout}
+}
+
+// metadata completes a response that has the cluster id.
+func (s *standIn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	resp.ControllerID, resp.Brokers = s.layout.Controller(), s.layout.Brokers
+	routes := s.call.View.Registry.Routes()
+	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+		for _, r := range routes {
+			if s.state.Directory.Find(r.ID).Partitions > 0 && s.call.SeesTopic(r.Topic) {
+				resp.Topics = append(resp.Topics, s.describe(r.Topic, r))
+			}
+		}
+		return
+	}
+	var byID map[kafkahome.ID]string
+	seen := map[string]bool{}
+	for _, asked := range req.Topics {
+		if asked.TopicID != [16]byte{} && (asked.Topic == nil || *asked.Topic == "") {
+			if byID == nil {
+				byID = s.namesByID(routes)
+			}
+			asked.Topic = new(byID[asked.TopicID])
+			if *asked.Topic == "" {
+				out := kmsg.NewMetadataResponseTopic()
+				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, api.ErrLeaderNotAvailable
+				resp.Topics = append(resp.Topics, out)
+				continue
+			}
+		}
+		if asked.Topic != nil && !seen[*asked.Topic] {
+			seen[*asked.Topic] = true
+			resp.Topics = append(resp.Topics, s.describe(*asked.Topic, routes.Find(*asked.Topic)))
+		}
+	}
+}
+
+// namesByID returns the spread topics that the caller may know of.
+func (s *standIn) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
+	names := map[kafkahome.ID]string{}
+	for _, r := range routes {
+		if s.call.SeesTopic(r.Topic) {
+			names[s.state.Directory.Find(r.ID).ID] = r.Topic
+		}
+	}
+	return names
+}
+
+// describe describes a topic, whose route r is nil if it has none here.
+//
+// A longer route reaches every secondary before the home. So if this one's is as long as the home last said, the home
+// cannot have a longer one. If it is longer, there is no telling which of the two the home has.
+func (s *standIn) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
+	out := kmsg.NewMetadataResponseTopic()
+	out.Topic, out.ErrorCode = &name, api.ErrLeaderNotAvailable
+	switch {
+	case !s.call.MayDescribe(name):
+		out.ErrorCode = api.ErrTopicAuthorizationFailed
+	case r == nil || r.State != protocol.RouteActive:
+	case r.Local != metadata.NoShare && r.Shares[r.Local].ClusterID != s.call.View.ClusterID: // it is from a backup
+	case s.state.Directory.Find(r.ID).Partitions == r.Partitions():
+		out.ErrorCode, out.TopicID = 0, s.state.Directory.Find(r.ID).ID
+		out.Partitions = s.layout.Partitions(&r.TopicRoute)
+	}
+	return out
+}
+
+func clusterBrokers(brokers []kmsg.MetadataResponseBroker) (list []kmsg.DescribeClusterResponseBroker) {
+	for _, b := range brokers {
+		list = append(list, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
+	}
+	return list
+}
