@@ -31,7 +31,7 @@ type status struct {
 	unfinished map[string]uint64
 	// missing are the groups that a replica group lacks.
 	missing []string
-	// last is each partition's last sequence, of a plain topic.
+	// last is each partition's last sequence.
 	last map[int]uint64
 }
 
@@ -49,7 +49,7 @@ func (a *auditor) status(ctx context.Context) (*status, error) {
 			return nil, err
 		}
 	}
-	if a.plan.spread() {
+	if a.plan.spread() && a.plan.kafkaHome == nil {
 		return s, nil
 	}
 	settings, err := a.admin.kafkaSettings(ctx)
@@ -86,9 +86,13 @@ func (a *auditor) addShare(s *status, g *replicaGroup) error {
 	}
 	for _, t := range report.Topics {
 		s.addViews(g.Name, "", topicSettings(&t))
+		first := 0
+		if t.Spread != nil {
+			first = t.Spread.FirstPartition
+		}
 		for _, p := range t.PartitionStats {
 			if p.FirstSeq > 0 && p.FirstSeq <= p.LastSeq { // nobody commits in an empty partition
-				s.last[p.Partition] = p.LastSeq
+				s.last[first+p.Partition] = p.LastSeq
 			}
 		}
 	}

@@ -55,6 +55,8 @@ type Plan struct {
 	imports bool
 	// racks is set if each node has a rack; see racks.go.
 	racks bool
+	// kafkaHome is set if Kafka clients use a spread topic; see kafkahome.go.
+	kafkaHome *kafkaHomePlan
 	// required are the events that a test needs from the run; see required.go.
 	required []event
 
@@ -206,6 +208,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addHostFaults()
 	p.addInterventions()
 	p.addImport()
+	p.addKafkaHome()
 	p.addRacks()
 	return p
 }

@@ -190,6 +190,11 @@ func (r *run) setUp(ctx context.Context) error {
 	if err := r.site.start(ctx); err != nil {
 		return err
 	}
+	if r.plan.kafkaHome != nil {
+		if err := r.site.formKafkaCluster(ctx); err != nil {
+			return err
+		}
+	}
 	if err := r.admin.createTopic(ctx, r.plan); err != nil {
 		return err
 	}

@@ -93,6 +93,7 @@ func interopLap(t *testing.T) []*Plan {
 		var failover, spread bool
 		for i := range lap {
 			p := NewPlan(uint64(first+i), false)
+			p.dropKafkaHome()
 			lap[i] = p
 			failover = failover || p.featuredDriver().name == "js" && p.failsOverInASurge()
 			spread = spread || p.production && p.spread()

@@ -41,6 +41,8 @@ func secure(target *site.Site, p *Plan) (s *security, err error) {
 	}
 	authFile, secretFile := filepath.Join(s.dir, "users.json"), filepath.Join(s.dir, "peer.secret")
 	err = errors.Join(s.writeUsers(authFile, p.users()), os.WriteFile(secretFile, []byte(rand.Text()), 0o600))
+	linkFile := filepath.Join(s.dir, "home.secret")
+	err = errors.Join(err, os.WriteFile(linkFile, []byte(rand.Text()+rand.Text()), 0o600))
 	for _, n := range target.AllNodes() {
 		err = errors.Join(err, s.certificates.issue(n))
 		certFile, keyFile := s.certificates.files(n)
@@ -48,6 +50,9 @@ func secure(target *site.Site, p *Plan) (s *security, err error) {
 			"tls_cert_file": certFile, "tls_key_file": keyFile, "admin_tls": true,
 			"auth_file": authFile, "admin_auth": true,
 		})
+		if p.kafkaHome != nil {
+			n.Config["home_token_file"] = linkFile
+		}
 		if p.leafOnly {
 			n.Config["tls_ca_file"] = s.certificates.ca.File
 		}

@@ -97,6 +97,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
 		t.count(shareJobs, strings.HasSuffix(j.Worker, shareWorker.name))
 		t.count(assignedJobs, g.assignsOnServer())
+		t.count(secondaryJobs, p.offsetsHome(g) != "" && h.Homes[j.At.Partition] == replicaGroupName(1))
 		t.count(delayedThroughAShift, g.native() && j.Key == delayedKey)
 		t.count(wideJobs, g.runsWide())
 		t.count(survivorJobs, g == p.survivors)

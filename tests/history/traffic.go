@@ -70,7 +70,8 @@ func (p *Plan) addTraffic(d dice) {
 }
 
 func (p *Plan) addWaves(d dice, producer *producerPlan) {
-	producer.oversizes, producer.hesitates = producer.driver.port == kafkaPort && d.chance(50), d.chance(30)
+	producer.oversizes = producer.driver.port == kafkaPort && !p.spread() && d.chance(50)
+	producer.hesitates = d.chance(30)
 	p.limited = p.limited || producer.oversizes
 	silent := when(producer.hesitates, burstsPerWave+1)
 	for w := range 2*len(p.steps) + 1 {

@@ -58,7 +58,8 @@ func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
 		h.Groups = append(h.Groups, &check.Group{
 			Name: g.name, Checker: g.kind == checkerGroup,
 			Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup, Gateway: g.gateway(),
-			Credit: when(ss.site.programs.commit == "", g.credit(p.nodes)), // earlier clients prefetch more
+			OffsetsHome: p.offsetsHome(g),
+			Credit:      when(ss.site.programs.commit == "", g.credit(p.nodes)), // earlier clients prefetch more
 		})
 	})
 	return w

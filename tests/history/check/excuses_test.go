@@ -124,6 +124,9 @@ func TestExcuses_ARestoreIsBoundedByTimeAndReplicaGroup(t *testing.T) {
 			again(15*s, 0), rollback(12*s, 14*s), of("g0"),
 		}},
 		{"one is lost elsewhere", "redelivered", []edit{again(15*s, 0), rollback(12*s, 14*s), of("g1")}},
+		{"one is lost in the home of Kafka's offsets", "acknowledgement undone", []edit{
+			again(15*s, 0), rollback(12*s, 14*s), of("g1"), func(h *History) { h.Groups[0].OffsetsHome = "g1" },
+		}},
 		{"a publish fails in it", "failed in a restore", []edit{outcome(Failed), around}},
 		{"a publish fails before it", "gave-up", []edit{outcome(Failed), rollback(5*s, 6*s)}},
 	})

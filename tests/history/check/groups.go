@@ -108,7 +108,9 @@ func (g *groupChecker) checkRedelivery(j *Job, m *Message) {
 
 // durable reports whether the broker confirmed j's acknowledgement, and no restore excuses its loss.
 func (g *groupChecker) durable(j *Job) bool {
-	return j.Acknowledged != 0 && !g.excuse(restoredAck, g.undone(j.At.Partition, j.Ended, j.Acknowledged))
+	inTheHome := func(r Rollback) bool { return r.ReplicaGroup == g.OffsetsHome && r.overlaps(j.Ended, j.Acknowledged) }
+	return j.Acknowledged != 0 && !g.excuse(restoredAck,
+		g.undone(j.At.Partition, j.Ended, j.Acknowledged) || slices.ContainsFunc(g.Rollbacks, inTheHome))
 }
 
 // finished reports whether the group has a success or a dead letter for every copy of m that it was owed.

@@ -172,6 +172,8 @@ type Group struct {
 	// ByOffset commits positions instead of single messages, as Kafka's groups do. It has no attempts or delays, is
 	// always in order, and does not hold back retention.
 	ByOffset bool
+	// OffsetsHome is the replica group that keeps such a group's positions in all partitions of a spread topic.
+	OffsetsHome string
 	// Created is when a client was told that the group exists, and Started when its first worker was launched.
 	Created, Started Time
 	// Credit is the most messages of one partition that its workers can hold together, or 0 if that is unknown.
