@@ -37,7 +37,7 @@ const (
 )
 
 // autoWSAddr is where the broker listens if listen_ws is auto. It is a variable so that tests can use a free port.
-var autoWSAddr = "127.0.0.1:7191"
+var autoWSAddr = "127.0.0.1:7192"
 
 // broker is the running process.
 type broker struct {

@@ -95,7 +95,7 @@ func TestClusterInit_ServesWebSocketUnlessTurnedOff(t *testing.T) {
 	w := newWorkspace(t)
 	w.ok("cluster init --out on --hosts a,b,c")
 	w.ok("cluster init --out off --hosts a,b,c --websocket=false")
-	for dir, want := range map[string]string{"on": `"listen_ws": ":7191"`, "off": `"listen_ws": "off"`} {
+	for dir, want := range map[string]string{"on": `"listen_ws": ":7192"`, "off": `"listen_ws": "off"`} {
 		if config := w.read(dir + "/a/mortard.json"); !strings.Contains(config, want) {
 			t.Errorf("%s lacks %s:\n%s", dir, want, config)
 		}

@@ -16,6 +16,6 @@ var (
 	ClientLoopError         = define("client.event_loop_error", "The event loop library reported an error, usually about one connection.")
 	WebSocketOriginRefused  = define("client.websocket_origin_refused", "A WebSocket request came from an origin that is not in ws_origins. Add the origin if you trust it.")
 	WebSocketFailed         = define("client.websocket_failed", "A connection to the WebSocket port failed before or during the upgrade. Check the client and any proxy.")
-	WebSocketPortTaken      = define("client.websocket_port_taken", "listen_ws is auto and another program has port 7191, so the broker runs without the WebSocket listener.")
+	WebSocketPortTaken      = define("client.websocket_port_taken", "listen_ws is auto and another program has port 7192, so the broker runs without the WebSocket listener.")
 	WebSocketListenerFailed = define("client.websocket_listener_failed", "The WebSocket port stopped accepting connections. Restart the broker.")
 )

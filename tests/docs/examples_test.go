@@ -127,7 +127,7 @@ func withBroker(t *testing.T) *shell {
 	f.Start()
 	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
 	s.addrs = map[string]string{
-		"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": d.WebSocketAddr,
+		"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7192": d.WebSocketAddr,
 		"127.0.0.1:9092": d.KafkaAddr, "127.0.0.1:8081": d.RocketMQAddr,
 	}
 	return s

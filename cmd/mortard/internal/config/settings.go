@@ -55,7 +55,7 @@ var settings = []setting{
 		"trace the broker continuously, which costs CPU time, and keep the seconds before the latest slow commit " +
 			"for /debug/stall-trace"},
 	{"listen_ws", "host:port, auto or off", func(c *Config) any { return &c.ListenWS },
-		"address for WebSocket clients; auto uses 127.0.0.1:7191 if that port is free"},
+		"address for WebSocket clients; auto uses 127.0.0.1:7192 if that port is free"},
 	{"listen_kafka", "host:port, auto or off", func(c *Config) any { return &c.ListenKafka },
 		"address for Kafka clients, with the TLS and tokens of listen_client; " +
 			"auto uses 127.0.0.1:9092 if that port is free"},

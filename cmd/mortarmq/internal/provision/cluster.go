@@ -37,7 +37,7 @@ const (
 	maxNames    = 100 // in one flag
 
 	peerPort      = "7189"
-	webSocketPort = "7191"
+	webSocketPort = "7192"
 	kafkaPort     = "9092"
 	rocketMQPort  = "8081"
 )
