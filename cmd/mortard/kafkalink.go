@@ -28,6 +28,8 @@ func (d memberDialer) dial(ctx context.Context, m kafkahome.Member) (kafkahome.C
 	opts := []goclient.Option{
 		goclient.WithLocalShares(m.ClusterID), goclient.WithLogger(nil),
 		goclient.WithBackoff(50*time.Millisecond, 250*time.Millisecond),
+		// A node that hangs must not use up the time of a report, or the next node would never be tried.
+		goclient.WithDialTimeout(2 * time.Second), goclient.WithKeepalive(time.Second),
 		goclient.WithDialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return dialBroker(ctx, d.secure, addr)
 		}),

@@ -121,12 +121,12 @@ func (r *linkRequest) configure(c kafkahome.Cluster) (kafkahome.None, error) {
 	return kafkahome.None{}, err
 }
 
-// home returns the membership of the home, and an error in any other replica group.
-func (r *linkRequest) home() (*kafkahome.State, error) {
+// requireHome returns an error in any replica group but the home.
+func (r *linkRequest) requireHome() error {
 	if s := api.Membership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
-		return s, nil
+		return nil
 	}
-	return nil, conflict("this replica group is not the home of a Kafka cluster")
+	return conflict("this replica group is not the home of a Kafka cluster")
 }
 
 // adopt makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
@@ -135,7 +135,7 @@ func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
 	if err := route.Decode(encoded); err != nil {
 		return nil, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
 	}
-	if _, err := r.home(); err != nil {
+	if err := r.requireHome(); err != nil {
 		return nil, err
 	}
 	if held := r.view.Registry.Route(route.Topic); held != nil { // an earlier attempt has succeeded
@@ -195,7 +195,7 @@ func (r *linkRequest) restored(kafkahome.None) (kafkahome.Restore, error) {
 }
 
 func (r *linkRequest) rewind(req kafkahome.Rewind) (kafkahome.Rewound, error) {
-	if _, err := r.home(); err != nil {
+	if err := r.requireHome(); err != nil {
 		return kafkahome.Rewound{}, err
 	}
 	moved, ok := r.s.groups.Rewind(func(route *protocol.TopicRoute, partition int) (int64, bool) {

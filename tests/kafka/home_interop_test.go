@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -213,6 +214,11 @@ func survive(t *testing.T, start func(c *oneCluster, l *ledger, bootstrap string
 
 	c.failOver(c.second, func() { l.awaitProgress("after the secondary's failover", all, all) })
 	c.failOver(c.home, func() { l.awaitProgress("after the home's failover", all, all) })
+	frozen := c.home.Nodes[c.home.Leader()].Daemon()
+	check(t, frozen.Signal(syscall.SIGSTOP))
+	l.awaitProgress("while the home's former leader hangs", all, all)
+	check(t, frozen.Signal(syscall.SIGCONT))
+	c.home.AwaitHealthy()
 
 	// From here on, a node that restarts knows only the new token, so the others must have reread the file.
 	check(t, os.WriteFile(filepath.Join(c.home.Site.Dir, "home.token"), []byte(strings.Repeat("next", 16)), 0o600))
