@@ -156,7 +156,8 @@ func (a *Client) RetryNow(
 
 // DeadLetterNow is like RetryNow, but gives the messages up, so that their keys move on. They become dead letters with
 // ReasonRejected and their last error. It waits until the first 1,000 of those are stored; the others follow, even
-// after a crash.
+// after a crash. With the error protocol.CodeDLQUnavailable the messages are given up too, and the broker stores their
+// dead letters once it can.
 func (a *Client) DeadLetterNow(
 	ctx context.Context, topic, group string, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {

@@ -88,6 +88,9 @@ func (f *retryFlags) report(inv *invocation.Invocation, result string, r clienta
 		if errors.Is(err, client.ErrMessageInFlight) {
 			inv.Note("wait for the consumer's outcome, or give the message up with 'groups dead-letter --force'")
 		}
+		if errors.Is(err, protocol.CodeDLQUnavailable) {
+			inv.Note("the decision is stored, and the dead letters follow later: check the broker's free space")
+		}
 		return inv.TopicError(f.topic, err)
 	}
 	took := "took"

@@ -86,6 +86,8 @@ func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte
 			return nil, err
 		case !refused && reused:
 			continue // the old connection was dead; a new one is opened at once
+		case code == protocol.CodeDLQUnavailable:
+			return nil, err // the change is committed, so another attempt would report that there is nothing to do
 		case refused && !IsFatal(err) && !IsRedirect(err) && !code.Retriable():
 			return nil, err
 		}
