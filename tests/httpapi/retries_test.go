@@ -38,5 +38,8 @@ func TestAPI_ListsRetriesAndDeadLettersWaitingMessagesOfASpreadTopic(t *testing.
 	api.refused("POST "+group+"/retry", `{"sequence":1}`, invalid, "needs partition")
 	api.refused("POST "+group+"/dead-letter", `{"all":true,"force":true}`, invalid, "one message")
 	api.refused("POST "+group+"/retry", `{"all":true,"partition":3}`, http.StatusNotFound, "UNKNOWN_PARTITION")
+	for _, action := range []string{"/retry", "/dead-letter"} {
+		api.refused("POST "+group+action, `{"all":true,"partition":null}`, invalid, "partition is null")
+	}
 	api.refused("POST topics/orders/groups/nobody/retry", `{"all":true}`, http.StatusNotFound, "UNKNOWN_GROUP")
 }

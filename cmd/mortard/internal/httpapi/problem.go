@@ -47,7 +47,10 @@ func problemOf(err error) *huma.ErrorModel {
 	case errors.Is(err, client.ErrInvalidGroupSettings) && errors.As(err, &refusal):
 		return problem(http.StatusUnprocessableEntity, "%s", refusal.Message)
 	case refused:
-		p := problem(statusOf(code), "%s", strings.TrimSuffix(err.Error(), ": "+code.Error()))
+		p := problem(statusOf(code), "%v", err)
+		if !errors.As(err, &refusal) { // the error has its own explanation before the code's general one
+			p.Detail = strings.TrimSuffix(p.Detail, ": "+code.Error())
+		}
 		p.Title = code.Name()
 		return p
 	case errors.Is(err, context.DeadlineExceeded):

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 
@@ -26,7 +27,8 @@ func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
 		return refusal
 	}
 	neverNull := []string{"dry_run"}
-	if strings.HasSuffix(r.Pattern, "/reset") {
+	switch path.Base(r.Pattern) {
+	case "reset", "retry", "dead-letter": // without a partition they apply to all
 		neverNull = append(neverNull, "partition")
 	}
 	return checkFields(body, neverNull, "settings", "kafka")
@@ -58,7 +60,7 @@ func checkChangeQuery(u *url.URL) *huma.ErrorModel {
 
 // checkFields checks the fields of a JSON object, and of the objects on a path of names below it. Like the decoder it
 // ignores case. It leaves invalid JSON to the decoder.
-func checkFields(object []byte, neverNull []string, path ...string) *huma.ErrorModel {
+func checkFields(object []byte, neverNull []string, nested ...string) *huma.ErrorModel {
 	const status = http.StatusUnprocessableEntity
 	in := json.NewDecoder(bytes.NewReader(object))
 	if start, _ := in.Token(); start != json.Delim('{') {
@@ -76,8 +78,8 @@ func checkFields(object []byte, neverNull []string, path ...string) *huma.ErrorM
 			return problem(status, "the field %.64q is repeated: give it once", name)
 		case slices.Contains(neverNull, name) && string(value) == "null":
 			return problem(status, "%s is null: give it a value, or omit it", name)
-		case len(path) > 0 && name == path[0]:
-			if refusal := checkFields(value, nil, path[1:]...); refusal != nil {
+		case len(nested) > 0 && name == nested[0]:
+			if refusal := checkFields(value, nil, nested[1:]...); refusal != nil {
 				return refusal
 			}
 		}
