@@ -39,8 +39,9 @@ type RedriveResult struct {
 }
 
 // Redrive republishes a consumer group's dead letters to their original topics and partitions, as new messages with
-// client.Message.Redriven set. If added partitions have moved a message's key, it follows the key. The dead letters
-// stay in their topic, marked as redriven.
+// client.Message.Redriven set. If added partitions have moved a message's key, it follows the key; that needs the
+// consume grant on the topic, and OnWarning is told if the partition is uncertain. The dead letters stay in their
+// topic, marked as redriven.
 //
 // The broker records the progress, so a call that was interrupted can be repeated. If the program is killed, that may
 // duplicate up to 256 messages. None are lost. Run one redrive per group at a time.

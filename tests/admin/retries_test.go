@@ -3,6 +3,7 @@ package admin
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,10 +71,14 @@ func TestRetryNow_ThroughAFollowerSurvivesTheLeadersDeath(t *testing.T) {
 func TestRedrive_FollowsKeysThatAddedPartitionsHaveMoved(t *testing.T) {
 	const keys = 32
 	r := start(t, nil)
-	for topic, murmur2 := range map[string]bool{"native": false, "kafka": true} {
+	for _, topic := range []string{"native", "kafka", "pinned"} {
+		opts := client.ProducerOptions{Murmur2: topic == "kafka"}
+		if topic == "pinned" { // the added partitions stay empty
+			opts.Route = func(key []byte, _ uint16) uint16 { return uint16(key[len(key)-1] % 2) }
+		}
 		r.createTopic(topic, 2)
 		publishAll := func() map[string]uint16 {
-			p, err := r.c.NewProducer(r.ctx, topic, client.ProducerOptions{Murmur2: murmur2})
+			p, err := r.c.NewProducer(r.ctx, topic, opts)
 			r.ok(err)
 			partitions := map[string]uint16{}
 			for i := range keys {
@@ -94,7 +99,10 @@ func TestRedrive_FollowsKeysThatAddedPartitionsHaveMoved(t *testing.T) {
 		_, err := r.c.GrowTopic(r.ctx, topic, 5, client.GrowOptions{})
 		r.ok(err)
 		newer := publishAll()
-		r.wantRedrive(topic, admin.RedriveOptions{}, admin.RedriveResult{Redriven: keys})
+		warned := false
+		warn := func(text string) { warned = warned || strings.Contains(text, "uncertain") }
+		r.wantRedrive(topic, admin.RedriveOptions{OnWarning: warn}, admin.RedriveResult{Redriven: keys})
+		r.equal("the warning about "+topic, warned, topic == "pinned")
 
 		reader, err := r.c.NewReader(r.ctx, topic, client.ReaderOptions{})
 		r.ok(err)

@@ -58,7 +58,7 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 	return nil
 }
 
-// partitionOf returns the partition to which l is republished. l has passed Check.
-func (o *Origins) partitionOf(l *Letter) uint16 {
-	return o.topics[string(l.Envelope.Topic)].partitioner.partitionOf(l.Key, l.Envelope.Partition)
+// place is partitioner.place for l's topic. l has passed Check.
+func (o *Origins) place(l *Letter) (partition uint16, sure bool) {
+	return o.topics[string(l.Envelope.Topic)].partitioner.place(l)
 }

@@ -383,8 +383,9 @@ func (r *run) producer(ctx context.Context, l *Letter) (*client.Producer, error)
 	if r.keyFailed(l) {
 		return nil, errKeyFailed
 	}
-	r.Warnings.Selected(ctx, r.origins.Client, l)
-	to := target{string(l.Envelope.Topic), r.origins.partitionOf(l)}
+	r.Warnings.Selected(ctx, &r.origins, l)
+	partition, _ := r.origins.place(l)
+	to := target{string(l.Envelope.Topic), partition}
 	if p := r.producers[to]; p != nil {
 		return p, nil
 	}

@@ -56,8 +56,8 @@ func (w *Warnings) Skipped(l *Letter) {
 	}
 }
 
-// Selected checks a dead letter before it is republished. c reaches its replica group.
-func (w *Warnings) Selected(ctx context.Context, c *client.Client, l *Letter) {
+// Selected checks a dead letter before it is republished. It has passed the Check of origins.
+func (w *Warnings) Selected(ctx context.Context, origins *Origins, l *Letter) {
 	if w == nil {
 		return
 	}
@@ -65,7 +65,13 @@ func (w *Warnings) Selected(ctx context.Context, c *client.Client, l *Letter) {
 		w.warn("dead letter %d overtakes dead letter %d, which also has the key %.64q and is not selected; "+
 			"to keep the order of a key, select by key only", l.Sequence, earlier, l.Key)
 	}
-	rules := w.rulesFor(ctx, c, string(l.Envelope.Topic))
+	if partition, sure := origins.place(l); !sure {
+		w.warn("topic %q has gained partitions, and it is uncertain where its producers send the key %.64q now: "+
+			"dead letter %d goes to partition %d, and it and others may run beside newer messages of their keys; "+
+			"following a key needs the consume grant on the topic, and keys in the added partitions",
+			l.Envelope.Topic, l.Key, l.Sequence, partition)
+	}
+	rules := w.rulesFor(ctx, origins.Client, string(l.Envelope.Topic))
 	if rules.Ordered && len(l.Key) > 0 {
 		w.warn("group %q is ordered, but redriven messages go to the end of their partitions, "+
 			"so it may handle them after newer messages of the same key", w.group)
