@@ -74,7 +74,8 @@ func deleteKafkaGroup(ctx context.Context, inv *invocation.Invocation, topic, na
 	}
 	// A group that was not found may be hidden from this user, so only the broker can say that there is none.
 	err = admin.New(inv).Change(ctx, http.MethodDelete, kafkaGroupPath(topic, name), struct{}{}, new(struct{}))
-	if err != nil && !errors.Is(err, admin.ErrNotFound) {
+	listenerOff := g == nil && topic == "" && errors.As(err, new(admin.ConflictError))
+	if err != nil && !listenerOff && !errors.Is(err, admin.ErrNotFound) {
 		return err
 	}
 	return invocation.PrintRow(inv, deletion(err == nil))

@@ -29,6 +29,11 @@ var ErrNotFound = errors.New("not found")
 // ErrDenied means that the admin port refused the user, usually for a missing grant.
 var ErrDenied = errors.New("access denied")
 
+// ConflictError means that the broker's present state or settings rule a change out.
+type ConflictError string
+
+func (e ConflictError) Error() string { return string(e) }
+
 // errNotLeader means that a follower received a leader-only request.
 var errNotLeader = errors.New("not the leader")
 
@@ -96,6 +101,8 @@ func (t *transport) send(ctx context.Context, method, target string, content []b
 		body = []byte("null")
 	case resp.StatusCode == http.StatusNotFound:
 		return r, exit.Refusedf("%w: %s", ErrNotFound, errorMessage(body, resp.Status))
+	case resp.StatusCode == http.StatusConflict:
+		return r, exit.With(exit.Refused, ConflictError(target+" returned "+errorMessage(body, resp.Status)))
 	case resp.StatusCode == http.StatusMisdirectedRequest:
 		return r, &noResponseError{fmt.Sprintf("%s returned %s", target, errorMessage(body, resp.Status)), errNotLeader,
 			resp.Header.Get(leaderHeader)}
