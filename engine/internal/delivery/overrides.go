@@ -127,7 +127,7 @@ func (q *retriesRequest) list(readers []*groupReader) {
 func (q *retriesRequest) waiting(rd *groupReader) iter.Seq[ledger.Sequence] {
 	return func(yield func(ledger.Sequence) bool) {
 		for seq, standing := range ledger.OverridesOf(rd.cur).Failed() {
-			switch standing {
+			switch q.cautious(standing, rd, seq) {
 			case ledger.AwaitsRetry:
 				if !yield(seq) {
 					return
@@ -138,6 +138,14 @@ func (q *retriesRequest) waiting(rd *groupReader) iter.Seq[ledger.Sequence] {
 			}
 		}
 	}
+}
+
+// cautious returns the standing that the request acts on. A dead letter must not free the key of a running job.
+func (q *retriesRequest) cautious(standing ledger.Standing, rd *groupReader, seq ledger.Sequence) ledger.Standing {
+	if standing == ledger.AwaitsRetry && q.Action == protocol.RetriesDeadLetter && rd.mayRunEarlierAttempt(seq) {
+		return ledger.WithConsumer
+	}
+	return standing
 }
 
 func (q *retriesRequest) describe(rd *groupReader, seq ledger.Sequence) protocol.WaitingRetry {
@@ -168,22 +176,29 @@ func (q *retriesRequest) overrideAll(readers []*groupReader) {
 
 func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
 	seq := ledger.Sequence(q.Sequence)
-	switch ledger.OverridesOf(rd.cur).Standing(seq) {
+	switch q.cautious(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
 	case ledger.NotRetrying:
 		return port.Refused(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
 	case ledger.OutcomePending:
 		return port.Refused(protocol.CodeBackpressure, "the outcome of the message's attempt is being stored: retry")
 	case ledger.WithConsumer:
 		if !q.Has(protocol.RetriesForce) && !mutant.Is("override-takes-job") {
-			member, _ := rd.cur.Holder(seq)
-			return port.Refused(protocol.CodeMessageInFlight,
-				fmt.Sprintf("member %d has the message and may be running it, so nothing was changed", member))
+			return port.Refused(protocol.CodeMessageInFlight, explainInFlight(rd, seq))
 		}
 		q.result.Taken = q.Has(protocol.RetriesForce)
 	case ledger.AwaitsRetry:
 	}
 	q.override(rd, seq)
 	return nil
+}
+
+func explainInFlight(rd *groupReader, seq ledger.Sequence) string {
+	if ledger.OverridesOf(rd.cur).Standing(seq) == ledger.AwaitsRetry {
+		return "the leader has just changed or restarted, and a member may still be running the message, " +
+			"so nothing was changed"
+	}
+	member, _ := rd.cur.Holder(seq)
+	return fmt.Sprintf("member %d has the message and may be running it, so nothing was changed", member)
 }
 
 func explainNotRetrying(rd *groupReader, seq ledger.Sequence) string {

@@ -173,6 +173,42 @@ func TestRetries_OnlyForceTakesARunningJob(t *testing.T) {
 	r.w.wantResponse(r.w.ack(&running, 0), protocol.CodeUnknownDelivery)
 }
 
+func TestRetries_OnlyForceTakesAJobThatAnEarlierLeaderMayHaveDelivered(t *testing.T) {
+	for members := range 2 { // a partitioned group, and a work queue
+		settings := metadata.GroupSettings{Shared: members > 0, Lease: time.Hour, MaxAttempts: 5,
+			Retry: metadata.RetryList, Delays: []time.Duration{time.Hour}}
+		r := &operatorRig{rig: newJobsRig(t, 1, settings)}
+		r.level = feature.RetryNow.Level
+		r.publishTopics()
+		r.operator = &fakeClient{rig: r.rig, id: 1000, responses: map[uint64][]byte{}}
+		r.w = r.members(members, 16)[0]
+		r.publishN(0, 3, 1)
+		for _, m := range r.w.want(3) {
+			r.w.nack(&m, protocol.NackRetryLater)
+		}
+		r.settle(0)
+		for _, seq := range []uint64{1, 2} {
+			r.do(protocol.RetriesRetry, seq, 0)
+			r.wantJob(seq, 2)
+		}
+		r.restart()
+		group := metadata.Group{Settings: settings, Members: []metadata.Member{{ID: r.w.sub.Member}}}
+		r.s.groups[jobsGroup].disconnected.startWaiting(&group, nil, r.d.monotonicNow)
+
+		r.operator.wantResponse(r.ask(protocol.RetriesDeadLetter, 1, 0), protocol.CodeMessageInFlight)
+		if got := r.do(protocol.RetriesDeadLetter, 0, allWaiting); got.Messages != 1 || got.InFlight != 2 {
+			t.Errorf("dead-lettering all: %+v", got)
+		}
+		if got := r.do(protocol.RetriesDeadLetter, 1, protocol.RetriesForce); !got.Taken {
+			t.Errorf("by force: %+v", got)
+		}
+		r.settle(rejoinWait)
+		if got := r.do(protocol.RetriesDeadLetter, 2, 0); got.Messages != 1 || got.Taken {
+			t.Errorf("after the members' time to rejoin: %+v", got)
+		}
+	}
+}
+
 func TestRetries_ARetryIsNoDeadLetterAfterTheAttemptsWereLowered(t *testing.T) {
 	r := newOperatorRig(t)
 	settings := keyedForAnHour()

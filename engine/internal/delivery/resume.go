@@ -18,6 +18,8 @@ const (
 	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
 	resumeWaitAfterTransfer = 5 * time.Second
 	resumeWaitAfterFailure  = time.Second
+	// rejoinWait is how long the members of any group have to come back to a new leader: group.SessionTimeout.
+	rejoinWait = 10 * time.Second
 	// resumePollInterval is how often a partition checks whether the wait is over.
 	resumePollInterval = 10 * time.Millisecond
 )
@@ -26,12 +28,16 @@ const (
 // may use it.
 type disconnectedMembers struct {
 	resumeDeadline time.Duration // in real time; set during a pause
+	rejoinDeadline time.Duration // likewise, but of any group; see mayRunEarlierAttempt
 	count          atomic.Int32
 	members        sync.Map
 }
 
 // startWaiting starts the wait for the members that a new leader finds in the metadata.
 func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now time.Duration) {
+	if len(g.Members) > 0 {
+		a.rejoinDeadline = now + rejoinWait
+	}
 	if node == nil || !g.Settings.Shared {
 		return
 	}
@@ -55,6 +61,13 @@ func (a *disconnectedMembers) markResumed(member uint64) {
 // mayResume reports whether a new leader still waits for members to resume their leases. now is real time.
 func (a *disconnectedMembers) mayResume(now time.Duration) bool {
 	return now < a.resumeDeadline && a.count.Load() > 0
+}
+
+// mayRunEarlierAttempt reports whether a message that waits for a retry may be running on a member that got it before a
+// restart or a change of leader. Such an attempt is restored as a retry that is due.
+func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
+	return rd.loop.monotonicNow < rd.group.disconnected.rejoinDeadline && seq <= rd.lastSeqOfEarlierLeader &&
+		rd.cur.Progress(seq).At <= rd.loop.leaseNow
 }
 
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
