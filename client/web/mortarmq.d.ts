@@ -142,7 +142,8 @@ export interface Subscription {
   readonly member: bigint;
   /**
    * Starts no more handlers, waits for the running ones, and leaves the group. They keep their messages and keys
-   * meanwhile, with `reconnect` also through a leader transfer.
+   * meanwhile, with `reconnect` also through a leader transfer. Except in a work queue, a rebalance waits for them only
+   * for the group's handover time (`mortarmq groups update --handover`, 0 by default) plus 5 seconds.
    *
    * A call that a running handler made, even indirectly, returns after at most 4 seconds, since it may be waiting for
    * itself. The subscription still leaves only when its handlers have ended. A browser cannot tell who calls, so there

@@ -1297,7 +1297,9 @@ var Connection = class {
     }
     if (kind === REVOKE && sub) {
       sub.lost.set(partition, ownership);
-      await soon(sub.partitions.get(partition));
+      const handled = sub.partitions.get(partition);
+      await soon(handled);
+      if ("leaving" in sub && sub.leaving) await handled;
     }
     this.tell(Op.CONTROL_ACK, frame(Op.CONTROL_ACK, [8, notice], [1, kind], [2, group], [4, membership], [4, assignment], [8, ownership], [1, 0]));
   }

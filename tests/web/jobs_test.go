@@ -10,8 +10,13 @@ import (
 func TestJobs_JavaScriptCreatesQueuesRejectsAndStopsCleanly(t *testing.T) {
 	t.Parallel()
 	d := startBroker(t)
-	runScript(t, "jobs.mjs", wsURL(d))
 	c := site.Dial(t, d.ClientAddr)
+	_, err := c.Declare(t.Context(), "revoked", client.DeclareOptions{Partitions: 2})
+	check(t, err)
+	handover := client.GroupOptions{Settings: []byte(`{"handover_ms":600000}`)}
+	_, err = c.DeclareGroup(t.Context(), "revoked", "revoked", handover)
+	check(t, err)
+	runScript(t, "jobs.mjs", wsURL(d))
 	for topic, want := range map[string]string{
 		"rejects": "Reject: no such address",
 		"expires": "TimeoutError: a handler was still running 0 ms after close",

@@ -1,4 +1,4 @@
-// Argument: URL.
+// Argument: URL of a broker whose topic "revoked" has two partitions, and a group "revoked" with a long handover time.
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -84,6 +84,25 @@ describe("jobs", { concurrency: true }, () => {
       assert.deepEqual(jobs, ["2.1"]);
     });
   }
+
+  test("a closing worker keeps a revoked partition until its job ends", async (t) => {
+    const mq = await connect(args[0]);
+    t.after(() => mq.close());
+    const publish = (value) => Promise.all([0, 1].map((partition) => mq.publish("revoked", value, { partition })));
+    await publish("1");
+    const w = await block(mq, "revoked", {});
+    await until(() => w.sub.handlers.jobs.size === 2);
+    const closed = w.sub.close();
+    await publish("2");
+    const jobs = await record(mq, "revoked");
+    await until(() => w.sub.lost.size > 0);
+    await sleep(GIVE_UP + 500);
+    assert.deepEqual(jobs, []);
+    w.finish();
+    await closed;
+    await until(() => jobs.length === 2);
+    assert.deepEqual(jobs, ["2.1", "2.1"]);
+  });
 
   test("close returns to a handler, which keeps its key", async (t) => {
     const mq = await open(t, "inside", ["1", "2"]);
