@@ -279,3 +279,11 @@ func expectRacks(t *testing.T, c *testConn, want ...string) {
 		t.Errorf("the racks are %s, want %v twice", must(json.Marshal(racks)), want)
 	}
 }
+
+func TestRack_AFollowerThatStopsSendsItsConsumersToTheLeader(t *testing.T) {
+	b, c := startInRack(t, "a")
+	b.follow(2, true)
+	c.expectOutcome("before", rackFetch("a", "t", 0), fetchOutcome{0, -1, 2})
+	b.kafka.racks.drain(b.ctx())
+	c.expectOutcome("while it drains", rackFetch("a", "t", 0), fetchOutcome{0, 2, 0})
+}

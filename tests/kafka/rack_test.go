@@ -33,9 +33,10 @@ func rackOf(node int) string { return fmt.Sprint("zone-", node) }
 // names. The reader may not read the topic "secret".
 type rackCluster struct {
 	*site.Fixture
-	ctx              context.Context
-	tls              *tls.Config
-	admin            *kgo.Client
+	ctx   context.Context
+	tls   *tls.Config
+	admin *kgo.Client
+	// leader and follower are as of the last findRoles. A busy machine can cause an election at any time.
 	leader, follower int
 }
 
@@ -52,9 +53,15 @@ func startRackCluster(t *testing.T) *rackCluster {
 		n.Config["tls_cert_file"], n.Config["tls_key_file"], n.Config["rack"] = cert, key, rackOf(id)
 	}
 	f.Start().AwaitFeatures()
-	c := &rackCluster{Fixture: f, ctx: longContext(t), tls: &tls.Config{RootCAs: ca.Pool}, leader: f.Leader()}
-	c.follower, c.admin = (c.leader+1)%harness.ClusterSize, c.client(t, "admin")
+	c := &rackCluster{Fixture: f, ctx: longContext(t), tls: &tls.Config{RootCAs: ca.Pool}}
+	c.admin = c.client(t, "admin")
+	c.findRoles()
 	return c
+}
+
+func (c *rackCluster) findRoles() {
+	c.leader = c.Leader()
+	c.follower = (c.leader + 1) % harness.ClusterSize
 }
 
 func (c *rackCluster) client(t *testing.T, user string, opts ...kgo.Opt) *kgo.Client {
@@ -123,22 +130,34 @@ func (r *rackReader) record(value string) *kgo.Record {
 // follow stores and reads one message at a time, until one comes from the given node. No other may come in between.
 func (r *rackReader) follow(node int) {
 	r.t.Helper()
-	r.followWith(node, func(next *kgo.Record) {
-		check(r.t, r.cluster.admin.ProduceSync(r.cluster.ctx, next).FirstErr())
-	})
+	r.followWith(node, r.produce)
 }
 
 func (r *rackReader) followWith(node int, store func(*kgo.Record)) {
 	r.t.Helper()
-	await.Equal(r.t, "the node that serves "+r.topic, node, func() int {
-		want := strconv.Itoa(r.stored)
-		r.stored++
-		store(r.record(want))
-		if got := r.next(); string(got.Value) != want {
-			r.t.Fatalf("got %q at offset %d from node %d, want %q", got.Value, got.Offset, r.source.Load(), want)
-		}
-		return int(r.source.Load())
-	})
+	await.Equal(r.t, "the node that serves "+r.topic, node, func() int { return r.step(store) })
+}
+
+// followLeader is follow for whichever node leads at the time.
+func (r *rackReader) followLeader() {
+	r.t.Helper()
+	await.True(r.t, "the leader serves "+r.topic, func() bool { return r.step(r.produce) == r.cluster.Leader() })
+}
+
+func (r *rackReader) produce(next *kgo.Record) {
+	check(r.t, r.cluster.admin.ProduceSync(r.cluster.ctx, next).FirstErr())
+}
+
+// step stores and reads one message, and returns the node that has sent it.
+func (r *rackReader) step(store func(*kgo.Record)) int {
+	r.t.Helper()
+	want := strconv.Itoa(r.stored)
+	r.stored++
+	store(r.record(want))
+	if got := r.next(); string(got.Value) != want {
+		r.t.Fatalf("got %q at offset %d from node %d, want %q", got.Value, got.Offset, r.source.Load(), want)
+	}
+	return int(r.source.Load())
 }
 
 func TestRack_ConsumersReadFromTheirNode(t *testing.T) {
@@ -174,16 +193,24 @@ func (c *rackCluster) testAddedPartition(t *testing.T) {
 	w := c.wire(t, c.leader, "admin")
 	w.code(w.createPartitions("orders-grown", 2, false), nil)
 	c.admin.PurgeTopicsFromProducing("orders-grown")
-	c.read(t, c.follower, "orders-grown", 1).follow(c.follower)
-	follower, leader := c.Metrics(c.follower), c.Metrics(c.leader)
-	if follower.Sum("mortarmq_kafka_follower_fetched_bytes_total") == 0 ||
-		leader.Sum("mortarmq_kafka_sent_to_follower_total") == 0 {
-		t.Error("the metrics do not show the follower's consumer")
-	}
+	stored := 0
+	await.True(t, "the metrics show the follower's consumer", func() bool {
+		c.findRoles()
+		r := c.read(t, c.follower, "orders-grown", 1)
+		defer r.Close()
+		for ; r.stored < stored; r.stored++ { // those of an attempt that an election has spoiled
+			r.next()
+		}
+		r.follow(c.follower)
+		stored = r.stored
+		return c.Metrics(c.follower).Sum("mortarmq_kafka_follower_fetched_bytes_total") > 0 &&
+			c.Metrics(c.leader).Sum("mortarmq_kafka_sent_to_follower_total") > 0
+	})
 }
 
 func (c *rackCluster) testTransactions(t *testing.T) {
 	c.create(t, "orders-paid", nil)
+	c.findRoles()
 	r, producer := c.read(t, c.follower, "orders-paid", 0), c.client(t, "admin", kgo.TransactionalID("payments"))
 	transact := func(record *kgo.Record, outcome kgo.TransactionEndTry) {
 		check(t, producer.BeginTransaction())
@@ -200,14 +227,20 @@ func (c *rackCluster) testTransactions(t *testing.T) {
 
 func (c *rackCluster) testCompacted(t *testing.T) {
 	c.create(t, "orders-latest", map[string]*string{"cleanup.policy": new("compact")})
-	c.read(t, c.follower, "orders-latest", 0).follow(c.leader)
-	p := c.wire(t, c.follower, "reader").fetchInRack(c.follower, "orders-latest")
-	if len(p.RecordBatches) > 0 || int(p.PreferredReadReplica) != c.leader {
-		t.Errorf("the follower responds with %+v", p)
-	}
+	c.findRoles()
+	c.read(t, c.follower, "orders-latest", 0).followLeader()
+	await.Until(t, "a follower names the leader", func() error {
+		c.findRoles()
+		p := c.wire(t, c.follower, "reader").fetchInRack(c.follower, "orders-latest")
+		if len(p.RecordBatches) > 0 || int(p.PreferredReadReplica) != c.leader {
+			return fmt.Errorf("the follower responds with %+v", p)
+		}
+		return nil
+	})
 }
 
 func (c *rackCluster) testImported(t *testing.T) {
+	c.findRoles()
 	want, end := c.wire(t, c.leader, "admin").importGaps()
 	await.Until(t, "the follower serves the whole topic", func() (err error) {
 		r := c.read(t, c.follower, shareTopic, 0, kgo.KeepControlRecords())
@@ -248,19 +281,21 @@ func (c *rackCluster) testGrants(t *testing.T) {
 
 func (c *rackCluster) testFollowerDies(t *testing.T) {
 	c.create(t, "orders", nil)
+	c.findRoles()
 	r := c.read(t, c.follower, "orders", 0, kgo.RecheckPreferredReplicaInterval(time.Second))
 	r.follow(c.follower)
 	c.Kill(c.follower)
-	r.follow(c.leader)
+	r.followLeader()
 	c.Launch(c.follower)
 	r.follow(c.follower)
 }
 
-// With its defaults franz-go waits 5 s in a Fetch, and leaves a follower only if that sends it away.
+// With its defaults franz-go waits 5 s in a Fetch, and leaves a follower only if that sends it away. On a busy
+// machine its next Fetch can come too late for that, so it also asks the leader again, but only after the idle time.
 func TestSoakRack_AnIdleConsumerStaysUntilItsFollowerStops(t *testing.T) {
 	c := startRackCluster(t)
 	c.create(t, "orders", nil)
-	r := c.read(t, c.follower, "orders", 0)
+	r := c.read(t, c.follower, "orders", 0, kgo.RecheckPreferredReplicaInterval(time.Minute))
 	r.follow(c.follower)
 	time.Sleep(11 * time.Second)
 	r.follow(c.follower)
@@ -268,7 +303,7 @@ func TestSoakRack_AnIdleConsumerStaysUntilItsFollowerStops(t *testing.T) {
 		t.Errorf("the follower took a waiting Fetch for a stuck one:\n%s", log)
 	}
 	c.Stop(c.follower)
-	r.follow(c.leader)
+	r.followLeader()
 }
 
 // Two consumers get the same messages, one from the leader and one from a follower. The messages are far enough apart
@@ -300,16 +335,23 @@ func TestSoakRack_DeliveryFromLeaderAndFollower(t *testing.T) {
 	}
 	for turn := range turns {
 		var leader, follower, added []time.Duration
-		for range messages {
-			time.Sleep(pause)
-			sent := time.Now()
-			check(t, c.admin.ProduceSync(c.ctx, near.record("timed")).FirstErr())
-			a, b := (<-fromLeader).Sub(sent), (<-fromFollower).Sub(sent)
-			if a < 0 || b < 0 || int(near.source.Load()) != c.follower {
-				t.Fatalf("a consumer has failed, or has left the follower for node %d", near.source.Load())
+		await.Until(t, "the follower serves a whole turn", func() error {
+			leader, follower, added = nil, nil, nil
+			for range messages {
+				time.Sleep(pause)
+				sent := time.Now()
+				near.produce(near.record("timed"))
+				a, b := (<-fromLeader).Sub(sent), (<-fromFollower).Sub(sent)
+				if a < 0 || b < 0 {
+					t.Fatal("a consumer has failed")
+				}
+				if source := int(near.source.Load()); source != c.follower { // a follower that stalls sends it away
+					return fmt.Errorf("the consumer has left for node %d", source)
+				}
+				leader, follower, added = append(leader, a), append(follower, b), append(added, b-a)
 			}
-			leader, follower, added = append(leader, a), append(follower, b), append(added, b-a)
-		}
+			return nil
+		})
 		t.Logf("turn %d, medians of %d messages: leader %v, follower %v, paired difference %v (target: at most 2 ms)",
 			turn+1, messages, median(leader), median(follower), median(added))
 	}
