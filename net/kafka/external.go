@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
 // ErrExternalPort is part of the error of Listen if it concerns Options.ExternalAddr.
@@ -53,7 +55,8 @@ func (p *externalPort) setNodes(o Options) error {
 	return nil
 }
 
-// readdress replaces the brokers' addresses in a response from the leader, which names their internal ones.
+// readdress replaces the brokers' addresses in a response from the leader, which names their internal ones. It fails
+// if the response has brokers of a secondary: the node has yet to learn that its replica group is a member.
 func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
 	if key := kmsg.Key(h.key); key != kmsg.Metadata && key != kmsg.DescribeCluster {
 		return response, nil
@@ -66,10 +69,16 @@ func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
 	switch resp := resp.(type) {
 	case *kmsg.MetadataResponse:
 		for i, b := range resp.Brokers {
+			if b.NodeID >= kafkahome.BrokersPerSlot {
+				return nil, errNoData
+			}
 			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
 		}
 	case *kmsg.DescribeClusterResponse:
 		for i, b := range resp.Brokers {
+			if b.NodeID >= kafkahome.BrokersPerSlot {
+				return nil, errNoData
+			}
 			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
 		}
 	}

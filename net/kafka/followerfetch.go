@@ -112,14 +112,15 @@ func (f *followerFetch) catchUp(c *conn) {
 func (f *followerFetch) sendToLeader(c *conn, out *kmsg.FetchResponseTopicPartition) {
 	out.ErrorCode, out.HighWatermark, out.LastStableOffset, out.LogStartOffset = 0, -1, -1, -1
 	leader := int32(c.View.Leader)
-	if leader < 0 || !f.sameRack {
+	role, known := c.s.role.of(&c.View)
+	if leader < 0 || !f.sameRack || !known {
 		out.ErrorCode = api.ErrNotLeaderOrFollower
 	}
 	if leader < 0 {
 		leader = c.s.racks.lastLeader.Load() // it may be this node that is cut off
 	}
-	if leader >= 0 && leader != c.s.racks.self {
-		out.PreferredReadReplica = c.BrokerID(leader)
+	if known && leader >= 0 && leader != c.s.racks.self {
+		out.PreferredReadReplica = role.brokerID(leader)
 		c.s.counters.sentToLeader.Add(1)
 	}
 }

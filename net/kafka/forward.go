@@ -51,19 +51,23 @@ var (
 
 // forward returns the leader's response to a request. If relayed is false, the request has changed nothing and this
 // node must answer it, with the refreshed c.View.
-func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
+func (c *conn) forward(h header, kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
 	cluster := c.s.opts.Cluster
 	if cluster == nil || kind == notForwarded || c.View.Writable {
 		return nil, false, nil
 	}
 	request := c.envelope(frame)
+	needsAddresses := c.external && !bytes.HasPrefix(request, []byte(externalPrefix))
 	waitCtx, cancel := context.WithTimeout(c.Context, leaderWait)
 	defer cancel()
 	for !c.View.Writable {
 		if c.View.Leader >= 0 {
 			response, err = c.askLeader(waitCtx, kind, request)
 			if err == nil {
-				return response, true, nil
+				if needsAddresses && len(response) > len(hangUp) {
+					response, err = c.s.external.readdress(h, response)
+				}
+				return response, true, err
 			} else if errors.Is(err, ErrCannotForward) {
 				break
 			} else if kind == forwardedChange && !errors.Is(err, ErrDeclined) {

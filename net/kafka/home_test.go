@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/await"
@@ -491,7 +492,7 @@ func TestHome_GroupsAndConsumersGoBackToTheEndOfARestoredSecondary(t *testing.T)
 	if again := linkCall[kafkahome.Restore](g, 1, protocol.KafkaLinkRestored, kafkahome.None{}); again.End(7, 0) != 2 {
 		t.Errorf("a repeated command finds the ends %+v", again)
 	}
-	for partition, want := range map[int32][2]int64{0: {9, 40}, 2: {2, -1}, 3: {1, -1}} {
+	for partition, want := range map[int32][2]int64{0: {9, 40}, 2: {2, 0}, 3: {1, 0}} {
 		if got := home.committedIn("billing", partition); [2]int64{got.Offset, int64(got.LeaderEpoch)} != want {
 			t.Errorf("partition %d has %+v, want the offset and epoch %v", partition, got, want)
 		}
@@ -517,11 +518,72 @@ func TestHome_GroupsAndConsumersGoBackToTheEndOfARestoredSecondary(t *testing.T)
 	}
 }
 
-func TestHome_ExternalClientsAreToldEveryGroupsExternalAddresses(t *testing.T) {
-	outside := func(host string) Options {
-		return Options{ExternalAddr: "127.0.0.1:0", Nodes: []Node{{ExternalAddr: host + ":9094"}}}
+func TestHome_AnOffsetWithoutAnEpochIsCheckedAgainstEveryRestore(t *testing.T) {
+	g := startTwoGroups(t, Options{}, Options{})
+	home, secondary := g.home.dial(), g.secondary.dial()
+	secondary.storeIn(2, "a", "b")
+	commit := commitRequest("billing", "orders")
+	commit.Version, commit.Topics[0].Partitions = 8, []kmsg.OffsetCommitRequestTopicPartition{
+		{Partition: 0, Offset: 9, LeaderEpoch: noEpoch}, {Partition: 2, Offset: 9, LeaderEpoch: noEpoch},
 	}
-	g := startTwoGroups(t, outside("home.example"), outside("secondary.example"))
+	home.expect(commit)
+	fetched := home.committedIn("billing", 2) // by a member that restarts before the rewind
+	restore := linkCall[kafkahome.Restore](g, 1, protocol.KafkaLinkRestored, kafkahome.None{})
+	linkCall[kafkahome.Rewound](g, 0, protocol.KafkaLinkRewind, kafkahome.Rewind{Group: "g2", Restore: restore})
+	g.cluster.Members[1].Restores++
+	g.configure()
+	secondary.storeIn(2, "new")
+	expectEnd := func(what string, from kmsg.OffsetFetchResponseTopicPartition, want int64) {
+		resp := ask[*kmsg.OffsetForLeaderEpochResponse](secondary, epochRequest("orders", 2, from.LeaderEpoch))
+		if end := resp.Topics[0].Partitions[0].EndOffset; end != want {
+			t.Errorf("%s has the epoch %d, which ends at %d, want %d", what, from.LeaderEpoch, end, want)
+		}
+	}
+	expectEnd("an offset from before the restore", fetched, 2)
+	expectEnd("a rewound offset", home.committedIn("billing", 2), 2)
+	home.expect(commit)
+	expectEnd("an offset from after the restore", home.committedIn("billing", 2), 3)
+	if got := home.committedIn("billing", 0); got.LeaderEpoch != noEpoch {
+		t.Errorf("the home's own partition has %+v", got)
+	}
+
+	p := home.transactor("id", time.Minute)
+	offsets := p.stage(1)
+	offsets.Topics[0].Partitions[0].Partition, offsets.Topics[0].Partitions[0].LeaderEpoch = 3, noEpoch
+	p.expect(p.addOffsets())
+	p.expect(offsets)
+	p.expect(p.end(true))
+	if got := home.committedIn("billing", 3); got.LeaderEpoch != int32(g.cluster.Members[1].EpochBase()) {
+		t.Errorf("a transaction has committed %+v", got)
+	}
+}
+
+func TestHome_ANodeThatMayLackPartitionsListsNone(t *testing.T) {
+	g := startTwoGroups(t, Options{}, Options{})
+	g.home.dial().create("plain", 2)
+	expectNone := func(who, topic string) {
+		c := &conn{s: g.home.kafka}
+		c.Context, c.Session, c.View = g.home.ctx(), controller, g.home.View()
+		got := c.metadata(metadataRequest(topic)).(*kmsg.MetadataResponse).Topics[0]
+		if got.ErrorCode != api.ErrLeaderNotAvailable || len(got.Partitions) > 0 {
+			t.Errorf("%s describes %s as %+v", who, topic, got)
+		}
+	}
+	g.home.follow(-1, false)
+	expectNone("a follower that is cut off", "plain")
+	expectNone("a follower that is cut off", "orders")
+
+	restored := kafkahome.ID{9}
+	g.home.distort.Store(new(func(v *engine.View) { v.ClusterID = restored }))
+	expectNone("a restored home", "orders")
+	g.cluster.Members[0].ClusterID = restored
+	g.configure()
+	expectNone("a restored home that is a member, but has the backup's route", "orders")
+	g.awaitDirectory(g.route.ID, 0)
+}
+
+func TestHome_ExternalClientsAreToldEveryGroupsExternalAddresses(t *testing.T) {
+	g := startTwoGroups(t, outsideAt("home.example"), outsideAt("secondary.example"))
 	for _, b := range []*testBroker{g.home, g.secondary} {
 		brokers := dialAddr(t, b.kafka.external.listener.Addr()).awaitLeaders("orders", allLed).Brokers
 		if len(brokers) != 2 || brokers[0].Host != "home.example" || brokers[1].Host != "secondary.example" {

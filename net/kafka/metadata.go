@@ -188,6 +188,10 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
+	if !c.View.Writable && api.Membership(&c.View) != nil { // the topic may have been adopted and extended since
+		out.ErrorCode = api.ErrLeaderNotAvailable
+		return out
+	}
 	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
 	p.Replicas, p.ISR, p.OfflineReplicas = where.replicas, where.inSync, where.offline
 	if p.Leader < 0 {
@@ -225,12 +229,13 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 
 func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
+	role, known := c.s.role.of(&c.View)
 	switch n := c.leader(); {
 	case kind == transactionCoordinator && c.TransactionsEnabled() != nil:
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
 	case kind != groupCoordinator && kind != transactionCoordinator:
 		out.ErrorCode = api.ErrInvalidRequest
-	case n.id < 0, api.Secondary(&c.View): // a secondary gets here only while its home is silent
+	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only while its home is silent
 		out.ErrorCode = api.ErrCoordinatorNotAvailable
 	default:
 		out.NodeID, out.Host, out.Port = n.id, n.host, n.port

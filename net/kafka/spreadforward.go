@@ -38,22 +38,27 @@ var forwardedBySecondaries = map[kmsg.Key]bool{
 
 // forwardingOf returns how a node that cannot serve a request treats it.
 func (c *conn) forwardingOf(key kmsg.Key) forwarding {
-	if forwardedBySecondaries[key] && api.Secondary(&c.View) {
+	if !forwardedBySecondaries[key] {
+		return forwarded[key]
+	}
+	role, known := c.s.role.of(&c.View)
+	if role.isSecondary() || !known && key == kmsg.FindCoordinator && c.View.Leader >= 0 {
 		return forwardedRead
 	}
-	return forwarded[key]
+	return notForwarded
 }
 
 // takesForwarded reports whether another node or replica group may forward a request to this one.
 func (s *Server) takesForwarded(key kmsg.Key) bool {
 	betweenMembers := forwardedBySecondaries[key] || key == kmsg.ListOffsets
-	return forwarded[key] != notForwarded || betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil
+	return forwarded[key] != notForwarded || key == kmsg.FindCoordinator ||
+		betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil
 }
 
 // envelope returns a request as it is forwarded.
 func (c *conn) envelope(frame []byte) []byte {
 	var request []byte
-	if c.external && api.Membership(&c.View) != nil {
+	if role, known := c.s.role.of(&c.View); c.external && (role.member || !known) {
 		request = append(request, externalPrefix...)
 	}
 	return append(appendIdentity(request, c.Session.Identity()), frame...)
@@ -62,14 +67,11 @@ func (c *conn) envelope(frame []byte) []byte {
 // relay is forward, continued in other replica groups where the node's own cannot serve the request.
 func (c *conn) relay(h header, frame []byte) (response []byte, relayed bool, err error) {
 	kind := c.forwardingOf(kmsg.Key(h.key))
-	response, relayed, err = c.forward(kind, frame)
+	response, relayed, err = c.forward(h, kind, frame)
 	s := api.Membership(&c.View)
 	switch {
 	case relayed && string(response) == hangUp:
 		return nil, false, errNoHome
-	case relayed && len(response) > 0 && c.external && s == nil:
-		response, err = c.s.external.readdress(h, response)
-		return response, true, err
 	case relayed, err != nil, kind == notForwarded, s == nil:
 		return response, relayed, err
 	case c.View.Writable:

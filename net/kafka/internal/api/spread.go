@@ -41,6 +41,12 @@ func Partitions(t *coord.Topic) int32 {
 	return int32(t.Partitions)
 }
 
+// DecidesCount reports whether the route of a spread topic in the home names this very replica group. In a restored
+// home it does not until the controller has replaced it, and it may lack the partitions that are newer than the backup.
+func DecidesCount(v *engine.View, t *coord.Topic) bool {
+	return t.Route.Shares[0].ClusterID == v.ClusterID
+}
+
 // FirstPartition returns the number that Kafka clients have for partition 0 of the local topic t.
 func FirstPartition(t *coord.Topic) int32 {
 	if t.Route != nil {

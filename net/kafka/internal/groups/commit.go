@@ -62,7 +62,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)}
+				commits[p] = withEpoch(c.View.Registry, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})

@@ -38,18 +38,38 @@ func bounds(t *coord.TopicStats, index int, committed int64, remote RemoteExtent
 	return int64(extent.FirstSeq) - 1, max(int64(extent.LastSeq), committed) // the report is some seconds old
 }
 
-// Rewind moves every group's offsets back to the ends of a restored secondary, and clears their leader epochs. endOf
-// returns false for the partitions of other replica groups. Rewind returns how many offsets were past their end, and
-// reports whether the change is committed.
+// withEpoch gives an offset in a secondary's partition that has no leader epoch the lowest one since the secondary's
+// last restore. A consumer checks its position against a restore only if it has an epoch.
+func withEpoch(r *coord.Registry, p partition, o offset) offset {
+	if o.leaderEpoch >= 0 || o.next < 0 || !r.KafkaHome().IsHome() {
+		return o
+	}
+	topic := p.in(r)
+	if topic == nil || topic.Route == nil {
+		return o
+	}
+	share, _, ok := topic.Route.Locate(int(p.index))
+	if m := r.KafkaHome().Cluster.Member(topic.Route.Shares[share].Group); ok && m != nil && m.Slot != 0 {
+		o.leaderEpoch = int32(m.EpochBase())
+	}
+	return o
+}
+
+// Rewind moves every group's offsets back to the ends of a restored secondary. endOf returns false for the partitions
+// of other replica groups. Rewind returns how many offsets were past their end, and reports whether the change is
+// committed.
+//
+// The offsets get the lowest epoch of the original, which ends exactly there. The copy's epochs do not exist until it
+// has replaced the original, and a consumer that was told of one would ignore every leader before that.
 func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
-	t, topics := co.current(), co.topics()
-	if t == nil || topics == nil {
+	t, v := co.current(), co.view()
+	if t == nil || !coordinates(&v) {
 		return 0, false
 	}
 	code := t.withOffsets(func(o *offsets) {
 		for name, g := range o.groups {
 			for p, was := range g.partitions {
-				topic := p.in(topics)
+				topic := p.in(v.Registry)
 				if topic == nil || topic.Route == nil {
 					continue
 				}
@@ -60,7 +80,7 @@ func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) 
 				if was.next > end {
 					moved++
 				}
-				g.partitions[p] = offset{min(was.next, end), noOffset.leaderEpoch, was.metadata}
+				g.partitions[p] = withEpoch(v.Registry, p, offset{min(was.next, end), noOffset.leaderEpoch, was.metadata})
 				o.unsent = append(o.unsent, offsetRow(name, p, g.partitions[p]))
 			}
 		}
