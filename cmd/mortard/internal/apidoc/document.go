@@ -53,6 +53,9 @@ func describeTypes(schemas object, registry huma.Registry) (mismatches []string)
 		if about := types[t.String()].about; about != "" {
 			schema["description"] = about
 		}
+		if example := wholeExamples[t.String()]; example != nil {
+			maps.Copy(schema, object{}.example(example))
+		}
 		mismatches = append(mismatches, addUnexported(schema, t, schemas)...)
 		for _, part := range withEmbedded(t) {
 			delete(unused, part.String())

@@ -7,7 +7,13 @@ var retryTypes = map[string]goType{
 		"sequence":  doc("The message's position in the partition, from 1"),
 		"due_at":    timestamp,
 	}},
-	"httpapi.RetryRequest":      {"Which messages to retry", fields{"all": object{}.example(true)}},
+	"httpapi.RetryRequest":      {about: "Which messages to retry"},
 	"httpapi.deadLetterRequest": {about: "Which messages to dead-letter"},
 	"httpapi.intervention":      {about: "The change is durable, unless this was a dry run"},
+}
+
+// wholeExamples are for the types whose fields exclude each other, so that examples of the fields make no valid body.
+var wholeExamples = map[string]object{
+	"httpapi.RetryRequest":      {"all": true},
+	"httpapi.deadLetterRequest": {"all": true},
 }
