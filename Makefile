@@ -234,8 +234,10 @@ ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
 
 # The product's packages whose code or tests start a goroutine. Elsewhere the race detector only slows the tests down.
+# The tests of engine and of the two main programs start whole brokers, which crash-race does under the detector too.
 RACE_UNITS = $$(git grep --untracked -lE '^\s*go |\.Go\(' -- '*.go' | \
-	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/' | sed -E 's|(.*)/.*|./\1|' | sort -u)
+	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/|^(engine|cmd/mortard|cmd/mortarmq)/[^/]*$$' | \
+	sed -E 's|(.*)/.*|./\1|' | sort -u)
 
 race: build ## run the unit tests of concurrent packages with the race detector
 	$(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
@@ -354,7 +356,7 @@ soak-seeds: ## run the simulator, the models and the cut connections with fresh 
 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
 	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
-	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^TestInterop' ./differential -seed 0 -seeds $(or $(SEEDS),200)
+	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^Test(Interop|Soak)' ./differential -seed 0 -seeds $(or $(SEEDS),200)
 	go test -v -tags=uring,interop -count=1 -timeout 0 -run '^TestInteropSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h

@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
+func TestSoakTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
 	needRelease(t, oldest)
 	fewIDs := version{mortarmq: current.mortarmq}
 	var err error

@@ -1,6 +1,9 @@
 package compat
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
 // A release that selected leaves out of the other tests must still have its data opened.
 func TestData_OfEveryOlderReleaseOpensDirectly(t *testing.T) {
@@ -18,10 +21,23 @@ func TestData_OfEveryOlderReleaseOpensDirectly(t *testing.T) {
 	})
 }
 
+// endingsFor returns one ending for each topology, or all of them if allReleases is set. The others meet those
+// topologies in TestData_OfEveryOlderReleaseOpensDirectly and the rolling upgrade.
+func endingsFor(top topology) map[string]func(*deployment) {
+	if os.Getenv(allReleases) == "1" {
+		return endings
+	}
+	how := "killed"
+	if top == threeNodes {
+		how = "stopped"
+	}
+	return map[string]func(*deployment){how: endings[how]}
+}
+
 func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
 	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for _, top := range topologies {
-			for how, end := range endings {
+			for how, end := range endingsFor(top) {
 				t.Run(top.name+" "+how, func(t *testing.T) {
 					t.Parallel()
 					d := release.deploy(t, top, release)

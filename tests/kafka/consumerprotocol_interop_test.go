@@ -18,7 +18,7 @@ import (
 )
 
 // Java, librdkafka and franz-go share one group. Each has a partition, so each must keep committing.
-func TestInteropConsumerProtocol_ThreeClientsThroughChangesOfLeader(t *testing.T) {
+func TestSoakConsumerProtocol_ThreeClientsThroughChangesOfLeader(t *testing.T) {
 	t.Parallel()
 	java, err := jvm.Compile(t.Context(), "testdata/DefaultConsumer.java")
 	check(t, err)

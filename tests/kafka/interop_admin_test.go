@@ -18,7 +18,7 @@ import (
 )
 
 // Each client begins at the surviving follower, and must report the same as the others.
-func TestInteropAdminClients_WorkWithOneNodeDead(t *testing.T) {
+func TestSoakAdminClients_WorkWithOneNodeDead(t *testing.T) {
 	t.Parallel()
 	ctx := longContext(t)
 	java, err := jvm.Compile(ctx, "testdata/AdminTour.java")

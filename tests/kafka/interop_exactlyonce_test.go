@@ -138,7 +138,7 @@ func copyFileThroughKills(t *testing.T, p *pipeline, addrs string) {
 	p.run(1, p.launcher(worker, addrs, harness.LastingAddr(), file.Name()))
 }
 
-func TestInteropTransactionsTool_ListsDescribesAndAborts(t *testing.T) {
+func TestSoakTransactionsTool_ListsDescribesAndAborts(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, nil)
 	b.createTopic("orders", 1)

@@ -21,7 +21,7 @@ import (
 
 // MirrorMaker runs on Connect's runtime, which this test therefore covers. An aborted transaction makes the offsets
 // differ, and the topic gains a partition during the copy.
-func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
+func TestSoakMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	t.Parallel()
 	p := newPipeline(t)
 	mirrorMaker, err := jvm.ToolWith(connectPOM, "org.apache.kafka.connect.mirror.MirrorMaker")

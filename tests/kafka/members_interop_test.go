@@ -10,7 +10,7 @@ import (
 )
 
 // Java's commitSync does not repeat a commit that the coordinator refuses because it does not know the member.
-func TestInteropJavaConsumer_CommitsThroughChangesOfLeader(t *testing.T) {
+func TestSoakJavaConsumer_CommitsThroughChangesOfLeader(t *testing.T) {
 	t.Parallel()
 	program, err := jvm.Compile(t.Context(), "testdata/SteadyConsumers.java")
 	check(t, err)

@@ -38,14 +38,14 @@ func (j *jobBoard) surviveWith(worker *exec.Cmd) {
 	j.survive()
 }
 
-func TestInteropShareGroup_JavaThroughChangesOfLeader(t *testing.T) {
+func TestSoakShareGroup_JavaThroughChangesOfLeader(t *testing.T) {
 	j := startJobBoard(t)
 	program, err := jvm.Compile(j.ctx, "testdata/ShareWorker.java")
 	check(t, err)
 	j.surviveWith(program.Command(t.Context(), j.follower, j.caFile))
 }
 
-func TestInteropShareGroup_LibrdkafkaThroughChangesOfLeader(t *testing.T) {
+func TestSoakShareGroup_LibrdkafkaThroughChangesOfLeader(t *testing.T) {
 	j := startJobBoard(t)
 	j.surviveWith(exec.CommandContext(t.Context(), currentPython, "testdata/shareworker.py", j.follower, j.caFile))
 }

@@ -14,7 +14,7 @@ import (
 
 // Each program publishes with its certificate and both SCRAM mechanisms. Then it works in a share group and publishes
 // steadily, with tokens that its own OIDC support fetches. It exits if a publish fails.
-func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
+func TestSoakKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
 	java, err := jvm.Compile(t.Context(), "testdata/Worker.java")
 	check(t, err)
 	w := newWorkers(start(t, true))

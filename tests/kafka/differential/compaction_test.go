@@ -17,7 +17,7 @@ import (
 
 // When a pass runs differs between the brokers, but not what it leaves. This test has its own Kafka, because that of
 // the seeds has its cleaner stopped.
-func TestInteropSameSurvivorsAsKafka(t *testing.T) {
+func TestSoakSameSurvivorsAsKafka(t *testing.T) {
 	t.Parallel()
 	config := maps.Clone(kafkaConfig)
 	config["log.cleaner.backoff.ms"], config["log.cleaner.dedupe.buffer.size"] = "100", "2097152"
