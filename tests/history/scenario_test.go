@@ -83,8 +83,9 @@ func runScenarios(t *testing.T, list ...*scenario) {
 	}
 }
 
-// interopLap returns the plans from which CI picks its runs with every driver. Any lap of seeds features every driver on every kind of
-// topic. In this one, each of them and a spread topic also run in production, and JavaScript goes through a failover.
+// interopLap returns the plans from which CI picks its runs with every driver. Any lap of seeds features every
+// driver on every kind of topic. In this one, each of them and a spread topic also run in production, and JavaScript
+// goes through a failover.
 func interopLap(t *testing.T) []*Plan {
 	t.Helper()
 	lap := make([]*Plan, len(topologies))
