@@ -10,8 +10,8 @@ import schemathesis
 from schemathesis import Case, HookContext, Response
 
 # These can spoil the data for the operations that follow.
-CHANGING = {"update-topic", "add-partitions", "purge-topic", "purge-partition", "update-group", "reset-group", "redrive"}
-CHANGING |= {"retry-now", "dead-letter-now"}
+CHANGING = {"update-topic", "add-partitions", "purge-topic", "purge-partition", "update-group", "reset-group"}
+CHANGING |= {"redrive", "retry-now", "dead-letter-now"}
 DELETING = {"delete-topic", "delete-group", "delete-kafka-group", "delete-kafka-offsets"}
 SETTLING = {"acknowledge", "fail", "extend"}
 # The body field with which an operation sets a partition count.
