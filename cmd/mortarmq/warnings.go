@@ -51,8 +51,13 @@ func topicReport(ctx context.Context, inv *invocation.Invocation, topic string) 
 	if err == nil {
 		return report
 	}
-	if !errors.Is(err, admin.ErrNotFound) && !errors.Is(err, admin.ErrDenied) { // the change itself reports those
-		inv.Note("cannot check which groups would lose unread messages: %v", err)
+	const note = "cannot check which groups would lose unread messages"
+	switch {
+	case errors.Is(err, admin.ErrNotFound), errors.Is(err, admin.ErrDenied): // the change itself reports those
+	case errors.Is(err, context.DeadlineExceeded): // the error blames --server, but another replica group may be down
+		inv.Note("%s: the statistics did not arrive within %v", note, inv.Timeout)
+	default:
+		inv.Note("%s: %v", note, err)
 	}
 	return new(admin.Report)
 }
