@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -40,6 +41,8 @@ type twoGroups struct {
 	// listeners has the running listener of each slot. While hung is set, the link takes requests and never responds.
 	listeners [2]atomic.Pointer[Server]
 	hung      atomic.Bool
+	// restarting is locked while a slot restarts, and read-locked while it serves the link.
+	restarting [2]sync.RWMutex
 }
 
 // directConn is a link without a network.
@@ -61,6 +64,10 @@ func (c directConn) KafkaLink(ctx context.Context, m protocol.KafkaLink) ([]byte
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
+	if !c.g.restarting[c.slot].TryRLock() {
+		return nil, errors.New("the broker is restarting")
+	}
+	defer c.g.restarting[c.slot].RUnlock()
 	return c.g.listeners[c.slot].Load().ServeLink(ctx, controller, m)
 }
 
@@ -93,9 +100,13 @@ func startTwoGroups(t *testing.T, homeOptions, secondaryOptions Options) *twoGro
 	return g
 }
 
-func (g *twoGroups) restartSecondary() {
-	g.secondary.restart()
-	g.listeners[1].Store(g.secondary.kafka)
+func (g *twoGroups) restartSecondary() { g.restart(1, g.secondary) }
+
+func (g *twoGroups) restart(slot int, b *testBroker) {
+	g.restarting[slot].Lock()
+	defer g.restarting[slot].Unlock()
+	b.restart()
+	g.listeners[slot].Store(b.kafka)
 }
 
 func linkCall[Result any](g *twoGroups, slot int32, kind protocol.KafkaLinkKind, request any) Result {
@@ -455,8 +466,7 @@ func TestHome_AdoptsAPlainTopicWithItsIDAndOffsets(t *testing.T) {
 	r.Epoch, r.Shares = 2, g.route.Shares
 	g.secondary.setRoute(r)
 	g.home.setRoute(r)
-	g.home.restart()
-	g.listeners[0].Store(g.home.kafka)
+	g.restart(0, g.home)
 	home = g.home.dial()
 	if after := home.awaitLeaders("clicks", allLed).Topics[0]; after.TopicID != before.TopicID || r.ID != 9 {
 		t.Errorf("the topic id was %x and is %x, with route %d", before.TopicID, after.TopicID, r.ID)
