@@ -145,6 +145,9 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing && !override) {
 		return nil // already applied: a snapshot may be newer than the record
 	}
+	if e.awaitsRejection() {
+		e.dueAt, e.delivery = 0, 0
+	}
 	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
 	case !r.openSet.clock.timesAreMonotonic:

@@ -95,11 +95,22 @@ func (o Overrides) queue(seq Sequence, reason Reason) {
 	if e.state == leased {
 		f.failedAttempts = min(f.failedAttempts+1, maxFailedAttempts)
 	}
+	keepsDueTime := e.state != leased && reason == ReasonRejected
 	o.openSet.setState(pos, failing)
-	e.dueAt, e.delivery = 0, 0
+	if keepsDueTime {
+		e.delivery = pendingRejection
+	} else {
+		e.dueAt, e.delivery = 0, 0
+	}
 	q := o.events()
 	q.fails = append(q.fails, f)
 }
+
+// pendingRejection stands in for the delivery of a message that waited for its retry, until its rejection commits. A
+// snapshot can outlive a rejection that never commits, so it must still have the retry's due time.
+const pendingRejection = ^DeliveryID(0)
+
+func (e *entry) awaitsRejection() bool { return e.state == failing && e.delivery == pendingRejection }
 
 // overrides reports whether f is an override of e.
 func (f *Failure) overrides(e *entry) bool {

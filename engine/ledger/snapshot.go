@@ -119,7 +119,7 @@ func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64)
 	switch {
 	case e.state != deferred && e.wasDeferred():
 		delayMs = e.delayMs
-	case e.state == deferred || (e.state.awaitsDelivery() && e.failedAttempts > 0):
+	case e.state == deferred || (e.state.awaitsDelivery() && e.failedAttempts > 0) || e.awaitsRejection():
 		delayMs, due = e.delayMs, wallMs
 		if !k.timesAreMonotonic {
 			due = uint64(e.dueAt)
