@@ -32,7 +32,7 @@ func versusReport(list []*group) *benchreport.Report {
 }
 
 func throughputTable(list []*group) benchreport.Table {
-	const note = "The floor is a minimal durable server: it checksums the bytes, writes and flushes them, and responds.\n" +
+	const note = "The floor is a minimal durable server: it checksums, writes and flushes the bytes, and responds.\n" +
 		"Disk use is the rate of writes as a share of the floor's."
 	t := benchreport.Table{Title: "Throughput", Note: note,
 		Columns: []string{"Load", "System", "msgs/s", "MB/s", "CPU s/GB", "Disk use", "Limited by"}}

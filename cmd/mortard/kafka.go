@@ -91,7 +91,8 @@ func (b *broker) stopKafka() {
 	}
 }
 
-func kafkaCounters(n kafka.Stats) []admin.Counter {
+func kafkaCounters(srv *kafka.Server) []admin.Counter {
+	n := srv.Stats()
 	return append([]admin.Counter{
 		{Name: "mortarmq_kafka_connections", Help: "Open connections to the Kafka port.", Gauge: true, Value: float64(n.Connections)},
 		{Name: "mortarmq_kafka_accepted_total", Help: "Kafka connections accepted.", Value: float64(n.Accepted)},
@@ -108,5 +109,5 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-	}, slices.Concat(rackCounters(n), shareCounters(n.Share), kafkaClusterCounters(n))...)
+	}, slices.Concat(rackCounters(n), shareCounters(n.Share), kafkaClusterCounters(n, srv.Membership()))...)
 }

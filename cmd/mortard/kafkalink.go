@@ -92,11 +92,11 @@ func (s *source) kafkaClusterRemarks() []string {
 	return []string{fmt.Sprintf(`silent replica groups of the Kafka cluster: %d, see "mortarctl status"`, len(c.Silent))}
 }
 
-func kafkaClusterCounters(n kafka.Stats) []admin.Counter {
+func kafkaClusterCounters(n kafka.Stats, m kafka.Membership) []admin.Counter {
 	return []admin.Counter{
-		gauge("mortarmq_kafka_replica_groups", int64(len(n.Membership.Members)),
+		gauge("mortarmq_kafka_replica_groups", int64(len(m.Members)),
 			"Replica groups that form one Kafka cluster with this one, itself included; 0 without a home."),
-		gauge("mortarmq_kafka_replica_groups_silent", int64(len(n.Membership.Silent)),
+		gauge("mortarmq_kafka_replica_groups_silent", int64(len(m.Silent)),
 			"Those of them that this node has not heard from for 3 s; 0 on a follower."),
 		counter("mortarmq_kafka_home_requests_total", n.SentToHome,
 			"Kafka requests that the home has served for this secondary."),

@@ -104,7 +104,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		snap.Network = append(networkCounters(&n), s.security.counters()...)
 	}
 	if srv := s.kafka.Load(); srv != nil {
-		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
+		snap.Network = append(snap.Network, kafkaCounters(srv)...)
 		snap.Network = append(snap.Network, corruptGroupsGauge(srv.CorruptGroups()))
 	}
 	snap.Network = append(snap.Network, gatewayCounters()...)

@@ -21,7 +21,6 @@ type Stats struct {
 	// ServesRack is set while this node is a follower that takes the consumers of its rack.
 	ServesRack bool
 	Share      ShareStats
-	Membership Membership
 	// SentToHome counts the requests that the home has served for this secondary.
 	SentToHome uint64
 }
@@ -55,7 +54,7 @@ func (s *Server) Stats() Stats {
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
 		FollowerBytes: n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
 		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.serves(new(s.opts.Broker.View())),
-		Membership: s.Membership(), SentToHome: n.sentToHome.Load(),
+		SentToHome: n.sentToHome.Load(),
 		Share: ShareStats{
 			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),
