@@ -36,7 +36,11 @@ func TestInteropConsole(t *testing.T) {
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
 	config := site.Config{"auth_file": authFile(t, map[string]grants{"ops": allGrants})}
-	cluster := site.Start(t, site.Options{Nodes: 3, Config: config})
+	cluster := site.Prepare(t, site.Options{Nodes: 3, Config: config})
+	for id, n := range cluster.Nodes {
+		n.Config["rack"] = fmt.Sprint("zone-", id)
+	}
+	cluster.Start()
 	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithName("shop@test"), client.WithLogger(nil))
 	check(t, err)
 	defer c.Close()

@@ -34,6 +34,7 @@ type cluster struct {
 
 	Listeners     Listeners      `json:"listeners" doc:"The open connections of each of this node's listeners"`
 	DiskFreeBytes *uint64        `json:"disk_free_bytes,omitempty" doc:"Free space on this node's fullest data disk"`
+	Rack          string         `json:"rack,omitempty" doc:"This node's rack, if it is a cluster node that has one"`
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
 	KafkaCluster  *KafkaCluster  `json:"kafka_cluster,omitempty" doc:"Present if several replica groups form one"`
 	View
@@ -81,7 +82,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		Time: msgjson.Time(time.Now()), User: who.User(), NodeID: snap.NodeID, Version: snap.Version, UptimeS: int64(snap.Uptime.Seconds()), IOBackend: snap.IOBackend,
 		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
 	}
-	out.Listeners, out.DiskFreeBytes = a.opts.Listeners(), diskFree(snap)
+	out.Listeners, out.DiskFreeBytes, out.Rack = a.opts.Listeners(), diskFree(snap), snap.Rack
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if source, ok := a.opts.Source.(KafkaSource); ok {
 		out.KafkaCluster = source.KafkaCluster()

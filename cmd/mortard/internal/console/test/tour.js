@@ -288,6 +288,7 @@ async function watchAFailover() {
   await goTo((old + 1) % admins.length);
   await see("leader", rowOf(`Node ${old}`));
   await see("follower", rowOf("this console"));
+  for (const id of admins.keys()) await see(`zone-${id}`, rowOf(`Node ${id}`));
   await see("Largest topics");
   await look("overview");
   process.kill(pids[old], "SIGKILL");

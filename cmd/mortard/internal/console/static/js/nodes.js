@@ -1,4 +1,4 @@
-// The figures that each node knows only of itself: its free disk space and its connections.
+// The figures that each node knows only of itself: its rack, its free disk space and its connections.
 
 import { get } from "./api.js";
 import { h, muted } from "./dom.js";
@@ -49,6 +49,14 @@ export class NodeFigures {
 
   /** @param {NodeState[]} nodes */
   #known = (nodes) => nodes.flatMap((n) => (n.reachable !== false && this.#responses.get(n.node_id)) || []);
+
+  /**
+   * Returns the rack that a node last reported, if any.
+   * @param {NodeState} node
+   */
+  rack(node) {
+    return this.#responses.get(node.node_id)?.rack;
+  }
 
   /**
    * Shows the least free space among some nodes.

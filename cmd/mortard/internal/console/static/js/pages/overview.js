@@ -131,6 +131,7 @@ function replication(c, figures) {
   return card("Replication", table(c.nodes, {
     Node: (n) => row(`Node ${n.node_id}`, n.node_id === (via ?? c.node_id) && muted("(this console)")),
     Role: (n) => (!n.reachable ? badge("unreachable", "bad") : n.node_id === c.leader_id ? badge("leader", "good") : badge("follower")),
+    ...(c.nodes.some((n) => figures.rack(n)) && { Rack: (n) => figures.rack(n) ?? muted("–") }),
     "Client address": (n) => n.client_addr,
     "#Free disk": (n) => (n.disk_full ? badge("full", "bad") : figures.freeDisk([n])),
     "#Connections": (n) => figures.connections([n]),
