@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -26,6 +27,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -55,6 +57,9 @@ func startOneCluster(t *testing.T, secure bool) *oneCluster {
 		delete(standalone.Nodes[0].Config, key)
 	}
 	c := &oneCluster{t: t, home: f, second: f.Group(1), third: f.Group(2)}
+	for id, n := range c.second.Nodes {
+		n.Config["rack"] = rackOf(id)
+	}
 	c.ctx, c.fail = failable(t)
 	if secure {
 		c.secure()
@@ -211,6 +216,7 @@ func survive(t *testing.T, start func(c *oneCluster, l *ledger, bootstrap string
 	stopProducing := start(c, l, c.second.Nodes[follower].KafkaAddr)
 	all := slices.Concat(inHome, inSecond)
 	l.awaitProgress("at the start", all, all)
+	c.readInRack(inSecond[1])
 
 	c.failOver(c.second, func() { l.awaitProgress("after the secondary's failover", all, all) })
 	c.failOver(c.home, func() { l.awaitProgress("after the home's failover", all, all) })
@@ -257,6 +263,35 @@ func survive(t *testing.T, start func(c *oneCluster, l *ledger, bootstrap string
 		t.Errorf("only %d descriptions of the topics were compared", n)
 	}
 	c.ctl("status")
+}
+
+// readInRack has a consumer that only knows of the home read one of g1's partitions from a follower.
+func (c *oneCluster) readInRack(p place) {
+	brokerOf := func(node int) int { return kafkahome.BrokersPerSlot + node }
+	c.await("a follower of the secondary serves its rack", func() error {
+		leader := c.second.Leader()
+		follower := (leader + 1) % harness.ClusterSize
+		r := &rackReader{t: c.t, cluster: &rackCluster{ctx: c.ctx}}
+		r.Client = c.client(c.home.KafkaAddrs(), appToken, kgo.Rack(rackOf(follower)), kgo.WithHooks(r),
+			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.partition: kgo.NewOffset().AtStart()}}),
+			kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+		defer r.Close()
+		for offset := range 20 {
+			if got := r.next(); string(got.Value) != strconv.Itoa(offset) {
+				c.t.Fatalf("%v: got value %s from broker %d, want %d", p, got.Value, r.source.Load(), offset)
+			}
+		}
+		if source := int(r.source.Load()); source != brokerOf(follower) {
+			return fmt.Errorf("broker %d serves the rack of node %d", source, follower)
+		}
+		brokers, err := kadm.NewClient(c.client(c.home.KafkaAddrs(), appToken)).ListBrokers(c.ctx)
+		if !slices.ContainsFunc(brokers, func(b kadm.BrokerDetail) bool {
+			return int(b.NodeID) == brokerOf(follower) && b.Rack != nil && *b.Rack == rackOf(follower)
+		}) {
+			return errors.Join(err, fmt.Errorf("the brokers are %+v", brokers))
+		}
+		return nil
+	})
 }
 
 // checkLag has a stopped group lag in every replica group, and asks Kafka's tools and ours about it.
