@@ -114,7 +114,7 @@ Columns: result (updated or unchanged).`,
 			if err != nil || !*restored {
 				return change, err
 			}
-			return s.replaceMember(ctx, r, g, change)
+			return s.replaceMember(ctx, r, g, held, change)
 		})
 		if err != nil {
 			return err

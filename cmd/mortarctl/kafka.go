@@ -24,7 +24,7 @@ func (a *app) groupsSetHome() *cobra.Command {
 it is, and coordinates all Kafka groups and transactions. Kafka clients then also see the spread topics
 whose first share it holds. The home cannot be changed.
 
-It needs feature level 5, the Kafka listener and, if clients log in, home_token_file.
+It needs feature level 5, every node with its Kafka listener and, if clients log in, home_token_file.
 
 Columns: result (set or unchanged).`,
 		Example: `  mortarctl groups set-home g1`,
@@ -54,7 +54,7 @@ func (a *app) groupsJoinKafka() *cobra.Command {
 lead the partitions of spread topics that it holds. Kafka clients no longer see its plain topics or its
 Kafka groups. It leaves with 'groups remove'.
 
-It needs feature level 5, the Kafka listener, and the home's logins and home_token_file.
+It needs feature level 5, every node with its Kafka listener, and the home's logins and home_token_file.
 
 Columns: result (joined or existed).`,
 		Example: `  mortarctl groups join-kafka g2`,
@@ -146,7 +146,7 @@ func kafkaRole(r *control.Registry, name string) string {
 // A secondary will give new messages offsets that Kafka groups have passed. So before the change lets it take any, it
 // records where its partitions end, and the home moves the groups back to there. Both steps can be repeated.
 func (s session) replaceMember(
-	ctx context.Context, r *control.Registry, g control.Group, change control.Change,
+	ctx context.Context, r *control.Registry, g control.Group, held []protocol.TopicRoute, change control.Change,
 ) (control.Change, error) {
 	if r.Kafka.Version == 0 {
 		return change, s.checkNoSecondary(ctx, g)
@@ -157,7 +157,9 @@ func (s session) replaceMember(
 	}
 	maps.Copy(replacement, change)
 	if kafkaRole(r, g.Name) == "home" {
-		return replacement, nil
+		return replacement, s.inGroup(ctx, g, func(conn control.Conn) error {
+			return r.CheckRestoredHome(func(topic string) (bool, error) { return conn.HasPlainTopic(ctx, topic, held) })
+		})
 	}
 	home, err := r.KafkaHome()
 	if err != nil {

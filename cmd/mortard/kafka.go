@@ -38,6 +38,7 @@ func (b *broker) startKafka(secure *config.TLS) error {
 	}
 	if b.node != nil {
 		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
+		o.DataDir = c.DataDir
 	}
 	b.useRack(&o)
 	if o.Addr == config.Auto {

@@ -9,6 +9,10 @@ var (
 		"This leader hears again from a replica group of its Kafka cluster that was silent.")
 	KafkaForwardFailed = define("kafka.forward_failed", "A secondary closed a Kafka connection because the home did "+
 		"not serve its request. If this repeats, check that the home has the same users in its auth file.")
+	KafkaHomeRestored = define("kafka.home_restored", "This replica group was restored from a backup of the home, and "+
+		"lists no partitions to Kafka clients until it replaces the original. Run mortarctl groups update --restored.")
+	KafkaJoinNotStored = define("kafka.join_not_stored", "kafka-member.json in the data directory cannot be written. "+
+		"The replica group cannot join a Kafka cluster until it can. Check the disk's free space and permissions.")
 	ControlKafkaAdopted = define("control.kafka_cluster_adopted", "The controller copied the members of the Kafka "+
 		"cluster from a replica group, because etcd had none or older ones.")
 )

@@ -80,7 +80,7 @@ func (c *conn) forward(h header, kind forwarding, frame []byte) (response []byte
 			break
 		}
 	}
-	if c.View.Registry == nil || c.View.Refilling {
+	if _, known := c.s.role.of(&c.View); !known || c.View.Registry == nil || c.View.Refilling {
 		return nil, false, errNoData
 	}
 	return nil, false, nil
@@ -108,10 +108,14 @@ func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byt
 }
 
 // ServeForwarded serves a request that another node's Cluster.Forward has sent. It reports false, and does nothing,
-// if this node does not lead, does not know the caller or cannot read the request. Every node takes a rackReport.
+// if this node does not lead, does not know the caller or cannot read the request. Every node takes a rackReport,
+// and the announcement of a join.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
+	}
+	if join, ok := bytes.CutPrefix(request, []byte(joinPrefix)); ok {
+		return nil, s.receiveJoin(join)
 	}
 	return s.serveEnvelope(ctx, request)
 }

@@ -569,12 +569,14 @@ func TestHome_AnOffsetWithoutAnEpochIsCheckedAgainstEveryRestore(t *testing.T) {
 }
 
 func TestHome_ANodeThatMayLackPartitionsListsNone(t *testing.T) {
-	g := startTwoGroups(t, Options{}, Options{})
+	g := startTwoGroups(t, Options{AutoCreate: true}, Options{})
 	g.home.dial().create("plain", 2)
 	expectNone := func(who, topic string) {
 		c := &conn{s: g.home.kafka}
 		c.Context, c.Session, c.View = g.home.ctx(), controller, g.home.View()
-		got := c.metadata(metadataRequest(topic)).(*kmsg.MetadataResponse).Topics[0]
+		req := metadataRequest(topic)
+		req.AllowAutoTopicCreation = true
+		got := c.metadata(req).(*kmsg.MetadataResponse).Topics[0]
 		if got.ErrorCode != api.ErrLeaderNotAvailable || len(got.Partitions) > 0 {
 			t.Errorf("%s describes %s as %+v", who, topic, got)
 		}
@@ -585,10 +587,13 @@ func TestHome_ANodeThatMayLackPartitionsListsNone(t *testing.T) {
 
 	restored := kafkahome.ID{9}
 	g.home.distort.Store(new(func(v *engine.View) { v.ClusterID = restored }))
-	expectNone("a restored home", "orders")
+	for _, topic := range []string{"orders", "plain", "missing"} {
+		expectNone("a restored home", topic)
+	}
 	g.cluster.Members[0].ClusterID = restored
 	g.configure()
 	expectNone("a restored home that is a member, but has the backup's route", "orders")
+	g.home.dial().awaitLeaders("plain", "[0 0]")
 	g.awaitDirectory(g.route.ID, 0)
 }
 

@@ -107,6 +107,9 @@ func (r *linkRequest) listeners() string {
 }
 
 func (r *linkRequest) configure(c kafkahome.Cluster) (kafkahome.None, error) {
+	if err := r.s.announceJoin(r.ctx, &r.view, c); err != nil {
+		return kafkahome.None{}, err
+	}
 	err := r.view.Engine.ChangeKafkaHome(r.ctx, func(s kafkahome.State) (kafkahome.State, error) {
 		return s.Configure(c, r.view.ClusterID)
 	})

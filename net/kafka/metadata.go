@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -108,6 +109,10 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		newStandIn(&c.Call, where.layout).metadata(req, resp)
 		return resp
 	}
+	if api.AwaitsReplacement(&c.View) {
+		c.s.warn(logevent.KafkaHomeRestored, "this restored home gives Kafka clients no partitions: "+
+			`if it replaces the original, run "mortarctl groups update --restored"`)
+	}
 	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{
 			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
@@ -172,6 +177,8 @@ func (c *conn) describeName(ctx context.Context, name string, create bool, where
 		code = api.ErrTopicAuthorizationFailed
 	case !api.ValidTopic(name):
 		code = api.ErrInvalidTopic
+	case code == api.ErrUnknownTopicOrPartition && api.AwaitsReplacement(&c.View):
+		code = api.ErrLeaderNotAvailable
 	case code == api.ErrUnknownTopicOrPartition && create && c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		t, code = c.autoCreate(ctx, name)
 	}
@@ -188,7 +195,8 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
-	if !c.View.Writable && api.Membership(&c.View) != nil { // the topic may have been adopted and extended since
+	mayBeAdopted := !c.View.Writable && api.Membership(&c.View) != nil || api.AwaitsReplacement(&c.View)
+	if mayBeAdopted {
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out
 	}

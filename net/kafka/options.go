@@ -44,6 +44,9 @@ type Options struct {
 	Nodes []Node
 	// Cluster is nil for a standalone broker.
 	Cluster Cluster
+	// DataDir is where a cluster node records that its replica group is in a Kafka cluster of several. If it is empty,
+	// the record ends with the Server.
+	DataDir string
 	// Rack is the zone of this node, or empty. Its id in Nodes is NodeID.
 	Rack   string
 	NodeID int

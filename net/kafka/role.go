@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine"
-	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -21,36 +20,40 @@ func (r role) brokerID(node int32) int32 { return (&kafkahome.Member{Slot: r.slo
 
 // roleCache remembers the role for the times when the node's data cannot tell: while it is reopened or refilled. A
 // secondary that forgot its role would give clients the broker ids of the home. Any goroutine may call its methods.
-type roleCache struct{ latest atomic.Pointer[role] }
+type roleCache struct {
+	latest atomic.Pointer[observedRole]
+	join   joinFile
+}
+
+// observedRole is a role, and the version of the members that it was taken from.
+type observedRole struct {
+	role
+	from membersVersion
+}
 
 // observe takes the role from a view that has it.
 func (c *roleCache) observe(v *engine.View) {
-	var now role
+	var now observedRole
 	if own := api.Membership(v).Own(); own != nil {
-		now = role{member: true, slot: own.Slot}
+		now.role = role{member: true, slot: own.Slot}
 	} else if v.Registry == nil || v.Refilling {
 		return
+	}
+	if s := v.Registry.KafkaHome(); s != nil {
+		now.from = versionOf(&s.Cluster)
 	}
 	if was := c.latest.Load(); was == nil || *was != now {
 		c.latest.Store(new(now))
 	}
 }
 
-// of returns the role. It may be unknown on a node that has had no complete data since it started.
+// of returns the role. It is unknown on a node that has been told of a join and has not seen that in its data, and on
+// one that has only been refilled since it started.
 func (c *roleCache) of(v *engine.View) (r role, known bool) {
 	c.observe(v)
-	if latest := c.latest.Load(); latest != nil {
-		return *latest, true
+	latest, join := c.latest.Load(), c.join.version.Load()
+	if latest == nil {
+		return role{}, join == nil && !v.Refilling
 	}
-	// The feature level of a node that is being refilled may be that of an empty directory.
-	return role{}, !v.Refilling && feature.Level(v.FeatureLevel) < feature.KafkaHome.Level
-}
-
-// watch returns a function that takes a view of b and observes it.
-func (c *roleCache) watch(b Broker) func() engine.View {
-	return func() engine.View {
-		v := b.View()
-		c.observe(&v)
-		return v
-	}
+	return latest.role, latest.member || v.Writable || join == nil || latest.from.follows(*join)
 }

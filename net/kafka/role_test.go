@@ -3,8 +3,13 @@ package kafka
 import (
 	"bytes"
 	"context"
+	"encoding/json"
+	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -15,14 +20,18 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// closedNode is node 1 in the rack "b". It follows node 0, and starts without open data.
+// closedNode is node 1. It follows node 0, and starts without open data.
 type closedNode struct {
 	*testBroker
 	leader *testBroker
 	view   atomic.Pointer[engine.View]
+	// cutOff keeps its forwarded requests from the leader.
+	cutOff atomic.Bool
 }
 
 func (n *closedNode) View() engine.View { return *n.view.Load() }
@@ -30,6 +39,9 @@ func (n *closedNode) View() engine.View { return *n.view.Load() }
 func (n *closedNode) Peers() []Peer { return []Peer{{0, true, true}, {2, true, true}} }
 
 func (n *closedNode) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
+	if n.cutOff.Load() {
+		return nil, ErrCannotForward
+	}
 	if !bytes.HasPrefix(request, []byte(rackReportPrefix)) {
 		if response, served := n.leader.kafka.ServeForwarded(ctx, request); served {
 			return response, nil
@@ -38,12 +50,12 @@ func (n *closedNode) Forward(ctx context.Context, _ int, request []byte) ([]byte
 	return nil, ErrDeclined
 }
 
-func startClosedNode(t *testing.T, leader *testBroker) *closedNode {
+func startClosedNode(t *testing.T, leader *testBroker, rack, dir string) *closedNode {
 	n := &closedNode{leader: leader}
 	n.close()
 	o := Options{
-		Addr: "127.0.0.1:0", ExternalAddr: "127.0.0.1:0", NodeID: 1, Rack: "b", Broker: n, Cluster: n, Queues: fullQueues{},
-		Access: leader.kafka.opts.Access, Logger: slog.New(slog.DiscardHandler),
+		Addr: "127.0.0.1:0", ExternalAddr: "127.0.0.1:0", NodeID: 1, Rack: rack, Broker: n, Cluster: n,
+		Queues: fullQueues{}, Access: leader.kafka.opts.Access, Logger: slog.New(slog.DiscardHandler), DataDir: dir,
 	}
 	for _, node := range threeNodes {
 		node.ExternalAddr = "follower.example:9094"
@@ -73,7 +85,11 @@ func TestRole_ANodeWithoutDataNeverUsesAnotherGroupsBrokerIDs(t *testing.T) {
 	g := startTwoGroups(t, outsideAt("home.example"), outsideAt("secondary.example"))
 	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "billing"}
 	for leaderID, leader := range map[int32]*testBroker{0: g.home, secondaryID: g.secondary} {
-		n := startClosedNode(t, leader)
+		dir := t.TempDir()
+		beforeRestart := startClosedNode(t, leader, "b", dir)
+		beforeRestart.reopen()
+		await.True(t, "the join is stored", func() bool { return beforeRestart.kafka.role.join.version.Load() != nil })
+		n := startClosedNode(t, leader, "b", dir)
 		expectAddresses := func(when string) {
 			brokers := dialAddr(t, n.kafka.external.listener.Addr()).awaitLeaders("orders", allLed).Brokers
 			if len(brokers) != 2 || brokers[0].Host != "home.example" || brokers[1].Host != "secondary.example" {
@@ -102,17 +118,91 @@ func TestRole_ANodeWithoutDataNeverUsesAnotherGroupsBrokerIDs(t *testing.T) {
 	}
 }
 
+// Release 0.4.0 responds like this, without asking its leader.
 func TestRole_WithoutAHomeANodeWithoutDataStillNamesItsLeader(t *testing.T) {
-	n := startClosedNode(t, startBroker(t, Options{Nodes: threeNodes}))
-	c, find := n.dial(), &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "billing"}
+	leader := startBroker(t, Options{Nodes: threeNodes})
+	n := startClosedNode(t, leader, "", t.TempDir())
+	n.cutOff.Store(true)
+	c, fetch := n.dial(), rackFetch("b", "orders", 0)
+	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "billing"}
 	n.view.Store(&engine.View{FeatureLevel: uint16(feature.KafkaHome.Level), Leader: -1})
 	c.expect(find, kerr.CoordinatorNotAvailable)
 	n.close()
-	atStart := ask[*kmsg.FindCoordinatorResponse](c, find)
-	n.reopen()
-	if later := c.receiveAfter(find); atStart.ErrorCode != 0 || atStart.Port != 1 || !reflect.DeepEqual(atStart, later) {
-		t.Errorf("the coordinator is %+v at the start, and %+v during a reopen", atStart, later)
+	expectLeader := func(when string) {
+		for _, find.CoordinatorType = range []int8{groupCoordinator, transactionCoordinator} {
+			got := ask[*kmsg.FindCoordinatorResponse](c, find)
+			if got.ErrorCode != 0 || got.NodeID != 0 || got.Port != 1 {
+				t.Errorf("%s, the coordinator is %+v", when, got)
+			}
+		}
+		c.expectOutcome(when, fetch, fetchOutcome{api.ErrNotLeaderOrFollower, -1, 0})
 	}
+	expectLeader("at the start")
+	n.reopen()
+	expectLeader("during a reopen")
+
+	withRack := startClosedNode(t, leader, "b", t.TempDir())
+	withRack.dial().expectOutcome("at the start, with a rack", fetch, fetchOutcome{0, 0, 0})
+}
+
+// announcedCluster is a leader's view of its only follower.
+type announcedCluster struct {
+	follower  atomic.Pointer[Server]
+	connected atomic.Bool
+}
+
+func (a *announcedCluster) Peers() []Peer { return []Peer{{1, a.connected.Load(), true}} }
+
+func (a *announcedCluster) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
+	if response, served := a.follower.Load().ServeForwarded(ctx, request); served {
+		return response, nil
+	}
+	return nil, ErrDeclined
+}
+
+func TestRole_AFollowerThatMissedTheJoinListsNoPartitions(t *testing.T) {
+	peers := new(announcedCluster)
+	leader := startBroker(t, Options{Nodes: threeNodes, Cluster: peers})
+	leader.dial().create("clicks", 1)
+	dir := filepath.Join(t.TempDir(), "data")
+	startCutOff := func(data *coord.Registry) *closedNode {
+		n := startClosedNode(t, leader, "", dir)
+		n.cutOff.Store(true)
+		n.view.Store(&engine.View{Registry: data})
+		peers.follower.Store(n.kafka)
+		return n
+	}
+	configure := func(version uint64, members ...kafkahome.Member) error {
+		body := must(json.Marshal(kafkahome.Cluster{ID: 1, Version: version, Members: members}))
+		m := protocol.KafkaLink{Kind: protocol.KafkaLinkConfigure, Body: body}
+		_, err := leader.kafka.ServeLink(leader.ctx(), controller, m)
+		return err
+	}
+	share, stale := leader.share("g1", 1), leader.View().Registry
+	home := kafkahome.Member{Group: share.Group, ClusterID: share.ClusterID, Addrs: share.Addrs}
+	n := startCutOff(stale)
+	for _, reason := range []string{"start node 1", "see the log of node 1"} { // its directory is missing
+		err := configure(1, home)
+		if err == nil || !strings.Contains(err.Error(), reason) || leader.kafka.Membership().Self != "" {
+			t.Fatalf("got %v, want a refusal that says %q", err, reason)
+		}
+		n.dial().awaitLeaders("clicks", "[0]")
+		peers.connected.Store(true)
+	}
+
+	if err := errors.Join(os.Mkdir(dir, 0o700), configure(1, home)); err != nil {
+		t.Fatal(err)
+	}
+	for when, n := range map[string]*closedNode{"after the join": n, "after a restart": startCutOff(stale)} {
+		c := n.dial()
+		c.send(metadataRequest("clicks"))
+		c.expectClosed(when)
+	}
+
+	if err := configure(2); err != nil {
+		t.Fatal(err)
+	}
+	startCutOff(leader.View().Registry).dial().awaitLeaders("clicks", "[0]") // its replica group has left again
 }
 
 func TestRole_AFollowerThatLacksItsMembershipBlanksNoAddress(t *testing.T) {

@@ -80,7 +80,8 @@ func Listen(o Options) (*Server, error) {
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
-	view := s.role.watch(o.Broker) // the link polls it, which keeps the role current
+	s.role.join.open(o.DataDir)
+	view := s.watchRole // the link polls it
 	s.link = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
 	s.groups.SetRemoteExtent(s.link.Extent)
 	s.running.Go(func() { s.link.Run(s.ctx) })

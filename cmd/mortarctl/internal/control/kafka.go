@@ -2,9 +2,11 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -37,6 +39,18 @@ func (c Conn) KafkaStatus(ctx context.Context, q kafkahome.StatusRequest) (kafka
 func (c Conn) ConfigureKafka(ctx context.Context, cluster kafkahome.Cluster) error {
 	_, err := kafkahome.Call[kafkahome.None](ctx, c, protocol.KafkaLinkConfigure, cluster)
 	return err
+}
+
+// HasPlainTopic reports whether the group has a topic of that name without a route.
+func (c Conn) HasPlainTopic(ctx context.Context, name string, held []protocol.TopicRoute) (bool, error) {
+	if slices.ContainsFunc(held, func(r protocol.TopicRoute) bool { return r.Topic == name }) {
+		return false, nil
+	}
+	_, err := c.Lookup(ctx, name)
+	if errors.Is(err, client.ErrUnknownTopic) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // Adopt makes a plain topic of the home g a spread topic with one share, unless it is one already. It returns the route.
@@ -161,6 +175,27 @@ func (r *Registry) ReplaceMember(g Group) (Change, error) {
 	return putKafka(next), next.Validate()
 }
 
+// CheckRestoredHome refuses a copy of the home that has a plain topic in the place of a spread one. It would not take
+// the route, and Kafka clients would see only that topic's partitions. isPlain asks the copy.
+func (r *Registry) CheckRestoredHome(isPlain func(topic string) (bool, error)) error {
+	for _, name := range sortedKeys(r.Topics) {
+		if t := r.Topics[name]; !r.kafkaClientsSee(&t) {
+			continue
+		}
+		if plain, err := isPlain(name); err != nil {
+			return err
+		} else if plain {
+			return refused("the restored home has %q as a plain topic, so its backup is older than that spread topic; "+
+				"restore a newer one, or read what you need and delete either topic", name)
+		}
+	}
+	return nil
+}
+
+func (r *Registry) kafkaClientsSee(t *Topic) bool {
+	return t.State() == protocol.RouteActive.String() && r.Kafka.Serves(&t.Route.TopicRoute)
+}
+
 // leaveKafka adds to a change that removes a group what takes it out of the Kafka cluster.
 func (r *Registry) leaveKafka(name string, change Change) (Change, error) {
 	m := r.Kafka.Member(name)
@@ -233,7 +268,7 @@ func (r *Registry) KafkaProblems() (problems []string) {
 	}
 	for _, name := range sortedKeys(r.Topics) {
 		t := r.Topics[name]
-		if t.State() != protocol.RouteActive.String() || !r.Kafka.Serves(&t.Route.TopicRoute) {
+		if !r.kafkaClientsSee(&t) {
 			continue
 		}
 		for _, s := range t.Shares() {

@@ -3,7 +3,9 @@ package control
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 
@@ -198,4 +200,39 @@ func TestKafka_MembersFollowAddressesAndRestores(t *testing.T) {
 	if m := w.registry().Kafka.Member("a"); m.Addrs[0] != "moved:7188" || m.Restores != 1 {
 		t.Errorf("the member is %+v", m)
 	}
+}
+
+// The backup has "old" with fewer partitions, and lacks "new".
+func TestKafka_ARestoredHomeBecomesTheHomeOnlyWithEveryRoute(t *testing.T) {
+	w := newKafkaWorld(t)
+	home := w.groups["h"]
+	w.create("old", Placement{Partitions: 1, Groups: []string{"h"}})
+	backup := home.state.AppendSnapshot(nil)
+	w.extend("old", "a")
+	w.create("new", Placement{Partitions: 2, Groups: []string{"h", "z"}})
+
+	restored, err := metadata.DecodeSnapshot(backup)
+	if err != nil {
+		t.Fatal(err)
+	}
+	home.state, home.ClusterID = restored, ClusterID{99}
+	refusal := w.registry().CheckRestoredHome(func(topic string) (bool, error) { return topic == "new", nil })
+	wantText(t, refusal, `has "new" as a plain topic`)
+	err = w.try(func(r *Registry) (Change, error) {
+		change, err := r.UpdateGroup(home.Group, home.routes(), true)
+		member, memberErr := r.ReplaceMember(home.Group)
+		maps.Copy(change, member)
+		return change, errors.Join(err, memberErr)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for busy := true; busy; {
+		busy = w.step()
+		if home.state.KafkaHome().Includes(home.ClusterID) && home.state.Routes().Find("new") == nil {
+			t.Fatal("the copy is the home, and would call a topic unknown")
+		}
+	}
+	w.wantMembers("h0 a1 z2")
+	w.want("old", "active h:1 a:1")
 }

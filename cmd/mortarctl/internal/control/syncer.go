@@ -89,7 +89,7 @@ func (s *syncer) pass(ctx context.Context, r *Registry, g Group) *view {
 	default:
 		err = s.offerTopics(ctx, r, v)
 	}
-	if err == nil {
+	if err == nil && !v.kafka.awaitsRoutes(r, &g, s.held, v.offers) {
 		err = v.kafka.configure(ctx, s.broker, r, &g)
 	}
 	if err != nil {

@@ -49,6 +49,26 @@ func (k *kafkaView) configure(ctx context.Context, b Broker, r *Registry, g *Gro
 	return k.read(ctx, b)
 }
 
+// awaitsRoutes reports whether the group is a restored home that has yet to be offered a topic that its backup lacks.
+// Once it had the members, it would call that topic unknown, or create a plain one of that name.
+func (k *kafkaView) awaitsRoutes(
+	r *Registry, g *Group, held map[string]protocol.TopicRoute, offers map[uint64]offer,
+) bool {
+	home := k.status.Cluster.Home()
+	if home == nil || home.Group != g.Name || home.ClusterID == kafkahome.ID(g.ClusterID) {
+		return false
+	}
+	for name, t := range r.Topics {
+		if _, has := held[name]; has || !r.kafkaClientsSee(&t) {
+			continue
+		}
+		if _, offered := offers[t.Route.ID]; !offered {
+			return true
+		}
+	}
+	return false
+}
+
 // holdsBack reports whether the group is the home, and must not have a topic's new partitions yet. A secondary stands
 // in for a silent home, and would then tell Kafka clients of fewer partitions than they know.
 func (k *kafkaView) holdsBack(r *Registry, t *Topic, held *protocol.TopicRoute, group string) bool {

@@ -47,6 +47,13 @@ func DecidesCount(v *engine.View, t *coord.Topic) bool {
 	return t.Route.Shares[0].ClusterID == v.ClusterID
 }
 
+// AwaitsReplacement reports whether the replica group is a restored copy of the home that has not replaced its
+// original. Any topic may have been adopted or created since the backup, so it knows no topic's partition count.
+func AwaitsReplacement(v *engine.View) bool {
+	s := Membership(v)
+	return s.IsHome() && !s.Includes(v.ClusterID)
+}
+
 // FirstPartition returns the number that Kafka clients have for partition 0 of the local topic t.
 func FirstPartition(t *coord.Topic) int32 {
 	if t.Route != nil {

@@ -1,0 +1,87 @@
+package kafka
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// A follower that is cut off responds from its own copy of the metadata. If that lacked its replica group's join, it
+// would list only the local partitions. So a leader commits a join only when every node has it in its joinFile.
+
+const (
+	// joinPrefix begins a forwarded request that is a membersVersion in JSON.
+	joinPrefix = "mortarmq kafka join\n"
+	// joinWait is how long a leader waits for the nodes. It is below the controller's timeout.
+	joinWait = 3 * time.Second
+)
+
+// announceJoin returns nil if the leader may store the members c. It does nothing unless they make its group join.
+func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.Cluster) error {
+	if s.opts.Cluster == nil || api.Membership(v) != nil {
+		return nil
+	}
+	var state kafkahome.State
+	if stored := v.Registry.KafkaHome(); stored != nil {
+		state = *stored
+	}
+	next, err := state.Configure(c, v.ClusterID)
+	if err != nil || next.Own() == nil {
+		return err
+	}
+	if err := feature.Level(v.Registry.FeatureLevel()).Require(feature.KafkaHome); err != nil {
+		return err
+	}
+	const needsAll = "joining a Kafka cluster needs every node, with its Kafka listener"
+	peers := s.opts.Cluster.Peers()
+	for _, p := range peers {
+		if !p.Connected {
+			return conflict("%s; start node %d", needsAll, p.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinWait)
+	defer cancel()
+	text, _ := json.Marshal(versionOf(&c)) // it has only numbers
+	for _, p := range peers {
+		if _, err := s.opts.Cluster.Forward(ctx, p.ID, append([]byte(joinPrefix), text...)); err != nil {
+			return conflict("%s; see the log of node %d: %v", needsAll, p.ID, err)
+		}
+	}
+	if !s.recordJoin(versionOf(&c)) {
+		return conflict("%s; see the leader's log", needsAll)
+	}
+	return nil
+}
+
+// receiveJoin takes a leader's announcement, and reports whether it is durable.
+func (s *Server) receiveJoin(text []byte) bool {
+	var m membersVersion
+	return json.Unmarshal(text, &m) == nil && m.Cluster != 0 && s.recordJoin(m)
+}
+
+func (s *Server) recordJoin(m membersVersion) bool {
+	err := s.role.join.store(m)
+	if err != nil {
+		s.warn(logevent.KafkaJoinNotStored, "cannot store that this replica group is in a Kafka cluster",
+			slog.Any("error", err))
+	}
+	return err == nil
+}
+
+// watchRole returns the broker's view, and keeps the role current. A node that was restored or refilled has missed the
+// announcement, and gets its record here.
+func (s *Server) watchRole() engine.View {
+	v := s.opts.Broker.View()
+	s.role.observe(&v)
+	if state := api.Membership(&v); state != nil && s.role.join.version.Load() == nil {
+		s.recordJoin(versionOf(&state.Cluster))
+	}
+	return v
+}
