@@ -195,7 +195,7 @@ func (s session) answers(ctx context.Context, g control.Group) bool {
 
 // awaitGroup waits until the controller has reached a group and has announced the routes that name it.
 func (s session) awaitGroup(ctx context.Context, name string, row resultRow) error {
-	r, err := s.await(ctx, func(r *control.Registry) bool {
+	r, err := s.await(ctx, control.AboutGroup(name), func(r *control.Registry) bool {
 		return r.Groups[name].Health == control.Up && !slices.ContainsFunc(r.TopicsOn(name), func(topic string) bool {
 			t := r.Topics[topic]
 			first := r.Groups[t.Growing]
@@ -236,7 +236,8 @@ Columns: result (removed or not_found).`,
 		if err != nil {
 			return err
 		}
-		r, err := s.await(ctx, func(r *control.Registry) bool { return !r.Groups[name].Leaving })
+		left := func(r *control.Registry) bool { return !r.Groups[name].Leaving }
+		r, err := s.await(ctx, control.AboutGroup(name), left)
 		if err != nil {
 			return err
 		}

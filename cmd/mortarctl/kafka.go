@@ -2,13 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
@@ -22,7 +21,7 @@ func (a *app) groupsSetHome() *cobra.Command {
 		Short: "Make a replica group the home of one Kafka cluster",
 		Long: `Make a replica group the home of a Kafka cluster that others can join. It stays the Kafka cluster that
 it is, and coordinates all Kafka groups and transactions. Kafka clients then also see the spread topics
-whose first share it holds. The home cannot be changed.
+whose first share it holds; any others are named on standard error. The home cannot be changed.
 
 It needs feature level 5, every node with its Kafka listener and, if clients log in, home_token_file.
 
@@ -114,7 +113,7 @@ func (s session) kafkaStatus(ctx context.Context, r *control.Registry, name stri
 
 // awaitMember waits until Kafka clients can use a member.
 func (s session) awaitMember(ctx context.Context, name string, row resultRow) error {
-	r, err := s.await(ctx, func(r *control.Registry) bool {
+	r, err := s.await(ctx, control.AboutGroup(name), func(r *control.Registry) bool {
 		health := r.Groups[name].Kafka
 		return r.Kafka.Member(name) == nil || health.Ready && health.Version == r.Kafka.Version
 	})
@@ -127,7 +126,21 @@ func (s session) awaitMember(ctx context.Context, name string, row resultRow) er
 	for _, problem := range r.KafkaProblems() {
 		s.note("warning: %s", problem)
 	}
+	s.noteHidden(r.HiddenFromKafka())
 	return printRow(s.app, row)
+}
+
+// noteHidden names the spread topics that Kafka clients do not see.
+func (a *app) noteHidden(topics []string) {
+	const maxNamed = 10
+	if len(topics) == 0 {
+		return
+	}
+	names := strings.Join(topics[:min(len(topics), maxNamed)], ", ")
+	if len(topics) > maxNamed {
+		names += fmt.Sprintf(" and %d more, which 'mortarctl status --json' lists", len(topics)-maxNamed)
+	}
+	a.note("Kafka clients do not see these spread topics, because their first share is not in the home: %s", names)
 }
 
 // kafkaRole returns a group's role in the Kafka cluster, or "".
@@ -197,42 +210,4 @@ func (s session) checkNoSecondary(ctx context.Context, g control.Group) error {
 		}
 		return err
 	})
-}
-
-// adoptTopic makes a plain topic of the home a spread topic that can be extended to a group. It does nothing if the
-// topic is spread already.
-func (s session) adoptTopic(ctx context.Context, name, group string) error {
-	r, err := control.Read(ctx, s.store)
-	if err != nil || r.Topics[name].Route != nil {
-		return err
-	}
-	if err := r.CheckAdoption(name, group); err != nil {
-		return err
-	}
-	err = s.inGroup(ctx, r.Groups[group], func(conn control.Conn) error {
-		switch _, err := conn.Lookup(ctx, name); {
-		case err == nil:
-			return exit.Refusedf("replica group %q has a plain topic %q too; delete that first", group, name)
-		case errors.Is(err, client.ErrUnknownTopic), errors.Is(err, client.ErrSpreadTopic):
-			return nil
-		default:
-			return err
-		}
-	})
-	if err != nil {
-		return err
-	}
-	var route *control.Route
-	home := r.Groups[r.Kafka.Home().Group]
-	err = s.inGroup(ctx, home, func(conn control.Conn) error {
-		t, err := conn.Lookup(ctx, name)
-		if err == nil {
-			route, err = conn.Adopt(ctx, home, name, int(t.Partitions))
-		}
-		return err
-	})
-	if err == nil {
-		_, err = s.request(ctx, func(r *control.Registry) (control.Change, error) { return r.RecordAdoption(route) })
-	}
-	return err
 }

@@ -48,7 +48,9 @@ func (s session) request(ctx context.Context, edit func(*control.Registry) (cont
 }
 
 // await waits until the controller has carried out a request. On a timeout it names what the request is waiting for.
-func (s session) await(ctx context.Context, done func(*control.Registry) bool) (*control.Registry, error) {
+func (s session) await(
+	ctx context.Context, about control.Subject, done func(*control.Registry) bool,
+) (*control.Registry, error) {
 	r, err := control.Await(ctx, s.store, done)
 	if r == nil || !errors.Is(err, context.DeadlineExceeded) {
 		return r, err
@@ -60,7 +62,7 @@ func (s session) await(ctx context.Context, done func(*control.Registry) bool) (
 		return nil, fmt.Errorf("the request is recorded, but its result is unknown: %w", err)
 	}
 	cause := "raise --timeout to wait longer"
-	if problems := problemsOf(r, controllers); len(problems) > 0 {
+	if problems := problemsOf(about(r), controllers); len(problems) > 0 {
 		cause = strings.Join(problems[:min(len(problems), 3)], "; ")
 	}
 	return nil, exit.Unreachablef("the request is recorded but was not finished within %v: %s", s.timeout, cause)

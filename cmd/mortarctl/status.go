@@ -24,6 +24,8 @@ type statusRow struct {
 	Problems   list   `json:"problems" column:"-"`
 	// KafkaMembers has the replica groups of the Kafka cluster, the home first.
 	KafkaMembers list `json:"kafka_members,omitempty" column:"-"`
+	// HiddenFromKafka has the spread topics that Kafka clients do not see. That may be intended, so it is no problem.
+	HiddenFromKafka list `json:"hidden_from_kafka,omitempty" column:"-"`
 }
 
 func (a *app) statusCommand() *cobra.Command {
@@ -32,7 +34,8 @@ func (a *app) statusCommand() *cobra.Command {
 		Short: "Show the controllers, and any problems",
 		Long: `Show which controller is elected, and count the replica groups and spread topics. Problems go to
 standard error, or into the JSON, and make the exit code 5. In a Kafka cluster of several replica
-groups, they include unequal feature levels, logins or listeners.
+groups, they include unequal feature levels, logins or listeners. Spread topics that Kafka clients do
+not see are named too, but are not problems.
 
 Columns: controller, standby, groups, groups_up, topics, in_progress (topics with an unfinished request).`,
 		Example: `  mortarctl status`,
@@ -67,8 +70,10 @@ func showStatus(ctx context.Context, s session, _ []string) error {
 	for _, m := range r.Kafka.Members {
 		row.KafkaMembers = append(row.KafkaMembers, m.Group)
 	}
+	row.HiddenFromKafka = r.HiddenFromKafka()
 	if members := row.KafkaMembers; len(members) > 0 && !s.json {
 		s.note("Kafka cluster: home %s, secondaries %s", members[0], members[1:])
+		s.noteHidden(row.HiddenFromKafka)
 	}
 	if err := printRow(s.app, row); err != nil || len(row.Problems) == 0 {
 		return err

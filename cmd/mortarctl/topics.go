@@ -137,7 +137,7 @@ func (s session) createTopic(ctx context.Context, want control.Topic) error {
 
 // awaitTopic waits until done accepts a topic, and the groups that are up have dropped any rolled-back placement of it.
 func (s session) awaitTopic(ctx context.Context, name string, done func(*control.Topic) bool) (control.Topic, error) {
-	r, err := s.await(ctx, func(r *control.Registry) bool {
+	r, err := s.await(ctx, control.AboutTopic(name), func(r *control.Registry) bool {
 		t, ok := r.Topics[name]
 		return !ok || t.Delete || done(&t) && removalAnnounced(r, name)
 	})
@@ -184,30 +184,41 @@ Columns: result (extended or existed), partitions, shares.`,
 	adopt := c.Flags().Bool("adopt", false, "first make the home's plain topic of this name a spread topic")
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
 		name, group := args[0], args[1]
+		var adopted bool
 		if *adopt {
-			if err := s.adoptTopic(ctx, name, group); err != nil {
+			var err error
+			if adopted, err = s.adoptTopic(ctx, name, group, int(*partitions)); err != nil {
 				return err
 			}
 		}
-		extended, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
-			return r.ExtendTopic(name, group, int(*partitions), func(t *control.Topic) ([]byte, error) { return s.currentSettings(ctx, r, t) })
-		})
-		if err != nil {
-			return err
+		err := s.extendTopic(ctx, name, group, int(*partitions))
+		if err != nil && adopted {
+			return afterAdoption(name, "was", err)
 		}
-		t, err := s.awaitTopic(ctx, name, func(t *control.Topic) bool {
-			_, added := t.Share(group)
-			return t.Extend[group] == 0 && (t.Announced || !added)
-		})
-		if err != nil {
-			return err
-		}
-		if _, ok := t.Share(group); !ok {
-			return exit.Refusedf("topic %q was not extended: %s", name, t.Failure)
-		}
-		return s.printPlaced(&t, result(extended, "extended", "existed"))
+		return err
 	})
 	return c
+}
+
+func (s session) extendTopic(ctx context.Context, name, group string, partitions int) error {
+	extended, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
+		settings := func(t *control.Topic) ([]byte, error) { return s.currentSettings(ctx, r, t) }
+		return r.ExtendTopic(name, group, partitions, settings)
+	})
+	if err != nil {
+		return err
+	}
+	t, err := s.awaitTopic(ctx, name, func(t *control.Topic) bool {
+		_, added := t.Share(group)
+		return t.Extend[group] == 0 && (t.Announced || !added)
+	})
+	if err != nil {
+		return err
+	}
+	if _, ok := t.Share(group); !ok {
+		return exit.Refusedf("topic %q was not extended: %s", name, t.Failure)
+	}
+	return s.printPlaced(&t, result(extended, "extended", "existed"))
 }
 
 // currentSettings reads a topic's settings from one of its shares. They are changed through the brokers, so etcd does not have them.
@@ -269,7 +280,8 @@ Columns: result (deleted or not_found).`,
 		if err != nil {
 			return err
 		}
-		if _, err := s.await(ctx, func(r *control.Registry) bool { return !r.Topics[name].Delete && removalAnnounced(r, name) }); err != nil {
+		gone := func(r *control.Registry) bool { return !r.Topics[name].Delete && removalAnnounced(r, name) }
+		if _, err := s.await(ctx, control.AboutTopic(name), gone); err != nil {
 			return err
 		}
 		return printRow(a, result(found, "deleted", "not_found"))
@@ -303,9 +315,12 @@ func (a *app) topicsList() *cobra.Command {
 		Use:   "list",
 		Short: "List the spread topics",
 		Long: `List the spread topics and their shares. A failed topic was rolled back; create it again, or delete it.
+A waiting topic is in use, but Kafka clients get its new partitions only when every secondary is up.
+Topics that the clients of a Kafka cluster do not see are named on standard error.
 
-Columns: name, state (pending, placing, active, deleting or failed), partitions, key_partitions, shares,
-unavailable (its groups that are not up), failure (why the latest request was rolled back).`,
+Columns: name, state (pending, placing, active, waiting, deleting or failed), partitions, key_partitions,
+shares, unavailable (the groups that it uses or waits for and that are not up), failure (why the latest
+request was rolled back).`,
 		Example: `  mortarctl topics list`,
 		Args:    cli.Names(0),
 		RunE: a.does(func(ctx context.Context, s session, _ []string) error {
@@ -313,17 +328,26 @@ unavailable (its groups that are not up), failure (why the latest request was ro
 			if err != nil {
 				return err
 			}
-			var rows []topicRow
-			for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
-				t := r.Topics[name]
-				row := topicRow{Name: name, State: t.State(), Unavailable: r.Unavailable(&t), Failure: t.Failure}
-				row.Shares, row.Partitions = sharesOf(&t)
-				if t.Route != nil {
-					row.KeyPartitions, row.Kafka = int(t.Route.KeyPartitions), r.Kafka.Serves(&t.Route.TopicRoute)
-				}
-				rows = append(rows, row)
+			if !s.json {
+				s.noteHidden(r.HiddenFromKafka())
 			}
-			return printRows(a, rows, "no spread topics; create one with 'mortarctl topics create NAME'")
+			return printRows(a, topicRows(r), "no spread topics; create one with 'mortarctl topics create NAME'")
 		}),
 	}
+}
+
+func topicRows(r *control.Registry) (rows []topicRow) {
+	for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
+		t := r.Topics[name]
+		row := topicRow{Name: name, State: t.State(), Unavailable: r.Unavailable(&t), Failure: t.Failure}
+		if len(r.AwaitedSecondaries(&t)) > 0 {
+			row.State = "waiting"
+		}
+		row.Shares, row.Partitions = sharesOf(&t)
+		if t.Route != nil {
+			row.KeyPartitions, row.Kafka = int(t.Route.KeyPartitions), r.Kafka.Serves(&t.Route.TopicRoute)
+		}
+		rows = append(rows, row)
+	}
+	return rows
 }

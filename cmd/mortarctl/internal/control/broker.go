@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -34,13 +35,29 @@ func Dial(ctx context.Context, g Group, opts ...client.Option) (Conn, error) {
 	return Conn{c}, err
 }
 
-// Ping implements Broker. Only a leader serves a lookup, and this topic cannot exist.
+// probeTopic cannot exist.
+const probeTopic = "$none"
+
+// Ping implements Broker. Only a leader serves a lookup.
 func (c Conn) Ping(ctx context.Context) error {
-	_, err := c.Lookup(ctx, "$none")
-	if errors.Is(err, client.ErrUnknownTopic) {
+	_, err := c.Lookup(ctx, probeTopic)
+	if err == nil || errors.Is(err, client.ErrUnknownTopic) {
 		return nil
 	}
-	return err
+	return pingError{err}
+}
+
+// pingError is a failed lookup of probeTopic. Its text leaves out the lookup, which means nothing to an operator.
+type pingError struct{ error }
+
+func (e pingError) Unwrap() error { return e.error }
+
+func (e pingError) Error() string {
+	text := strings.TrimPrefix(e.error.Error(), fmt.Sprintf("look up %q: ", probeTopic))
+	if cause, timedOut := strings.CutPrefix(text, context.DeadlineExceeded.Error()); timedOut {
+		return "no leader responded in time" + cause
+	}
+	return text
 }
 
 // ShareDefinition implements definition.Share.

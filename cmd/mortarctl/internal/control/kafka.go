@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,10 +56,7 @@ func (c Conn) HasPlainTopic(ctx context.Context, name string, held []protocol.To
 
 // Adopt makes a plain topic of the home g a spread topic with one share, unless it is one already. It returns the route.
 func (c Conn) Adopt(ctx context.Context, g Group, topic string, partitions int) (*Route, error) {
-	r := &Route{protocol.TopicRoute{
-		Topic: topic, ID: newRouteID(), Epoch: 1, State: protocol.RouteActive, KeyPartitions: uint16(partitions),
-		Shares: []protocol.Share{g.share(partitions)},
-	}}
+	r := adoptionRoute(g, topic, partitions)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -70,6 +68,14 @@ func (c Conn) Adopt(ctx context.Context, g Group, topic string, partitions int) 
 		err = r.Validate()
 	}
 	return r, err
+}
+
+// adoptionRoute returns the route that a plain topic of the home gets when it is adopted.
+func adoptionRoute(home Group, topic string, partitions int) *Route {
+	return &Route{protocol.TopicRoute{
+		Topic: topic, ID: newRouteID(), Epoch: 1, State: protocol.RouteActive, KeyPartitions: uint16(partitions),
+		Shares: []protocol.Share{home.share(partitions)},
+	}}
 }
 
 func putKafka(c kafkahome.Cluster) Change { return Change{kafkaKey: c} }
@@ -221,25 +227,39 @@ func (r *Registry) checkExtendsInKafka(route *Route, group string) error {
 	return nil
 }
 
-// CheckAdoption returns why a plain topic of the home cannot be adopted and extended to a group. An adoption cannot be
-// undone, so this covers what would refuse the extension.
-func (r *Registry) CheckAdoption(topic, group string) error {
+// PlainTopic is a topic of the home that is yet to be adopted.
+type PlainTopic struct {
+	Name       string
+	Partitions int
+	Settings   []byte
+}
+
+// CheckAdoption returns why a plain topic of the home cannot be adopted and extended to a group; partitions is as in
+// ExtendTopic. An adoption cannot be undone, so this rehearses the extension on a copy of the registry.
+func (r *Registry) CheckAdoption(plain PlainTopic, group string, partitions int) error {
 	home, err := r.KafkaHome()
-	if err == nil {
-		err = r.checkTakesShares(group)
-	}
-	switch t, exists := r.Topics[topic]; {
+	switch t, exists := r.Topics[plain.Name]; {
 	case err != nil:
 		return err
 	case group == home.Name:
-		return refused("topic %q is in the home %q already; name the replica group to extend it to", topic, group)
+		return refused("topic %q is in the home %q already; name the replica group to extend it to", plain.Name, group)
 	case t.Delete:
-		return refused("topic %q is being deleted; see 'mortarctl topics list'", topic)
+		return refused("topic %q is being deleted; see 'mortarctl topics list'", plain.Name)
 	case !exists && len(r.Topics) >= MaxTopics:
 		return refused("there are %d spread topics, which is the limit", len(r.Topics))
 	}
-	only := &Route{protocol.TopicRoute{Topic: topic, Shares: []protocol.Share{home.share(1)}}}
-	return r.checkExtendsInKafka(only, group)
+	route, after := adoptionRoute(home, plain.Name, plain.Partitions), *r
+	after.Topics = map[string]Topic{plain.Name: adopted(route).withRoute(route)}
+	settings := func(*Topic) ([]byte, error) { return plain.Settings, nil }
+	if _, err := after.ExtendTopic(plain.Name, group, partitions, settings); err != nil {
+		return err
+	}
+	g := r.Groups[group]
+	route.Shares = append(route.Shares, g.share(cmp.Or(partitions, plain.Partitions)))
+	if err := route.Validate(); err != nil { // the controller would roll the extension back
+		return refused("%v", err)
+	}
+	return nil
 }
 
 // RecordAdoption registers a route that the home has adopted, unless the controller has found it first.
@@ -251,6 +271,32 @@ func (r *Registry) RecordAdoption(route *Route) (Change, error) {
 		return nil, refused("another spread topic %q was created meanwhile; see 'mortarctl status'", route.Topic)
 	}
 	return nil, nil
+}
+
+// AwaitedSecondaries returns the secondaries that are down, and so keep a topic's new partitions from Kafka clients.
+func (r *Registry) AwaitedSecondaries(t *Topic) (names []string) {
+	if !r.kafkaClientsSee(t) || t.Announced || t.SecondariesHave >= t.Route.Partitions() {
+		return nil
+	}
+	for _, m := range r.Kafka.Secondaries() {
+		if r.Groups[m.Group].Health == Down {
+			names = append(names, m.Group)
+		}
+	}
+	return names
+}
+
+// HiddenFromKafka returns the sorted names of the active topics that Kafka clients do not see although there is a home.
+func (r *Registry) HiddenFromKafka() (names []string) {
+	if r.Kafka.Home() == nil {
+		return nil
+	}
+	for _, name := range sortedKeys(r.Topics) {
+		if t := r.Topics[name]; t.State() == protocol.RouteActive.String() && !r.kafkaClientsSee(&t) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // KafkaProblems lists what needs an operator's attention in the Kafka cluster.
@@ -277,11 +323,9 @@ func (r *Registry) KafkaProblems() (problems []string) {
 					"'mortarctl groups join-kafka %[2]s'", name, s.Group)
 			}
 		}
-		for _, m := range r.Kafka.Secondaries() {
-			if !t.Announced && t.SecondariesHave < t.Route.Partitions() && r.Groups[m.Group].Health == Down {
-				add("Kafka clients get new partitions of topic %q only when replica group %q, which is down, has its "+
-					"route", name, m.Group)
-			}
+		for _, group := range r.AwaitedSecondaries(&t) {
+			add("Kafka clients get new partitions of topic %q only when replica group %q, which is down, has its "+
+				"route", name, group)
 		}
 	}
 	return problems

@@ -236,3 +236,18 @@ func TestKafka_ARestoredHomeBecomesTheHomeOnlyWithEveryRoute(t *testing.T) {
 	w.wantMembers("h0 a1 z2")
 	w.want("old", "active h:1 a:1")
 }
+
+func TestKafka_AnAdoptionIsRefusedIfItsExtensionWouldBe(t *testing.T) {
+	r := newKafkaWorld(t).registry()
+	plain := PlainTopic{Name: "t", Partitions: 2}
+	if err := r.CheckAdoption(plain, "a", 0); err != nil || len(r.Topics) > 0 {
+		t.Fatalf("got %v, and the topics %v", err, r.Topics)
+	}
+	wantText(t, r.CheckAdoption(plain, "a", 65535), "would have 65537 partitions")
+	wantText(t, r.CheckAdoption(PlainTopic{Name: "t", Partitions: 40000}, "a", 0), "would have 80000 partitions")
+	wantText(t, r.CheckAdoption(plain, "x", 0), "join-kafka x")
+	wantText(t, r.CheckAdoption(plain, "absent", 0), "is not registered")
+	wantText(t, r.CheckAdoption(plain, "h", 0), "in the home")
+	plain.Settings = make([]byte, MaxSettingsLen+1)
+	wantText(t, r.CheckAdoption(plain, "a", 0), "the settings have")
+}

@@ -264,9 +264,9 @@ func (r *Registry) TopicsOn(group string) (names []string) {
 	return names
 }
 
-// Unavailable returns the groups that a topic has or is to get a share on, and that are not known to be up.
+// Unavailable returns the groups that a topic waits for, or has or is to get a share on, unless they are up.
 func (r *Registry) Unavailable(t *Topic) []string {
-	needed := slices.Collect(maps.Keys(t.Extend))
+	needed := slices.AppendSeq(r.AwaitedSecondaries(t), maps.Keys(t.Extend))
 	if t.Route == nil {
 		needed = append(needed, t.Placement.Groups...)
 	}
@@ -274,7 +274,7 @@ func (r *Registry) Unavailable(t *Topic) []string {
 		needed = append(needed, s.Group)
 	}
 	slices.Sort(needed)
-	return slices.DeleteFunc(needed, func(name string) bool { return r.Groups[name].Health == Up })
+	return slices.DeleteFunc(slices.Compact(needed), func(name string) bool { return r.Groups[name].Health == Up })
 }
 
 // The keys of the records start with these.
