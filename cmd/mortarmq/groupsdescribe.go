@@ -82,11 +82,12 @@ member (0 if unassigned, as always in a shared group).
 
 Columns with --settings: name, value. With --json the settings are one object.
 
-Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host. A share
-group is described as its work queue; --kafka lists the partitions of all its topics.
+Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag (both -1 if unknown), member,
+host. A share group is described as its work queue; --kafka lists the partitions of all its topics.
 
 On a spread topic a consumer is listed once for each replica group, which --json names. An unreachable replica
-group is left out and named on standard error, and the exit code is 3.`,
+group is named on standard error, and the exit code is 3. Its partitions are left out, except in a Kafka
+group, where they have the last end that the home knows.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
@@ -112,7 +113,7 @@ group is left out and named on standard error, and the exit code is 3.`,
 		}
 		g, err := findGroup(ctx, inv, args[0], topic)
 		if only := (*kafkaOnly)(nil); errors.As(err, &only) && !settings {
-			return printKafkaGroup(inv, only.group, nil)
+			return printKafkaGroup(inv, only.report)
 		}
 		if err != nil {
 			return err
@@ -160,7 +161,7 @@ func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic stri
 	s, err := admin.New(inv).Describe(ctx, topic, name)
 	switch {
 	case err == nil && len(s.Groups) == 0 && len(s.KafkaGroups) > 0:
-		return nil, exit.Refusedf("%w", &kafkaOnly{&s.KafkaGroups[0]})
+		return nil, exit.Refusedf("%w", &kafkaOnly{s})
 	case err == nil && len(s.Groups) == 0 && len(s.Unreachable) > 0:
 		return nil, admin.Incomplete(s.Unreachable)
 	case (errors.Is(err, admin.ErrNotFound) || err == nil && len(s.Groups) == 0) && topic != "":

@@ -36,7 +36,7 @@ type lagFigure struct{ figure }
 // totalLagOf works for the elements of /groups too, which have no partitions.
 func totalLagOf(g *admin.Group) lagFigure {
 	if g.IsKafka() {
-		return lagFigure{figure{g.Lag, true}}
+		return lagFigure{figure{g.Lag, len(g.Unreachable) == 0}}
 	}
 	// A broker before 0.5.0 reports no total, which therefore reads as less than the largest partition's lag.
 	total := max(g.TotalLag, totalLag(g))
@@ -76,13 +76,19 @@ classic, consumer or share), and the reason if a group is not moving.`,
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
 		list, err := admin.New(inv).Groups(ctx, topic)
+		noTotal := func(g admin.Group) bool { return !g.IsKafka() && !totalLagOf(&g).known }
 		switch {
 		case errors.Is(err, admin.ErrNotFound):
 			return invocation.NoTopic(topic)
 		case err != nil:
 			return err
-		case total && slices.ContainsFunc(list.Rows, func(g admin.Group) bool { return !totalLagOf(&g).known }):
+		case total && slices.ContainsFunc(list.Rows, noTotal):
 			return exit.Refusedf("the broker is too old for --total-lag: upgrade it, or use 'mortarmq groups describe'")
+		}
+		for i := range list.Rows { // the home may not hear from a replica group that this command reaches
+			if g := &list.Rows[i]; g.IsKafka() {
+				list.Unreachable = admin.Union(list.Unreachable, g.Unreachable)
+			}
 		}
 		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
 			row := groupRow{

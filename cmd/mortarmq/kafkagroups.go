@@ -21,7 +21,7 @@ type kafkaPartitionRow struct {
 	Partition int    `json:"partition"`
 	Committed int64  `json:"committed"`
 	End       int64  `json:"end"`
-	Lag       uint64 `json:"lag"`
+	Lag       int64  `json:"lag"` // -1 if unknown
 	Member    string `json:"member"`
 	Host      string `json:"host"`
 	Client    string `json:"client,omitempty" column:"terminal"`
@@ -30,11 +30,11 @@ type kafkaPartitionRow struct {
 }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
-type kafkaOnly struct{ group *stat.KafkaGroup }
+type kafkaOnly struct{ report *admin.Report }
 
 func (e *kafkaOnly) Error() string {
 	return fmt.Sprintf("%q is a Kafka group, which has offsets but no settings: see 'mortarmq groups describe --kafka'",
-		e.group.Group)
+		e.report.KafkaGroups[0].Group)
 }
 
 // describeKafkaGroup is groups describe --kafka.
@@ -46,11 +46,12 @@ func describeKafkaGroup(ctx context.Context, inv *invocation.Invocation, name, t
 	if err != nil {
 		return err
 	}
-	return printKafkaGroup(inv, &s.KafkaGroups[0], s.Groups)
+	return printKafkaGroup(inv, s)
 }
 
-// printKafkaGroup takes the positions of a share group from native, the native groups of its name.
-func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup, native []admin.Group) error {
+// printKafkaGroup prints the report on one Kafka group. A share group's positions are in the native groups of its name.
+func printKafkaGroup(inv *invocation.Invocation, s *admin.Report) error {
+	g, unreachable := &s.KafkaGroups[0], s.KafkaUnreachable()
 	members := map[string]stat.KafkaMember{}
 	for _, m := range g.Members {
 		members[m.ID] = m
@@ -60,33 +61,41 @@ func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup, native []ad
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
 			m := members[p.Member]
-			rows = append(rows, kafkaPartitionRow{
-				t.Topic, p.Partition, p.Committed, p.End, p.Lag, p.Member, m.Host,
+			row := kafkaPartitionRow{
+				t.Topic, p.Partition, p.Committed, p.End, int64(p.Lag), p.Member, m.Host,
 				protocol.CleanClientName(m.ClientID), m.User, g.Kind(),
-			})
+			}
+			if !p.LagKnown() {
+				row.Lag = -1
+			}
+			rows = append(rows, row)
 			lag += p.Lag
 		}
 	}
 	why := g.Stall()
-	for _, queue := range native {
+	for _, queue := range s.Groups {
 		if queue.Type != stat.TypeShare {
 			continue
 		}
 		for _, p := range queue.Partitions {
 			rows = append(rows, kafkaPartitionRow{
 				Topic: queue.Topic, Partition: p.Partition, Committed: int64(p.AckFloor), End: int64(p.LastSeq),
-				Lag: p.Lag, Type: queue.Type,
+				Lag: int64(p.Lag), Type: queue.Type,
 			})
 		}
 		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
 	}
-	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %d, type %s\n",
-		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), lag, g.Kind())
+	total := fmt.Sprint(lag)
+	if len(unreachable) > 0 {
+		total = fmt.Sprintf("unknown (at least %d)", lag)
+	}
+	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %s, type %s\n",
+		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), total, g.Kind())
 	if why != nil {
 		summary += (&messages.Stall{Stall: *why}).Lines()
 	}
 	if err := printOverview(inv, summary); err != nil {
 		return err
 	}
-	return invocation.PrintRows(inv, rows)
+	return cmp.Or(invocation.PrintRows(inv, rows), admin.Incomplete(unreachable))
 }

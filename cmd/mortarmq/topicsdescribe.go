@@ -138,6 +138,7 @@ So is a replica group that lags behind the topic's settings and groups, but with
 			return invocation.NoTopic(args[0])
 		}
 		noteLagging(inv, t.Lagging)
+		t.Unreachable = admin.Union(t.Unreachable, s.KafkaUnreachable())
 		return cmp.Or(describeTopic(inv, newTopicDetail(t, s)), admin.Incomplete(t.Unreachable))
 	})
 	return c

@@ -102,5 +102,9 @@ func warnKafkaUnread(inv *invocation.Invocation, report *admin.Report, s purgeSc
 			inv.Note("warning: %s %s that Kafka group %q has not read",
 				effect, cli.Count(int(unread), "message"), g.Group)
 		}
+		if t.Topic == s.topic && len(t.Unreachable) > 0 {
+			inv.Note("warning: it is unknown how many messages Kafka group %q has not read in replica group %q",
+				g.Group, t.Unreachable[0].ReplicaGroup)
+		}
 	}
 }

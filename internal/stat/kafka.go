@@ -49,6 +49,8 @@ type KafkaMember struct {
 type KafkaTopic struct {
 	Topic      string           `json:"topic"`
 	Partitions []KafkaPartition `json:"partitions"`
+	// Unreachable names the replica groups whose ends are outdated or unknown. The lag is then only a lower bound.
+	Unreachable []Unreachable `json:"unreachable,omitempty"`
 }
 
 // KafkaPartition is a group's position in one partition, in Kafka offsets.
@@ -63,7 +65,12 @@ type KafkaPartition struct {
 	Lag uint64 `json:"lag"`
 	// Member is the id of the member that the partition is assigned to, if any.
 	Member string `json:"member"`
+	// ReplicaGroup is set for a partition that is not in the home.
+	ReplicaGroup string `json:"replica_group,omitempty"`
 }
+
+// LagKnown is false if Lag is 0 only because the end is unknown.
+func (p *KafkaPartition) LagKnown() bool { return p.End >= 0 || p.Committed < 0 }
 
 // Lag returns the sum and the maximum of the partitions' lags. The sum is the lag of a Kafka group in every tool.
 func (t *KafkaTopic) Lag() (total, largest uint64) {

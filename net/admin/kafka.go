@@ -8,7 +8,9 @@ import (
 )
 
 var (
-	kafkaLag = gauge("kafka_group_lag", "Retained messages after a Kafka group's committed offsets, summed over the partitions that have one.", "topic", "group")
+	kafkaLag = gauge("kafka_group_lag", "Retained messages after a Kafka group's committed offsets, "+
+		"summed over the partitions that have one. "+
+		"Absent while this node does not know where one of them ends, in another replica group.", "topic", "group")
 	// A follower does not know the members, so only the leader reports these two.
 	kafkaMembers    = gauge("kafka_group_members", "Members of a Kafka group. Only the leader reports it.", "group")
 	kafkaRebalances = counter("kafka_group_rebalances_total", "Rebalances of a Kafka group. Only the leader reports it.", "group")
@@ -22,6 +24,10 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 		}
 	}
 	for g, t := range stat.KafkaPositions(groups) {
+		if len(t.Unreachable) > 0 { // too low a figure would end an alert
+			e.omit(kafkaLag, t.Topic, g.Group)
+			continue
+		}
 		total, _ := t.Lag()
 		e.emit(kafkaLag, float64(total), t.Topic, g.Group)
 	}
@@ -39,7 +45,7 @@ func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
 		lag, _ := t.Lag()
 		list = append(list, Group{
 			Group: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Type: g.Kind(),
-			Lag: lag, TotalLag: lag, Due: lag, Stall: g.StallIn(t),
+			Lag: lag, TotalLag: lag, Due: lag, Stall: g.StallIn(t), Unreachable: t.Unreachable,
 		})
 	}
 	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })

@@ -178,6 +178,13 @@ func (e *emitter) emit(m metric, value float64, labels ...string) {
 	e.ch <- prometheus.MustNewConstMetric(m.desc, m.kind, value, labels...)
 }
 
+// omit stands for a series whose value is unknown. A total that would include it is left out too.
+func (e *emitter) omit(m metric, labels ...string) {
+	if e.sums != nil && e.sums.add(m, 0, labels) {
+		e.sums.unknown = append(e.sums.unknown, totalKey{m, labelAt(labels, m.total.kept)})
+	}
+}
+
 func (e *emitter) extra(c *Counter) {
 	m := metric{kind: prometheus.CounterValue}
 	if c.Gauge {

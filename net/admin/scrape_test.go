@@ -148,3 +148,16 @@ func TestScrape_LimitsConcurrentRequests(t *testing.T) {
 	source.during = nil
 	wantScrape(t, s, "")
 }
+
+func TestScrape_LeavesOutALagThatIsUnknown(t *testing.T) {
+	source := newScrapedSource()
+	source.kafka[0].Topics[0].Unreachable = []stat.Unreachable{{ReplicaGroup: "g2"}}
+	s := New(Options{Source: source, Metrics: true})
+	wantScrape(t, s, "", `no mortarmq_kafka_group_lag{group="k.audit"`,
+		`mortarmq_kafka_group_lag{group="k.orders.eu",topic="orders.eu"} 2`)
+	wantScrape(t, s, "scope=totals", "no mortarmq_kafka_group_lag", "mortarmq_kafka_group_members 7")
+	wantScrape(t, s, "scope=totals&topic=audit", "no mortarmq_kafka_group_lag{", "mortarmq_kafka_group_lag 6")
+	if listed := withKafkaGroups(nil, source.kafka); len(listed[0].Unreachable) != 1 {
+		t.Errorf("/groups has %+v", listed[0])
+	}
+}

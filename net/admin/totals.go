@@ -97,6 +97,8 @@ type summation struct {
 
 	gauges    map[totalKey]float64
 	nextParts map[partKey]float64
+	// unknown are the gauges that lack a part.
+	unknown []totalKey
 }
 
 // begin requires mu.
@@ -157,6 +159,9 @@ func (s *summation) increase(key partKey, value float64) float64 {
 // end sends the totals.
 func (s *summation) end(ch chan<- prometheus.Metric) {
 	s.parts = s.nextParts
+	for _, key := range s.unknown {
+		delete(s.gauges, key)
+	}
 	for _, values := range []map[totalKey]float64{s.counters, s.gauges} {
 		for key, value := range values {
 			var labels []string

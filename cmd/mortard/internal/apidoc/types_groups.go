@@ -102,6 +102,7 @@ var groupTypes = map[string]goType{
 		"state":        kafkaState,
 		"type":         kafkaType,
 		"member_count": memberCount,
+		"unreachable":  kafkaUnreachable,
 	}},
 	"httpapi.kafkaGroupDetail": {about: "A Kafka group with its members and offsets"},
 	"stat.KafkaGroup": {fields: fields{
@@ -121,15 +122,17 @@ var groupTypes = map[string]goType{
 		"host":        doc("The IP address that it is connected from"),
 	}},
 	"stat.KafkaTopic": {"A Kafka group's position in one topic", fields{
-		"topic":      groupTopic,
-		"partitions": doc("The partitions with an offset or an owner. A share group's are in its work queue"),
+		"topic":       groupTopic,
+		"partitions":  doc("The partitions with an offset or an owner. A share group's are in its work queue"),
+		"unreachable": kafkaUnreachable,
 	}},
 	"stat.KafkaPartition": {"A Kafka group's position in one partition", fields{
-		"partition": partition,
-		"committed": doc("The next offset to read, or -1 if none is committed"),
-		"end":       doc("The offset of the next message to be published"),
-		"lag":       doc("The retained messages from the committed offset on"),
-		"member":    doc("The id of the member that owns the partition, or empty"),
+		"partition":     partition,
+		"committed":     doc("The next offset to read, or -1 if none is committed"),
+		"end":           doc("The offset of the next message to be published, or -1 if it is unknown"),
+		"lag":           doc("The retained messages from the committed offset on; 0 if the end is unknown"),
+		"replica_group": doc("The replica group that holds the partition, unless that is the home"),
+		"member":        doc("The id of the member that owns the partition, or empty"),
 	}},
 	"httpapi.kafkaResetRequest": {"Where to move a Kafka group", fields{
 		"to": doc("earliest, latest, a sequence (the Kafka offset plus 1), an RFC 3339 time, or an age such as 90m").
@@ -152,3 +155,6 @@ var groupTypes = map[string]goType{
 	}},
 	"httpapi.cursorMove": {"How a reset moves a consumer group in one partition", fields{"partition": partition}},
 }
+
+var kafkaUnreachable = doc("With a spread topic: the replica groups whose partitions' ends are outdated or unknown. " +
+	"The lag is then only a lower bound")

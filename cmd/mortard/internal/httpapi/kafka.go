@@ -33,6 +33,8 @@ type kafkaGroup struct {
 	Lag         uint64      `json:"lag" doc:"Messages after the committed offsets"`
 	Type        string      `json:"type"`
 	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
+
+	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
 }
 
 // kafkaSnapshot leaves out the native groups. An empty name selects all.
@@ -52,7 +54,8 @@ func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (ka
 	all := []kafkaGroup{}
 	for g, t := range stat.KafkaPositions(snap.Kafka) {
 		lag, _ := t.Lag()
-		all = append(all, kafkaGroup{g.Group, t.Topic, g.State, len(g.Members), lag, g.Kind(), g.StallIn(t)})
+		all = append(all,
+			kafkaGroup{g.Group, t.Topic, g.State, len(g.Members), lag, g.Kind(), g.StallIn(t), t.Unreachable})
 	}
 	for _, g := range snap.Kafka {
 		if g.Type == stat.TypeShare && len(g.Topics) == 0 { // no work queue stands for it

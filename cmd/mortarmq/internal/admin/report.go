@@ -38,6 +38,21 @@ func (s *Report) Group(topic, name string) (*Group, bool) {
 	return nil, false
 }
 
+// KafkaUnreachable returns the replica groups for which the lag of the report's Kafka groups is in doubt: those with
+// one of their partitions that this command has not reached, and those that the home does not hear from.
+func (s *Report) KafkaUnreachable() []stat.Unreachable {
+	var unheard []stat.Unreachable
+	read := map[string]bool{}
+	for _, t := range stat.KafkaPositions(s.KafkaGroups) {
+		unheard = Union(unheard, t.Unreachable)
+		for _, p := range t.Partitions {
+			read[p.ReplicaGroup] = true
+		}
+	}
+	unrelated := func(u stat.Unreachable) bool { return !read[u.ReplicaGroup] }
+	return Union(slices.DeleteFunc(slices.Clone(s.Unreachable), unrelated), unheard)
+}
+
 // Group is a stat.Group whose settings stay undecoded, so that commands show exactly those that the broker has, also if
 // it is older or newer.
 type Group struct {

@@ -38,6 +38,16 @@ func Incomplete(missing []stat.Unreachable) error {
 	return nil
 }
 
+// Union joins lists of unreachable replica groups. It keeps the first entry for each.
+func Union(lists ...[]stat.Unreachable) (all []stat.Unreachable) {
+	for _, u := range slices.Concat(lists...) {
+		if !slices.ContainsFunc(all, func(o stat.Unreachable) bool { return o.ReplicaGroup == u.ReplicaGroup }) {
+			all = append(all, u)
+		}
+	}
+	return all
+}
+
 // NoteSkipped names the unreachable replica groups that a result about dead letters does not need.
 func NoteSkipped(inv *invocation.Invocation, skipped []stat.Unreachable) {
 	for _, s := range skipped {

@@ -1,15 +1,19 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // The home keeps the offsets of a spread topic's partitions in every replica group. They are rows of its own share,
 // under the route's partition numbers.
 
-// RemoteExtent returns what a secondary last reported of a partition of a spread topic, if anything.
-type RemoteExtent func(r *protocol.TopicRoute, partition int) (coord.PartitionStats, bool)
+// RemoteExtent returns what a secondary last reported of a partition of a spread topic, if anything, and whether that
+// secondary has fallen silent since.
+type RemoteExtent func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
 
 // SetRemoteExtent provides the ends of other replica groups' partitions. Call it before Stats.
 func (co *Coordinator) SetRemoteExtent(f RemoteExtent) { co.remoteExtent = f }
@@ -22,20 +26,49 @@ func partitionCount(t *coord.TopicStats) int {
 	return len(t.Parts)
 }
 
-// bounds returns a partition's first offset and its end, which is -1 if unknown. committed is a group's offset there.
-func bounds(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) (first, end int64) {
+// Why the home has no current end for a secondary's partition.
+const (
+	endUnknown  = "this node has not learned where its partitions end, which it reports to the home's leader"
+	endOutdated = "it no longer reports to the home, so the ends of its partitions may be outdated"
+)
+
+// span is what the home knows of a partition's offsets.
+type span struct {
+	first, end int64 // end is -1 if unknown
+	// replicaGroup is empty in the home. doubt is empty if end is current.
+	replicaGroup, doubt string
+}
+
+// bounds returns the span of a partition. committed is a group's offset there.
+func bounds(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) span {
 	if index < len(t.Parts) {
-		first, end = int64(t.Parts[index].FirstSeq)-1, int64(t.Parts[index].LastSeq)
+		s := span{first: int64(t.Parts[index].FirstSeq) - 1, end: int64(t.Parts[index].LastSeq)}
 		if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
-			first = int64(t.LogStarts[index]) - 1
+			s.first = int64(t.LogStarts[index]) - 1
 		}
-		return first, end
+		return s
 	}
-	extent, known := remote(&t.Route.TopicRoute, index)
+	share, _, _ := t.Route.Locate(index)
+	s := span{replicaGroup: t.Route.Shares[share].Group}
+	extent, known, outdated := remote(&t.Route.TopicRoute, index)
 	if !known {
-		return 0, -1
+		s.end, s.doubt = -1, endUnknown
+		return s
 	}
-	return int64(extent.FirstSeq) - 1, max(int64(extent.LastSeq), committed) // the report is some seconds old
+	s.first, s.end = int64(extent.FirstSeq)-1, max(int64(extent.LastSeq), committed) // the report is some seconds old
+	if outdated {
+		s.doubt = endOutdated
+	}
+	return s
+}
+
+// noteDoubt adds the span's replica group to a list, once, if its end is in doubt.
+func (s *span) noteDoubt(list []stat.Unreachable) []stat.Unreachable {
+	listed := func(u stat.Unreachable) bool { return u.ReplicaGroup == s.replicaGroup }
+	if s.doubt == "" || slices.ContainsFunc(list, listed) {
+		return list
+	}
+	return append(list, stat.Unreachable{ReplicaGroup: s.replicaGroup, Error: s.doubt})
 }
 
 // withEpoch gives an offset in a secondary's partition that has no leader epoch the lowest one since the secondary's

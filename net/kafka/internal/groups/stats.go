@@ -151,10 +151,13 @@ func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource, 
 		for i := range partitionCount(t) {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
 			o, committed := r.offsets[p]
-			first, end := bounds(t, i, o.next, remote)
-			row := stat.KafkaPartition{Partition: i, Committed: noOffset.next, End: end, Member: owners[p]}
+			s := bounds(t, i, o.next, remote)
+			row := stat.KafkaPartition{
+				Partition: i, Committed: noOffset.next, End: s.end, Member: owners[p], ReplicaGroup: s.replicaGroup,
+			}
 			if committed && o.next >= 0 {
-				row.Committed, row.Lag = o.next, uint64(max(end-max(o.next, first), 0))
+				row.Committed, row.Lag = o.next, uint64(max(s.end-max(o.next, s.first), 0))
+				out.Unreachable = s.noteDoubt(out.Unreachable)
 			}
 			if committed || row.Member != "" {
 				out.Partitions = append(out.Partitions, row)

@@ -73,17 +73,26 @@ func (t *endTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *k
 	})
 }
 
-// Extent returns what a secondary last reported of a global partition of a route, if anything.
-func (l *Link) Extent(r *protocol.TopicRoute, partition int) (coord.PartitionStats, bool) {
+// forget drops all extents. Only the leader gets reports, so any other node's would grow old unnoticed.
+func (t *endTable) forget() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.byCluster = nil
+}
+
+// Extent returns what a secondary last reported of a global partition of a route, if anything, and whether that
+// secondary has fallen silent since.
+func (l *Link) Extent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {
 	share, local, ok := r.Locate(partition)
 	if !ok {
-		return coord.PartitionStats{}, false
+		return extent, false, false
 	}
+	outdated = l.table.silent(r.Shares[share].Group, time.Now())
 	l.ends.mu.Lock()
 	defer l.ends.mu.Unlock()
 	extents := l.ends.byCluster[r.Shares[share].ClusterID][r.ID]
 	if int(local) >= len(extents) {
-		return coord.PartitionStats{}, false
+		return extent, false, false
 	}
-	return coord.PartitionStats{FirstSeq: extents[local][0], LastSeq: extents[local][1]}, true
+	return coord.PartitionStats{FirstSeq: extents[local][0], LastSeq: extents[local][1]}, true, outdated
 }

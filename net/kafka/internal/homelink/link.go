@@ -98,6 +98,7 @@ func (l *Link) Run(ctx context.Context) {
 			silent = l.logChanges(silent, l.Silent(&v))
 		} else {
 			l.idleAt.Store(new(time.Now()))
+			l.ends.forget()
 		}
 		if next != current {
 			stop()

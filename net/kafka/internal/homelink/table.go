@@ -86,6 +86,13 @@ func (t *table) merge(g Group, now time.Time) {
 	t.groups[g.Name] = entry{g, at}
 }
 
+// silent reports whether the table has no recent description of a replica group.
+func (t *table) silent(name string, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return now.Sub(t.groups[name].at) > silentAfter
+}
+
 // list returns the descriptions of the members of c that it has, in the order of their slots.
 func (t *table) list(c *kafkahome.Cluster, now time.Time) (groups []Group) {
 	t.mu.Lock()

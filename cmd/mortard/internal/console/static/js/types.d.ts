@@ -194,6 +194,7 @@ export interface KafkaGroup {
   lag: number;
   type?: string;
   stall?: Stall;
+  unreachable?: Unreachable[];
 }
 
 export type ListedGroup = Group | KafkaGroup;
@@ -206,6 +207,7 @@ export interface GroupPage {
 export interface KafkaTopic {
   topic: string;
   partitions: { partition: number; committed: number; end: number; lag: number; member: string }[];
+  unreachable?: Unreachable[];
 }
 
 export interface KafkaGroupDetail {

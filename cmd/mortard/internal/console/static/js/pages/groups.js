@@ -29,10 +29,19 @@ export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.gr
  */
 export const due = (g) => ("due" in g ? g.due : g.lag);
 
+/**
+ * A Kafka group's lag is only a lower bound while a replica group is unreachable.
+ * @param {Pick<KafkaGroup, "lag" | "unreachable">} g
+ */
+export function kafkaLag({ lag, unreachable }) {
+  if (!unreachable?.length) return count(lag);
+  return lag > 0 ? `at least ${count(lag)}` : "unknown";
+}
+
 /** @param {ListedGroup} g */
 export function totalLag(g) {
-  const lag = "due" in g ? g.total_lag : g.lag;
-  return lag === undefined ? muted("–") : count(lag);
+  if (!("due" in g)) return kafkaLag(g);
+  return g.total_lag === undefined ? muted("–") : count(g.total_lag);
 }
 
 /** @param {Group} g */
@@ -79,11 +88,12 @@ export async function allGroups(signal, query) {
 }
 
 /**
- * Returns the Kafka groups of a topic that have unread messages, the furthest behind first.
+ * Returns the Kafka groups of a topic that have or may have unread messages, the furthest behind first.
  * @param {string} topic
  */
 export const laggingKafkaGroups = async (topic) =>
-  /** @type {KafkaGroup[]} */ ((await firstGroups("/kafka-groups", undefined, { topic }, Infinity)).groups).filter(due).sort((a, b) => b.lag - a.lag);
+  /** @type {KafkaGroup[]} */ ((await firstGroups("/kafka-groups", undefined, { topic }, Infinity)).groups)
+    .filter((g) => g.lag > 0 || g.unreachable).sort((a, b) => b.lag - a.lag);
 
 /**
  * @param {GroupPage} page
@@ -95,7 +105,7 @@ export const groupTable = (page, oneTopic) => table(page.groups, {
   Type: typeName,
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
-  "#Due": (g) => count(due(g)),
+  "#Due": (g) => ("due" in g ? count(g.due) : kafkaLag(g)),
   "#Total lag": totalLag,
   "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
   "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),

@@ -2,9 +2,9 @@ import { get, path, request } from "../api.js";
 import { button, card, empty, facts, h, heading, link, muted, notice, table } from "../dom.js";
 import { count, plural } from "../format.js";
 import { confirmDeletion } from "../forms.js";
-import { leaderlessNotice, live } from "../live.js";
+import { leaderlessNotice, live, unreachableNotices } from "../live.js";
 import { stallNotice } from "../stall.js";
-import { groupState } from "./groups.js";
+import { groupState, kafkaLag } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -12,6 +12,10 @@ import { maxPartitions, partitionsOmitted } from "./topic.js";
 
 /** @param {KafkaTopic[]} topics */
 const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => sum + p.lag, 0);
+
+/** @param {KafkaTopic[]} topics */
+const unreachable = (topics) =>
+  [...new Map(topics.flatMap((t) => t.unreachable ?? []).map((u) => [u.replica_group, u])).values()];
 
 /** @param {number} n */
 const offset = (n) => (n < 0 ? muted("none") : count(n));
@@ -21,9 +25,10 @@ export function kafkaGroupPage({ path: { group }, signal }) {
   const route = path`/kafka-groups/${group}`;
   /** @type {KafkaGroupDetail} */
   let g;
+  const unread = () => (unreachable(g.topics).length ? "at least " : "") + plural(lag(g.topics), "message");
   const consequence = () => (g.type === "share"
     ? `This deletes its ${plural(g.topics.length, "work queue")}, whatever is still due.`
-    : `This forgets its offsets, with ${plural(lag(g.topics), "message")} unread.`);
+    : `This forgets its offsets, with ${unread()} unread.`);
   const remove = button("Delete", () => confirmDeletion("group", group, `${consequence()} The messages stay in their topics.`,
     () => request("DELETE", route).then(() => (location.hash = "/groups"))), "danger");
   remove.disabled = true;
@@ -32,11 +37,13 @@ export function kafkaGroupPage({ path: { group }, signal }) {
     g = await get(route, signal);
     remove.disabled = false;
     const share = g.type === "share";
+    const total = { lag: lag(g.topics), unreachable: unreachable(g.topics) };
     return [
       leaderlessNotice(g.stale),
+      ...unreachableNotices(total),
       g.stall && stallNotice(g.stall),
       facts("tiles", {
-        State: groupState(g), Type: g.type, "Total lag": !share && count(lag(g.topics)),
+        State: groupState(g), Type: g.type, "Total lag": !share && kafkaLag(total),
         Members: count(g.members.length), Assignor: g.protocol,
       }),
       ...(share ? [queues(g)] : g.topics.map((t) => offsets(g, t, () => reset(g, t.topic, content.refresh)))),
@@ -67,8 +74,8 @@ const offsets = (g, t, onReset) => card("",
   table(t.partitions.slice(0, maxPartitions), {
     Partition: (p) => p.partition,
     "#Committed": (p) => offset(p.committed),
-    "#End": (p) => count(p.end),
-    "#Unread": (p) => count(p.lag),
+    "#End": (p) => (p.end < 0 ? muted("unknown") : count(p.end)),
+    "#Unread": (p) => (p.end < 0 && p.committed >= 0 ? muted("unknown") : count(p.lag)),
     Client: (p) => g.members.find((m) => m.id === p.member)?.client_id ?? muted("–"),
   }, undefined, "grid"), partitionsOmitted(t.partitions.length));
 
