@@ -135,7 +135,7 @@ func (b *broker) start(ctx context.Context) error {
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure.Server(),
 		TLSOptional: c.TLSOptional, NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
-		KafkaLink: b.source.serveKafkaLink,
+		KafkaLink: b.source.serveKafkaLink, Clustered: b.node != nil,
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins
@@ -334,6 +334,7 @@ func (b *broker) stop() error {
 	b.stopRocketMQ() // likewise
 	if b.client != nil {
 		if b.node != nil {
+			b.transferLeadership()
 			b.node.Stopping()
 			b.node.HandOver() // the clients may take a while to close
 		} else {
@@ -374,6 +375,14 @@ func (b *broker) stop() error {
 		b.log.Info("stopped", logevent.BrokerStopped.Attr(), "took", time.Since(began).Round(time.Millisecond))
 	}
 	return err
+}
+
+// transferLeadership runs before the client ports close, so that consumers are redirected and can keep their leases.
+func (b *broker) transferLeadership() {
+	if err := (succession{b.node, b.config.Successors()}).run(); err != nil {
+		b.log.Warn("cannot transfer the leadership; stopping without a successor",
+			logevent.StopTransferFailed.Attr(), "error", err)
+	}
 }
 
 // handler gives the client port the engine.

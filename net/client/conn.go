@@ -57,6 +57,7 @@ type conn struct {
 	knownToEngine            bool   // the engine has seen a request, so it must be notified of the close
 	inWritePoller            bool   // fd is registered with the writePoller
 	hasPulled                bool   // lastPullRequest is valid
+	hasSubscribed            bool   // a SUB was passed on
 	nextRequestNumber        uint64 // number of the next request
 	lastPullRequest          uint64 // number of the last PULL
 	interruptedPullsBefore   uint64 // 1 + number of the last PULL that was interrupted

@@ -355,7 +355,11 @@ func (l *loop) handleTimer(c *conn) {
 
 // beginStop closes c gracefully, after responding to the requests that it has received.
 func (l *loop) beginStop(c *conn) {
+	redirect := l.srv.opts.Clustered && c.hasSubscribed && c.phase == phaseOpen
 	c.interruptPulls()
 	c.beginClosing(l.now + maxShutdownWait)
+	if redirect {
+		c.failAndClose(protocol.CodeStaleLeaderEpoch, 0, "this node is stopping: connect to another one")
+	}
 	l.serviceOrClose(c)
 }

@@ -54,6 +54,9 @@ type Options struct {
 	Stats StatsFunc
 	// KafkaLink serves KAFKA_LINK requests. If it is nil, they are refused.
 	KafkaLink KafkaLinkFunc
+	// Clustered says that other nodes can take over from this one. Shutdown then ends each consumer's connection with
+	// a redirect, which tells the consumer that it may resume its leases at the next leader.
+	Clustered bool
 	// Loops is the number of event loops, default 1.
 	Loops int
 	// TLS, if set, enables TLS on the port. The event loops encrypt and decrypt.

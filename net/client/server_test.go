@@ -788,6 +788,28 @@ func TestServer_ShutdownAnswersWhatIsInFlight(t *testing.T) {
 	held[0].c.Push([]byte("x"))
 }
 
+func TestServer_ShutdownOfAClusterNodeRedirectsItsConsumers(t *testing.T) {
+	t.Parallel()
+	e := newFakeEngine(1)
+	e.hold = func(j job) bool { return j.op == protocol.OpSub }
+	s := serve(t, e, func(o *Options) { o.Clustered = true })
+	idle, consumer := connect(t, s), connect(t, s)
+	consumer.send((&protocol.Sub{Group: []byte("g"), TopicID: 1}).AppendFrame(nil))
+	sub := e.takeHeld(t, 1)[0]
+	done := make(chan error, 1)
+	go func() { done <- s.Shutdown(t.Context()) }()
+	idle.expectEOF()
+	sub.c.Complete(sub.req, responseTo(nil, &sub))
+	sub.c.Flush()
+	consumer.expectOK(protocol.OpSub)
+	consumer.expectErr(protocol.CodeStaleLeaderEpoch, 0)
+	consumer.expectEOF()
+	_, _ = idle.conn.Close(), consumer.conn.Close()
+	if err := wait(t, "the end of Shutdown", done); err != nil {
+		t.Errorf("Shutdown: %v", err)
+	}
+}
+
 func TestServer_ShutdownEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)

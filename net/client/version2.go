@@ -62,6 +62,7 @@ func (c *conn) handleSub(payload []byte) {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpSub, "SUB flags: BATCHES requires a CONNECT with version 2")
 		return
 	}
+	c.hasSubscribed = true
 	c.handleRequest(protocol.OpSub, payload)
 }
 

@@ -65,15 +65,23 @@ func (c *Config) ClientAddrs() map[replica.NodeID]string {
 	return addrs
 }
 
-// Rank returns this node's position among the preferred leaders: leader_priority first, then the order of peers.
-func (c *Config) Rank() int {
+// Rank returns this node's position among the preferred leaders.
+func (c *Config) Rank() int { return max(slices.Index(c.preferredLeaders(), c.NodeID), 0) }
+
+// Successors returns the node_ids of the other nodes, the preferred leader first.
+func (c *Config) Successors() []int {
+	return slices.DeleteFunc(c.preferredLeaders(), func(id int) bool { return id == c.NodeID })
+}
+
+// preferredLeaders returns all node_ids: leader_priority first, then the order of peers.
+func (c *Config) preferredLeaders() []int {
 	order := slices.Clone(c.LeaderPriority)
 	for _, p := range c.Peers {
 		if !slices.Contains(order, p.NodeID) {
 			order = append(order, p.NodeID)
 		}
 	}
-	return max(slices.Index(order, c.NodeID), 0)
+	return order
 }
 
 // Secret reads the peer secret, or returns nil if there is none. Surrounding white space is ignored, since editors add

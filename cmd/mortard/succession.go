@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
+	"github.com/mortarmq/mortarmq/net/peer"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// successionTimeout is how long a leader that stops tries to transfer its leadership. It is longer than a transfer
+	// waits for a share consumer that renews its locks.
+	successionTimeout = 10 * time.Second
+	// successionPollInterval is how often it checks the state of the cluster meanwhile.
+	successionPollInterval = 5 * time.Millisecond
+)
+
+// errPeerAway ends a succession, because no node could serve once this one has stopped.
+var errPeerAway = errors.New("another node is not connected")
+
+// succession is the planned transfer with which a leader begins to stop. A mere resignation would not keep order per
+// key: it does not wait for share consumers, and the next leader takes it for a failure and waits only briefly for the
+// workers of work queues.
+type succession struct {
+	node       *node
+	candidates []int // node ids, the preferred leader first
+}
+
+// run returns when another node leads. It does nothing unless this node leads and all others are connected.
+func (s succession) run() error {
+	if !s.node.Status().Serving || s.peerAway() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), successionTimeout)
+	defer cancel()
+	var errs []error
+	for _, id := range s.candidates {
+		err := s.transferTo(ctx, id)
+		if err == nil || errors.Is(err, errPeerAway) {
+			return nil
+		}
+		errs = append(errs, fmt.Errorf("transfer to node %d: %w", id, err))
+		if !errors.Is(err, protocol.CodeTransferRefused) {
+			break
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// transferTo repeats the request while the leader waits for share consumers or for another transfer.
+func (s succession) transferTo(ctx context.Context, id int) error {
+	var busy error
+	for {
+		response := s.request(id)
+		if err := s.await(ctx, func() bool { return len(response) > 0 }); err != nil {
+			return errors.Join(busy, err)
+		}
+		switch err := <-response; {
+		case err == nil, errors.Is(err, protocol.CodeStaleLeaderEpoch):
+			return s.await(ctx, s.anotherLeads) // the successor needs this node's vote
+		case errors.Is(err, protocol.CodeBackpressure):
+			busy = err
+		default:
+			return err
+		}
+	}
+}
+
+// request submits TRANSFER as the client port would.
+func (s succession) request(id int) <-chan error {
+	caller := &transferCaller{response: make(chan error, 1)}
+	frame := (&protocol.Transfer{NodeID: uint16(id)}).AppendFrame(nil)
+	in := s.node.NewIngress()
+	in.Request(caller, 0, protocol.OpTransfer, frame[protocol.HeaderSize:])
+	in.Flush()
+	return caller.response
+}
+
+func (s succession) await(ctx context.Context, done func() bool) error {
+	for ctxtime.Sleep(ctx, successionPollInterval) == nil {
+		if done() {
+			return nil
+		}
+		if s.peerAway() {
+			return errPeerAway
+		}
+	}
+	return fmt.Errorf("not finished within %v", successionTimeout)
+}
+
+func (s succession) anotherLeads() bool {
+	leader := s.node.Status().LeaderName
+	return leader != "" && leader != config.NodeName(s.node.id)
+}
+
+func (s succession) peerAway() bool {
+	return slices.ContainsFunc(s.node.transport.Neighbors(), func(p peer.Neighbor) bool { return !p.Connected })
+}
+
+// transferCaller receives the response to one well-formed TRANSFER, for which a node calls only Complete and Flush.
+type transferCaller struct {
+	coord.Client
+	response chan error
+}
+
+// Complete implements coord.Client.
+func (c *transferCaller) Complete(_ uint64, frame []byte) {
+	op, payload, _, err := protocol.ParseFrameV2(frame)
+	if err == nil && op == protocol.OpErr {
+		var refusal protocol.ErrFrame
+		if err = refusal.Decode(payload); err == nil {
+			err = refusal.Err()
+		}
+	}
+	c.response <- err
+}
+
+// Flush implements coord.Client.
+func (c *transferCaller) Flush() {}
