@@ -239,7 +239,7 @@ func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
 	workerAt := func(node int) *wireWorker { return (&broker{f, t, ctx, f.Nodes[node].KafkaAddr}).wireWorker() }
 	cli("topics", "create", shareTopic, "--partitions", "1")
 	cli("groups", "create", shareGroup, "--topic", shareTopic, "--shared", "--ordered")
-	cli("pub", shareTopic, "--key", "alice", "first", "second")
+	cli("pub", shareTopic, "--key", "alice", "first", "second", "third")
 	busy, idle := workerAt(from), workerAt(from)
 	busy.acquire("0#1")
 	idle.equal(len(idle.fetchOnce(1, 1)), 0)
@@ -258,7 +258,18 @@ func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
 	})
 	busy.acknowledge(nil, 0, kgo.AckAccept)
 	cli("leader", "transfer", strconv.Itoa(to))
-	workerAt(f.Leader()).acquire("1#1")
+	from = f.Leader()
+	busy = workerAt(from)
+	busy.acquire("1#1")
+
+	// A leader that is told to stop waits likewise.
+	f.AwaitHealthy()
+	stopped := make(chan error, 1)
+	go func() { stopped <- f.Node(from).Stop(harness.DefaultStopTimeout) }()
+	f.Await(from, "stopping", func(_ bool, state string) bool { return strings.Contains(state, "stopping") })
+	busy.acknowledge(nil, 1, kgo.AckAccept)
+	harness.Check(t, <-stopped)
+	workerAt(f.Leader((from+1)%harness.ClusterSize, (from+2)%harness.ClusterSize)).acquire("2#1")
 }
 
 func TestShareGroup_ARenewedJobStopsNeitherOtherQueuesNorTheTransfer(t *testing.T) {
