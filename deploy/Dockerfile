@@ -21,6 +21,7 @@ COPY --from=build --chown=10001:10001 /out/empty /data
 COPY --from=build --chown=10001:10001 /out/empty /var/lib/mortarmq
 COPY --from=build --chown=10001:10001 /out/empty /tmp
 USER 10001:10001
-# Clients, peers and admin; then the usual ports for MORTAR_LISTEN_KAFKA and MORTAR_LISTEN_ROCKETMQ, which are off by default.
-EXPOSE 7188 7189 7190 9092 8081
+# Clients, peers and admin; then the usual ports for MORTAR_LISTEN_WS, MORTAR_LISTEN_KAFKA and MORTAR_LISTEN_ROCKETMQ,
+# which are off by default.
+EXPOSE 7188 7189 7190 7192 9092 8081
 ENTRYPOINT ["/usr/local/bin/mortard"]

@@ -351,7 +351,7 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 		}
 		for key, addr := range map[string]string{
 			"client": c.ListenClient, "peer": c.ListenPeer, "admin": c.ListenAdmin,
-			"kafka": c.ListenKafka, "rocketmq": c.ListenRocketMQ,
+			"websocket": c.ListenWS, "kafka": c.ListenKafka, "rocketmq": c.ListenRocketMQ,
 		} {
 			if want := fmt.Sprintf("0.0.0.0:%d", ports[key]); addr != want {
 				t.Errorf("node %d listens for %s on %s, the container's port is %d", i, key, addr, ports[key])
@@ -437,7 +437,7 @@ func TestKubernetes_ObjectsReferToEachOther(t *testing.T) {
 }
 
 // clientPorts always need a token, so any pod may reach them.
-var clientPorts = []string{"client", "kafka", "rocketmq"}
+var clientPorts = []string{"client", "websocket", "kafka", "rocketmq"}
 
 func TestKubernetes_EveryKindOfClientHasAServiceAndIsAdmitted(t *testing.T) {
 	m := readManifests(t)
@@ -496,7 +496,8 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 	if mortard.LivenessProbe.HTTPGet != nil || mortard.LivenessProbe.TCPSocket == nil || mortard.StartupProbe.TCPSocket == nil {
 		t.Errorf("liveness is %+v", mortard.LivenessProbe)
 	}
-	if grace := time.Duration(pod.TerminationGracePeriodSeconds) * time.Second; grace < drainTimeout+closeTimeout+adminTimeout {
+	const longestStop = successionTimeout + drainTimeout + closeTimeout + adminTimeout
+	if grace := time.Duration(pod.TerminationGracePeriodSeconds) * time.Second; grace < longestStop {
 		t.Errorf("a node is killed after %v, and its end in order may take longer", grace)
 	}
 	if p := spec.PersistentVolumeClaimRetentionPolicy; p.WhenDeleted != "Retain" || p.WhenScaled != "Retain" {

@@ -14,6 +14,7 @@ spec:
   ingress:
     - ports:
         - port: client
+        - port: websocket
         - port: kafka
         - port: rocketmq
     - from:

@@ -17,6 +17,9 @@ spec:
     - name: peer
       port: 7189
       targetPort: peer
+    - name: websocket
+      port: 7192
+      targetPort: websocket
     - name: kafka
       port: 9092
       targetPort: kafka
@@ -25,6 +28,8 @@ spec:
       targetPort: rocketmq
 ---
 # The bootstrap address for clients. A follower redirects them to the leader's client_addr, or kafka_addr.
+# JavaScript clients follow no redirects, so give them the three pods' URLs:
+# ws://mortarmq-0.mortarmq-peers.mortarmq.svc:7192 and so on.
 apiVersion: v1
 kind: Service
 metadata:
@@ -38,6 +43,9 @@ spec:
     - name: client
       port: 7188
       targetPort: client
+    - name: websocket
+      port: 7192
+      targetPort: websocket
     - name: kafka
       port: 9092
       targetPort: kafka

@@ -30,7 +30,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7190"
     spec:
-      # A graceful shutdown takes up to 72 s (10 + 60 + 2).
+      # A graceful shutdown takes up to 82 s (10 + 10 + 60 + 2).
       terminationGracePeriodSeconds: 90
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -85,6 +85,8 @@ spec:
               containerPort: 7189
             - name: admin
               containerPort: 7190
+            - name: websocket
+              containerPort: 7192
             - name: kafka
               containerPort: 9092
             - name: rocketmq
