@@ -5,13 +5,22 @@ import (
 	"crypto/tls"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
 // WithTokenFile is WithTokenSource for a file with one line, which another program renews. Dial fails if the file is
-// unusable. If it becomes so later, the Client logs that and keeps the previous token.
+// unusable. If it becomes so later, or the broker refuses its new token, the Client logs that and keeps the previous
+// token.
 func WithTokenFile(path string) Option {
 	return func(c *config) { c.tokenFile = &path }
+}
+
+func init() {
+	clienthook.FileTokens = func(path string, read func() string) any {
+		tokens := link.NewFileTokens(path, read)
+		return Option(func(c *config) { c.link.Tokens, c.tokenFile = tokens, nil })
+	}
 }
 
 // TLSFiles names PEM files.
@@ -46,7 +55,7 @@ func (c *config) openFiles() error {
 		if err != nil {
 			return err
 		}
-		c.link.Tokens = link.NewTokens(func(context.Context) (string, error) { return token.Current().Text, nil })
+		c.link.Tokens = link.NewFileTokens(source.Path, func() string { return token.Current().Text })
 	}
 	if f := c.tlsFiles; f != nil {
 		files, err := credfile.OpenClientTLS(

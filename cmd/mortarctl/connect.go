@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/credfile"
 )
 
@@ -167,7 +168,7 @@ func (b *brokerFlags) load(log *slog.Logger) ([]client.Option, error) {
 	}
 	opts := []client.Option{client.WithToken(token())}
 	if info, err := os.Stat(b.tokenFile); err == nil && info.Mode().IsRegular() {
-		opts = append(opts, client.WithTokenSource(func(context.Context) (string, error) { return token(), nil }))
+		opts = append(opts, clienthook.FileTokens(b.tokenFile, token).(client.Option))
 	}
 	files, err := b.tls.open(log)
 	if files != nil {

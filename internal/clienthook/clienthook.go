@@ -24,3 +24,11 @@ var Murmur2 func(key []byte, partitions uint16) uint16
 
 // FirstPartitionCount asks through a *client.Client with how many partitions a topic was created that has current now.
 var FirstPartitionCount func(ctx context.Context, client any, topic string, current uint16) (uint16, error)
+
+// FileTokens returns a client.Option that is client.WithTokenFile for a file that the caller reads. All clients that
+// get the option share what they learn about its tokens.
+var FileTokens func(path string, read func() string) (option any)
+
+// PublishDenial asks through a *client.Client whether its user may publish to a topic, without publishing. It returns
+// the broker's ErrAccessDenied, or nil if the user may or that cannot be determined.
+var PublishDenial func(ctx context.Context, client any, topic string) error

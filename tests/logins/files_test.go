@@ -24,7 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// The broker, a command and a Go program keep running while the CA, all certificates and the token are replaced.
+// The broker, commands and a Go program keep running while the CA, all certificates and the token are replaced.
 func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 	t.Parallel()
 	ctx, dir, old, next := site.Context(t), t.TempDir(), testca.New(t), testca.New(t)
@@ -56,12 +56,19 @@ func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 	check(t, err)
 	producer, err := c.NewProducer(ctx, "jobs", client.ProducerOptions{})
 	check(t, err)
-	worker, err := site.StartProcess(exec.Command(site.Program(t, "mortarmq"), "sub", "jobs", "--group", group,
-		"--server", n.ClientAddr, "--timeout", await.Limit.String(),
-		"--token-file", tokenFile, "--tls-ca", old.File, "--tls-cert", cert, "--tls-key", key),
-		filepath.Join(dir, "worker"))
-	check(t, err)
-	worker.EndWith(t)
+	command := func(server string, args ...string) *exec.Cmd {
+		return exec.CommandContext(ctx, site.Program(t, "mortarmq"), append(args,
+			"--server", server, "--admin", n.AdminAddr, "--timeout", await.Limit.String(),
+			"--token-file", tokenFile, "--tls-ca", old.File, "--tls-cert", cert, "--tls-key", key)...)
+	}
+	launch := func(args ...string) *site.Process {
+		p, err := site.StartProcess(command(n.ClientAddr, args...), filepath.Join(dir, args[0]))
+		check(t, err)
+		p.EndWith(t)
+		return p
+	}
+	worker := launch("sub", "jobs", "--group", group)
+	bench := launch("bench", "--topic", "bench", "--rate", "20", "--duration", "1h", "--consume")
 	awaitOutput := func(text string) {
 		await.Until(t, "the worker prints "+text, func() error {
 			if log := worker.Log(); !strings.Contains(log, text) {
@@ -74,10 +81,14 @@ func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 		_, err := producer.Send(ctx, client.Record{Value: []byte(value)})
 		check(t, err)
 		awaitOutput(value)
+		awaitBench(t, f, bench)
 	}
 	deliver("job-1")
 
+	usable := map[string][]byte{}
 	for _, file := range []string{old.File, cert, key, tokenFile} {
+		usable[file], err = os.ReadFile(file)
+		check(t, err)
 		check(t, os.Truncate(file, 0))
 	}
 	f.Stop(0) // so that the clients reconnect
@@ -86,6 +97,17 @@ func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 	for _, flag := range []string{"--token-file", "--tls-ca", "--tls-cert"} {
 		awaitOutput(`error="` + flag)
 	}
+
+	check(t, replaceFile(tokenFile, []byte("nex")))
+	f.Stop(0)
+	f.Restart(0)
+	deliver("job-with-a-partial-token")
+	awaitOutput("the broker refuses the new token")
+
+	for file, content := range usable {
+		check(t, replaceFile(file, content))
+	}
+	finishBackup := holdBackup(t, c, n.ClientAddr, command)
 
 	check(t, os.Truncate(clientCAs, 100))
 	remark := func(want bool) {
@@ -116,8 +138,10 @@ func TestFiles_AreReplacedWhileEverythingRuns(t *testing.T) {
 		return logContains(n, "event=audit.revoked")
 	})
 	deliver("job-3")
+	finishBackup()
 
 	check(t, worker.Stop(syscall.SIGTERM))
+	bench.Kill()
 	accept("other")
 	await.True(t, "a revoked token without a successor ends the producer", func() bool {
 		_, err := producer.Send(ctx, client.Record{})

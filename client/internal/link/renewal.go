@@ -23,7 +23,14 @@ func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Dura
 			return nil, err
 		}
 		conn, err = ln.open(ctx, addr, timeout, []byte(token))
-		if refusal, ok := errors.AsType[*protocol.Error](err); ok && refusal.Message == protocol.ExpiredTokenText {
+		expired := isExpiredToken(err)
+		if errors.Is(err, protocol.CodeAuthFailed) {
+			if previous := tokens.fallback(token, ln.cfg.Logger); previous != "" {
+				token = previous
+				conn, err = ln.open(ctx, addr, timeout, []byte(token))
+			}
+		}
+		if err != nil && (expired || isExpiredToken(err)) {
 			// AUTH_FAILED would end the sessions, but they are to outlast an outage of the issuer.
 			return nil, fmt.Errorf("connect to %s: %w", addr, protocol.CodeTokenExpired)
 		}
@@ -39,6 +46,11 @@ func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Dura
 		ln.Go(func() { r.run(ctx) })
 	}
 	return conn, nil
+}
+
+func isExpiredToken(err error) bool {
+	refusal, ok := errors.AsType[*protocol.Error](err)
+	return ok && refusal.Message == protocol.ExpiredTokenText
 }
 
 // announceRenewal tells the node that this client renews its token, and learns when that expires.

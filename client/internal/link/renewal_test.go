@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -97,5 +98,46 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 		if time.Sleep(2 * maxSourcePause); ends.Load() < time.Now().Unix() {
 			t.Error("the open connections were not renewed after the outage")
 		}
+	})
+}
+
+func TestFileTokens_ARefusedTokenLeavesThePreviousOneInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var content atomic.Value
+		var ends atomic.Int64
+		var log strings.Builder
+		cfg := DefaultConfig()
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		cfg.Tokens = NewFileTokens("the.token", func() string { return content.Load().(string) })
+		cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			go serveLogins(theirs, &ends)
+			return ours, nil
+		}
+		ln := New(t.Context(), cfg, []string{"node:1"})
+		defer ln.Stop()
+		open := func(token string, want error) {
+			t.Helper()
+			content.Store(token)
+			conn, err := ln.Open(t.Context(), "node:1", time.Second)
+			if !errors.Is(err, want) || IsFatal(err) != IsFatal(want) {
+				t.Fatalf("with %q in the file: got %v, want %v", token, err, want)
+			}
+			if err == nil {
+				conn.Close()
+			}
+		}
+		tokenFor := func(d time.Duration) string { return time.Now().Add(d).Format(time.RFC3339Nano) }
+		open("wrong", protocol.CodeAuthFailed) // there is no previous one
+		open(tokenFor(time.Minute), nil)
+		time.Sleep(time.Minute - time.Second/2) // until then, the file is not read
+		open("wrong", nil)
+		open("wrong", nil)
+		if strings.Count(log.String(), "file=the.token") != 1 {
+			t.Errorf("the log should name the file once: %s", &log)
+		}
+		time.Sleep(time.Second)
+		open("wrong", protocol.CodeTokenExpired) // the sessions wait
+		open(tokenFor(time.Hour), nil)
 	})
 }

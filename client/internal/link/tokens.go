@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -21,6 +22,7 @@ const (
 type Tokens struct {
 	source  func(context.Context) (string, error)
 	calling chan struct{} // full during a call of source
+	file    string        // the file that source reads, or ""
 
 	mu       sync.Mutex
 	latest   string
@@ -29,12 +31,21 @@ type Tokens struct {
 	err      error         // of the last call
 	pause    time.Duration // grows with each failed call or refused token
 	rejected bool          // the result of the last call was refused
-	loggedIn bool          // some token was accepted
+	proven   string        // the newest token that was accepted, or ""
+	reported string        // the last token for which fallback has logged a refusal
 }
 
 // NewTokens returns the Tokens of a source.
 func NewTokens(source func(context.Context) (string, error)) *Tokens {
 	return &Tokens{source: source, calling: make(chan struct{}, 1)}
+}
+
+// NewFileTokens returns the Tokens of a file. Any part of a token looks like a token, so only the broker can tell that
+// the file is half written. A new token that it refuses therefore leaves the previous one in use.
+func NewFileTokens(path string, read func() string) *Tokens {
+	t := NewTokens(func(context.Context) (string, error) { return read(), nil })
+	t.file = path
+	return t
 }
 
 // forConnect returns the token for a new connection. While the last one is valid, it does not wait for the source.
@@ -105,7 +116,9 @@ func (t *Tokens) backOff() {
 func (t *Tokens) accepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loggedIn = true
+	if t.proven != t.latest {
+		t.proven = token
+	}
 	if token == t.latest && t.expires.IsZero() {
 		t.expires, t.reuse = expires, time.Now().Add(max(time.Until(expires)/2, 0))
 		t.pause, t.rejected = 0, false
@@ -120,5 +133,22 @@ func (t *Tokens) refused(token string) (loggedIn bool) {
 		t.expires, t.rejected = time.Time{}, true
 		t.backOff()
 	}
-	return t.loggedIn
+	if t.file != "" {
+		t.reuse = time.Time{} // it may have been corrected just now, and reading it costs nobody else anything
+	}
+	return t.proven != ""
+}
+
+// fallback returns the token to try in place of a refused one, or "".
+func (t *Tokens) fallback(refused string, log *slog.Logger) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.file == "" || refused == t.proven {
+		return ""
+	}
+	if refused != t.reported {
+		t.reported = refused
+		log.Warn("the broker refuses the new token; using the previous one until the file is corrected", "file", t.file)
+	}
+	return t.proven
 }

@@ -79,7 +79,7 @@ func (inv *Invocation) ServerNameOf(admin string) string {
 }
 
 // ServerToken returns the token for a port whose certificate was verified for a host in --server.
-func (inv *Invocation) ServerToken() (textio.Secret, error) { return inv.readToken() }
+func (inv *Invocation) ServerToken() (textio.Secret, error) { return inv.requiredToken() }
 
 // IsLocalHost reports whether host is this machine.
 func IsLocalHost(host string) bool {
@@ -104,5 +104,5 @@ func (inv *Invocation) AdminToken() (textio.Secret, error) {
 		return textio.Secret{}, exit.Usagef("the admin port needs a token, "+
 			"but context %q does not name its address: save the context with --admin, or use --token-file", c.Name)
 	}
-	return inv.readToken()
+	return inv.requiredToken()
 }

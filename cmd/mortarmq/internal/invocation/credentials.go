@@ -66,6 +66,25 @@ func (inv *Invocation) readToken() (textio.Secret, error) {
 	return token, nil
 }
 
+// requiredToken is readToken for a port that has asked for a token.
+func (inv *Invocation) requiredToken() (textio.Secret, error) {
+	token, err := inv.readToken()
+	if err == nil {
+		err = inv.checkNotEmpty(token)
+	}
+	return token, err
+}
+
+// checkNotEmpty explains a refused login if the token file is empty. That alone is no error, because a broker without
+// tokens accepts it.
+func (inv *Invocation) checkNotEmpty(token textio.Secret) error {
+	if inv.tokenFile == "" || len(bytes.TrimSpace(token.Raw)) > 0 {
+		return nil
+	}
+	return exit.Refusedf("the broker needs a token, but %s is empty: "+
+		"write the token into that file, or name another with --token-file", inv.tokenFile)
+}
+
 func withoutLineEnd(raw []byte) []byte { return bytes.TrimRight(raw, "\r\n") }
 
 func checkTokenLen(token textio.Secret) error {

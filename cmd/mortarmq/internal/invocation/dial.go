@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/clienthook"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -73,10 +74,10 @@ func (inv *Invocation) withToken(token textio.Secret, form func(textio.Secret) s
 	if !isRegularFile(inv.tokenFile) || form(token) == "" {
 		return client.WithToken(form(token))
 	}
-	return client.WithTokenSource(func(context.Context) (string, error) {
-		current, err := inv.readToken()
-		return form(current), err
-	})
+	return clienthook.FileTokens(inv.tokenFile, func() string {
+		current, _ := inv.readToken() // only the first call can fail
+		return form(current)
+	}).(client.Option)
 }
 
 // isRegularFile is false for a pipe. A client must not promise the broker to renew a token that came from one.
@@ -95,8 +96,8 @@ func (inv *Invocation) dialWithToken(ctx context.Context, token textio.Secret,
 	}
 	switch {
 	case !errors.Is(err, protocol.CodeAuthFailed):
-	case len(token.Raw) == 0 && inv.tokenFile != "":
-		err = fmt.Errorf("%w; %s is empty", err, inv.tokenFile)
+	case inv.checkNotEmpty(token) != nil:
+		err = fmt.Errorf("%w (%s)", inv.checkNotEmpty(token), protocol.CodeAuthFailed.Name())
 	case token.Quirks != "":
 		err = fmt.Errorf("%w; %s has %s: it should be one line of UTF-8 with only the token",
 			err, cmp.Or(inv.tokenFile, "the value given"), token.Quirks)
