@@ -114,7 +114,7 @@ func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, 
 		case err != nil:
 			return inv.BrokerError(err)
 		}
-		warnings.Selected(ctx, &origins, l)
+		warnings.Previewed(ctx, &origins, l)
 		if err := out.Row(rowOfLetter(l)); err != nil {
 			return err
 		}

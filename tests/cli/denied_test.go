@@ -27,6 +27,7 @@ var deniedUsers = map[string]string{
 	"shipping":  `"consume": ["orders"], "groups": ["shipping"]`,
 	"owner":     `"admin": ["orders", "$dlq.billing"]`,
 	"support":   `"consume": ["$dlq.billing"], "groups": []`,
+	"previewer": `"consume": ["$dlq.billing", "orders"]`,
 }
 
 // offlineCommands do not log in to a MortarMQ broker.
@@ -155,6 +156,15 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 
 	wantError(t, d, 4, `user "billing" needs a "consume" grant for topic "$dlq.billing"`,
 		as("billing", "dlq list billing")...)
+	wantNote(t, d, `user "previewer" needs a "publish" grant for topic "orders"`,
+		as("previewer", "dlq redrive billing --dry-run")...)
+	wantNoNote(t, d, as("root", "dlq redrive billing --dry-run")...)
+	wantOutput(t, root("sub orders --exit-empty"), "v")
+	empty := filepath.Join(t.TempDir(), "empty.token")
+	harness.Check(t, os.WriteFile(empty, []byte(" \n"), 0o600))
+	for _, command := range []string{"pub orders v", "broker status"} {
+		wantError(t, d, 4, empty+" is empty: write the token", append(strings.Fields(command), "--token-file", empty)...)
+	}
 	// Lists omit what the user may not see, and a filter needs no grant of its own.
 	for user, command := range map[string]string{"elsewhere": "topics list", "shop": "groups list --topic orders",
 		"support": "dlq list billing --topic other"} {

@@ -36,7 +36,7 @@ func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r 
 			case err != nil:
 				return err
 			default:
-				d.Warnings.Selected(ctx, &origins, l)
+				d.Warnings.Previewed(ctx, &origins, l)
 				r.Redriven++
 			}
 			if r.Redriven+r.Failed == d.Limit {

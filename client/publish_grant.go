@@ -1,0 +1,27 @@
+package client
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func init() {
+	clienthook.PublishDenial = func(ctx context.Context, c any, topic string) error {
+		return publishDenial(ctx, c.(*Client), topic)
+	}
+}
+
+// publishDenial publishes to a partition that no topic has. The broker checks the grant first, and stores nothing.
+func publishDenial(ctx context.Context, c *Client, topic string) error {
+	t, err := c.lookUpLocal(ctx, topic)
+	if err == nil {
+		probe := protocol.Pub{TopicID: t.ID, Partition: protocol.AnyPartition - 1}
+		_, err = c.link.Call(ctx, probe.AppendFrame(nil))
+	}
+	if code, _ := protocol.CodeOf(err); code != protocol.CodeAccessDenied {
+		return nil
+	}
+	return err
+}
