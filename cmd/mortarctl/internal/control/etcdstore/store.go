@@ -130,18 +130,27 @@ func (s *Store) revisionKey() string { return s.prefix + "revision" }
 func (s *Store) recordsKey() string  { return s.prefix + "registry/" }
 func (s *Store) electionKey() string { return s.prefix + "election" }
 
-// txn runs ops if the fence holds. It retries when a member fails or etcd changes its leader, which etcd's client does not do for transactions.
-// ops must therefore be safe to run twice.
+// txn runs ops if the fence holds.
 func (s *Store) txn(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
+	resp, err := s.txnIf(ctx, s.fence, ops)
+	if err == nil && !resp.Succeeded {
+		return nil, errDeposed
+	}
+	return resp, err
+}
+
+// txnIf runs ops if all conditions hold. It retries when a member fails or etcd changes its leader, which etcd's client
+// does not do for transactions. ops must therefore be safe to run twice.
+func (s *Store) txnIf(
+	ctx context.Context, conditions []clientv3.Cmp, ops []clientv3.Op,
+) (*clientv3.TxnResponse, error) {
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), requestTimeout)
 	defer cancel()
 	for timeout := firstAttemptTimeout; ; {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
-		resp, err := s.client.Txn(attempt).If(s.fence...).Then(ops...).Commit()
+		resp, err := s.client.Txn(attempt).If(conditions...).Then(ops...).Commit()
 		cancel()
 		switch {
-		case err == nil && !resp.Succeeded:
-			return nil, errDeposed
 		case err == nil:
 			return resp, nil
 		case ctx.Err() != nil || !transient(err):
@@ -200,14 +209,18 @@ func (s *Store) Write(ctx context.Context, revision int64, writes map[string][]b
 		}
 	}
 	unchanged := clientv3.Compare(clientv3.ModRevision(s.revisionKey()), "=", revision)
-	resp, err := s.txn(ctx, clientv3.OpTxn([]clientv3.Cmp{unchanged}, ops, nil))
+	// The transaction is not nested in the fence's, because etcd 3.4 checks no permissions within a nested one.
+	resp, err := s.txnIf(ctx, append([]clientv3.Cmp{unchanged}, s.fence...), ops)
 	if err != nil {
 		return 0, err
 	}
-	if !resp.Responses[0].GetResponseTxn().Succeeded {
-		return 0, control.ErrConflict
+	if resp.Succeeded {
+		return resp.Header.Revision, nil
 	}
-	return resp.Header.Revision, nil
+	if _, err := s.txn(ctx, clientv3.OpGet(s.revisionKey())); err != nil { // was it the fence?
+		return 0, err
+	}
+	return 0, control.ErrConflict
 }
 
 // Wait implements control.Store. It keeps one watch, because etcd's client logs in again for each one that it opens.
