@@ -43,7 +43,16 @@ func (c *Client) Retries(
 	case route != nil:
 		return spreadRetries(ctx, c, route, m)
 	}
-	return localRetries(ctx, c, t, m)
+	r, err = localRetries(ctx, c, t, m)
+	if errors.Is(err, protocol.CodeUnknownPartition) {
+		err = noSuchPartition(topic, m.Partition, int(t.Partitions))
+	}
+	return r, err
+}
+
+func noSuchPartition(topic string, partition uint16, partitions int) error {
+	return &Error{Code: protocol.CodeUnknownPartition, RequestOp: protocol.OpRetries,
+		Message: fmt.Sprintf("topic %q has no partition %d: its partitions are 0 to %d", topic, partition, partitions-1)}
 }
 
 func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RetriesResult, err error) {
@@ -63,8 +72,7 @@ func spreadRetries(ctx context.Context, c *Client, route *Route, m protocol.Retr
 	home, local, inside := route.Locate(int(m.Partition))
 	onePartition := !m.Has(protocol.RetriesAllPartitions)
 	if onePartition && !inside {
-		return protocol.RetriesResult{}, &Error{Code: protocol.CodeUnknownPartition,
-			Message: fmt.Sprintf("partition %d is outside 0..%d", m.Partition, route.Partitions()-1)}
+		return protocol.RetriesResult{}, noSuchPartition(route.Topic, m.Partition, route.Partitions())
 	}
 	results, unknown := make([]protocol.RetriesResult, len(route.Shares)), make([]error, len(route.Shares))
 	err := c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {

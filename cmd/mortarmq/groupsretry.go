@@ -91,6 +91,9 @@ func (f *retryFlags) report(inv *invocation.Invocation, result string, r clienta
 		if errors.Is(err, protocol.CodeDLQUnavailable) {
 			inv.Note("the decision is stored, and the dead letters follow later: check the broker's free space")
 		}
+		if !f.dryRun && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)) {
+			inv.Note("the change may still take effect, as when the broker's disk is stalled: see 'groups retries'")
+		}
 		return inv.TopicError(f.topic, err)
 	}
 	took := "took"
