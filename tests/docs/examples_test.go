@@ -16,13 +16,13 @@ import (
 )
 
 // needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
-var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/python.md"}
+var needNamespace = []string{"docs/clients/java.md", "docs/clients/python.md"}
 
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
-var needKafkaTools = []string{
-	"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md",
-	"docs/guides/kafka-consumer-protocol.md", "docs/guides/kafka-share-groups.md",
-}
+var needKafkaTools = []string{"docs/clients/from-kafka.md"}
+
+// guideDirs hold the pages whose examples run against the broker of `make run`.
+var guideDirs = []string{"docs/start", "docs/clients", "docs/features"}
 
 func TestMain(m *testing.M) {
 	if os.Getenv("BROKER_FLAG") != "" { // a child of the mortartest tests, which is given its broker
@@ -71,7 +71,8 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	// The guides share a broker, as they do for a reader.
 	shared := withBroker(t)
 	for name, p := range pages {
-		if path.Dir(name) != "docs/guides" || slices.Contains(needNamespace, name) || slices.Contains(needKafkaTools, name) {
+		elsewhere := slices.Contains(needNamespace, name) || slices.Contains(needKafkaTools, name)
+		if elsewhere || !slices.Contains(guideDirs, path.Dir(name)) {
 			continue
 		}
 		t.Run(path.Base(name), func(t *testing.T) {

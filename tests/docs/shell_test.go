@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -63,7 +64,12 @@ func (s *shell) run(t *testing.T, blocks []block) {
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, &stdout, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if err := cmd.Run(); err != nil {
+	cmd.WaitDelay = 10 * time.Second // a failed script can leave a background process that holds its output open
+	err := cmd.Run()
+	if cmd.Process != nil {
+		_ = cmd.Cancel() // fails if nothing is left
+	}
+	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &stdout, &stderr)
 	}
 	rest := stdout.String()
