@@ -6,12 +6,25 @@ import (
 	"testing"
 )
 
-// advisedMetrics returns the metrics that the manual says to alert on: in the section of that name, or in a sentence
-// or table row that says "alert on".
+const monitoringReference = "docs/reference/monitoring.md"
+
+// underHeading returns the text of a second-level section, with its subsections.
+func underHeading(t *testing.T, text, heading string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(text, "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("the page has no section %q", heading)
+	}
+	section, _, _ := strings.Cut(rest, "\n## ")
+	return section
+}
+
+// advisedMetrics returns the metrics that the manual says to alert on: in the guide's section of that name, in the
+// reference of alerts, or in a sentence or table row that says "alert on".
 func advisedMetrics(t *testing.T) (names []string) {
 	pages := manual(t)
-	_, advice, _ := strings.Cut(pages["docs/operating/monitoring.md"].text, "\n## What to alert on\n")
-	advice, _, _ = strings.Cut(advice, "\n#")
+	advice := underHeading(t, pages["docs/operating/monitoring.md"].text, "What to alert on") +
+		underHeading(t, pages[monitoringReference].text, "Alerts")
 	sentence := regexp.MustCompile(`(?im)^\|.*alert on this|alert\s+on\s[^.|]*`)
 	for _, p := range pages {
 		if strings.Contains(p.text, "lert") {
@@ -43,12 +56,25 @@ func TestManual_EveryMetricToAlertOnHasARuleAndAPanel(t *testing.T) {
 	})
 }
 
+func TestManual_EveryAlertHasARemedy(t *testing.T) {
+	page := manual(t)[monitoringReference].text
+	file := readFiles(t, "deploy/prometheus", func(string) bool { return true })["deploy/prometheus/alerts.yml"]
+	alerts := regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(file, -1)
+	if len(alerts) < 50 {
+		t.Fatalf("found only %d alerts", len(alerts))
+	}
+	for _, m := range alerts {
+		if !regexp.MustCompile("\n\\| `" + m[1] + "` \\| [^|\n]+ \\| [^|\n]+ \\|\n").MatchString(page) {
+			t.Errorf("%s has no row with the signal and the remedy of %s", monitoringReference, m[1])
+		}
+	}
+}
+
 func TestManual_AlertsSayWhichScrapeTheyNeed(t *testing.T) {
 	pages := manual(t)
 	byTopic := regexp.MustCompile("(?m)^\\| `(\\w+)` \\| \\w+ \\| [^|]*\\b(topic|group)\\b").
 		FindAllStringSubmatch(pages["docs/reference/metrics.md"].text, -1)
-	_, advice, _ := strings.Cut(pages["docs/operating/monitoring.md"].text, "\n## Scrape fewer series\n")
-	advice, _, _ = strings.Cut(advice, "\n#")
+	advice := underHeading(t, pages[monitoringReference].text, "Scrape fewer series")
 	file := readFiles(t, "deploy/prometheus", func(string) bool { return true })["deploy/prometheus/alerts.yml"]
 	rule := regexp.MustCompile(`(?:# Needs: (\w+)\n +)?- alert: (\w+)\n +expr: (.*(?:\n {10}.*)*)`)
 	marked := 0
