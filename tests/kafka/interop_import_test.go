@@ -110,7 +110,7 @@ func describeImported(records []*kgo.Record) (lines []string) {
 	return lines
 }
 
-// importPage runs the commands of docs/guides/from-kafka.md.
+// importPage runs the commands of docs/clients/from-kafka.md.
 type importPage struct {
 	t           *testing.T
 	ctx         context.Context
@@ -119,13 +119,18 @@ type importPage struct {
 }
 
 func newImportPage(t *testing.T, from, to string) *importPage {
-	text, err := os.ReadFile(filepath.Join(root, "docs/guides/from-kafka.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs/clients/from-kafka.md"))
 	check(t, err)
 	p := &importPage{t: t, ctx: longContext(t), dir: t.TempDir()}
 	for _, m := range regexp.MustCompile("(?s)```sh norun\n(.*?)\n```").FindAllStringSubmatch(string(text), -1) {
 		p.blocks = append(p.blocks, m[1])
 	}
-	p.prefix = strings.NewReplacer("kafka.example.com:9092", from, "mq0.example:9092", to).Replace(p.blocks[0]) + "\n"
+	// The page moves one topic. The tests move all, and name a topic where they need to.
+	sides := strings.NewReplacer("kafka.example.com:9092", from, "mq0.example:9092 --topic orders", to)
+	p.prefix = sides.Replace(p.blocks[0]) + "\n"
+	if strings.Contains(p.prefix, "example") {
+		t.Fatalf("the page names its sides differently; update this test:\n%s", p.blocks[0])
+	}
 	return p
 }
 

@@ -27,7 +27,7 @@ func TestSoakFailover_TwentyLeaderKills(t *testing.T) {
 // its "# =>" lines, so a commit that is lost or ignored shows.
 func TestInteropGuide_QuickStarts(t *testing.T) {
 	t.Parallel()
-	guide, err := os.ReadFile(filepath.Join(root, "docs/guides/kafka.md"))
+	guide, err := os.ReadFile(filepath.Join(root, "docs/clients/kafka.md"))
 	check(t, err)
 	modules, err := filepath.Abs(filepath.Join(root, ".bin/node_modules"))
 	check(t, err)

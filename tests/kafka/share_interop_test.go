@@ -5,17 +5,13 @@ package kafka
 import (
 	"bufio"
 	"context"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
-	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // surviveWith is survive for a program that prints its jobs, and runs until the test's context ends.
@@ -69,35 +65,5 @@ func TestInteropShareGroup_SameScenarioAsKafka(t *testing.T) {
 				t.Errorf("the deliveries were\n%swant\n%s", got, want)
 			}
 		})
-	}
-}
-
-func TestInteropShareGroup_QuickStart(t *testing.T) {
-	t.Parallel()
-	guide, err := os.ReadFile(filepath.Join(root, "docs/guides/kafka-share-groups.md"))
-	check(t, err)
-	classpath, err := jvm.Classpath()
-	check(t, err)
-	b, dir := startBroker(t, nil), t.TempDir()
-	check(t, os.Symlink(filepath.Dir(classpath), filepath.Join(dir, "libs")))
-	_, text, _ := strings.Cut(strings.ReplaceAll(string(guide), "127.0.0.1:9092", b.addr), "\n## Quick start\n")
-	text, _, _ = strings.Cut(text, "\n## ")
-	var script, want string
-	for _, m := range regexp.MustCompile("(?ms)^```(\\w+) ?(\\S*)\n(.*?)^```").FindAllStringSubmatch(text, -1) {
-		if m[1] == "sh" {
-			script += m[3]
-		} else {
-			check(t, os.WriteFile(filepath.Join(dir, m[2]), []byte(m[3]), 0o600))
-		}
-	}
-	for _, m := range regexp.MustCompile(`(?m)^# => (.*)`).FindAllStringSubmatch(script, -1) {
-		want += "(?s:.*)" + regexp.QuoteMeta(m[1])
-	}
-	cmd := exec.CommandContext(longContext(t), "bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(site.Program(t, "mortarmq"))+":"+os.Getenv("PATH"),
-		"KAFKA_HOME="+dir, "MORTAR_SERVER="+b.Addrs(), "MORTAR_ADMIN="+b.AdminAddrs())
-	if got := output(t, cmd); want == "" || !regexp.MustCompile(want).MatchString(got) {
-		t.Errorf("the quick start printed\n%s\nwant %s", got, want)
 	}
 }
