@@ -18,6 +18,12 @@ import (
 // needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
 var needNamespace = []string{"docs/clients/java.md", "docs/clients/python.md"}
 
+// needJQ are the guides that run jq, which only the interop tests require.
+var needJQ = []string{"docs/clients/http.md"}
+
+// goProgram are the sections of the Go guide that build and run its program.
+var goProgram = []string{"create-the-queue", "publish", "a-worker", "run-it"}
+
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
 var needKafkaTools = []string{"docs/clients/from-kafka.md"}
 
@@ -68,20 +74,27 @@ func TestExamples_RunAsWritten(t *testing.T) {
 		withSpreadTopic(t).run(t, pages["docs/operating/scale-out.md"].blocks)
 	})
 
+	t.Run("go.md-with-tls", func(t *testing.T) {
+		t.Parallel()
+		s := withProductionBroker(t)
+		s.env = append(s.env, "GOFLAGS="+withoutBuildFlags())
+		exports := block{lang: "sh", code: "export BROKER_TOKEN=$MORTAR_TOKEN BROKER_CA=$MORTAR_TLS_CA\n"}
+		program := inSections(t, pages["docs/clients/go.md"], goProgram...)
+		replace(t, program, `"127.0.0.1:7188"`, `os.Getenv("MORTAR_SERVER")`)
+		s.run(t, append([]block{exports}, program...))
+	})
+
 	// The guides share a broker, as they do for a reader.
 	shared := withBroker(t)
 	for name, p := range pages {
-		elsewhere := slices.Contains(needNamespace, name) || slices.Contains(needKafkaTools, name)
+		elsewhere := slices.Contains(slices.Concat(needNamespace, needJQ, needKafkaTools), name)
 		if elsewhere || !slices.Contains(guideDirs, path.Dir(name)) {
 			continue
 		}
 		t.Run(path.Base(name), func(t *testing.T) {
 			t.Parallel()
 			s := &shell{dir: t.TempDir(), env: slices.Clone(shared.env), addrs: shared.addrs}
-			if path.Base(name) == "worker.md" {
-				s = withProductionBroker(t)
-			}
-			if path.Base(name) == "testing.md" {
+			if name == "docs/clients/go.md" {
 				s.env = append(s.env, "GOFLAGS="+withoutBuildFlags(), "MORTARTEST_MORTARD="+site.Mortard())
 			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
@@ -102,6 +115,19 @@ func withoutBuildFlags() string {
 	return strings.Join(slices.DeleteFunc(strings.Fields(os.Getenv("GOFLAGS")), func(flag string) bool {
 		return strings.HasPrefix(flag, "-tags") || strings.HasPrefix(flag, "-ldflags")
 	}), " ")
+}
+
+// inSections returns copies of the blocks in some sections of a page. It fails if one of them has none.
+func inSections(t *testing.T, p page, sections ...string) (blocks []block) {
+	t.Helper()
+	for _, section := range sections {
+		found := slices.DeleteFunc(slices.Clone(p.blocks), func(b block) bool { return b.section != section })
+		if len(found) == 0 {
+			t.Fatalf("the section %s has no example; update this test", section)
+		}
+		blocks = append(blocks, found...)
+	}
+	return blocks
 }
 
 // replace edits the blocks in place. It fails if none contains old.

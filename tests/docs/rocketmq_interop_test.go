@@ -11,18 +11,20 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 	"github.com/mortarmq/mortarmq/tests/harness/rocketclients"
 )
 
 // The installation is the only step that is not run, since there is no network. It must name what is installed instead.
 func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
+	kafkaJars(t)
 	clients := rocketclients.InNamespace(t)
 	if clients == nil {
 		return
 	}
 	for name, install := range map[string]func(*testing.T, *shell, *rocketclients.Clients){
-		"docs/guides/rocketmq-java.md": installJava,
-		"docs/guides/python.md":        installPython,
+		"docs/clients/java.md":   installJava,
+		"docs/clients/python.md": installPython,
 	} {
 		if !slices.Contains(needNamespace, name) {
 			t.Errorf("%s would also run outside the namespace", name)
@@ -37,16 +39,46 @@ func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
 	}
 }
 
+func TestInteropQuickStarts_HTTPWorkerRunsAsWritten(t *testing.T) {
+	t.Parallel()
+	for _, name := range needJQ {
+		withBroker(t).run(t, manual(t)[name].blocks)
+	}
+}
+
+// installJava provides RocketMQ's client in jars, and the dependencies of the page's POM in lib.
 func installJava(t *testing.T, s *shell, clients *rocketclients.Clients) {
-	jars := filepath.Join(clients.Dir, "jars")
-	installed(t, manual(t)["docs/guides/rocketmq-java.md"].blocks[0].code, jars+"/rocketmq-client-java-VERSION.jar")
+	p, jars := manual(t)["docs/clients/java.md"], filepath.Join(clients.Dir, "jars")
+	installed(t, blockWith(t, p, "rocketmqs-client", "mvn"), jars+"/rocketmq-client-java-VERSION.jar")
 	harness.Check(t, os.Symlink(jars, filepath.Join(s.dir, "jars")))
+
+	lib, kafka := filepath.Join(s.dir, "lib"), kafkaJars(t)
+	harness.Check(t, os.Mkdir(lib, 0o700))
+	var needed []string
+	for _, dependency := range strings.Split(blockWith(t, p, "java", "<project>"), "<dependency>")[1:] {
+		artifact := regexp.MustCompile(`<artifactId>(.*)<`).FindStringSubmatch(dependency)[1]
+		needed = append(needed, installed(t, dependency, filepath.Join(kafka, artifact+"-VERSION.jar")))
+	}
+	// Maven also copies what those depend on. The client loads its compression libraries only when it needs them.
+	api, _ := filepath.Glob(filepath.Join(kafka, "slf4j-api-*.jar"))
+	for _, jar := range append(needed, api...) {
+		harness.Check(t, os.Symlink(jar, filepath.Join(lib, filepath.Base(jar))))
+	}
 	s.env = append(s.env, "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home="+s.dir)
+}
+
+// kafkaJars returns the directory of Apache Kafka's jars. The first call on a machine downloads them, so a test calls
+// it before it enters its namespace.
+func kafkaJars(t *testing.T) string {
+	t.Helper()
+	classpath, err := jvm.Classpath()
+	harness.Check(t, err)
+	return filepath.Dir(classpath)
 }
 
 // installPython provides a venv with RocketMQ's client, which also sees the confluent-kafka of tools/interop-deps.
 func installPython(t *testing.T, s *shell, clients *rocketclients.Clients) {
-	p, venv := manual(t)["docs/guides/python.md"], filepath.Join(clients.Dir, "venv")
+	p, venv := manual(t)["docs/clients/python.md"], filepath.Join(clients.Dir, "venv")
 	kafkaVenv, err := filepath.Abs(filepath.Join(root, ".bin", "librdkafka"))
 	harness.Check(t, err)
 	const packages = "/lib/*/site-packages/"

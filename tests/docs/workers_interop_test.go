@@ -34,12 +34,12 @@ type guideWorker struct {
 
 var guideWorkers = []guideWorker{
 	{
-		page: "docs/guides/nodejs.md", file: "worker.mjs", topic: "signups", group: "welcomers", delayed: "busy.2",
+		page: "docs/clients/nodejs.md", file: "worker.mjs", topic: "signups", group: "welcomers", delayed: "busy.2",
 		work:   "await sleep(100, undefined, { signal: job.signal });",
 		report: "await fetch(`URL?key=${job.key}&job=${job.text()}&attempt=${job.attempt}`);",
 	},
 	{
-		page: "docs/guides/python.md", file: "worker.py", topic: "reports", group: "renderers", delayed: "postponed.1",
+		page: "docs/clients/python.md", file: "worker.py", topic: "reports", group: "renderers", delayed: "postponed.1",
 		work:           "time.sleep(0.1)",
 		report:         `urlopen(f"URL?key={(job.key() or b'').decode()}&job={name}&attempt={job.delivery_count()}")`,
 		blocksTransfer: true,
@@ -47,6 +47,7 @@ var guideWorkers = []guideWorker{
 }
 
 func TestInteropWorkers_RunAsWrittenOnTheSecureCluster(t *testing.T) {
+	kafkaJars(t)
 	clients := rocketclients.InNamespace(t)
 	if clients == nil {
 		return
@@ -56,14 +57,21 @@ func TestInteropWorkers_RunAsWrittenOnTheSecureCluster(t *testing.T) {
 	for _, w := range guideWorkers {
 		c.must(t, blockWith(t, pages[w.page], "on-a-secure-cluster", "users add"))
 	}
-	python := pages["docs/guides/python.md"]
+	installJava(t, c.shell, clients)
+	for _, w := range walkthroughs {
+		c.must(t, blockWith(t, pages[w.page], "on-a-secure-cluster", "users add"))
+	}
+	python := pages["docs/clients/python.md"]
 	c.must(t, blockWith(t, python, "with-tls", "users add"))
 	c.env = append(c.env, "npm_config_cache="+t.TempDir(), "NODE_OPTIONS=--experimental-websocket")
-	c.must(t, c.localize(t, blockWith(t, pages["docs/guides/nodejs.md"], "nodejs-and-browsers", "npm pack")))
+	c.must(t, c.localize(t, blockWith(t, pages["docs/clients/nodejs.md"], "nodejs-and-browsers", "npm pack")))
 	c.start(t)
 
 	for _, w := range guideWorkers {
 		t.Run(w.file, func(t *testing.T) { w.survivesAStopAndATransfer(t, c, pages[w.page]) })
+	}
+	for _, w := range walkthroughs {
+		t.Run(filepath.Base(w.page), func(t *testing.T) { w.run(t, c, pages[w.page]) })
 	}
 	t.Run("squarer.py", func(t *testing.T) {
 		source := blockWith(t, python, "rocketmqs-client", "PushConsumer(")
@@ -71,6 +79,43 @@ func TestInteropWorkers_RunAsWrittenOnTheSecureCluster(t *testing.T) {
 		exports, _, _ := strings.Cut(blockWith(t, python, "with-tls", "export"), "venv/")
 		c.run(t, []block{{lang: "sh", code: exports + blockWith(t, python, "rocketmqs-client", "topics create")}})
 	})
+}
+
+// walkthrough is the part of a guide that takes jobs through a worker.
+type walkthrough struct {
+	page     string
+	sections []string
+	// start begins the last command for the secure cluster, if that starts the worker. The walkthrough's own command
+	// runs in its place, with its --context.
+	start string
+}
+
+var walkthroughs = []walkthrough{
+	{page: "docs/clients/go.md", sections: goProgram, start: "./shop"},
+	{page: "docs/clients/java.md", sections: []string{"a-worker"}, start: "java "},
+	{page: "docs/clients/http.md", sections: []string{"http", "create-a-queue-and-publish", "a-worker"}},
+	{page: "docs/clients/shell.md", sections: []string{"a-worker"}, start: "mortarmq sub "},
+}
+
+// run follows the page's commands for the secure cluster, and then its walkthrough.
+func (w walkthrough) run(t *testing.T, c secureCluster, p page) {
+	secure := inSections(t, p, "on-a-secure-cluster")
+	setup, blocks := secure[len(secure)-1].code, inSections(t, p, w.sections...)
+	if w.start != "" {
+		var arguments string
+		setup, arguments, _ = strings.Cut(setup, "\n"+w.start)
+		if plain, flags, found := strings.Cut(arguments, " --context "); found {
+			replace(t, blocks, plain, plain+" --context "+strings.TrimSpace(flags))
+		}
+	}
+	// The defaults in the programs stay: in this namespace nothing listens on them.
+	s := &shell{dir: c.dir, addrs: map[string]string{}, env: slices.Concat(c.env, []string{
+		"HOME=" + os.Getenv("HOME"), "GOFLAGS=" + withoutBuildFlags(), // for Go's caches
+	})}
+	for _, addr := range address.FindAllString(p.text, -1) {
+		s.addrs[addr] = addr
+	}
+	s.run(t, append([]block{{lang: "sh", code: setup + "\n"}}, blocks...))
 }
 
 // blockWith returns the code of a section's first block that contains text.
