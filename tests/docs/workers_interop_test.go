@@ -88,12 +88,17 @@ type walkthrough struct {
 	// start begins the last command for the secure cluster, if that starts the worker. The walkthrough's own command
 	// runs in its place, with its --context.
 	start string
+	// omit is a command that the page says to leave out on the secure cluster.
+	omit string
 }
 
 var walkthroughs = []walkthrough{
 	{page: "docs/clients/go.md", sections: goProgram, start: "./shop"},
 	{page: "docs/clients/java.md", sections: []string{"a-worker"}, start: "java "},
-	{page: "docs/clients/http.md", sections: []string{"http", "create-a-queue-and-publish", "a-worker"}},
+	{
+		page: "docs/clients/http.md", sections: []string{"http", "create-a-queue-and-publish", "a-worker"},
+		omit: `api PUT /topics/emails '{"partitions": 1}'`,
+	},
 	{page: "docs/clients/shell.md", sections: []string{"a-worker"}, start: "mortarmq sub "},
 }
 
@@ -101,6 +106,9 @@ var walkthroughs = []walkthrough{
 func (w walkthrough) run(t *testing.T, c secureCluster, p page) {
 	secure := inSections(t, p, "on-a-secure-cluster")
 	setup, blocks := secure[len(secure)-1].code, inSections(t, p, w.sections...)
+	if w.omit != "" {
+		replace(t, blocks, w.omit, "")
+	}
 	if w.start != "" {
 		var arguments string
 		setup, arguments, _ = strings.Cut(setup, "\n"+w.start)
