@@ -27,6 +27,9 @@ var goProgram = []string{"create-the-queue", "publish", "a-worker", "run-it"}
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
 var needKafkaTools = []string{"docs/clients/from-kafka.md"}
 
+// kcatProducer is the README's Kafka client. Only the interop tests require it.
+const kcatProducer = "kcat -b 127.0.0.1:9092 -P -t invites"
+
 // guideDirs hold the pages whose examples run against the broker of `make run`.
 var guideDirs = []string{"docs/start", "docs/clients", "docs/features"}
 
@@ -54,6 +57,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	}
 	t.Run("tour", func(t *testing.T) {
 		t.Parallel()
+		replace(t, tour, kcatProducer, "mortarmq pub invites")
 		replace(t, tour, `"$(go env GOROOT)/src" "$(go env GOROOT)/test"`, `"$(go env GOROOT)/src/net"`)
 		s := withBroker(t)
 		s.run(t, tour)

@@ -3,16 +3,16 @@
 package docs
 
 import (
-	"slices"
+	"strings"
 	"testing"
 )
 
 // TestExamples_RunAsWritten follows the same part of the tour without kcat.
 func TestInteropReadme_JobsFromKcatAreRetriedAndRedriven(t *testing.T) {
 	t.Parallel()
-	const section = "publish-with-kafka-consume-as-jobs"
-	readme := manual(t)["README.md"]
-	blockWith(t, readme, section, kcatProducer)
-	jobs := slices.DeleteFunc(readme.blocks, func(b block) bool { return b.section != section })
+	jobs := inSections(t, manual(t)["README.md"], "publish-with-kafka-consume-as-jobs")
+	if !strings.Contains(jobs[0].code, kcatProducer) {
+		t.Fatalf("the tour no longer begins with %q; update this test", kcatProducer)
+	}
 	withBroker(t).run(t, jobs)
 }
