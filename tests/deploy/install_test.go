@@ -151,7 +151,7 @@ func TestInteropInstall_FromAGitURL(t *testing.T) {
 	t.Run("main job", func(t *testing.T) { runMainJob(t, bin) })
 	t.Run("restore", func(t *testing.T) {
 		gather := fmt.Sprintf("cp %q/* %q/deploy/{package/mortard.json,systemd/mortarmq.service} .\n", bin, repo)
-		restoreOnANewHost(t, gather+commands(t, "install.md", "Install without a package")[1])
+		restoreOnANewHost(t, gather+commands(t, "operating/install.md", "Install without a package")[1])
 	})
 }
 

@@ -20,20 +20,25 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-const securePage = "secure-cluster.md"
+const (
+	clusterPage = "operating/cluster.md"
+	usersPage   = "operating/users.md"
+)
 
 var nodeNames = []string{"mq0.example", "mq1.example", "mq2.example"}
 
-// operator follows the page about a secure cluster from a fourth host.
+// operator follows the pages about a secure cluster from a fourth host.
 type operator struct{ *host }
 
 // follow runs the commands of a section, for some of the hosts.
-func (o operator) follow(heading string, hosts ...string) {
+func (o operator) follow(page, heading string, hosts ...string) {
 	o.t.Helper()
-	script := strings.ReplaceAll(strings.Join(commands(o.t, securePage, heading), ""), "amd64", runtime.GOARCH)
+	built := strings.NewReplacer("amd64", runtime.GOARCH, "_"+version.Next[1:]+"_", "_"+testVersion[1:]+"_")
+	script := built.Replace(strings.Join(commands(o.t, page, heading), ""))
 	o.run("hosts=(" + strings.Join(hosts, " ") + ")\n" + script)
 }
 
@@ -46,14 +51,14 @@ func (o operator) application(node, tokenFile string) application {
 func (o operator) status() string { return o.run("mortarmq cluster status --timeout 1m") }
 
 func setUpASecureCluster(t *testing.T, deb string) {
-	if strings.Contains(readFile(t, doctest.Root(t), "docs", "operating", securePage), "\n## 7.") {
+	if strings.Contains(readFile(t, doctest.Root(t), "docs", clusterPage), "\n## 7.") {
 		t.Fatal("the page has more than six steps")
 	}
 	o := operator{newNetwork(t, append([]string{"workstation"}, nodeNames...)...).first}
 	o.run(fmt.Sprintf("cp %q .; dpkg -i *.deb", deb))
 	began := time.Now()
 	for step := 1; step <= 6; step++ {
-		o.follow(fmt.Sprint(step, ". "), nodeNames...)
+		o.follow(clusterPage, fmt.Sprint(step, ". "), nodeNames...)
 	}
 	t.Logf("the six steps took %v", time.Since(began).Round(time.Second))
 	for _, name := range nodeNames {
@@ -62,7 +67,9 @@ func setUpASecureCluster(t *testing.T, deb string) {
 	follower, _, _ := strings.Cut(mustMatch(t, "cluster status", o.status(), `\S+\tfollower`), ":")
 	o.checkMonitoringUser(follower)
 
-	o.follow("Add a user", nodeNames...)
+	o.follow(usersPage, "Add a user", nodeNames...)
+	o.follow(usersPage, "Grants", nodeNames...)
+	o.follow(usersPage, "Rotate a token", nodeNames...)
 	o.awaitShop(http.StatusOK, nodeNames...)
 	stop := keepPublishing(t, o.application(follower, "shop.token"))
 	o.renew()
@@ -88,10 +95,12 @@ func setUpASecureCluster(t *testing.T, deb string) {
 			# => mortarmq_network_tls_failures_total 0`)
 	}
 	o.replaceCA(follower)
-	o.restartEveryNode()
+	o.upgrade()
+	o.follow(clusterPage, "Transfer the leadership", nodeNames...)
 	o.diagnose()
+	o.restoreCluster()
 
-	o.follow("Remove a user", nodeNames[:2]...)
+	o.follow(usersPage, "Remove a user", nodeNames[:2]...)
 	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)
 	await.Equal(t, "both nodes name the one that was missed", 2, func() int {
 		time.Sleep(time.Second) // each call starts several processes
@@ -129,7 +138,7 @@ func (o operator) checkMonitoringUser(node string) {
 // renew renews the certificates, and waits until every port presents the new one.
 func (o operator) renew() {
 	before := o.run("cat prod/*/node.crt")
-	o.follow("Renew the certificates", nodeNames...)
+	o.follow(clusterPage, "Renew the certificates", nodeNames...)
 	for _, node := range nodeNames {
 		chain, anyone := o.run("cat prod/"+node+"/node.crt"), o.application(node, "/dev/null")
 		if strings.Contains(before, chain) {
@@ -149,7 +158,7 @@ func (o operator) renew() {
 
 // replaceCA follows the manual while clients publish. Afterward the old CA verifies nothing, and the new one suffices.
 func (o operator) replaceCA(follower string) {
-	steps := commands(o.t, "certificates.md", "Replace the CA")
+	steps := commands(o.t, "reference/security.md", "Replace the CA")
 	hosts, outdated := "hosts=("+strings.Join(nodeNames, " ")+")\n", o.application(follower, "shop.token")
 	o.run(hosts + steps[0])
 	stop := keepPublishing(o.t, o.application(follower, "shop.token"))

@@ -16,8 +16,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// productionFiles writes the files of the production checklist to a directory that stands in for /etc/mortarmq. Each
-// user's token is its name.
+// productionFiles writes the files of the cluster that is configured by hand to a directory that stands in for
+// /etc/mortarmq. Each user's token is its name.
 func productionFiles(t *testing.T, ca *testca.Authority, host string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -30,7 +30,7 @@ func productionFiles(t *testing.T, ca *testca.Authority, host string) (dir strin
 		"/var/lib/mortarmq", t.TempDir(),
 		"mq0.example:", "127.0.0.1:", "mq1.example:", "127.0.0.2:", "mq2.example:", "127.0.0.3:")
 	user := regexp.MustCompile(`"name": "(\w+)"`)
-	for _, b := range manual(t)["docs/operating/production.md"].blocks {
+	for _, b := range manual(t)["docs/reference/deployment.md"].blocks {
 		if b.lang != "json" {
 			continue
 		}
@@ -43,7 +43,7 @@ func productionFiles(t *testing.T, ca *testca.Authority, host string) (dir strin
 	return dir
 }
 
-// withProductionBroker starts one broker with TLS and the users of the production checklist.
+// withProductionBroker starts one broker with TLS and the users of the cluster that is configured by hand.
 func withProductionBroker(t *testing.T) *shell {
 	t.Helper()
 	s, ca, f := newShell(t), testca.New(t), site.Prepare(t, site.Options{})
@@ -59,13 +59,19 @@ func withProductionBroker(t *testing.T) *shell {
 	return s
 }
 
-func TestProductionChecklist_ConfigurationIsValid(t *testing.T) {
+func TestDeployment_ConfigurationIsValidWithAndWithoutTLS(t *testing.T) {
 	t.Parallel()
 	config := filepath.Join(productionFiles(t, testca.New(t), "127.0.0.1"), "mortard.json")
-	cmd := exec.CommandContext(site.Context(t), site.Program(t, "mortard"), "--config", config, "--check-config")
-	cmd.Env = site.Environ()
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	withTLS, err := os.ReadFile(config)
+	harness.Check(t, err)
+	withoutTLS := regexp.MustCompile(`(?m)^ *"(\w+_tls|tls_\w+)":.*`).ReplaceAll(withTLS, nil)
+	for _, text := range [][]byte{withTLS, withoutTLS} {
+		harness.Check(t, os.WriteFile(config, text, 0o600))
+		cmd := exec.CommandContext(site.Context(t), site.Program(t, "mortard"), "--config", config, "--check-config")
+		cmd.Env = site.Environ()
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s\n%s", err, out, text)
+		}
 	}
 }
 
@@ -73,9 +79,10 @@ func TestProductionChecklist_ConfigurationIsValid(t *testing.T) {
 func TestManual_OperatingCommandsUseTheSavedContext(t *testing.T) {
 	curl := regexp.MustCompile(`(?m)\bcurl .*`)
 	foreignNode := regexp.MustCompile(`\bmortarmq .*(--admin |--server (?:[^m]|m[^q]|mq\D|mq\d[^.]))`)
+	operating := regexp.MustCompile(`^docs/(operating/|reference/(security|deployment|host|recovery|monitoring)\.md)`)
 	for name, p := range manual(t) {
 		for _, b := range p.blocks {
-			if b.lang != "sh" || !strings.HasPrefix(name, "docs/operating/") {
+			if b.lang != "sh" || !operating.MatchString(name) {
 				continue
 			}
 			for _, line := range curl.FindAllString(b.code, -1) {
