@@ -90,8 +90,10 @@ func TestManual_OperatingCommandsUseTheSavedContext(t *testing.T) {
 					t.Errorf("%s:%d: use mortarmq broker get, or give curl the CA: %s", name, b.line, line)
 				}
 			}
-			if line := foreignNode.FindString(b.code); line != "" {
-				t.Errorf("%s:%d: the context's token does not go to this address: %s", name, b.line, line)
+			for _, line := range foreignNode.FindAllString(b.code, -1) {
+				if !strings.HasPrefix(line, "mortarmq users add ") { // its --admin is a grant
+					t.Errorf("%s:%d: the context's token does not go to this address: %s", name, b.line, line)
+				}
 			}
 		}
 	}
