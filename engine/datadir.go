@@ -118,7 +118,8 @@ func (o *Options) disableCopyOnWrite(log *slog.Logger) {
 		log.Info("rewrote journal and state files that were copy-on-write or shared with a copy", logevent.CopyOnWriteRemoved.Attr(), "files", replaced)
 	}
 	if len(failures) > 0 {
-		log.Warn("journal or state files may be copy-on-write; a full disk would stop consumers too: see docs/operating/disk-full.md",
+		log.Warn("journal or state files may be copy-on-write; a full disk would stop consumers too: "+
+			"see docs/reference/host.md#file-system",
 			logevent.CopyOnWrite.Attr(), "files", len(failures), "err", failures[0])
 	}
 }

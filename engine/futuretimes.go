@@ -63,7 +63,7 @@ func (f *futureTimestampScanner) replaceShardTimestamps(shard int, newest map[st
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		if known[name] == 0 {
 			f.log.Warn("a topic has timestamps in the future, so retention by age cannot remove its new messages; "+
-				"see docs/operating/clocks.md", logevent.ClockFutureTimestamps.Attr(),
+				"see docs/operating/troubleshooting.md#a-clock-is-wrong", logevent.ClockFutureTimestamps.Attr(),
 				"topic", name, "newest", time.UnixMilli(int64(newest[name])).UTC())
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// The journal is moved away after several starts, as docs/operating/corruption.md describes. Every later start serves
+// The journal is moved away after several starts, as docs/operating/repair.md describes. Every later start serves
 // what is in the files, groups resume where they were, and no sequence is assigned twice.
 func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 	t.Parallel()

@@ -188,7 +188,7 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 		return e, err
 	case n.cluster.Alone():
 		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, "+
-			"or see docs/operating/corruption.md)", err)
+			"or see docs/operating/repair.md)", err)
 	}
 	// Become suspect before moving anything, so that a crash cannot leave a voter without its data.
 	if err := n.markSuspect(err); err != nil {

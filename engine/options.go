@@ -107,7 +107,7 @@ type Clock interface {
 	// Now is a monotonic time since some moment in the past.
 	Now() time.Duration
 	// WallMs is the host's wall clock in Unix milliseconds. The engine does not follow its steps at once; see
-	// docs/operating/clocks.md.
+	// docs/operating/troubleshooting.md#a-clock-is-wrong.
 	WallMs() uint64
 }
 

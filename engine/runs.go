@@ -21,7 +21,7 @@ const (
 	minOpenFilesForRunFiles = 256
 )
 
-// configureWriteOnce selects which records are written only once; see docs/internals/write-once.md. The descriptors for
+// configureWriteOnce selects which records are written only once; see docs/internals/storage.md#writing-large-runs-once. The descriptors for
 // that come out of the store's share.
 func (o *Options) configureWriteOnce(open *wal.OpenOptions) {
 	r := wal.RunOptions{

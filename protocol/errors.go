@@ -89,7 +89,7 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with a different partition count: use that count or another name"},
 	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with different settings: use those settings or another name"},
 	CodeMetadataReadOnly:    {name: "METADATA_READ_ONLY", retriable: true, text: "topics and groups cannot be changed at the moment: try again later"},
-	CodeMetadataQuarantined: {name: "METADATA_QUARANTINED", text: "the metadata log is corrupt and in quarantine: an operator must repair it; see the broker's /healthz and docs/operating/corruption.md"},
+	CodeMetadataQuarantined: {name: "METADATA_QUARANTINED", text: "the metadata log is corrupt and in quarantine: an operator must repair it; see the broker's /healthz and docs/operating/repair.md"},
 	CodeUnknownGroup:        {name: "UNKNOWN_GROUP", text: "the group does not exist: subscribe first"},
 	CodeMutationFenced:      {name: "MUTATION_FENCED", retriable: true, text: "a newer change superseded the request: retry it"},
 	CodeFeatureNotEnabled:   {name: "FEATURE_NOT_ENABLED", text: "the request needs a higher feature level: upgrade every node, then run mortarmq cluster finalize"},
@@ -110,7 +110,7 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeLeaseExpired:            {name: "LEASE_EXPIRED", retriable: true, text: "the leader's lease expired: retry once a leader is elected"},
 	CodeCatchupRequired:         {name: "CATCHUP_REQUIRED", text: "the node must catch up first: wait for it"},
 	CodeLogGap:                  {name: "LOG_GAP", text: "the node's log has a gap: wait for it to catch up"},
-	CodeDivergentCommitted:      {name: "DIVERGENT_COMMITTED", text: "replicas have conflicting committed records, so the partition is not served: an operator must reconcile them; see docs/operating/corruption.md"},
+	CodeDivergentCommitted:      {name: "DIVERGENT_COMMITTED", text: "replicas have conflicting committed records, so the partition is not served: an operator must reconcile them; see docs/operating/repair.md"},
 	CodeQuorumRecovered:         {name: "QUORUM_RECOVERED", text: "the quorum is restored: no action is needed"},
 	CodeUncleanElectionRejected: {name: "UNCLEAN_ELECTION_REJECTED", text: "the election was refused because it would lose committed records: restart a node that has the data"},
 }

@@ -74,7 +74,7 @@ func electedMetrics() string {
 // metricsReference is the section on metrics of the reference page.
 func metricsReference() string {
 	page := "\n## Metrics\n\n`mortarctl run --listen` serves these at `/metrics`, along with `go_*` and `process_*`. Only the elected controller reports those on\n" +
-		"placements and replica groups. [Monitoring](../operating/monitoring.md#the-controller) describes the alerts.\n\n" +
+		"placements and replica groups. [Monitoring](monitoring.md#the-controller) describes the alerts.\n\n" +
 		doctest.Header("Metric", "Type", "Labels", "Meaning")
 	family := regexp.MustCompile(`# HELP (mortarctl_\w+) (.*)\n# TYPE \w+ (\w+)\n\w+(?:\{(\w+)=)?`)
 	for _, m := range family.FindAllStringSubmatch(electedMetrics(), -1) {

@@ -57,7 +57,7 @@ func clockRemarks(st engine.ClockStatus, privateNames bool) (remarks []string) {
 	if st.Skewed() {
 		remark := fmt.Sprintf("this host's clock is %s the broker's time", aheadOf(st.Skew))
 		if st.AdoptIn > 0 {
-			remark += ", and is adopted if that lasts for an hour: see docs/operating/clocks.md"
+			remark += ", and is adopted if that lasts for an hour: see docs/operating/troubleshooting.md#a-clock-is-wrong"
 		}
 		remarks = append(remarks, remark)
 	}

@@ -48,7 +48,8 @@ func keepLatency(ctx context.Context, micros int64, log *slog.Logger) {
 	}
 	k := &latencyKeeper{open: openLatency, micros: int32(micros), log: log}
 	if err := k.hold(); err != nil {
-		log.Warn("cpu_latency_us has no effect; see docs/operating/sizing.md for the access that it needs", logevent.BrokerCPULatencyFailed.Attr(), "error", err)
+		log.Warn("cpu_latency_us has no effect; see docs/reference/host.md#cpu-wake-up-latency for the access that it needs",
+			logevent.BrokerCPULatencyFailed.Attr(), "error", err)
 		return
 	}
 	go k.run(ctx)

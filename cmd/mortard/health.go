@@ -139,7 +139,7 @@ func roleHealth(st *engine.NodeStatus, serving string) (ok bool, state string) {
 	case st.Stalled:
 		return false, "this node's disk is stalled: a write has not completed"
 	case st.Diverged:
-		return false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/corruption.md"
+		return false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/repair.md"
 	case st.Serving:
 		return true, fmt.Sprintf("leader of epoch %d, quorum %s, %s", st.Epoch, quorum(st.Quorum), serving)
 	case st.Role == "leader":

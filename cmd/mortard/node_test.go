@@ -38,7 +38,7 @@ func TestHealth_OnlyANodeThatCountsIsHealthy(t *testing.T) {
 		{"follower whose disk hangs", engine.NodeStatus{Role: "follower", Epoch: 7, Stalled: true, LeaderName: "2", LeaderAddr: "a:1"},
 			false, "this node's disk is stalled: a write has not completed"},
 		{"follower that has committed something else", engine.NodeStatus{Role: "follower", Epoch: 7, Diverged: true, LeaderName: "2", LeaderAddr: "a:1"},
-			false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/corruption.md"},
+			false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/repair.md"},
 		{"leader that knows of full disks", engine.NodeStatus{Role: "leader", Serving: true, Epoch: 7, LeaderAddr: "a:1", FullDisks: engine.FullDisks{1, 3}},
 			true, "leader of epoch 7, quorum healthy, serving; disks nearly full: 0, 2"},
 		{"follower with a full disk", engine.NodeStatus{Role: "follower", Epoch: 7, Behind: true, LeaderName: "2", LeaderAddr: "a:1", FullDisks: engine.FullDisks{1}},

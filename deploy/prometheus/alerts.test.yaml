@@ -401,7 +401,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: warning, instance: "bad"}
-            exp_annotations: {summary: 'bad has under 4 GB of free space per shard; see docs/operating/disk-full.md'}
+            exp_annotations: {summary: 'bad has under 4 GB of free space per shard; see docs/operating/troubleshooting.md#the-disk-is-full'}
 
   - name: MortarMQUnreadableFiles fires only for the affected broker
     interval: 1m

@@ -1,4 +1,5 @@
-# Alerting rules for Prometheus: list this file in rule_files. docs/operating/monitoring.md says what to do about each alert.
+# Alerting rules for Prometheus: list this file in rule_files.
+# docs/reference/monitoring.md#alerts says what to do about each alert.
 # To test a change: promtool test rules alerts.test.yaml
 #
 # Which scrape a rule needs (see scrape.yml):
@@ -194,7 +195,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has under 4 GB of free space per shard; see docs/operating/disk-full.md'
+          summary: '{{ $labels.instance }} has under 4 GB of free space per shard; see docs/operating/troubleshooting.md#the-disk-is-full'
       - alert: MortarMQUnreadableFiles
         expr: increase(mortarmq_scrub_failed_total[1d]) > 0
         labels: {severity: warning}

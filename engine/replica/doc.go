@@ -8,7 +8,7 @@
 //
 // The caller, called the host, connects them. It carries out a Node's FenceLogs, FollowLeader, Lead, PeerJoined,
 // PeerLeft and LeaderCommits by calling the Logs on their goroutines, and reports back with Node.Fenced and
-// Node.Progress. See also docs/internals/replication.md and docs/internals/catch-up.md.
+// Node.Progress. See also docs/internals/replication.md.
 //
 // # Terms
 //

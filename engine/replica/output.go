@@ -280,7 +280,7 @@ var eventNames = [...]string{
 	EventDiskRoom:        "a peer's disk has free space again",
 	EventHandsOver:       "disk nearly full; transferring leadership to a node with free space",
 	EventDataLost: "all other nodes have lost data and cannot regain voter status automatically; stop them and restore " +
-		"their old data directories, or see docs/operating/replace-node.md",
+		"their old data directories, or see docs/operating/repair.md#replace-a-node",
 	EventAllSuspect: "no node with an intact journal tail could lead; continuing with the remaining data, and the newest acknowledged messages may be missing",
 	EventGivesWay:   "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
 	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",

@@ -1,5 +1,5 @@
 // Command orders ties a transactional message to a SQL transaction, and consumes it idempotently. A shop (shop.go) and a billing service
-// (billing.go) each have a SQLite database. docs/guides/transactions.md explains them.
+// (billing.go) each have a SQLite database. docs/features/transactions.md explains them.
 //
 //	go run . [-server 127.0.0.1:7188] [-dir .]
 //

@@ -26,6 +26,6 @@ var (
 	MissingErrorCode        = define("coordinator.missing_error_code", "A request failed with an unclassified error, and the client got INTERNAL. Report a bug.")
 	MetadataWriteRefused    = define("metadata.write_refused", "Topics, groups and memberships cannot be changed at the moment. Check disk space and the storage events.")
 	EpochWriteFailed        = define("metadata.epoch_write_failed", "The new leader could not write its epoch to the metadata log. Check disk space and the storage events.")
-	MetadataUnavailable     = define("metadata.unavailable", "The metadata failed validation, so this node serves no topics. See docs/operating/corruption.md.")
-	FollowerApplyFailed     = define("coordinator.apply_failed", "A follower could not apply committed metadata or ledger records. Keep a copy of its data for a bug report, then see docs/operating/replace-node.md.")
+	MetadataUnavailable     = define("metadata.unavailable", "The metadata failed validation, so this node serves no topics. See docs/operating/repair.md.")
+	FollowerApplyFailed     = define("coordinator.apply_failed", "A follower could not apply committed metadata or ledger records. Keep a copy of its data for a bug report, then see docs/operating/repair.md#replace-a-node.")
 )

@@ -39,7 +39,7 @@ func (s *Set) Check(p Policy) error {
 			"create a new file in the otherwise empty directory to start with empty partitions"},
 	} {
 		if found := c.find(); len(found) > 0 {
-			return fmt.Errorf("%w: %s: %s (see docs/operating/devices.md)",
+			return fmt.Errorf("%w: %s: %s (see docs/reference/recovery.md#the-broker-refuses-the-directories)",
 				ErrMismatch, strings.Join(found, "; "), c.remedy)
 		}
 	}

@@ -281,7 +281,7 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	} else if c.View.Refilling && !c.s.racks.applyTo(req) { // a consumer with a rack is sent to the leader instead
 		return errNoData
 	} else if r.unserved {
-		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/guides/kafka.md")
+		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/clients/kafka.md")
 	}
 	switch response, relayed, err := c.relay(h, frame); {
 	case err != nil:

@@ -48,34 +48,50 @@ func TestManual_LinksResolve(t *testing.T) {
 	}
 }
 
+// The internals have an index of their own, so that users need not look through them.
 func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
-	const index = "docs/README.md"
 	pages := manual(t)
-	if !slices.Contains(localLinks("README.md", pages["README.md"]), index) {
-		t.Errorf("README.md does not link to %s", index)
-	}
-	listed := localLinks(index, pages[index])
 	for name := range pages {
-		if path.Base(name) != "README.md" && !slices.Contains(listed, name) {
+		index := "docs/README.md"
+		switch {
+		case name == "README.md":
+			continue
+		case path.Base(name) == "README.md":
+			index = "README.md"
+		case path.Dir(name) == "docs/internals":
+			index = "docs/internals/README.md"
+		}
+		if !slices.Contains(localLinks(index, pages[index]), name) {
 			t.Errorf("%s does not link to %s", index, name)
 		}
 	}
 }
 
-// Reference pages and the changelog are looked up, not read through, so they may grow.
+// Reference pages and the changelog are looked up, not read through, so they may grow. A page of the internals covers a
+// whole subsystem.
 func TestManual_PagesAreShort(t *testing.T) {
+	const maxUserPages, maxUserWords = 32, 32_000
+	userPages, userWords := 0, 0
 	for name, p := range manual(t) {
-		if path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" {
+		words, limit := len(strings.Fields(p.text)), 2000 // as wc -w counts them
+		switch {
+		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md":
 			continue
+		case path.Dir(name) == "docs/internals":
+			limit = 4500
+		default:
+			userPages, userWords = userPages+1, userWords+words
 		}
-		limit := 2000
 		if name == "README.md" {
 			limit = 1100
 		}
-		words := len(strings.Fields(p.text)) // as wc -w counts them
 		if words > limit {
 			t.Errorf("%s has %d words; shorten or split it to at most %d", name, words, limit)
 		}
+	}
+	if userPages > maxUserPages || userWords > maxUserWords {
+		t.Errorf("users have %d pages and %d words to read; move rare cases to the reference, to stay within %d and %d",
+			userPages, userWords, maxUserPages, maxUserWords)
 	}
 }
 

@@ -61,7 +61,7 @@ var known = []knownDifference{
 		kafka: "all of Kafka's APIs and features",
 		ours:  "fewer APIs, other ranges of versions, only the features for transactions and groups",
 		reason: "Clients use what both sides have. **Cost:** below feature level 4, all use the original " +
-			"[transaction protocol](../guides/kafka-transactions.md), in which a delayed request can split a " +
+			"[transaction protocol](../clients/kafka.md#transactions), in which a delayed request can split a " +
 			"transaction.",
 		patterns: []pattern{
 			{api: "ApiVersions", field: "ApiKeys|SupportedFeatures|FinalizedFeatures", kafka: element, ours: absent},
@@ -355,7 +355,7 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:   "The default heartbeat interval of the [consumer protocol](../guides/kafka-consumer-protocol.md)",
+		what:   "The default heartbeat interval of the [consumer protocol](kafka.md#the-consumer-protocol)",
 		kafka:  "5 s",
 		ours:   "1 s",
 		reason: "Partitions move sooner. The session timeout is the same.",

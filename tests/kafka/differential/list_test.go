@@ -90,8 +90,8 @@ it, or names its **cost**. "Clients" are the Java client, Streams, librdkafka, s
 
 The test ignores error messages, throttle times, the order of topics and the like, the other fields of a failed
 entry, and the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.
-Another test compares groups that [mix both protocols](../guides/kafka-consumer-protocol.md), with the Java client.
-See also [what is not offered](../guides/kafka.md#what-is-not-offered) and the [limits](limits.md).
+Another test compares groups that [mix both protocols](kafka.md#the-consumer-protocol), with the Java client.
+See also [what is not offered](../clients/kafka.md#what-is-not-offered) and the [limits](limits.md).
 
 `
 

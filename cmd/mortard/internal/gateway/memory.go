@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Memory is what all gateways of the process may use together; docs/operating/sizing.md lists it. Each stage of a
+// Memory is what all gateways of the process may use together; docs/reference/host.md lists it. Each stage of a
 // message has its own budget, so that a full one never stops the calls that would drain it.
 var Memory = struct{ Sessions, Requests, Deliveries, Responses, Receipts Budget }{
 	Sessions:   Budget{Use: "sessions", Limit: 512 << 20},

@@ -30,11 +30,11 @@ func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []st
 	switch {
 	case err != nil:
 	case d.mismatched:
-		err = fmt.Errorf("%w; see docs/operating/devices.md", volume.ErrMismatch)
+		err = fmt.Errorf("%w; see docs/reference/recovery.md#the-broker-refuses-the-directories", volume.ErrMismatch)
 	case d.damaged > 0:
 		err = fmt.Errorf("%d of %d files are damaged", d.damaged, d.files)
 	case d.incomplete:
-		err = errors.New("the directory is damaged: files are missing; see docs/operating/corruption.md")
+		err = errors.New("the directory is damaged: files are missing; see docs/operating/repair.md")
 	}
 	return err
 }

@@ -57,7 +57,7 @@ func loadAuthority(dir string, now time.Time) (*authority, error) {
 	case !pair.Leaf.IsCA:
 		return nil, fmt.Errorf("%s is not a CA's certificate", filepath.Join(dir, caFile))
 	case now.After(pair.Leaf.NotAfter):
-		return nil, fmt.Errorf("the CA in %s expired on %s: replace it, as docs/operating/certificates.md describes",
+		return nil, fmt.Errorf("the CA in %s expired on %s: replace it; see docs/reference/security.md#replace-the-ca",
 			dir, pair.Leaf.NotAfter.Format(time.DateOnly))
 	}
 	return &authority{pair.Leaf, pair.PrivateKey.(crypto.Signer)}, nil

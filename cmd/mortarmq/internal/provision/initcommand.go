@@ -121,7 +121,7 @@ func runRenew(inv *invocation.Invocation, c *cluster) error {
 		return err
 	}
 	if expires.Before(now.Add(c.validFor)) {
-		inv.Note("warning: the certificates expire early, with their CA; see docs/operating/certificates.md")
+		inv.Note("warning: the certificates expire early, with their CA; see docs/reference/security.md#replace-the-ca")
 	}
 	inv.Note("copy each host's %s to it, and its %s if that is new; brokers need no restart", nodeCertFile, nodeKeyFile)
 	return c.printHosts(inv, expires)

@@ -1,4 +1,5 @@
-// Package restore builds the data directory of a standalone broker or a cluster node from a backup. See docs/internals/backup.md.
+// Package restore builds the data directory of a standalone broker or a cluster node from a backup.
+// See docs/internals/recovery.md#backup-and-restore.
 package restore
 
 import (
