@@ -71,7 +71,10 @@ func TestInteropWorkers_RunAsWrittenOnTheSecureCluster(t *testing.T) {
 		t.Run(w.file, func(t *testing.T) { w.survivesAStopAndATransfer(t, c, pages[w.page]) })
 	}
 	for _, w := range walkthroughs {
-		t.Run(filepath.Base(w.page), func(t *testing.T) { w.run(t, c, pages[w.page]) })
+		t.Run(filepath.Base(w.page), func(t *testing.T) {
+			t.Parallel() // they mostly wait for retries
+			w.run(t, c, pages[w.page])
+		})
 	}
 	t.Run("squarer.py", func(t *testing.T) {
 		source := blockWith(t, python, "rocketmqs-client", "PushConsumer(")
