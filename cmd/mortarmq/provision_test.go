@@ -82,6 +82,10 @@ func TestClusterInit_RefusesBadInputBeforeItWrites(t *testing.T) {
 		"--hosts a,b,c --valid-for 9999d": "--valid-for",
 		"--renew":                         "ca.key",
 		"--renew --hosts=":                "--hosts is empty",
+		"--renew --add":                   "only certificates",
+		"--add --hosts a,b,c":             "needs --name",
+		"--add --hosts a,b,c --name two":  "ca.key",
+		"--add --hosts a,b,c --name ../x": "--name",
 		"--renew --kafka":                 "only certificates",
 	} {
 		w.refused("cluster init --out prod "+flags, want)
@@ -127,6 +131,31 @@ func TestClusterInit_RenewalKeepsNamesKeysAndSecrets(t *testing.T) {
 		if w.read("prod/"+name) != text {
 			t.Errorf("%s has changed", name)
 		}
+	}
+}
+
+func TestClusterInit_AFurtherClusterSharesTheCAAndUsers(t *testing.T) {
+	w := newWorkspace(t)
+	w.ok("cluster init --out prod --hosts a,b,c")
+	users := w.read("prod/users.json")
+	w.refused("cluster init --out prod --add --name two --hosts d,e,c", "prod/c exists")
+	w.ok("cluster init --out prod --add --name two --hosts d,e,f --valid-for 1d")
+	w.refused("cluster init --out prod --add --name two --hosts g,h,i", "two.contexts.json exists")
+	w.verified("d")
+	if w.read("prod/users.json") != users || w.read("prod/d/ca.crt") != w.read("prod/ca.crt") {
+		t.Error("the clusters do not share the users and the CA")
+	}
+	if secret := w.read("prod/d/peer.secret"); secret == w.read("prod/a/peer.secret") ||
+		secret != w.read("prod/f/peer.secret") {
+		t.Error("each cluster must have one peer secret of its own")
+	}
+	w.ok("context import prod/two.contexts.json --use")
+	if got := w.ok("context list"); !strings.HasPrefix(got, "two\ttrue\td:7188,") {
+		t.Errorf("contexts: %q", got)
+	}
+	w.ok("cluster init --out prod --renew")
+	if cert := w.verified("f"); time.Until(cert.NotAfter) < 364*24*time.Hour {
+		t.Errorf("after a renewal, the certificate expires %v", cert.NotAfter)
 	}
 }
 

@@ -16,15 +16,15 @@ import (
 func TestScaleOut_TheSecondClusterGetsTheFirstOnesCAAndUsers(t *testing.T) {
 	t.Parallel()
 	blocks := manual(t)["docs/operating/scale-out.md"].blocks
-	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.code, "--out prod2") })
+	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.code, "init --add") })
 	if i < 0 {
-		t.Fatal("the page no longer prepares a second cluster in prod2; update this test")
+		t.Fatal("the page no longer adds a second cluster; update this test")
 	}
 	s := newShell(t)
 	s.run(t, []block{
 		{lang: "sh", code: "mortarmq cluster init --hosts mq-1,mq-2,mq-3 --out prod --kafka\n"},
 		{lang: "sh", code: blocks[i].code, line: blocks[i].line},
-		{lang: "sh", code: "cmp prod/users.json prod2/users.json && echo equal\n# => equal\n"},
+		{lang: "sh", code: "ls prod\n# => prod2.contexts.json\n"},
 	})
 	read := func(name string) []byte {
 		content, err := os.ReadFile(filepath.Join(s.dir, name))
@@ -34,7 +34,7 @@ func TestScaleOut_TheSecondClusterGetsTheFirstOnesCAAndUsers(t *testing.T) {
 	ca, roots := read("prod/ca.crt"), x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	for _, host := range []string{"mq-4", "mq-5", "mq-6"} {
-		dir := "prod2/" + host
+		dir := "prod/" + host
 		pair, err := tls.X509KeyPair(read(dir+"/node.crt"), read(dir+"/node.key"))
 		harness.Check(t, err)
 		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host})

@@ -74,7 +74,8 @@ func (s *standstill) check(ctx context.Context) error {
 		}
 		for _, name := range s.groups.names() {
 			if s.groups[name].hasMembers {
-				return exit.Refusedf("group %q still has members in %s; stop its consumers", name, s.cluster.name)
+				return exit.Refusedf("group %q still has members in %s; stop its consumers, and try again "+
+					"(a killed one stays a member for its session timeout, usually 45 s)", name, s.cluster.name)
 			}
 		}
 		return nil

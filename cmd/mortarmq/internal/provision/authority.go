@@ -63,6 +63,14 @@ func loadAuthority(dir string, now time.Time) (*authority, error) {
 	return &authority{pair.Leaf, pair.PrivateKey.(crypto.Signer)}, nil
 }
 
+// limit shortens a certificate's life to that of the CA.
+func (a *authority) limit(expires time.Time) time.Time {
+	if expires.After(a.cert.NotAfter) {
+		return a.cert.NotAfter
+	}
+	return expires
+}
+
 // issue returns a host's certificate chain, and a new key if key is nil. The certificate also allows client use,
 // because a follower presents it to the leader, and covers loopback, for health checks on the host.
 func (a *authority) issue(host string, names []string, key crypto.Signer, now, expires time.Time) ([]file, error) {

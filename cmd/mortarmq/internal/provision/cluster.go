@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -109,32 +110,37 @@ func normalizeHosts(flag string, hosts []string) error {
 
 // create writes the files of a new cluster, and returns when the nodes' certificates expire.
 func (c *cluster) create(now time.Time) (expires time.Time, err error) {
-	if err := c.checkNew(); err != nil {
+	if err := cmp.Or(c.checkDescription(), c.checkEmpty()); err != nil {
 		return expires, err
 	}
-	expires = now.Add(c.validFor)
-	files, err := c.files(now, expires)
+	ca, caFiles, err := newAuthority(c.name, now)
 	if err != nil {
 		return expires, err
 	}
-	for _, f := range files {
-		if err := f.create(c.dir); err != nil {
-			return expires, fmt.Errorf("%w; %s is incomplete, so use an empty directory next time", err, c.dir)
-		}
+	expires = now.Add(c.validFor)
+	hostFiles, err := c.hostFiles(ca, now, expires)
+	if err != nil {
+		return expires, err
 	}
-	return expires, nil
+	return expires, c.write(slices.Concat(caFiles, hostFiles, firstUsers(), []file{c.contextFile(contextsFile)}))
 }
 
-func (c *cluster) checkNew() error {
-	switch entries, err := os.ReadDir(c.dir); {
+func (c *cluster) write(files []file) error {
+	for i, f := range files {
+		if err := f.create(c.dir); err != nil {
+			return fmt.Errorf("%w; only %d of %d files were written to %s, so delete them before you try again",
+				err, i, len(files), c.dir)
+		}
+	}
+	return nil
+}
+
+func (c *cluster) checkDescription() error {
+	switch {
 	case len(c.hosts) != clusterSize:
 		return exit.Usagef("--hosts must name %d hosts, separated by commas, but names %d", clusterSize, len(c.hosts))
 	case !path.IsAbs(c.configDir) || !path.IsAbs(c.dataDir):
 		return exit.Usagef("--config-dir and --data-dir must be absolute paths on the hosts")
-	case err != nil && !os.IsNotExist(err):
-		return exit.Usagef("--out: %w", err)
-	case len(entries) > 0:
-		return exit.Usagef("%s is not empty: use a new directory, or --renew to renew its certificates", c.dir)
 	}
 	if err := c.context().Validate(); err != nil {
 		return exit.Usagef("%w; choose another with --name", err)
@@ -142,11 +148,19 @@ func (c *cluster) checkNew() error {
 	return nil
 }
 
-func (c *cluster) files(now, expires time.Time) ([]file, error) {
-	ca, files, err := newAuthority(c.name, now)
-	if err != nil {
-		return nil, err
+func (c *cluster) checkEmpty() error {
+	switch entries, err := os.ReadDir(c.dir); {
+	case err != nil && !os.IsNotExist(err):
+		return exit.Usagef("--out: %w", err)
+	case len(entries) > 0:
+		return exit.Usagef("%s is not empty: use a new directory, --renew to renew its certificates, "+
+			"or --add for a further cluster", c.dir)
 	}
+	return nil
+}
+
+// hostFiles returns the contents of the hosts' directories, with a new peer secret.
+func (c *cluster) hostFiles(ca *authority, now, expires time.Time) (files []file, err error) {
 	secret := []byte(newSecret() + "\n")
 	for id, host := range c.hosts {
 		pair, err := ca.issue(host, c.extraNames, nil, now, expires)
@@ -158,6 +172,11 @@ func (c *cluster) files(now, expires time.Time) ([]file, error) {
 			file{filepath.Join(host, secretFile), private, secret},
 			file{filepath.Join(host, configFile), public, indented(c.nodeConfig(id))})
 	}
+	return files, nil
+}
+
+// firstUsers returns the users file of a new cluster, and the users' tokens.
+func firstUsers() (files []file) {
 	users, all := []byte(noUsers), []string{"*"}
 	for _, u := range []user{
 		{Name: "admin", Publish: all, Consume: all, Admin: all},
@@ -167,8 +186,11 @@ func (c *cluster) files(now, expires time.Time) ([]file, error) {
 		users = withUser(users, u.entry(token))
 		files = append(files, file{u.Name + ".token", private, []byte(token + "\n")})
 	}
-	return append(files, file{usersFile, private, users},
-		file{contextsFile, private, indented(contexts.File{Contexts: []contexts.Context{*c.context()}})}), nil
+	return append(files, file{usersFile, private, users})
+}
+
+func (c *cluster) contextFile(name string) file {
+	return file{name, private, indented(contexts.File{Contexts: []contexts.Context{*c.context()}})}
 }
 
 // context has relative file names, so that the directory can be moved before it is imported.

@@ -35,14 +35,18 @@ the directory must be new or empty. It gets:
   prometheus.token  the token of the user prometheus, who may only monitor
   contexts.json     connection settings for 'mortarmq context import'
   ca.crt            the CA that clients must trust, valid for ten years
-  ca.key            the CA's key, which only --renew needs; keep it off the hosts
+  ca.key            the CA's key, which only --renew and --add need; keep it off the hosts
 
 --renew replaces HOST/node.crt for every host, or for those in --hosts. A certificate keeps its names
 and its key. A host without a node.key gets a new one.
 
+--add writes the hosts of a further cluster into the same directory, for spread topics. It shares the CA
+and the users, and gets its own peer secret and NAME.contexts.json.
+
 Columns: host, directory, expires.`,
 		Example: `  mortarmq cluster init --hosts mq0.example,mq1.example,mq2.example --out prod --kafka
-  mortarmq cluster init --renew --out prod`,
+  mortarmq cluster init --renew --out prod
+  mortarmq cluster init --add --name prod2 --hosts mq3.example,mq4.example,mq5.example --out prod --kafka`,
 		Args: cli.Names(0),
 	}
 	c, f := &cluster{validFor: 365 * day}, cmd.Flags()
@@ -59,20 +63,24 @@ Columns: host, directory, expires.`,
 	f.StringVar(&c.dataDir, "data-dir", "/var/lib/mortarmq", "the data `directory` on the hosts")
 	f.Var(cli.Duration{Value: &c.validFor, Positive: true}, "valid-for", "the lifetime of the hosts' certificates")
 	renew := f.Bool("renew", false, "issue new certificates from the directory's CA")
+	add := f.Bool("add", false, "add a further cluster with the directory's CA and users; needs --name")
 	cmd.RunE = cli.Action(func(context.Context, []string) error {
-		if err := c.checkFlags(f, *renew); err != nil {
+		switch err := c.checkFlags(f, *renew); {
+		case err != nil:
 			return err
-		}
-		if *renew {
+		case *renew:
 			return runRenew(inv, c)
+		case *add:
+			return runAdd(inv, c)
+		default:
+			return runInit(inv, c)
 		}
-		return runInit(inv, c)
 	})
 	return cmd
 }
 
 func (c *cluster) checkFlags(f *pflag.FlagSet, renew bool) error {
-	for _, name := range []string{"name", "websocket", "kafka", "rocketmq", "config-dir", "data-dir"} {
+	for _, name := range []string{"add", "name", "websocket", "kafka", "rocketmq", "config-dir", "data-dir"} {
 		if renew && f.Changed(name) {
 			return exit.Usagef("--renew changes only certificates, so it cannot be used with --%s", name)
 		}
@@ -106,12 +114,28 @@ func runInit(inv *invocation.Invocation, c *cluster) error {
 	if err != nil {
 		return err
 	}
+	c.noteNextSteps(inv, contextsFile)
+	return c.printHosts(inv, expires)
+}
+
+func runAdd(inv *invocation.Invocation, c *cluster) error {
+	if c.name == "" {
+		return exit.Usagef("--add needs --name, the name of the further cluster's context")
+	}
+	expires, err := c.add(time.Now())
+	if err != nil {
+		return err
+	}
+	c.noteNextSteps(inv, c.addedContextsFile())
+	return c.printHosts(inv, expires)
+}
+
+func (c *cluster) noteNextSteps(inv *invocation.Invocation, contexts string) {
 	inv.Note("copy the files in each host's directory, and %s, to %s on that host",
 		filepath.Join(c.dir, usersFile), c.configDir)
 	inv.Note("in that directory, run: chown mortarmq: %s %s %s %s %s %s",
 		configFile, usersFile, secretFile, nodeKeyFile, nodeCertFile, caFile)
-	inv.Note("start the brokers, and pass %s to 'mortarmq context import --use'", filepath.Join(c.dir, contextsFile))
-	return c.printHosts(inv, expires)
+	inv.Note("start the brokers, and pass %s to 'mortarmq context import --use'", filepath.Join(c.dir, contexts))
 }
 
 func runRenew(inv *invocation.Invocation, c *cluster) error {

@@ -22,9 +22,7 @@ func (c *cluster) renew(now time.Time) (expires time.Time, err error) {
 	if err != nil {
 		return expires, exit.Usagef("%w", err)
 	}
-	if expires = now.Add(c.validFor); expires.After(ca.cert.NotAfter) {
-		expires = ca.cert.NotAfter
-	}
+	expires = ca.limit(now.Add(c.validFor))
 	if len(c.hosts) == 0 {
 		certs, _ := fs.Glob(os.DirFS(c.dir), "*/"+nodeCertFile) // the pattern is valid
 		if len(certs) == 0 {
