@@ -89,6 +89,10 @@ Columns: feature_level.`,
 			if err != nil {
 				return err
 			}
+			if feature.Level(row.Level) < feature.Newest {
+				inv.Note("warning: the leader runs an older version, which supports only level %d; "+
+					"upgrade every node and finalize again to reach level %d", row.Level, feature.Newest)
+			}
 			return invocation.PrintRow(inv, row)
 		}),
 	}

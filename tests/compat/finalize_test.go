@@ -61,6 +61,12 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
+		if release != oldest { // an old leader finalizes its own level, and the command must not look complete
+			r := d.cli(current, "cluster finalize")
+			if r.output(t) != fmt.Sprintln(release.level) || !strings.Contains(r.stderr, "upgrade every node") {
+				t.Errorf("finalizing with the release as leader: %+v", r)
+			}
+		}
 		d.stopAll()
 		d.startAll(current)
 		follower := d.leaderLast()[0]
