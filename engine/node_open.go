@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/access/keycache"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -239,7 +240,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 			return err
 		}
 		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName,
-			keycache.FileName, keycache.TempName)
+			keycache.FileName, keycache.TempName, kafkahome.JoinFileName)
 		return wal.SetAside(deviceWaiter(d), n.opts.Engine.DataDir, to, keep)
 	})
 }

@@ -8,6 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// JoinFileName is the file in a cluster node's data directory that says that its replica group is a member. It must
+// outlast the node's data, since it matters while that is missing or behind.
+const JoinFileName = "kafka-member.json"
+
 // State is what one replica group stores. It is immutable once stored. A replica group that was never a member has
 // none, and the methods that report a role accept nil.
 type State struct {

@@ -13,8 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
-const joinFileName = "kafka-member.json"
-
 // membersVersion names one version of the members of one Kafka cluster.
 type membersVersion struct {
 	Cluster uint64 `json:"cluster"`
@@ -44,7 +42,7 @@ func (f *joinFile) open(dir string) {
 	if dir == "" {
 		return
 	}
-	text, err := os.ReadFile(filepath.Join(dir, joinFileName))
+	text, err := os.ReadFile(filepath.Join(dir, kafkahome.JoinFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -72,7 +70,7 @@ func (f *joinFile) store(m membersVersion) error {
 }
 
 func (f *joinFile) write(m membersVersion) error {
-	file, err := os.OpenFile(filepath.Join(f.dir, joinFileName), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
+	file, err := os.OpenFile(filepath.Join(f.dir, kafkahome.JoinFileName), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
 	}
