@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/access/keycache"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -188,7 +189,7 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 		return e, err
 	case n.cluster.Alone():
 		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, "+
-			"or see docs/operating/corruption.md)", err)
+			"or see docs/operating/repair.md)", err)
 	}
 	// Become suspect before moving anything, so that a crash cannot leave a voter without its data.
 	if err := n.markSuspect(err); err != nil {
@@ -239,7 +240,7 @@ func (n *Node) setDamagedDataAside(reason error) error {
 			return err
 		}
 		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName,
-			keycache.FileName, keycache.TempName)
+			keycache.FileName, keycache.TempName, kafkahome.JoinFileName)
 		return wal.SetAside(deviceWaiter(d), n.opts.Engine.DataDir, to, keep)
 	})
 }
