@@ -31,7 +31,7 @@ func TestUnit_FitsTheBroker(t *testing.T) {
 		t.Fatal("the unit has no TimeoutStopSec")
 	}
 	seconds, err := strconv.Atoi(stop[1])
-	least := outputTimeout + drainTimeout + closeTimeout + adminTimeout + logqueue.CloseTimeout
+	least := successionTimeout + outputTimeout + drainTimeout + closeTimeout + adminTimeout + logqueue.CloseTimeout
 	if err != nil || time.Duration(seconds)*time.Second <= least {
 		t.Errorf("TimeoutStopSec is %s, an orderly end may take %v", stop[1], least)
 	}

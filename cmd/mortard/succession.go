@@ -22,8 +22,11 @@ const (
 	successionPollInterval = 5 * time.Millisecond
 )
 
-// errPeerAway ends a succession, because no node could serve once this one has stopped.
-var errPeerAway = errors.New("another node is not connected")
+var (
+	// errPeerAway ends a succession, because no node could serve once this one has stopped.
+	errPeerAway          = errors.New("another node is not connected")
+	errSuccessionTimeout = fmt.Errorf("not finished within %v", successionTimeout)
+)
 
 // succession is the planned transfer with which a leader begins to stop. A mere resignation would not keep order per
 // key: it does not wait for share consumers, and the next leader takes it for a failure and waits only briefly for the
@@ -40,37 +43,24 @@ func (s succession) run() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), successionTimeout)
 	defer cancel()
-	var errs []error
-	for _, id := range s.candidates {
-		err := s.transferTo(ctx, id)
-		if err == nil || errors.Is(err, errPeerAway) {
+	// Every refusal may be temporary: a follower lags, a share consumer holds a record, or the lease has lapsed. After
+	// a transfer, this node stays until the election ends, because the successor needs its vote.
+	var refusal error
+	for turn := 0; !s.anotherLeads(); {
+		id := s.candidates[turn%len(s.candidates)]
+		switch err := s.await(ctx, s.request(id)); {
+		case errors.Is(err, errPeerAway):
 			return nil
-		}
-		errs = append(errs, fmt.Errorf("transfer to node %d: %w", id, err))
-		if !errors.Is(err, protocol.CodeTransferRefused) {
-			break
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// transferTo repeats the request while the leader waits for share consumers or for another transfer.
-func (s succession) transferTo(ctx context.Context, id int) error {
-	var busy error
-	for {
-		response := s.request(id)
-		if err := s.await(ctx, func() bool { return len(response) > 0 }); err != nil {
-			return errors.Join(busy, err)
-		}
-		switch err := <-response; {
-		case err == nil, errors.Is(err, protocol.CodeStaleLeaderEpoch):
-			return s.await(ctx, s.anotherLeads) // the successor needs this node's vote
-		case errors.Is(err, protocol.CodeBackpressure):
-			busy = err
-		default:
-			return err
+		case errors.Is(err, errSuccessionTimeout):
+			return errors.Join(err, refusal)
+		case err != nil:
+			refusal = fmt.Errorf("transfer to node %d: %w", id, err)
+			if errors.Is(err, protocol.CodeTransferRefused) {
+				turn++
+			}
 		}
 	}
+	return nil
 }
 
 // request submits TRANSFER as the client port would.
@@ -83,16 +73,19 @@ func (s succession) request(id int) <-chan error {
 	return caller.response
 }
 
-func (s succession) await(ctx context.Context, done func() bool) error {
+// await returns the response to a request, or nil if another node leads before that.
+func (s succession) await(ctx context.Context, response <-chan error) error {
 	for ctxtime.Sleep(ctx, successionPollInterval) == nil {
-		if done() {
+		switch {
+		case s.anotherLeads():
 			return nil
-		}
-		if s.peerAway() {
+		case s.peerAway():
 			return errPeerAway
+		case len(response) > 0:
+			return <-response
 		}
 	}
-	return fmt.Errorf("not finished within %v", successionTimeout)
+	return errSuccessionTimeout
 }
 
 func (s succession) anotherLeads() bool {
