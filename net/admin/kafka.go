@@ -24,7 +24,7 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 		}
 	}
 	for g, t := range stat.KafkaPositions(groups) {
-		if len(t.Unreachable) > 0 { // too low a figure would end an alert
+		if len(t.Unreachable) > 0 { // a lower bound would pass for the lag
 			e.omit(kafkaLag, t.Topic, g.Group)
 			continue
 		}

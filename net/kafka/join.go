@@ -76,11 +76,11 @@ func (s *Server) recordJoin(m membersVersion) bool {
 }
 
 // watchRole returns the broker's view, and keeps the role current. A node that was restored or refilled has missed the
-// announcement, and gets its record here.
+// announcement, and gets its record here. So does one whose file is damaged.
 func (s *Server) watchRole() engine.View {
 	v := s.opts.Broker.View()
 	s.role.observe(&v)
-	if state := api.Membership(&v); state != nil && s.role.join.version.Load() == nil {
+	if state := api.Membership(&v); state != nil && !s.role.join.intact() {
 		s.recordJoin(versionOf(&state.Cluster))
 	}
 	return v

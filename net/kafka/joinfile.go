@@ -48,9 +48,14 @@ func (f *joinFile) open(dir string) {
 	}
 	var m membersVersion
 	if err != nil || json.Unmarshal(text, &m) != nil {
-		m = membersVersion{} // that it exists is reason enough for doubt, so a torn write does no harm
+		m = membersVersion{} // that it exists is reason enough for doubt
 	}
 	f.version.Store(&m)
+}
+
+func (f *joinFile) intact() bool {
+	m := f.version.Load()
+	return m != nil && m.Cluster != 0
 }
 
 // store returns when the record is durable.

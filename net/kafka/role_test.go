@@ -205,6 +205,27 @@ func TestRole_AFollowerThatMissedTheJoinListsNoPartitions(t *testing.T) {
 	startCutOff(leader.View().Registry).dial().awaitLeaders("clicks", "[0]") // its replica group has left again
 }
 
+func TestJoinFile_ATornOneIsWrittenAgain(t *testing.T) {
+	leader := startBroker(t, Options{})
+	share := leader.share("g1", 1)
+	home := kafkahome.Member{Group: share.Group, ClusterID: share.ClusterID, Addrs: share.Addrs}
+	body := must(json.Marshal(kafkahome.Cluster{ID: 1, Version: 1, Members: []kafkahome.Member{home}}))
+	must(leader.kafka.ServeLink(leader.ctx(), controller, protocol.KafkaLink{Kind: protocol.KafkaLinkConfigure, Body: body}))
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, kafkahome.JoinFileName), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n := startClosedNode(t, leader, "", dir)
+	n.view.Store(&engine.View{Registry: leader.View().Registry})
+	n.kafka.watchRole()
+
+	var reread joinFile
+	reread.open(dir)
+	if got, want := *reread.version.Load(), (membersVersion{Cluster: 1, Version: 1}); got != want {
+		t.Errorf("the file has %+v, want %+v", got, want)
+	}
+}
+
 func TestRole_AFollowerThatLacksItsMembershipBlanksNoAddress(t *testing.T) {
 	resp := &kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: 0}, {NodeID: secondaryID}}}
 	var port externalPort

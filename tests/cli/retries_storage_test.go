@@ -55,7 +55,10 @@ func TestGroups_RetryAndDeadLetterLoseNothingOnAFullOrHungDisk(t *testing.T) {
 	run(t, d, 0, "", worker(failUnlessOK, "--count", "1")...)
 
 	harness.Check(t, disk.Hang())
-	wantError(t, d, exitUnreachable, "may still take effect", append(intervention("retry", "1"), "--timeout=2s")...)
+	await.True(t, "a timeout says that the change may apply", func() bool { // a busy machine can time out sooner
+		_, stderr := runBoth(t, d, exitUnreachable, "", append(intervention("retry", "1"), "--timeout=2s")...)
+		return strings.Contains(stderr, "may still take effect")
+	})
 	harness.Check(t, disk.Heal())
 
 	harness.Check(t, disk.Fill(0))

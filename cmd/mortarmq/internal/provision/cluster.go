@@ -2,7 +2,6 @@ package provision
 
 import (
 	"cmp"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -128,11 +127,22 @@ func (c *cluster) create(now time.Time) (expires time.Time, err error) {
 func (c *cluster) write(files []file) error {
 	for i, f := range files {
 		if err := f.create(c.dir); err != nil {
-			return fmt.Errorf("%w; only %d of %d files were written to %s, so delete them before you try again",
-				err, i, len(files), c.dir)
+			c.remove(files[:i])
+			return err
 		}
 	}
 	return nil
+}
+
+// remove undoes a write that failed, so that the command can be repeated. If it fails too, the repetition names what is
+// left.
+func (c *cluster) remove(files []file) {
+	for _, f := range files {
+		_ = os.Remove(filepath.Join(c.dir, f.name))
+	}
+	for _, host := range c.hosts {
+		_ = os.Remove(filepath.Join(c.dir, host))
+	}
 }
 
 func (c *cluster) checkDescription() error {

@@ -122,10 +122,12 @@ func runAdd(inv *invocation.Invocation, c *cluster) error {
 	if c.name == "" {
 		return exit.Usagef("--add needs --name, the name of the further cluster's context")
 	}
-	expires, err := c.add(time.Now())
+	now := time.Now()
+	expires, err := c.add(now)
 	if err != nil {
 		return err
 	}
+	c.warnIfShortened(inv, expires.Sub(now))
 	c.noteNextSteps(inv, c.addedContextsFile())
 	return c.printHosts(inv, expires)
 }
@@ -144,11 +146,15 @@ func runRenew(inv *invocation.Invocation, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	if expires.Before(now.Add(c.validFor)) {
-		inv.Note("warning: the certificates expire early, with their CA; see docs/reference/security.md#replace-the-ca")
-	}
+	c.warnIfShortened(inv, expires.Sub(now))
 	inv.Note("copy each host's %s to it, and its %s if that is new; brokers need no restart", nodeCertFile, nodeKeyFile)
 	return c.printHosts(inv, expires)
+}
+
+func (c *cluster) warnIfShortened(inv *invocation.Invocation, lifetime time.Duration) {
+	if lifetime < c.validFor {
+		inv.Note("warning: the certificates expire early, with their CA; see docs/reference/security.md#replace-the-ca")
+	}
 }
 
 func (c *cluster) printHosts(inv *invocation.Invocation, expires time.Time) error {
