@@ -1762,7 +1762,7 @@ async function connect(urls, {
   reconnect = false,
   retryTimeout = 12e4
 } = {}) {
-  if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
+  if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");
   const Socket = (
     /** @type {typeof WebSocket} */
     socketClass

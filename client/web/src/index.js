@@ -13,7 +13,7 @@ export { BrokerError, ConnectionError } from "./wire.js";
 export async function connect(urls, {
   token = "", name, WebSocket: socketClass = globalThis.WebSocket, reconnect = false, retryTimeout = 120000,
 } = {}) {
-  if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
+  if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22, Node.js 20 with --experimental-websocket, or options.WebSocket");
   const Socket = /** @type {typeof WebSocket} */ (socketClass);
   const login = {
     token: typeof token === "function" ? new Tokens(token) : bytes("token", token, 0xffff), name: encodeName(name),
