@@ -107,6 +107,9 @@ func (s *Server) lingerAndClose(nc *net.TCPConn) {
 }
 
 func (s *Server) handshakeFailed(addr string, err error) {
+	if s.stopping.Load() { // the broker has closed the connection itself
+		return
+	}
 	s.tlsFailures.Add(1)
 	s.warnRateLimited(logevent.ClientTLSFailed, "TLS handshake failed", slog.String("remote", addr), slog.Any("error", err))
 }
