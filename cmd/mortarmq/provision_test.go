@@ -139,6 +139,7 @@ func TestClusterInit_AFurtherClusterSharesTheCAAndUsers(t *testing.T) {
 	w.ok("cluster init --out prod --hosts a,b,c")
 	users := w.read("prod/users.json")
 	w.refused("cluster init --out prod --add --name two --hosts d,e,c", "prod/c exists")
+	w.refused("cluster init --out prod --add --name prod --hosts d,e,f", "the first cluster's name")
 	w.ok("cluster init --out prod --add --name two --hosts d,e,f --valid-for 1d")
 	w.refused("cluster init --out prod --add --name two --hosts g,h,i", "two.contexts.json exists")
 	w.verified("d")
@@ -157,6 +158,8 @@ func TestClusterInit_AFurtherClusterSharesTheCAAndUsers(t *testing.T) {
 	if cert := w.verified("f"); time.Until(cert.NotAfter) < 364*24*time.Hour {
 		t.Errorf("after a renewal, the certificate expires %v", cert.NotAfter)
 	}
+	harness.Check(t, os.Remove("prod/users.json"))
+	w.refused("cluster init --out prod --add --name three --hosts g,h,i", "users.json")
 }
 
 func TestContextImport_FindsFilesBesideTheImportedOne(t *testing.T) {

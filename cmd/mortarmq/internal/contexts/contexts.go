@@ -166,6 +166,13 @@ func (f *File) Find(name string) *Context {
 	return nil
 }
 
+// SharingToken returns the contexts that send c's token file with c's TLS settings, including c.
+func (f *File) SharingToken(c *Context) []Context {
+	return slices.DeleteFunc(slices.Clone(f.Contexts), func(o Context) bool {
+		return o.TokenFile != c.TokenFile || o.TLS != c.TLS || o.TLSCA != c.TLSCA
+	})
+}
+
 // Put adds or replaces a context.
 func (f *File) Put(c Context) {
 	if old := f.Find(c.Name); old != nil {

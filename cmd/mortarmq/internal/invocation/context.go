@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -23,6 +24,8 @@ type contextChoice struct {
 	err  error
 	// tokenFrom is the context whose token is in use, or nil. That token goes only to addresses that the context names.
 	tokenFrom *contexts.Context
+	// sharingToken are the contexts that have the same token, as those of a spread topic's replica groups do.
+	sharingToken []contexts.Context
 	// hasAdmin means that the admin addresses come from the context.
 	hasAdmin bool
 }
@@ -74,6 +77,7 @@ func (inv *Invocation) applyContext() error {
 	}
 	if c.TokenFile != "" && !given("token", EnvToken) && !inv.flags.Changed("token-file") {
 		inv.tokenFile, inv.context.tokenFrom = contexts.Resolve(path, c.TokenFile), c
+		inv.context.sharingToken = f.SharingToken(c)
 	}
 	inv.tls.on = inv.tls.on || c.TLS && !inv.flags.Changed("tls")
 	if !given("tls-ca", EnvTLSCA) {
@@ -93,11 +97,13 @@ func exists(path string, err error) bool {
 }
 
 // dialTCP opens the client's connections. Brokers refer clients to other nodes, and a context's token must not follow
-// such a referral out of the context.
+// such a referral to an address for which the user has not saved it.
 func (inv *Invocation) dialTCP(ctx context.Context, network, addr string) (net.Conn, error) {
-	if c := inv.context.tokenFrom; c != nil && !c.NamesServers(addr) {
+	namesAddr := func(c contexts.Context) bool { return c.NamesServers(addr) }
+	if c := inv.context.tokenFrom; c != nil && !slices.ContainsFunc(inv.context.sharingToken, namesAddr) {
 		err := fmt.Errorf("context %q does not name %q, so its token is not sent there; "+
-			"if that node belongs to the cluster, add it to the context", c.Name, addr)
+			"if that node belongs to the cluster, add it to the context; if it is in another replica group, "+
+			"save a context for that group with the same token file and CA", c.Name, addr)
 		inv.NoteOnce("referral", "%v", err)
 		return nil, err
 	}

@@ -79,3 +79,31 @@ func TestContext_TokenDoesNotFollowAReferral(t *testing.T) {
 		t.Errorf("a referral to another address: %v", err)
 	}
 }
+
+func TestContext_TokenFollowsAReferralToAContextThatHasItToo(t *testing.T) {
+	token := isolateContexts(t)
+	server := httptest.NewServer(nil)
+	defer server.Close()
+	addr := server.Listener.Addr().String()
+	for name, c := range map[string]struct {
+		other   contexts.Context
+		follows bool
+	}{
+		"the same token":   {contexts.Context{TokenFile: token}, true},
+		"another token":    {contexts.Context{TokenFile: token + "2"}, false},
+		"only through TLS": {contexts.Context{TokenFile: token, TLS: true}, false},
+		"only with a CA":   {contexts.Context{TokenFile: token, TLSCA: "ca.crt"}, false},
+	} {
+		c.other.Name, c.other.Server = "b", addr
+		saveContexts(t, "a", contexts.Context{Name: "a", Server: harness.LastingAddr(), TokenFile: token}, c.other)
+		inv := parsed(t, "")
+		harness.Check(t, inv.useContext())
+		conn, err := inv.dialTCP(t.Context(), "tcp", addr)
+		if err == nil {
+			harness.Check(t, conn.Close())
+		}
+		if (err == nil) != c.follows {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

@@ -132,12 +132,12 @@ func runAdd(inv *invocation.Invocation, c *cluster) error {
 	return c.printHosts(inv, expires)
 }
 
-func (c *cluster) noteNextSteps(inv *invocation.Invocation, contexts string) {
+func (c *cluster) noteNextSteps(inv *invocation.Invocation, toImport string) {
 	inv.Note("copy the files in each host's directory, and %s, to %s on that host",
 		filepath.Join(c.dir, usersFile), c.configDir)
 	inv.Note("in that directory, run: chown mortarmq: %s %s %s %s %s %s",
 		configFile, usersFile, secretFile, nodeKeyFile, nodeCertFile, caFile)
-	inv.Note("start the brokers, and pass %s to 'mortarmq context import --use'", filepath.Join(c.dir, contexts))
+	inv.Note("start the brokers, and pass %s to 'mortarmq context import --use'", filepath.Join(c.dir, toImport))
 }
 
 func runRenew(inv *invocation.Invocation, c *cluster) error {
