@@ -24,6 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -254,7 +255,8 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 		commit.Topics[0].Partitions[0].Partition, commit.Topics[0].Partitions[0].Offset = 4, 1
 		home.expect(commit)
 		g.configure() // a new version makes the secondary measure at once
-		await.Equal(t, "the group's position", "[{4 1 3 2 }]", func() string {
+		want := []stat.KafkaPartition{{Partition: 4, Committed: 1, End: 3, Lag: 2, ReplicaGroup: "g2"}}
+		await.Equal(t, "the group's position", fmt.Sprint(want), func() string {
 			groups := must(g.home.kafka.Groups(g.home.ctx(), g.home.engine, coord.Query{Group: "audit"}))
 			return fmt.Sprint(groups[0].Topics[0].Partitions)
 		})
