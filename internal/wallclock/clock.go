@@ -259,6 +259,10 @@ func (c *Clock) followPeers(now, host time.Duration, peers []*peer) {
 		return
 	}
 	for _, p := range peers {
+		if c.confirmedAt != never && p.delayed() && p.brokerWithinMargin(c.offset) {
+			// After a pause, the difference may be all error. Following it, and then the next report, would be a step.
+			continue
+		}
 		if p.confirmedAt > c.confirmedAt {
 			c.confirm(now, p.brokerOffset(host), p.confirmedAt)
 		}

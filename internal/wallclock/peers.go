@@ -142,6 +142,11 @@ func (p *peer) brokerOffset(host time.Duration) time.Duration {
 	return p.broker
 }
 
+// brokerWithinMargin reports whether the measurement cannot tell the peer's time from another.
+func (p *peer) brokerWithinMargin(offset time.Duration) bool {
+	return (p.broker - offset).Abs() <= p.margin+confirmedTolerance
+}
+
 // delayed reports whether the measurement took much longer than the network needs, as when the peer was paused. Its
 // margin would let a wrong clock pass as agreeing.
 func (p *peer) delayed() bool {

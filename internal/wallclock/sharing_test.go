@@ -215,3 +215,25 @@ func TestSteps_MergeKeepsTheLargerSumOfEveryPeriod(t *testing.T) {
 		}
 	}
 }
+
+func TestCluster_APausedNodeTakesNoStepFromAReportThatWaited(t *testing.T) {
+	for _, pause := range []time.Duration{2500 * time.Millisecond, 10 * time.Minute} {
+		w := newWorld(t, 3)
+		w.pass(time.Minute)
+		paused, peer, third := w.hosts[0], w.hosts[1], w.hosts[2]
+		paused.clock.Disconnected(peer.id)
+		paused.clock.Disconnected(third.id)
+		w.now += Interval
+		w.send(third, peer) // the peer has the newer confirmation
+		peer.clock.Receive(paused.id, paused.clock.Report(peer.id))
+		response := peer.clock.Report(paused.id)
+
+		w.now += pause
+		paused.clock.Receive(peer.id, response)
+		paused.wantTime(0)
+		w.pass(2 * Interval)
+		if lag := paused.lag(day); lag != 0 {
+			t.Errorf("after a pause of %v, data ages by a time that lags %v", pause, lag)
+		}
+	}
+}
