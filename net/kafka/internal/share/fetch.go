@@ -300,7 +300,10 @@ func (f *fetch) deliver(all []*haul, limit budget) {
 			h.refreshSettings(f.queues, f.co.opts.DefaultLease)
 		}
 	}
-	throttle(all)
+	if throttle(all, holdsRecent(f.session.feeds)) {
+		pause(f.session.ctx, f.waitTime())
+		return
+	}
 	size := 0
 	for _, h := range all {
 		size += h.trim(&limit)

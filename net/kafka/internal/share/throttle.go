@@ -2,6 +2,8 @@ package share
 
 import (
 	"cmp"
+	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
@@ -9,6 +11,11 @@ import (
 // A worker often fails a whole batch because of one record. As in Kafka, a record that has used half of its attempts
 // therefore comes in a batch that halves with each further one, and alone in its last. Only the bad record then becomes
 // a dead letter.
+
+// lastAttemptWait is how long a last attempt waits for a client to finish its other records. A client can fetch again
+// before its application has seen the previous response, and a failure would then take the records of both. The limit
+// keeps a long job from holding up a worker that runs several at once.
+const lastAttemptWait = time.Second
 
 // retryLimiter sizes a feed's batches of such records.
 type retryLimiter struct {
@@ -50,8 +57,16 @@ func (l *retryLimiter) plan(records []workqueue.Record) (attempt uint16, size in
 // receiving all their records each time, only to return most, would take quadratic time.
 func (l *retryLimiter) nextFetch() int { return cmp.Or(l.size, workqueue.MaxHeld) }
 
-// throttle reduces a response that has throttled records to one batch of them. The rest goes back to the queues.
-func throttle(all []*haul) {
+// holdsRecent reports whether a client holds records of a feed that sent some within lastAttemptWait.
+func holdsRecent(feeds []*feed) bool {
+	return slices.ContainsFunc(feeds, func(f *feed) bool {
+		return f.held() > 0 && time.Since(f.sentAt) < lastAttemptWait
+	})
+}
+
+// throttle reduces a response that has throttled records to one batch of them. The rest goes back to the queues. So
+// does a last attempt while the client is busy with other records; the result is then true, and the response empty.
+func throttle(all []*haul, busy bool) (withheld bool) {
 	for _, chosen := range all {
 		if len(chosen.records) == 0 {
 			continue
@@ -59,6 +74,10 @@ func throttle(all []*haul) {
 		attempt, room := chosen.retries.plan(chosen.records)
 		if room == 0 {
 			continue
+		}
+		withheld = busy && int(attempt) >= chosen.retries.maxAttempts
+		if withheld {
+			room = 0
 		}
 		for _, h := range all {
 			h.keepOnly(func(r *workqueue.Record) bool {
@@ -69,6 +88,7 @@ func throttle(all []*haul) {
 				return true
 			})
 		}
-		return
+		return withheld
 	}
+	return false
 }

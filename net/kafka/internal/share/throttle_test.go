@@ -3,6 +3,8 @@ package share
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
@@ -37,10 +39,33 @@ func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
 	}
 	fresh, freshWorker := haulOf(1)
 	mixed, mixedWorker := haulOf(4, 5, 5)
-	throttle([]*haul{fresh, mixed})
+	throttle([]*haul{fresh, mixed}, false)
 	freshWorker.expect(t, settled{testDelivery(0): workqueue.Returned})
 	mixedWorker.expect(t, settled{testDelivery(0): workqueue.Returned, testDelivery(2): workqueue.Returned})
 	if len(fresh.records) != 0 || len(mixed.records) != 1 {
 		t.Errorf("%v and %v are sent", fresh.records, mixed.records)
 	}
+}
+
+func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locks, w := holding(1)
+		f := &feed{worker: w, locks: locks, sentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
+		want := func(when string, attempt uint16, sent bool) {
+			t.Helper()
+			h := &haul{feed: f, records: inAttempts(attempt)}
+			withheld := throttle([]*haul{h}, holdsRecent([]*feed{f}))
+			if withheld == sent || (len(h.records) == 1) != sent {
+				t.Errorf("%s: withheld is %v, and %d records are sent", when, withheld, len(h.records))
+			}
+		}
+		want("an earlier attempt", 4, true)
+		want("beside a new record", 5, false)
+		w.expect(t, settled{testDelivery(0): workqueue.Returned})
+		time.Sleep(lastAttemptWait)
+		want("beside a long job", 5, true)
+		f.sentAt = time.Now()
+		locks.drop(workqueue.Returned)
+		want("after the client's acknowledgement", 5, true)
+	})
 }
