@@ -21,6 +21,7 @@ func TestScaleOut_TheSecondClusterGetsTheFirstOnesCAAndUsers(t *testing.T) {
 		t.Fatal("the page no longer adds a second cluster; update this test")
 	}
 	s := newShell(t)
+	s.env = append(s.env, "XDG_CONFIG_HOME="+s.dir) // the page saves a context
 	s.run(t, []block{
 		{lang: "sh", code: "mortarmq cluster init --hosts mq-1,mq-2,mq-3 --out prod --kafka\n"},
 		{lang: "sh", code: blocks[i].code, line: blocks[i].line},
