@@ -58,12 +58,7 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 			}
 			return time.Now().Add(time.Minute).Format(time.RFC3339Nano), nil
 		})
-		cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
-			ours, theirs := net.Pipe()
-			go serveLogins(theirs, &ends)
-			return ours, nil
-		}
-		ln := New(t.Context(), cfg, []string{"node:1"})
+		ln := linkToLogins(t, cfg, &ends)
 		defer ln.Stop()
 		open := func(source string, want error) {
 			t.Helper()
@@ -109,12 +104,7 @@ func TestFileTokens_ARefusedTokenLeavesThePreviousOneInUse(t *testing.T) {
 		cfg := DefaultConfig()
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		cfg.Tokens = NewFileTokens("the.token", func() string { return content.Load().(string) })
-		cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
-			ours, theirs := net.Pipe()
-			go serveLogins(theirs, &ends)
-			return ours, nil
-		}
-		ln := New(t.Context(), cfg, []string{"node:1"})
+		ln := linkToLogins(t, cfg, &ends)
 		defer ln.Stop()
 		open := func(token string, want error) {
 			t.Helper()
@@ -140,4 +130,14 @@ func TestFileTokens_ARefusedTokenLeavesThePreviousOneInUse(t *testing.T) {
 		open("wrong", protocol.CodeTokenExpired) // the sessions wait
 		open(tokenFor(time.Hour), nil)
 	})
+}
+
+// linkToLogins returns a link whose connections go to serveLogins.
+func linkToLogins(t *testing.T, cfg Config, ends *atomic.Int64) *Link {
+	cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
+		ours, theirs := net.Pipe()
+		go serveLogins(theirs, ends)
+		return ours, nil
+	}
+	return New(t.Context(), cfg, []string{"node:1"})
 }
