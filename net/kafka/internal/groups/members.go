@@ -213,19 +213,18 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 	if code != 0 {
 		return resp
 	}
-	failed := t.withCatalog(req.Group, func(*catalog) {
-		if req.Version < 3 {
-			resp.ErrorCode = t.leave(req.Group, membership.Identity{MemberID: req.MemberID})
-		}
-	})
+	var failed int16
+	if req.Version < 3 {
+		resp.ErrorCode, failed = t.leave(req.Group, membership.Identity{MemberID: req.MemberID})
+	} else {
+		failed = t.withCatalog(req.Group, func(*catalog) {}) // the request may name no member
+	}
 	for _, m := range req.Members {
 		if failed != 0 {
 			break
 		}
 		out := kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID}
-		failed = t.withCatalog(req.Group, func(*catalog) {
-			out.ErrorCode = t.leave(req.Group, identity(m.MemberID, m.InstanceID))
-		})
+		out.ErrorCode, failed = t.leave(req.Group, identity(m.MemberID, m.InstanceID))
 		resp.Members = append(resp.Members, out)
 	}
 	if failed != 0 {
@@ -234,17 +233,23 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 	return resp
 }
 
-// leave removes a member of either protocol: admin clients send LeaveGroup for both. The caller holds mu.
-func (t *term) leave(group string, id membership.Identity) int16 {
-	code := t.ask(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
-	if g := t.catalog.occupied(group); g != nil { // during a conversion, both have the member
-		t.catalog.step(g, func(time.Duration) {
-			if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
-				code = removed
-			}
-		})
+// leave removes a member of either protocol: admin clients send LeaveGroup for both. It returns the member's code once
+// the group's rows are stored, so that the next leader does not restore the member. Otherwise failed is not 0.
+func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
+	failed = t.withCatalog(group, func(k *catalog) {
+		code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+		if g := k.occupied(group); g != nil { // during a conversion, both have the member
+			k.step(g, func(time.Duration) {
+				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
+					code = removed
+				}
+			})
+		}
+	})
+	if failed == 0 && !t.roster.settle(t.ctx, group) {
+		failed = t.unavailable()
 	}
-	return code
+	return code, failed
 }
 
 func identity(memberID string, instanceID *string) membership.Identity {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
@@ -100,6 +101,34 @@ func TestRoster_NoResponseWhileTheRowIsOutdated(t *testing.T) {
 	if !r.settle(t.Context(), "g") || len(table.rows) > 0 {
 		t.Errorf("a group that cannot be stored must work without a row, but the rows are %q", table.rows)
 	}
+}
+
+func TestRoster_ALeaveIsConfirmedOnlyOnceItIsStored(t *testing.T) {
+	withConversionRig(t, nil, func(r *conversionRig) {
+		table := r.classicRows.stored
+		table.hold = true
+		result := start(func() [2]int16 {
+			code, failed := r.leave("g", r.classic)
+			return [2]int16{code, failed}
+		})
+		if len(result) > 0 {
+			t.Fatal("the leave was confirmed while the stored row still has the member")
+		}
+		table.hold = false
+		table.apply(table.held[0].rows)
+		table.held[0].done(nil)
+		expect(r.rig, <-result, [2]int16{})
+		r.changeLeader()
+		expect(r.rig, r.classicBeat(), membership.UnknownMember)
+	})
+}
+
+func TestRoster_ALeaveThatCannotBeStoredIsNotConfirmed(t *testing.T) {
+	withConversionRig(t, nil, func(r *conversionRig) {
+		r.roster.table = &memoryTable{failDeletes: true}
+		_, failed := r.leave("g", r.classic)
+		expect(r.rig, failed, api.ErrCoordinatorNotAvailable)
+	})
 }
 
 func TestRoster_LoadsOnlyItsOwnClustersSoundRows(t *testing.T) {
