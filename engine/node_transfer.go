@@ -96,9 +96,8 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
-	takingOver := n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil
-	n.readState.replicaReads.TakingOver.Store(takingOver)
-	n.nomineeHeldRequests.setHolding(n, takingOver)
+	n.readState.replicaReads.TakingOver.Store(n.stateMachine.TakingOver(now))
+	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
 	if t.target == 0 {
 		if t.redirectAddress.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)

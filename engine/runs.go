@@ -21,8 +21,8 @@ const (
 	minOpenFilesForRunFiles = 256
 )
 
-// configureWriteOnce selects which records are written only once; see docs/internals/storage.md#writing-large-runs-once. The descriptors for
-// that come out of the store's share.
+// configureWriteOnce selects which records are written only once. The descriptors for that come out of the store's
+// share. See docs/internals/storage.md#writing-large-runs-once.
 func (o *Options) configureWriteOnce(open *wal.OpenOptions) {
 	r := wal.RunOptions{
 		WindowBytes: min(o.MemoryBytes/4, maxWriteOnceWindowBytes),

@@ -129,6 +129,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
 	}
 	if n.onNomination(m.Nominated); n.Nominated(n.now) {
+		n.isSuccessor = true
 		n.nextPreVoteAt = n.now // no other node competes
 	}
 }

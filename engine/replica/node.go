@@ -103,6 +103,7 @@ type Node struct {
 	voteNotNeeded bool
 
 	nominatedUntil time.Duration // see Nominated
+	isSuccessor    bool          // see TakingOver
 
 	quorumStateReported bool
 	reportedQuorumState SetQuorum

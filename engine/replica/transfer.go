@@ -83,9 +83,13 @@ func (n *Node) Transfer(now time.Duration) error {
 // Nominated reports whether this node expects to serve as the leader shortly, because its leader has nominated it.
 func (n *Node) Nominated(now time.Duration) bool { return now < n.nominatedUntil }
 
+// TakingOver reports whether this node is the target of a planned transfer. Unlike the nomination, that does not
+// expire once the leader has resigned: it lasts until this node serves or hears from another leader.
+func (n *Node) TakingOver(now time.Duration) bool { return n.isSuccessor || n.Nominated(now) }
+
 // onNomination handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if this node declines.
 func (n *Node) onNomination(nominated bool) Reason {
-	n.nominatedUntil = 0
+	n.nominatedUntil, n.isSuccessor = 0, false
 	if !nominated {
 		return 0
 	}

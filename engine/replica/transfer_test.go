@@ -101,6 +101,47 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 	}
 }
 
+func TestNominee_IsTakingOverHoweverLongTheElectionTakes(t *testing.T) {
+	for name, end := range map[string]func(*nodeRig){
+		"it serves": func(s *nodeRig) {
+			if s.lead(); !s.n.TakingOver(s.now) {
+				s.t.Error("it must be taking over until it serves")
+			}
+			s.join(2, roomy)
+			s.runHeartbeats(DefaultHeartbeat, map[NodeID]Space{2: roomy})
+		},
+		"another leads": func(s *nodeRig) {
+			for range 2 { // the first heartbeat makes it follow
+				s.recv(3, Message{Kind: KindHeartbeat, Epoch: 9})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newNodeRig(t, formed(1))
+			s.follow(2)
+			s.recv(2, Message{Kind: KindResign, Epoch: 2, Nominated: true})
+			s.advanceTime(3 * DefaultLease)
+			if s.n.Nominated(s.now) || !s.n.TakingOver(s.now) {
+				t.Fatalf("after three leases: nominated %v, taking over %v", s.n.Nominated(s.now), s.n.TakingOver(s.now))
+			}
+			s.clear()
+			end(s)
+			if s.n.TakingOver(s.now) {
+				t.Error("it is still taking over")
+			}
+		})
+	}
+}
+
+func TestNominee_IsNotTakingOverFromALeaderThatFailsBeforeItResigns(t *testing.T) {
+	s := newNodeRig(t, formed(1))
+	s.follow(2)
+	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: true})
+	if !s.n.TakingOver(s.now) || s.n.TakingOver(s.now+DefaultLease) {
+		t.Error("without a resignation, it must be taking over for one lease")
+	}
+}
+
 func TestNominee_DeclinesWithAStalledDisk(t *testing.T) {
 	s := newNodeRig(t, formed(1))
 	s.follow(2)
