@@ -231,7 +231,11 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	if failed == 0 && isShare {
 		code = co.deleteShare(c, t, name)
 	}
-	if code = cmp.Or(failed, t.awaitRows(written), code); code == 0 {
+	code = cmp.Or(failed, t.awaitRows(written), code)
+	if code == 0 {
+		code = t.awaitRoster(name) // no request has waited for the removal of a member that timed out
+	}
+	if code == 0 {
 		c.Session.Changed(access.Change{Op: "group.delete", Group: name, Detail: "protocol=kafka"})
 	}
 	return code

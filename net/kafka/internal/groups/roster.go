@@ -197,6 +197,14 @@ func (r *roster) warn(group string, err error) {
 	}
 }
 
+// awaitRoster returns 0 once a group's row is up to date or deleted, or else the code to refuse a request with.
+func (t *term) awaitRoster(group string) int16 {
+	if !t.roster.settle(t.ctx, group) {
+		return t.unavailable()
+	}
+	return 0
+}
+
 // resume continues the groups of the previous term, before the first request of this one. It returns 0, or the code to
 // refuse the request with.
 func (t *term) resume() int16 {
