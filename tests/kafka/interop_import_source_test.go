@@ -54,7 +54,7 @@ func TestInteropImport_LogsInToTheSource(t *testing.T) {
 		page.expect(0, copyBlock, flags+"right", "orders\t1\t")
 		page.expect(4, copyBlock, flags+"wrong", "Kafka refused the login")
 	}
-	page.expect(3, copyBlock, "--once --from-tls --timeout 2s", "certificate")
+	page.expect(3, copyBlock, "--once --from-tls", "certificate")
 }
 
 // The source is a second MortarMQ.
@@ -107,6 +107,25 @@ func TestInteropImport_RefusesAnOperatorsMistakes(t *testing.T) {
 	other.expect(0, "revert", quickly+"--exclude grown", "purged\t0\t1\ttrue")
 	deleteCopy("grown")
 	page.expect(4, "revert", quickly+"--exclude purged", "topic grown is in switch.json, but has been deleted")
+}
+
+func TestInteropImport_VerifyGivesTheImportTimeToAddAPartition(t *testing.T) {
+	t.Parallel()
+	source := newImportSide(t, startBroker(t, nil).addr)
+	page := newImportPage(t, source.addr, startBroker(t, nil).addr)
+	source.create("grown", nil)
+	page.expect(0, copyBlock, "--once")
+	_, err := source.admin.CreatePartitions(source.ctx, 1, "grown")
+	check(t, err)
+
+	const timeout = 10 * time.Second
+	began := time.Now()
+	page.expect(1, "verify", "--timeout "+timeout.String(), "MortarMQ does not have this partition")
+	if took := time.Since(began); took < timeout {
+		t.Errorf("verify gave up after %v, but an import has %v", took, timeout)
+	}
+	page.follow()
+	page.expect(0, "verify", "--timeout 2m", "no differences")
 }
 
 // It compares importing with publishing the same messages, from one MortarMQ to another.

@@ -419,7 +419,7 @@ func TestInteropImport_WaitsOnAFullDiskAndVerifyFindsPlantedRecords(t *testing.T
 	mortar.plant(importwire.Entry{Offset: 10, Gap: 1})
 	mortar.plant(importwire.Entry{Offset: 11})
 	mortar.plant(importwire.Entry{Offset: 12})
-	page.expect(1, "verify", "--timeout 2s", "\t10\tmissing", "\t11\tchanged", "\t12\textra", "\t13\tend")
+	page.expect(1, "verify", "", "\t10\tmissing", "\t11\tchanged", "\t12\textra", "\t13\tend")
 	page.expect(4, copyBlock, "--once", "diverged")
 }
 

@@ -115,8 +115,9 @@ func (v *verifier) run(ctx context.Context) error {
 
 // takeSnapshot reads Kafka's ends, and waits a while for the copy to reach them.
 func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
+	deadline := time.Now().Add(v.wait)
 	s = new(snapshot)
-	s.survey, err = v.survey(ctx)
+	s.survey, err = v.awaitPartitions(ctx, deadline)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +126,7 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for began := time.Now(); ; {
+	for {
 		if err := v.refresh(ctx, s); err != nil {
 			return nil, err
 		}
@@ -135,7 +136,24 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 		for _, p := range s.parts {
 			s.compareExtents(p, mark)
 		}
-		if !lagging || time.Since(began) >= v.wait {
+		if !lagging || time.Now().After(deadline) {
+			return s, nil
+		}
+		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// awaitPartitions surveys both sides until the copy has all of Kafka's partitions, or until the deadline.
+func (v *verifier) awaitPartitions(ctx context.Context, deadline time.Time) (*survey, error) {
+	for {
+		s, err := v.survey(ctx)
+		if err != nil {
+			return nil, err
+		}
+		missing := func(p partition) bool { return !s.mortar.has(p) }
+		if !slices.ContainsFunc(partitionsOf(s.topics...), missing) || time.Now().After(deadline) {
 			return s, nil
 		}
 		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
