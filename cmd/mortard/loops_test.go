@@ -89,7 +89,8 @@ func startBlockableCluster(t *testing.T) (nodes []*blockable, addrs string) {
 	file := configFile(t, `{"peers":[`+strings.Join(peers, ",")+`]}`)
 	for id := range 3 {
 		nodes = append(nodes, startBlockable(t, "--config", file, "--node-id", fmt.Sprint(id),
-			"--listen-client", clientAddrs[id], "--listen-peer", peerAddrs[id]))
+			"--listen-client", clientAddrs[id], "--listen-peer", peerAddrs[id],
+			"--lease-ms", "5000", "--quorum-timeout-ms", "30000")) // an election on a busy machine would hide a stall
 	}
 	return nodes, strings.Join(clientAddrs, ",")
 }

@@ -94,8 +94,7 @@ func TestLatency_NamesASlowFollowerAndSurvivesAStepDown(t *testing.T) {
 
 	before := f.Metrics(leader).Sum(timedPublishes)
 	f.AwaitHealthy()
-	harness.Run(t, site.Program(t, "mortarmq"), "leader", "transfer", fmt.Sprint((leader+2)%3),
-		"--server", f.Addrs(), "--admin", f.AdminAddrs(), "--timeout", await.Limit.String())
+	f.Transfer((leader + 2) % 3)
 	f.Await(leader, "a follower", harness.Follows)
 	if after := f.Metrics(leader).Sum(timedPublishes); before == 0 || after < before {
 		t.Errorf("%v publishes were timed before the step-down, and %v after it", before, after)

@@ -21,11 +21,10 @@ func TestCLI_LeaderTransfer(t *testing.T) {
 
 	c := site.Start(t, site.Options{Nodes: 3})
 	c.AwaitFeatures()
-	node := strconv.Itoa((c.Leader() + 1) % harness.ClusterSize)
-	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
-	out := run(t, all, 0, "", "leader", "transfer", node, "--timeout", "1m")
-	if !strings.HasPrefix(out, node+"\t") || !strings.HasSuffix(out, "\ttrue\n") {
-		t.Errorf("a transfer to node %s prints %q", node, out)
+	node := (c.Leader() + 1) % harness.ClusterSize
+	out := c.Transfer(node)
+	if !strings.HasPrefix(out, strconv.Itoa(node)+"\t") || !strings.HasSuffix(out, "\ttrue\n") {
+		t.Errorf("a transfer to node %d prints %q", node, out)
 	}
 }
 

@@ -101,6 +101,9 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			if name == "docs/clients/go.md" {
 				s.env = append(s.env, "GOFLAGS="+withoutBuildFlags(), "MORTARTEST_MORTARD="+site.Mortard())
 			}
+			if sample, ok := healthSamples[name]; ok {
+				replace(t, p.blocks, sample.command, "until "+sample.command+" | grep -w '"+sample.good+"'; do sleep 1; done")
+			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
 					t.Skip("needs Node.js and npm")
@@ -112,6 +115,15 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			s.run(t, p.blocks)
 		})
 	}
+}
+
+// healthSamples are the guides' commands that show the shared broker's health. The test repeats them, because another
+// guide's flush of over 2 s makes health bad for a moment.
+var healthSamples = map[string]struct{ command, good string }{
+	"docs/clients/shell.md": {"mortarmq cluster status", "healthy"},
+	"docs/features/console.md": {
+		`curl -sS "http://${admin%%,*}/api/v1/cluster?node=leader" | grep -o '"healthy":[a-z]*'`, "true",
+	},
 }
 
 // withoutBuildFlags returns GOFLAGS without the tag and the linker flag for io_uring, which applications must not need.

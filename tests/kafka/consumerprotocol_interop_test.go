@@ -9,7 +9,6 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -76,9 +75,7 @@ func TestInteropClients_SeeTheSameAsOnKafka(t *testing.T) {
 		t.Parallel()
 		f := startCluster(t)
 		scenarios(t, f.KafkaAddrs(), func(t *testing.T) {
-			leader := f.Leader()
-			next := strconv.Itoa((leader + 1) % harness.ClusterSize)
-			runCLI(site.Context(t), t, f.Node(leader), "leader", "transfer", next)
+			f.Transfer((f.Leader() + 1) % harness.ClusterSize)
 			f.AwaitHealthy()
 		})
 	})

@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -91,7 +90,7 @@ func (g *steadyGroup) survive(ctx context.Context, describe func() string, chang
 		leader := g.Leader()
 		next := (leader + 1) % harness.ClusterSize
 		if change == "transfer" {
-			runCLI(ctx, g.t, g.Node(leader), "leader", "transfer", strconv.Itoa(next))
+			g.Transfer(next)
 		} else {
 			g.Node(leader).Kill()
 			g.Leader(next, (next+1)%harness.ClusterSize)

@@ -131,7 +131,7 @@ func (j *jobBoard) change(what string) int {
 	leader := j.Leader()
 	switch next := (leader + 1) % harness.ClusterSize; what {
 	case "transfer":
-		j.cli("leader", "transfer", strconv.Itoa(next))
+		j.Transfer(next)
 	case "kill":
 		j.AwaitHealthy()
 		j.Node(leader).Kill()
@@ -257,7 +257,7 @@ func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
 		return nil
 	})
 	busy.acknowledge(nil, 0, kgo.AckAccept)
-	cli("leader", "transfer", strconv.Itoa(to))
+	f.Transfer(to)
 	from = f.Leader()
 	busy = workerAt(from)
 	busy.acquire("1#1")
@@ -304,7 +304,7 @@ func TestShareGroup_ARenewedJobStopsNeitherOtherQueuesNorTheTransfer(t *testing.
 	other.acquire("1#1")
 	other.acknowledge(nil, 1, kgo.AckAccept)
 	busy.acknowledge(nil, 0, kgo.AckRenew)
-	runCLI(ctx, t, f.Node(from), "leader", "transfer", strconv.Itoa(to))
+	f.Transfer(to)
 	at(f.Leader()).wireWorker().acquire("0#1")
 }
 

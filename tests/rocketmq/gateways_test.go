@@ -122,8 +122,7 @@ func TestCluster_KeysStayHeldThroughTransfers(t *testing.T) {
 	idle.expectNothing()
 	for range 3 {
 		c.AwaitHealthy()
-		_, err := admin.TransferLeader(busy.ctx, (c.Leader()+1)%3)
-		check(t, err)
+		c.Transfer((c.Leader() + 1) % 3)
 		want(t, busy.ack(held[0]), pb.Code_OK)
 		held = held[1:]
 		want(t, idle.ack(idle.expect("second", 1)), pb.Code_OK)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -152,6 +154,25 @@ func (f *Fixture) Leader(ids ...int) int {
 	id, err := f.Nodes.Leader(f.t.Context(), ids...)
 	harness.Check(f.t, err)
 	return id
+}
+
+// Transfer makes a node the leader with mortarmq, and returns the output. It tries again only while the leader finds
+// that the node is not ready, as it does if a busy machine stalls the node for 2 s.
+func (f *Fixture) Transfer(to int) (stdout string) {
+	f.t.Helper()
+	await.Until(f.t, fmt.Sprintf("node %d takes over", to), func() error {
+		out, stderr, code := Run(f.t, "", Program(f.t, "mortarmq"), "leader", "transfer", strconv.Itoa(to),
+			"--server", f.Addrs(), "--admin", f.AdminAddrs(), "--timeout", await.Limit.String())
+		if stdout = out; code == 0 {
+			return nil
+		}
+		err := fmt.Errorf("exit status %d: %s", code, stderr)
+		if !strings.Contains(stderr, "remains the leader") {
+			return await.Permanent(err)
+		}
+		return err
+	})
+	return stdout
 }
 
 // AwaitFeatures waits until the leader has committed its highest feature level. Until then a new broker refuses some

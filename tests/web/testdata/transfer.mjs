@@ -41,7 +41,7 @@ automatic.ondisconnect = () => {
 const rejoin = await manual.subscribe("jobs", "workers", handle);
 await hold("rejoins");
 const rejoined = manual.closed.then(async () => {
-  const mq = await connect(urls);
+  const mq = await findLeader(false);
   await mq.subscribe("jobs", "workers", handle, { rejoin });
   return mq;
 });
