@@ -115,9 +115,8 @@ func (v *verifier) run(ctx context.Context) error {
 
 // takeSnapshot reads Kafka's ends, and waits a while for the copy to reach them.
 func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
-	deadline := time.Now().Add(v.wait)
 	s = new(snapshot)
-	s.survey, err = v.awaitPartitions(ctx, deadline)
+	s.survey, err = v.awaitPartitions(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +125,7 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for {
+	for began := time.Now(); ; {
 		if err := v.refresh(ctx, s); err != nil {
 			return nil, err
 		}
@@ -136,7 +135,7 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 		for _, p := range s.parts {
 			s.compareExtents(p, mark)
 		}
-		if !lagging || time.Now().After(deadline) {
+		if !lagging || time.Since(began) >= v.wait {
 			return s, nil
 		}
 		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
@@ -145,15 +144,15 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	}
 }
 
-// awaitPartitions surveys both sides until the copy has all of Kafka's partitions, or until the deadline.
-func (v *verifier) awaitPartitions(ctx context.Context, deadline time.Time) (*survey, error) {
-	for {
+// awaitPartitions surveys both sides until the copy has all of Kafka's partitions, or v.wait has passed.
+func (v *verifier) awaitPartitions(ctx context.Context) (*survey, error) {
+	for began := time.Now(); ; {
 		s, err := v.survey(ctx)
 		if err != nil {
 			return nil, err
 		}
 		missing := func(p partition) bool { return !s.mortar.has(p) }
-		if !slices.ContainsFunc(partitionsOf(s.topics...), missing) || time.Now().After(deadline) {
+		if !slices.ContainsFunc(partitionsOf(s.topics...), missing) || time.Since(began) >= v.wait {
 			return s, nil
 		}
 		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
