@@ -231,12 +231,14 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	if failed == 0 && isShare {
 		code = co.deleteShare(c, t, name)
 	}
-	code = cmp.Or(failed, t.awaitRows(written), code)
-	if code == 0 {
-		code = t.awaitRoster(name) // no request has waited for the removal of a member that timed out
-	}
-	if code == 0 {
+	if code = cmp.Or(failed, t.awaitDeletion(name, written), code); code == 0 {
 		c.Session.Changed(access.Change{Op: "group.delete", Group: name, Detail: "protocol=kafka"})
 	}
 	return code
+}
+
+// awaitDeletion returns 0 once a group's rows in the catalog and the roster are stored. The latter may still have a
+// member that timed out, because no request has waited for its removal.
+func (t *term) awaitDeletion(group string, written *rowBatch) int16 {
+	return cmp.Or(t.awaitRows(written), t.awaitRoster(group))
 }

@@ -131,6 +131,18 @@ func TestRoster_ALeaveThatCannotBeStoredIsNotConfirmed(t *testing.T) {
 	})
 }
 
+func TestRoster_AGroupIsNotDeletedWhileItsRowHasAMemberThatTimedOut(t *testing.T) {
+	withConversionRig(t, nil, func(r *conversionRig) {
+		table := &memoryTable{rows: r.classicRows.stored.rows, failDeletes: true}
+		r.roster.table = table
+		time.Sleep(2 * r.classicJoin().SessionTimeout)
+		expect(r.rig, r.awaitDeletion("g", nil), api.ErrCoordinatorNotAvailable)
+		table.failDeletes = false
+		expect(r.rig, r.awaitDeletion("g", nil), 0)
+		expect(r.rig, len(table.rows), 0)
+	})
+}
+
 func TestRoster_LoadsOnlyItsOwnClustersSoundRows(t *testing.T) {
 	table := &memoryTable{failDeletes: true, rows: map[string][]byte{
 		"own":      encodeRoster([16]byte{1}, sampleSnapshot(1)),
