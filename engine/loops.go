@@ -2,12 +2,29 @@ package engine
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
 )
 
 // Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
 func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }
+
+// stacksOf returns the stacks of the loops that still run. Loops of one kind share their frame.
+func stacksOf(loops []loopwatch.Loop) string {
+	var all []string
+	seen := map[string]bool{}
+	for _, l := range loops {
+		if seen[l.Frame] {
+			continue
+		}
+		seen[l.Frame] = true
+		if stacks := l.Stacks(); stacks != "" {
+			all = append(all, stacks)
+		}
+	}
+	return strings.Join(all, " | ")
+}
 
 // Loops lists the control loop and the loops of the current engine. Any goroutine may call it.
 func (n *Node) Loops() []loopwatch.Loop {

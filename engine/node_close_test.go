@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -66,6 +67,15 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 		}
 	case <-time.After(await.Limit):
 		t.Fatal("the engine doesn't end although its disk has answered")
+	}
+}
+
+func TestStacksOf_ShowsEachKindOfLoopOnce(t *testing.T) {
+	t.Parallel()
+	here := loopwatch.Loop{Frame: "engine.TestStacksOf_ShowsEachKindOfLoopOnce"}
+	stacks := stacksOf([]loopwatch.Loop{here, {Frame: "a loop that has ended"}, here})
+	if strings.Count(stacks, here.Frame) != 1 || strings.Contains(stacks, " | ") {
+		t.Errorf("stacks: %s", stacks)
 	}
 }
 

@@ -312,9 +312,9 @@ const slowCloseThreshold = 10 * time.Second
 // that another engine has opened. It logs an error after logAfter.
 func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
 	logTimer := time.AfterFunc(logAfter, func() {
-		e.log.Error("engine shutdown is waiting for the disk; "+
-			"this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),
-			"waiting", logAfter)
+		e.log.Error("engine shutdown is waiting for the disk or a stalled loop; "+
+			"this node is unavailable until that ends or the node is restarted", logevent.CloseStalled.Attr(),
+			"waiting", logAfter, "stacks", stacksOf(e.Loops()))
 	})
 	defer logTimer.Stop()
 	return e.Close(context.Background())

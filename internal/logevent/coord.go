@@ -16,7 +16,7 @@ var (
 	LedgerWriteRefused      = define("ledger.write_refused", "Acknowledgements cannot be stored at the moment. Check disk space and the storage events.")
 	LedgerInconsistent      = define("ledger.inconsistent", "A committed ledger record could not be applied. Keep the data directory, restart the broker and report a bug.")
 	DeadLetterFailedAgain   = define("dlq.message_failed_again", "A consumer of a dead-letter topic rejected a message or used up its attempts. The message stays there and is not dead-lettered again.")
-	DeadLetterSourceRemoved = define("dlq.source_removed", "A failed message was removed by retention before it was copied to the dead-letter topic. Use retention_unread keep to prevent this.")
+	DeadLetterSourceRemoved = define("dlq.source_removed", "A failed message was removed by retention or compaction before it was copied to the dead-letter topic. retention_unread keep stops retention from doing so.")
 	DeadLetterReadFailed    = define("dlq.read_failed", "A failed message could not be read for copying to the dead-letter topic. It stays unacknowledged. Check the disk.")
 	DeadLetterWriteFailed   = define("dlq.write_failed", "The dead-letter topic could not be created or written. The broker keeps the message and retries. The record names the cause.")
 	RedeliveryReadFailed    = define("delivery.retry_read_failed", "One message could not be read for its next attempt. Other messages are still delivered. Check the disk.")

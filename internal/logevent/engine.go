@@ -86,7 +86,7 @@ var (
 // Events of the engine and its shards.
 var (
 	CloseFailed       = define("engine.close_failed", "The engine reported an error while closing for a role change. The node reopens it and runs recovery.")
-	CloseStalled      = define("engine.close_stalled", "The engine cannot close because a disk operation has not returned. Check the disk.")
+	CloseStalled      = define("engine.close_stalled", "The engine cannot close because a disk operation has not returned, or a loop has stalled. The record has the stacks of the loops that still run. Check the disk.")
 	ReopenDiskFull    = define("engine.reopen_disk_full", "The engine cannot open because the disk is full. Free some space; the node retries automatically.")
 	ReopenFailed      = define("engine.reopen_failed", "The engine could not be opened. Fix the cause in the err attribute and restart the node.")
 	ReopenSlow        = define("engine.reopen_slow", "Recovery after a role change is taking long. The node cannot lead until it finishes.")

@@ -31,7 +31,7 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 	switch topic, partition, sequence := l.logAttrs(); {
 	case l.state == deadLetterFinished:
 	case l.rd.part.Removed(wal.Sequence(l.seq)), o.Next > o.From:
-		x.log.Warn("retention removed a message before it could be dead-lettered",
+		x.log.Warn("retention or compaction removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
 		l.rd.cur.Drop(l.seq)
 		x.finish(l, 0)
