@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -87,9 +86,7 @@ func TestVersus_AStallAppearsInTheTail(t *testing.T) {
 	st.trial = func(ctx context.Context, e *entrant, s *Sample) error {
 		return e.withJob(ctx, func(job load.Job) error {
 			job.Duration, job.Meter = 10*length, func(timed func() error) error {
-				pid := e.host.pids()[0]
-				syscall.Kill(pid, syscall.SIGSTOP)
-				defer time.AfterFunc(length, func() { syscall.Kill(pid, syscall.SIGCONT) }).Stop()
+				defer stall(e.host.pids()[0], 4*length, length)() // by then the schedule has begun
 				return timed()
 			}
 			job.Group = "g"

@@ -39,6 +39,7 @@ func TestNode_AFollowerServesWhileInSyncAndCanAskForCommits(t *testing.T) {
 	})
 	pub := protocol.Pub{TopicID: c.declare("t", 1).TopicID, Value: []byte("x")}
 	leader := c.leader()
+	c.takeOver(leader) // so that an election on a busy machine keeps the roles
 	follower, other := leader%3+1, (leader+1)%3+1
 	inSync := func(id replica.NodeID) bool { return c.nodes[id].View().Follower != nil }
 	c.eventually("the followers are in sync", func() bool { return inSync(follower) && inSync(other) })

@@ -72,6 +72,7 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	}
 	follower := d.leaderLast()[0]
 	d.awaitStored(follower, "$dlq.workers", 2)
+	awaitKafkaGroup(d, follower)
 	s.addRoutes(t, "follower", d.Node(follower).AdminAddr, routes)
 	return s
 }

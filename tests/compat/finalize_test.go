@@ -71,7 +71,11 @@ func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 		d.startAll(current)
 		follower := d.leaderLast()[0]
 		d.Stop(follower)
-		d.wantFinalizeRefused(fmt.Sprintf("node %d is unreachable", follower))
+		unreachable := fmt.Sprintf("node %d is unreachable", follower)
+		await.True(t, "the leader misses the follower", func() bool {
+			return strings.Contains(d.cli(current, "cluster features").stderr, unreachable)
+		})
+		d.wantFinalizeRefused(unreachable)
 		d.launch(follower, release)
 		d.awaitHealthy()
 		d.wantFinalizeRefused(fmt.Sprintf("node %d supports only level %d", follower, release.level))

@@ -1,11 +1,13 @@
 package compat
 
 import (
+	"io"
 	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
@@ -16,6 +18,16 @@ func seedKafkaGroup(d *deployment) {
 		d.cli(d.release, "topics create clicks --partitions 1").output(d.t)
 		d.cli(d.release, "pub clicks a b c").output(d.t)
 		commitOffset(d, &kmsg.OffsetCommitRequest{Group: "analytics", Generation: -1}, "clicks", 0, 1)
+	}
+}
+
+// awaitKafkaGroup waits until node i has what seedKafkaGroup has stored.
+func awaitKafkaGroup(d *deployment, i int) {
+	if d.release.level >= feature.KafkaGroupTypes.Level {
+		d.awaitStored(i, "clicks", 3)
+		await.Until(d.t, "the node has the Kafka group", func() error {
+			return d.Node(i).Fetch("/groups/analytics", io.Discard)
+		})
 	}
 }
 

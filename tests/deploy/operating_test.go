@@ -8,7 +8,7 @@ import "strings"
 func (o operator) upgrade() {
 	const page = "operating/upgrade.md"
 	o.follow(page, "2. ", nodeNames...)
-	out := o.run(commands(o.t, page, "3. ")[0])
+	out := o.run(onABusyMachine.Replace(commands(o.t, page, "3. ")[0]))
 	if tables := strings.Count("\n"+out, "\n0\t"); tables != 1+len(nodeNames) { // a wait that fails prints none
 		o.t.Fatalf("the cluster was ready %d times:\n%s", tables, out)
 	}

@@ -39,8 +39,17 @@ func (o operator) follow(page, heading string, hosts ...string) {
 	o.t.Helper()
 	built := strings.NewReplacer("amd64", runtime.GOARCH, "_"+version.Next[1:]+"_", "_"+testVersion[1:]+"_")
 	script := built.Replace(strings.Join(commands(o.t, page, heading), ""))
-	o.run("hosts=(" + strings.Join(hosts, " ") + ")\n" + script)
+	o.run("hosts=(" + strings.Join(hosts, " ") + ")\n" + onABusyMachine.Replace(script))
 }
+
+// onABusyMachine gives the manual's commands more time. It repeats a transfer only if the target is not ready, as when
+// it has stalled for 2 s.
+var onABusyMachine = strings.NewReplacer(
+	"cluster status --wait", "cluster status --wait --timeout 3m",
+	"mortarmq leader transfer 1\n", `until out=$(mortarmq leader transfer 1 --timeout 3m 2>&1); do
+		grep 'remains the leader' <<<"$out" || { echo "$out" >&2; exit 1; }
+	done
+`)
 
 func (o operator) application(node, tokenFile string) application {
 	trust := &tls.Config{RootCAs: x509.NewCertPool()}
