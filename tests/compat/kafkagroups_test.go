@@ -1,9 +1,9 @@
 package compat
 
 import (
-	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -25,8 +25,10 @@ func seedKafkaGroup(d *deployment) {
 func awaitKafkaGroup(d *deployment, i int) {
 	if d.release.level >= feature.KafkaGroupTypes.Level {
 		d.awaitStored(i, "clicks", 3)
-		await.Until(d.t, "the node has the Kafka group", func() error {
-			return d.Node(i).Fetch("/groups/analytics", io.Discard)
+		await.True(d.t, "the node has the Kafka group", func() bool {
+			var metrics strings.Builder
+			err := d.Node(i).Fetch("/metrics", &metrics)
+			return err == nil && strings.Contains(metrics.String(), `mortarmq_kafka_group_lag{group="analytics"`)
 		})
 	}
 }
