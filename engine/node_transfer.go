@@ -96,7 +96,7 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
-	n.readState.replicaReads.TakingOver.Store(n.stateMachine.TakingOver(now))
+	n.readState.replicaReads.TakingOver.Store(n.stateMachine.Nomination().TakingOver(now))
 	n.nomineeHeldRequests.setHolding(n, n.stateMachine.Nominated(now) && n.servingEngine.Load() == nil)
 	if t.target == 0 {
 		if t.redirectAddress.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {

@@ -88,7 +88,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 		n.fitness.deferCampaignUntil = 0
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
-	reason := n.onNomination(m.Nominated)
+	reason := n.nomination.receive(n, m.Nominated)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Reason: reason,
@@ -128,8 +128,8 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.fitness.noteHandover(n.now)
 		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
 	}
-	if n.onNomination(m.Nominated); n.Nominated(n.now) {
-		n.isSuccessor = true
+	if n.nomination.receive(n, m.Nominated); n.Nominated(n.now) {
+		n.nomination.leaderResigned = true
 		n.nextPreVoteAt = n.now // no other node competes
 	}
 }

@@ -497,7 +497,7 @@ func (n *Node) startServing() {
 	}
 	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeAfterCommitOf =
 		false, true, true, nil
-	n.nominatedUntil, n.isSuccessor = 0, false
+	n.nomination = Nomination{}
 	n.emit(Serve{Epoch: n.state.Promised})
 }
 

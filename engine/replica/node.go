@@ -102,8 +102,7 @@ type Node struct {
 	// voteNotNeeded means that the last heartbeat said that the cluster can do without this node's vote.
 	voteNotNeeded bool
 
-	nominatedUntil time.Duration // see Nominated
-	isSuccessor    bool          // see TakingOver
+	nomination Nomination
 
 	quorumStateReported bool
 	reportedQuorumState SetQuorum

@@ -80,34 +80,6 @@ func (n *Node) Transfer(now time.Duration) error {
 	return nil
 }
 
-// Nominated reports whether this node expects to serve as the leader shortly, because its leader has nominated it.
-func (n *Node) Nominated(now time.Duration) bool { return now < n.nominatedUntil }
-
-// TakingOver reports whether this node is the target of a planned transfer. Unlike the nomination, that does not
-// expire once the leader has resigned: it lasts until this node serves or hears from another leader.
-func (n *Node) TakingOver(now time.Duration) bool { return n.isSuccessor || n.Nominated(now) }
-
-// onNomination handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if this node declines.
-func (n *Node) onNomination(nominated bool) Reason {
-	n.nominatedUntil, n.isSuccessor = 0, false
-	if !nominated {
-		return 0
-	}
-	if n.fitness.unfitReasons != 0 {
-		return NoVote
-	}
-	if !n.canCampaign() {
-		// The known ends date from the last fence, and the live stream may have completed the logs since.
-		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
-			!slices.Contains(n.promotion.logsCatchingUp, true) {
-			n.emit(FenceLogs{Epoch: n.state.Promised})
-		}
-		return NoVote
-	}
-	n.nominatedUntil = n.now + n.cfg.Lease
-	return 0
-}
-
 // unflushedBytes returns how many bytes a follower has yet to flush.
 func (p *peerState) unflushedBytes() (bytes uint64) {
 	for k := range p.logs {

@@ -104,7 +104,7 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 func TestNominee_IsTakingOverHoweverLongTheElectionTakes(t *testing.T) {
 	for name, end := range map[string]func(*nodeRig){
 		"it serves": func(s *nodeRig) {
-			if s.lead(); !s.n.TakingOver(s.now) {
+			if s.lead(); !s.n.Nomination().TakingOver(s.now) {
 				s.t.Error("it must be taking over until it serves")
 			}
 			s.join(2, roomy)
@@ -121,12 +121,12 @@ func TestNominee_IsTakingOverHoweverLongTheElectionTakes(t *testing.T) {
 			s.follow(2)
 			s.recv(2, Message{Kind: KindResign, Epoch: 2, Nominated: true})
 			s.advanceTime(3 * DefaultLease)
-			if s.n.Nominated(s.now) || !s.n.TakingOver(s.now) {
-				t.Fatalf("after three leases: nominated %v, taking over %v", s.n.Nominated(s.now), s.n.TakingOver(s.now))
+			if takingOver := s.n.Nomination().TakingOver(s.now); s.n.Nominated(s.now) || !takingOver {
+				t.Fatalf("after three leases: nominated %v, taking over %v", s.n.Nominated(s.now), takingOver)
 			}
 			s.clear()
 			end(s)
-			if s.n.TakingOver(s.now) {
+			if s.n.Nomination().TakingOver(s.now) {
 				t.Error("it is still taking over")
 			}
 		})
@@ -137,7 +137,7 @@ func TestNominee_IsNotTakingOverFromALeaderThatFailsBeforeItResigns(t *testing.T
 	s := newNodeRig(t, formed(1))
 	s.follow(2)
 	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: true})
-	if !s.n.TakingOver(s.now) || s.n.TakingOver(s.now+DefaultLease) {
+	if !s.n.Nomination().TakingOver(s.now) || s.n.Nomination().TakingOver(s.now+DefaultLease) {
 		t.Error("without a resignation, it must be taking over for one lease")
 	}
 }

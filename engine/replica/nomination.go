@@ -1,0 +1,43 @@
+package replica
+
+import (
+	"slices"
+	"time"
+)
+
+// Nomination is a node's part as the target of a planned transfer.
+type Nomination struct {
+	until          time.Duration
+	leaderResigned bool
+}
+
+// Nomination returns this node's nomination, which is zero if it has none.
+func (n *Node) Nomination() Nomination { return n.nomination }
+
+// Nominated reports whether this node expects to serve as the leader shortly, because its leader has nominated it.
+func (n *Node) Nominated(now time.Duration) bool { return now < n.nomination.until }
+
+// TakingOver reports whether a transfer to the node is under way. Once the leader has resigned, that does not expire:
+// it lasts until the node serves or hears from another leader.
+func (m Nomination) TakingOver(now time.Duration) bool { return m.leaderResigned || now < m.until }
+
+// receive handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if the node declines.
+func (m *Nomination) receive(n *Node, nominated bool) Reason {
+	*m = Nomination{}
+	if !nominated {
+		return 0
+	}
+	if n.fitness.unfitReasons != 0 {
+		return NoVote
+	}
+	if !n.canCampaign() {
+		// The known ends date from the last fence, and the live stream may have completed the logs since.
+		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
+			!slices.Contains(n.promotion.logsCatchingUp, true) {
+			n.emit(FenceLogs{Epoch: n.state.Promised})
+		}
+		return NoVote
+	}
+	m.until = n.now + n.cfg.Lease
+	return 0
+}
