@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -134,8 +135,11 @@ func TestRoster_ALeaveThatCannotBeStoredIsNotConfirmed(t *testing.T) {
 func TestRoster_AGroupIsNotDeletedWhileItsRowHasAMemberThatTimedOut(t *testing.T) {
 	withConversionRig(t, nil, func(r *conversionRig) {
 		table := &memoryTable{rows: r.classicRows.stored.rows, failDeletes: true}
+		r.mu.Lock() // the group's timer uses the table
 		r.roster.table = table
+		r.mu.Unlock()
 		time.Sleep(2 * r.classicJoin().SessionTimeout)
+		synctest.Wait()
 		expect(r.rig, r.awaitDeletion("g", nil), api.ErrCoordinatorNotAvailable)
 		table.failDeletes = false
 		expect(r.rig, r.awaitDeletion("g", nil), 0)
