@@ -231,7 +231,10 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	if failed == 0 && isShare {
 		code = co.deleteShare(c, t, name)
 	}
-	if code = cmp.Or(failed, t.awaitDeletion(name, written), code); code == 0 {
+	if code = cmp.Or(failed, code); code != 0 {
+		return code
+	}
+	if code = t.awaitDeletion(name, written); code == 0 {
 		c.Session.Changed(access.Change{Op: "group.delete", Group: name, Detail: "protocol=kafka"})
 	}
 	return code

@@ -234,8 +234,8 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 }
 
 // leave removes a member of either protocol: admin clients send LeaveGroup for both. It returns the member's code once
-// the rows that this changes are stored. Otherwise failed is not 0. As in Kafka, the next leader may still restore a
-// classic member that left during a rebalance; see membership.Group.Changed.
+// the rows that this changes are stored. Otherwise failed is not 0. The next leader may still restore a classic
+// member that left during a rebalance; see membership.Group.Changed.
 func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
 		code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
