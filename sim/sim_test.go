@@ -108,6 +108,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		8005121:  "a survivor whose metadata lacks the topic of its parcels must report the loss and keep its segments",
 		8201717:  "a node that resumes from a pause must take no clock step from a report that waited for it",
 		8104488:  "a snapshot loses the due time of a retry whose dead-letter request never commits",
+		9305447:  "a start must not rely on an outdated checkpoint table that the disk has returned twice",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
 			t.Errorf("seed %d, %s: %s", seed, what, r.Failure)

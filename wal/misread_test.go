@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -49,6 +50,29 @@ func TestOpen_OneWrongReadLosesNothing(t *testing.T) {
 			again.kill()
 		}
 	}
+}
+
+// A start that relied on the outdated table would remove segments that the real one lists, and a power cut before
+// their replay would lose them.
+func TestOpen_DoesNotRelyOnAnOutdatedTableThatWasReadTwice(t *testing.T) {
+	o := smallStore(waltest.Pool(t))
+	n := openNode(t, simdisk.New(simdisk.Options{}), o)
+	n.publish(100, p0)
+	n.sweep()
+	old := n.d.Clone()
+	n.publish(100, p0, p1)
+	n.sweep()
+	want := n.s.Durable()
+	n.kill()
+
+	d, hits := n.d.Clone(), 0
+	d.Inject(simdisk.Fault{Kind: ring.Read, Path: format.TableFile, Stale: old, Count: 2, Hit: func() { hits++ }})
+	again := openNode(t, d, o)
+	defer again.kill()
+	if got := again.s.Durable(); hits != 2 || got != want {
+		t.Errorf("after %d stale reads, the start relies on the checkpoint of round %d, want %d", hits, got, want)
+	}
+	n.compare(again, func(id StreamID, have int, err error) { t.Errorf("%v has only %d records: %v", id, have, err) })
 }
 
 // compare calls missing for each stream of which another start has less than was acknowledged here, and doesn't say so.

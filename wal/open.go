@@ -115,7 +115,7 @@ type scannedStream struct {
 func (o *recoverer) open() (*Journal, error) {
 	s := o.s
 	s.recovering, s.pausesDisabled = true, true
-	for _, step := range []func() error{o.makeLayout, o.readTable, o.readDedup, o.readTopics} {
+	for _, step := range []func() error{o.makeLayout, o.readTable, o.readDedup, o.confirmTable, o.readTopics} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -374,65 +374,6 @@ func (o *recoverer) readFD(path string, fd int, limit int64) ([]byte, error) {
 		}
 	}
 	return b, nil
-}
-
-// readTable loads the valid slot of the checkpoint table with the higher generation. If there is none, the table counts
-// as missing, and recovery relies on the journal and on scanning the files.
-func (o *recoverer) readTable() error {
-	o.checkpointRows, o.firstSequences = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
-	o.lowerBounds = map[StreamID]format.Checkpoint{}
-	path := filepath.Join(o.s.journalDir, format.TableFile)
-	b, err := o.readUntilTwoAgree(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
-	if diskio.NotExist(err) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	slot := len(b) / 2 &^ (ring.BlockSize - 1)
-	for i := range 2 {
-		t, ok, err := format.DecodeTable(b[i*slot:(i+1)*slot], o.s.o.Journal)
-		var version *VersionError
-		switch {
-		case errors.As(err, &version):
-			return format.WithPath(path, err)
-		case err != nil:
-			o.tableSlotDamaged = true
-			o.s.log.Warn("checkpoint table slot is torn or corrupt; using the other slot", logevent.CheckpointSlotDamaged.Attr(),
-				"slot", i, "err", format.WithPath(path, err))
-		case ok && t.SlotBytes == slot && (!o.hasTable || t.Generation > o.checkpointTable.Generation):
-			o.checkpointTable, o.hasTable = t, true
-		}
-	}
-	if !o.hasTable {
-		o.s.log.Error("checkpoint table is unreadable; scanning segments instead", logevent.CheckpointTableLost.Attr(), "path", path)
-		return nil
-	}
-	for _, r := range o.checkpointTable.Rows {
-		if r.Offset == unknownEndOffset {
-			o.lowerBounds[r.Stream] = r.Checkpoint
-		} else {
-			o.checkpointRows[r.Stream] = r.Checkpoint
-		}
-	}
-	for _, b := range o.checkpointTable.Begins {
-		o.firstSequences[b.Stream] = b.First
-	}
-	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path})
-	if err != nil {
-		return err
-	}
-	w := &o.s.table
-	// Recovery is about to rely on the table, and a killed process may have written it without flushing it.
-	if _, err := o.io.Run(ring.Op{Kind: ring.Sync, FD: op.FD}); err != nil {
-		_, _ = o.io.Run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
-		return fmt.Errorf("flush checkpoint table %s: %w", path, err)
-	}
-	w.fd, w.slotBytes, w.generation, w.point, w.listsAllFiles = op.FD, slot, o.checkpointTable.Generation, o.checkpointTable.Point, true
-	if o.tableSlotDamaged {
-		return o.checkJournalReachesSlot(path)
-	}
-	return nil
 }
 
 // replayStandalone replays a round of a standalone broker's journal. It refuses rounds written by a cluster node.
