@@ -57,8 +57,8 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 		t.dissolve(adopted)
 	}
 	// The next leader must not find a classic group whose partitions this response gives away.
-	if inCatalog && !t.roster.settle(t.ctx, group) {
-		return t.unavailable()
+	if inCatalog {
+		return t.awaitRoster(group)
 	}
 	return code
 }
