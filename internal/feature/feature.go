@@ -15,7 +15,7 @@ const (
 	// Base holds every format of the first release, delays and retention included.
 	Base Level = 1
 	// Newest is the highest level that this binary reads and writes.
-	Newest Level = 5
+	Newest Level = 6
 )
 
 // Feature is a capability whose data an older binary could not read.
