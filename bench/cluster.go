@@ -38,9 +38,9 @@ func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness
 	if err := harness.DrawAddrs(nodes...); err != nil {
 		return nil, err
 	}
-	for i := range nodes {
-		if count > 1 {
-			nodes.Join(i, nil)
+	if count > 1 {
+		if err := r.join(nodes); err != nil {
+			return nil, err
 		}
 	}
 	if err := launch(ctx, nodes); err != nil {
@@ -48,6 +48,24 @@ func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness
 		return nil, err
 	}
 	return nodes, nil
+}
+
+// join configures the nodes as a cluster.
+func (r *runner) join(nodes harness.Nodes) (err error) {
+	addrs := make([]string, len(nodes))
+	for i, n := range nodes {
+		addrs[i] = n.PeerAddr
+		if r.target != nil && r.target.peerProxy != nil {
+			addrs[i], err = r.target.peerProxy(n.PeerAddr)
+			if err != nil {
+				return err
+			}
+		}
+	}
+	for i := range nodes {
+		nodes.Join(i, func(_, to int, _ string) string { return addrs[to] })
+	}
+	return nil
 }
 
 // launch starts the nodes that are not running, and waits until all are healthy.

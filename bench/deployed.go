@@ -16,7 +16,7 @@ const (
 	publishersRow     = "publishers-1000"
 	groupsRow         = "groups-50"
 	widePartitionsRow = "partitions-1000"
-	neighborRow       = "beside-100mb"
+	steadyNeighborRow = "beside-100mb"
 	lz4Row            = "java-lz4"
 	zstdRow           = "java-zstd"
 	steadyJavaRow     = "java-lz4-20000"
@@ -53,7 +53,7 @@ func deployedRows() []*row {
 			partitions: 1, systems: []string{mortardName}},
 		{name: widePartitionsRow, title: "1,000 partitions", job: load.Job{Kind: load.Paced, Rate: 2000, Keyed: true},
 			partitions: 1000, trial: onKeptTopic, systems: all},
-		{name: neighborRow, title: "Beside 100 MB/s", job: load.Job{Kind: load.Deliver, Rate: 500},
+		{name: steadyNeighborRow, title: "Beside 100 MB/s", job: load.Job{Kind: load.Deliver, Rate: 500},
 			trial: besidePublisher, systems: all},
 		{name: lz4Row, title: "Java, lz4", job: load.Job{Kind: load.Publish, Compression: "lz4"}, systems: java},
 		{name: zstdRow, title: "Java, zstd", job: load.Job{Kind: load.Publish, Compression: "zstd"}, systems: java},

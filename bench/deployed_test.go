@@ -10,13 +10,13 @@ import (
 )
 
 func TestDeployed_CountsOnlyTheTimedPart(t *testing.T) {
-	cfg := briefVersus(t, steadyRow, groupsRow, neighborRow)
+	cfg := briefVersus(t, steadyRow, groupsRow, steadyNeighborRow)
 	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName, tlsSystem}, 0
 	var saved []int
 	cfg.Checkpoint = func(samples []Sample) { saved = append(saved, len(samples)) }
-	want := map[string]uint64{steadyRow: 100, groupsRow: 2 * 50, neighborRow: 10} // in 20 ms
+	want := map[string]uint64{steadyRow: 100, groupsRow: 2 * 50, steadyNeighborRow: 10} // in 20 ms
 	for _, s := range checkVersus(t, cfg) {
-		if s.Messages != want[s.Variant] || p50(&s) <= 0 || s.Variant != neighborRow && cpu(&s) <= 0 {
+		if s.Messages != want[s.Variant] || p50(&s) <= 0 || s.Variant != steadyNeighborRow && cpu(&s) <= 0 {
 			t.Errorf("%s, %s: %d messages, want %d: %s", s.Variant, s.System, s.Messages, want[s.Variant], s.brief())
 		}
 	}

@@ -51,8 +51,11 @@ func (s *echoServer) OnTraffic(c gnet.Conn) gnet.Action {
 }
 
 // RunEchoServer serves until the process is killed, and prints its address when it listens. kind is "gnet",
-// "go", or "floor:" and the path of a file to flush each request to.
+// "go", or "floor:" and the path of a file to flush each request to. Run also starts its bulk clients this way.
 func RunEchoServer(kind string) error {
+	if spec, ok := strings.CutPrefix(kind, bulkKind); ok {
+		return runBulkClient(spec)
+	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -101,8 +104,8 @@ type echoProcess struct {
 // stop ends the process. It may have ended already, and that it was killed is no news.
 func (p *echoProcess) stop() { _, _ = p.cmd.Process.Kill(), p.cmd.Wait() }
 
-// startEcho starts this program as an echo server.
-func startEcho(ctx context.Context, kind string) (*echoProcess, error) {
+// selfCommand returns a command that makes this program call RunEchoServer.
+func selfCommand(ctx context.Context, kind string) (*exec.Cmd, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -110,6 +113,15 @@ func startEcho(ctx context.Context, kind string) (*echoProcess, error) {
 	cmd := exec.CommandContext(ctx, self, EchoArg, kind)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd, nil
+}
+
+// startEcho starts this program as an echo server.
+func startEcho(ctx context.Context, kind string) (*echoProcess, error) {
+	cmd, err := selfCommand(ctx, kind)
+	if err != nil {
+		return nil, err
+	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"time"
@@ -115,28 +114,4 @@ func cpuModel() string {
 		}
 	}
 	return ""
-}
-
-// fileSystem names the mount that holds dir: device, type and mount point (proc(5), /proc/mounts).
-func fileSystem(dir string) string {
-	abs, err := filepath.Abs(dir)
-	if err != nil {
-		return ""
-	}
-	text, err := os.ReadFile("/proc/mounts")
-	if err != nil {
-		return ""
-	}
-	best, mount := "", ""
-	for line := range bytes.Lines(text) {
-		f := strings.Fields(string(line))
-		if len(f) < 3 {
-			continue
-		}
-		inside := f[1] == "/" || abs == f[1] || strings.HasPrefix(abs, f[1]+"/")
-		if inside && len(f[1]) >= len(mount) {
-			mount, best = f[1], fmt.Sprintf("%s on %s (%s)", f[2], f[0], f[1])
-		}
-	}
-	return best
 }

@@ -87,7 +87,10 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
 		add("throughput", throughputTable(list).Markdown())
 		add("floor", floor.Markdown())
-		add("latency", benchreport.LatencyTable(points).Markdown(), benchreport.Charts(points)...)
+		add("latency", latencyTable(points).Markdown(), benchreport.Charts(points)...)
+		if other := otherTable(list); len(other.Rows) > 0 {
+			add("neighbors", other.Markdown())
+		}
 		add("overview", machine)
 	}
 	if features := featureTable(list); len(features.Rows) > 0 {
@@ -108,6 +111,9 @@ var (
 func machineSection(env *Environment) string {
 	var b strings.Builder
 	fileSystem, _, _ := strings.Cut(env.FileSystem, " ")
+	if _, traits, ok := strings.Cut(env.FileSystem, "; "); ok {
+		fileSystem += " (" + traits + ")"
+	}
 	fmt.Fprintf(&b, "Commit `%s`, measured on %s: %d CPUs (%s), %.0f GiB of memory, %s, Linux %s, %s.\n", env.Commit,
 		env.Time.Format(time.DateOnly), env.CPUs, env.CPU, float64(env.MemoryMiB)/1024, fileSystem, env.Kernel, env.Go)
 	var peers []string

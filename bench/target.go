@@ -29,6 +29,8 @@ type target struct {
 	settings map[string]any
 	// model selects Config.Model.
 	model bool
+	// peerProxy, if set, returns the address at which other nodes reach a node's peer port.
+	peerProxy func(addr string) (string, error)
 }
 
 // with returns a copy of a mortard target with additional settings.

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -35,9 +36,16 @@ type jvmPeer interface {
 type hostKey struct {
 	broker string
 	nodes  int
+	// peerRoundTrip is added between the nodes of mortard.
+	peerRoundTrip time.Duration
 }
 
-func (k hostKey) String() string { return fmt.Sprint(k.broker, "-", k.nodes) }
+func (k hostKey) String() string {
+	if k.peerRoundTrip > 0 {
+		return fmt.Sprint(k.broker, "-", k.nodes, "-", k.peerRoundTrip)
+	}
+	return fmt.Sprint(k.broker, "-", k.nodes)
+}
 
 // host is a broker, of one node or three, that serves many trials. It has one of mortard, jvm and floor.
 type host struct {
@@ -129,6 +137,9 @@ func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error
 			return err
 		}
 		r.target.settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
+	}
+	if key.peerRoundTrip > 0 {
+		r.target.peerProxy = func(addr string) (string, error) { return load.StartProxy(ctx, addr, key.peerRoundTrip) }
 	}
 	m, err := r.serve(ctx, key.nodes, true)
 	if release && refusedConfiguration(err) { // the first release has no Kafka listener
@@ -253,6 +264,11 @@ func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
 	if err := fn(ctx); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	if h.mortard != nil { // removing the files of the turn's topics takes too little CPU time for settle to notice
+		if err := h.awaitShrunk(ctx, math.MaxInt64); err != nil {
+			return err
+		}
+	}
 	return h.settle()
 }
 
@@ -264,15 +280,23 @@ func (h *host) isRocketMQ() bool {
 // settle flushes the dirty pages of a Java broker or a model, and waits until the broker is idle.
 func (h *host) settle() error {
 	if h.jvm != nil || h.model {
-		dir, err := os.Open(h.dir)
-		if err != nil {
+		if err := h.flush(); err != nil {
 			return err
-		}
-		if err := errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close()); err != nil {
-			return fmt.Errorf("flush %s: %w", h.dir, err)
 		}
 	}
 	return h.awaitIdle()
+}
+
+// flush writes the dirty pages of the host's file system.
+func (h *host) flush() error {
+	dir, err := os.Open(h.dir)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close()); err != nil {
+		return fmt.Errorf("flush %s: %w", h.dir, err)
+	}
+	return nil
 }
 
 // awaitIdle waits up to a second until the broker is nearly idle.

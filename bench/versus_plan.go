@@ -27,13 +27,15 @@ const latencyTurn = 10 * time.Second
 func overviewPlan(cpus int) plan {
 	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
 	p := plan{
-		largeRow:          {6, time.Second, stream},
-		smallRow:          {6, time.Second, stream},
-		keyedLargeRow:     {6, time.Second, stream},
-		clusterRow:        {4, time.Second, []string{batchSystem}},
-		smallClusterRow:   {4, time.Second, []string{batchSystem}},
-		singleRow:         {3, 3 * time.Second / 2, single},
-		deliveryRow(1000): {1, latencyTurn, single},
+		largeRow:           {6, time.Second, stream},
+		smallRow:           {6, time.Second, stream},
+		keyedLargeRow:      {6, time.Second, stream},
+		clusterRow:         {4, time.Second, []string{batchSystem}},
+		smallClusterRow:    {4, time.Second, []string{batchSystem}},
+		singleRow:          {3, 3 * time.Second / 2, single},
+		deliveryRow(1000):  {1, latencyTurn, single},
+		neighborsRow:       {3, neighborTurn, []string{mortardName}},
+		clusterDeliveryRow: {1, latencyTurn, []string{mortardName}},
 	}
 	for _, rate := range []int{10_000, 50_000, 100_000, 200_000} {
 		p[deliveryRow(rate)] = turns{1, 5 * time.Second, single}
@@ -118,13 +120,14 @@ func (c *Config) steps() (steps []step) {
 			if r.job.Kind == load.Deliver && !r.deployed {
 				t.length = latencyTurn
 			}
+			t.length = cmp.Or(r.turnLength, t.length)
 		}
 		if v.shortened {
 			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5
 		}
 		t = turns{cmp.Or(v.Rounds, t.rounds), cmp.Or(v.Duration, t.length), c.entrants(r, t.entrants)}
 		if selected && len(t.entrants) > 0 {
-			steps = append(steps, step{r, t, overview && planned && len(v.Rows) == 0 && r.job.Rate > 0})
+			steps = append(steps, step{r, t, overview && planned && len(v.Rows) == 0 && r.inRateSeries()})
 		}
 	}
 	return steps

@@ -23,7 +23,7 @@ func eachResult(list []*group, fn func(*row, *group)) {
 // versusReport has the tables and charts for which the Versus workload has results.
 func versusReport(list []*group) *benchreport.Report {
 	points := latencyPoints(list)
-	tables := []benchreport.Table{throughputTable(list), benchreport.LatencyTable(points), otherTable(list)}
+	tables := []benchreport.Table{throughputTable(list), latencyTable(points), otherTable(list)}
 	for _, c := range comparisons {
 		tables = append(tables, c.table(list))
 	}
@@ -73,6 +73,15 @@ func shardAdvice(list []*group) string {
 	return fmt.Sprintf("Recommended here: shards=%s, the fewest that come within 10%% of the best rate.", counts[enough])
 }
 
+func latencyTable(points []benchreport.Point) benchreport.Table {
+	t := benchreport.LatencyTable(points)
+	if slices.ContainsFunc(points, func(p benchreport.Point) bool { return p.System == benchreport.Floor }) {
+		t.Note += "\nThe floor overwrites one file and has no consumer. " +
+			product + " keeps every message and, at a fixed rate, delivers it."
+	}
+	return t
+}
+
 func latencyPoints(list []*group) (points []benchreport.Point) {
 	eachResult(list, func(r *row, g *group) {
 		add := func(until string, of func(*Sample) *Quantiles) {
@@ -84,7 +93,7 @@ func latencyPoints(list []*group) (points []benchreport.Point) {
 			}
 			p := benchreport.Point{Load: r.title, System: r.titleOf(g.system), Until: until,
 				Latency: benchreport.Combine(turns), Overloaded: g.overloaded()}
-			if r.name == deliveryRow(int(r.job.Rate)) { // only these rows differ in nothing but the rate
+			if r.inRateSeries() {
 				p.Rate = r.job.Rate
 			}
 			if len(turns) > 0 {

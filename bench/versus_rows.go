@@ -23,7 +23,10 @@ type row struct {
 	figures []figure
 	// partitions is fewPartitions by default, and nodes 1.
 	partitions, nodes int
-	roundTrip         time.Duration
+	// roundTrip is added between the clients and the broker, and peerRoundTrip between the nodes.
+	roundTrip, peerRoundTrip time.Duration
+	// turnLength, if set, is the default where no plan has the row.
+	turnLength time.Duration
 	// extra rows run only by name or by plan.
 	extra bool
 	// deployed marks the rows of DeployedRows.
@@ -46,6 +49,9 @@ const (
 	peakRow         = "peak-memory"
 	farPublishRow   = "publish-1k-far"
 	transactionsRow = "transactions-100"
+
+	clusterDeliveryRow = "cluster-delivery-1000"
+	farClusterRow      = "cluster-1k-far"
 )
 
 // farRoundTrip is the network delay of the rows that end in -far.
@@ -55,6 +61,9 @@ const farRoundTrip = 2 * time.Millisecond
 var deliveryRates = []int{1000, 2000, 10_000, 20_000, 50_000, 100_000, 200_000, 400_000, 800_000, 1_600_000}
 
 func deliveryRow(rate int) string { return fmt.Sprint("delivery-", rate) }
+
+// inRateSeries reports whether this is one of the delivery rows, which differ in nothing but the rate.
+func (r *row) inRateSeries() bool { return r.name == deliveryRow(int(r.job.Rate)) }
 
 // versusRows returns the rows in the order in which they run. A broker runs from its first row to its last, so those
 // with RocketMQ, which frees no disk space, come first.
@@ -109,7 +118,7 @@ func versusRows() []*row {
 		{name: shardsRow, title: "1 KiB, 8 producers", job: load.Job{Kind: load.Publish, Producers: 8},
 			partitions: 8, systems: shardSystems(maxShards), extra: true},
 	}...)
-	rows = append(append(rows, deployedRows()...), []*row{
+	rows = slices.Concat(rows, deployedRows(), neighborRows(), []*row{
 		{name: quietRow, title: "Beside backlog readers", job: stored, trial: besideReaders, partitions: 1,
 			systems: ours, figures: percentileFigures(func(s *Sample) *Quantiles { return s.DeliverLatency })},
 		{name: idleRow, title: "Idle", trial: idleMemory, systems: ours,
@@ -119,8 +128,14 @@ func versusRows() []*row {
 		{name: clusterRow, title: "1 KiB, 3 nodes", job: large, nodes: 3,
 			systems: append(slices.Clone(clients), kafkaFlushSystem)},
 		{name: smallClusterRow, title: "100 B, 3 nodes", job: small, nodes: 3, systems: clients, extra: true},
-	}...)
-	rows = append(rows, deployedClusterRows()...)
+		{name: clusterDeliveryRow, title: "1,000/s, 3 nodes", job: load.Job{Kind: load.Deliver, Rate: 1000}, nodes: 3,
+			systems: []string{mortardName, franzSystem}},
+	})
+	rows = slices.Concat(rows, clusterNeighborRows(), deployedClusterRows(), []*row{
+		{name: farClusterRow, title: "1 KiB, 3 nodes 2 ms apart", job: large, nodes: 3, peerRoundTrip: farRoundTrip,
+			systems: []string{batchSystem, mortardName, franzSystem}, extra: true},
+		farNeighborRow(),
+	})
 	for _, r := range rows {
 		if r.job.Size == 0 {
 			r.job.Size = kib

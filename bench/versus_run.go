@@ -77,7 +77,7 @@ func beyondSaturation(list []*group, rate float64) bool {
 	})
 }
 
-func (r *row) hostOf(s *system) hostKey { return hostKey{s.broker, max(r.nodes, 1)} }
+func (r *row) hostOf(s *system) hostKey { return hostKey{s.broker, max(r.nodes, 1), r.peerRoundTrip} }
 
 func (a *arena) stopHostsExcept(steps []step) {
 	needed, needsJava := map[hostKey]bool{}, false

@@ -98,7 +98,8 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	return nil
 }
 
-// measureTimedPart is measure without connection setup and lead-in, which would outweigh a short turn.
+// measureTimedPart is measure without connection setup and lead-in, which would outweigh a short turn. The job's own
+// Meter runs around the measurement.
 func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job) error {
 	if s.Round == 1 && (e.host.jvm != nil || e.java != nil) {
 		job.LeadIn += min(2*job.Duration, 5*time.Second) // a JVM may compile again for a new shape of its load
@@ -106,10 +107,13 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 	var progress atomic.Uint64
 	var used time.Duration
 	s.Values, job.Group = map[string]float64{}, e.newName()
-	job.Meter = func(timed func() error) (err error) {
+	around := job.Timed
+	job.Meter = func(timed func() error) error {
 		runtime.GC() // the garbage of the setup
-		used, err = e.meter(s, progress.Load, timed)
-		return err
+		return around(func() (err error) {
+			used, err = e.meter(s, progress.Load, timed)
+			return err
+		})
 	}
 	res, err := e.client.Run(ctx, job, &progress)
 	if err != nil {

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"net"
+	"sync"
 	"time"
 )
 
@@ -21,34 +22,45 @@ func Dial(roundTrip time.Duration) func(ctx context.Context, network, addr strin
 			return nil, err
 		}
 		near, far := net.Pipe()
-		queue := make(chan delayedRead, delayedReads)
-		go receive(conn, queue, roundTrip)
-		go release(queue, far)
+		go forward(conn, far, roundTrip)
 		return &delayedConn{Conn: conn, reads: near}, nil
 	}
 }
 
 type delayedRead struct {
-	data []byte
 	due  time.Time
+	size int
+	buf  [delayedReadBytes]byte
 }
 
-func receive(conn net.Conn, queue chan<- delayedRead, delay time.Duration) {
+var readPool = sync.Pool{New: func() any { return new(delayedRead) }}
+
+// forward copies with a delay until from ends, and then closes to.
+func forward(from, to net.Conn, delay time.Duration) {
+	queue := make(chan *delayedRead, delayedReads)
+	go receive(from, queue, delay)
+	release(queue, to)
+}
+
+func receive(conn net.Conn, queue chan<- *delayedRead, delay time.Duration) {
 	defer close(queue)
-	for buf := make([]byte, delayedReadBytes); ; {
-		n, err := conn.Read(buf)
+	for {
+		r := readPool.Get().(*delayedRead)
+		n, err := conn.Read(r.buf[:])
 		if err != nil {
 			return
 		}
-		queue <- delayedRead{append([]byte(nil), buf[:n]...), time.Now().Add(delay)}
+		r.size, r.due = n, time.Now().Add(delay)
+		queue <- r
 	}
 }
 
-func release(queue <-chan delayedRead, to net.Conn) {
+func release(queue <-chan *delayedRead, to net.Conn) {
 	defer to.Close()
 	for r := range queue {
 		time.Sleep(time.Until(r.due))
-		_, _ = to.Write(r.data) // after Close, this discards the rest, so that receive can end
+		_, _ = to.Write(r.buf[:r.size]) // after Close, this discards the rest, so that receive can end
+		readPool.Put(r)
 	}
 }
 

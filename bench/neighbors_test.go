@@ -1,0 +1,60 @@
+package bench
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+func TestNeighbors_RunInOtherProcessesThatEndWithTheTurn(t *testing.T) {
+	cfg := briefVersus(t, "neighbors-4-consumer")
+	cfg.Release, cfg.Versus.WarmupLimit = "", 0
+	a, st := newTestArena(t, cfg), cfg.steps()[0]
+	st.trial = neighbors{producers: 1, consumer: true}.trial
+	before := children()
+	a.runRow(t.Context(), st, false)
+	if left := children() - before - len(a.hosts); len(a.samples) != 2 || left > 0 {
+		t.Fatalf("got %d samples and %v, and %d clients still run", len(a.samples), a.errs, left)
+	}
+	for _, s := range a.samples { // so short a turn may see no response to a bulk client
+		_, wrote := s.Values[bulkWriteKey]
+		_, read := s.Values[bulkReadKey]
+		if s.Messages != quietJob.Messages(st.length) || p50(&s) <= 0 || !wrote || !read {
+			t.Errorf("%s: %d messages: %s", s.System, s.Messages, s.brief())
+		}
+	}
+}
+
+func TestDeletion_ReportsLatencyAndTheTimeOfRemoval(t *testing.T) {
+	cfg := briefVersus(t, deletionRow)
+	cfg.Release, cfg.Versus.WarmupLimit = "", 0
+	if s := checkVersus(t, cfg)[0]; s.Values[removalKey] <= 0 {
+		t.Errorf("no time of removal: %s", s.brief())
+	}
+}
+
+func TestFarCluster_CommitsTakeTheRoundTrip(t *testing.T) {
+	cfg := briefVersus(t, farClusterRow)
+	cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{mortardName}, 0
+	a, st := newTestArena(t, cfg), cfg.steps()[0]
+	st.job.Kind, st.peerRoundTrip = load.Single, 20*time.Millisecond
+	a.runRow(t.Context(), st, false)
+	if len(a.samples) != 1 {
+		t.Fatal(a.errs)
+	}
+	if got := p50(&a.samples[0]); got < float64(st.peerRoundTrip.Microseconds()) {
+		t.Errorf("a publish took %.0f µs", got)
+	}
+}
+
+func TestSteps_AlwaysHaveNeighborsAndClusterLatencyByDefault(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Workloads = []string{Versus}
+	for _, name := range []string{neighborsRow, clusterDeliveryRow} {
+		if !slices.ContainsFunc(cfg.steps(), func(st step) bool { return st.name == name && !st.rising }) {
+			t.Errorf("%s is missing, or is left out after a rate that saturates the broker", name)
+		}
+	}
+}
