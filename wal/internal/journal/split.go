@@ -35,6 +35,11 @@ const (
 	maxWatchedPartitions = 16
 	// A busy partition has at least 1/busyShareDivisor of a window's bytes.
 	busyShareDivisor = 8
+	// A round is small if it has records of the watched partitions, but less than RunBytes/smallRoundDivisor of them.
+	smallRoundDivisor = 4
+	// smallRoundLimit consecutive small rounds end a window. A run file saves them almost nothing, and its new blocks
+	// cost each of them further flushes. A busy producer causes a few, as when it starts again after a pause.
+	smallRoundLimit = 4
 	// maxEndedWindows bounds the windows that wait for a checkpoint, and so the open files and the recovery time.
 	maxEndedWindows = 4
 	// MaxRunFiles bounds the open run files: spare ones, and those of the current and the ended windows.
@@ -64,6 +69,8 @@ type splitter struct {
 	numBusyPartitions int // how many watched partitions are busy
 	// windowBytes counts the bytes of the window's rounds, and bytesSinceLastSplit those since the last split round.
 	windowBytes, bytesSinceLastSplit int64
+	// smallRounds counts the small rounds since the watched partitions last had a larger one.
+	smallRounds int
 	// windowDeadline is when the window ends. It is 0 until the next step sets it.
 	windowDeadline time.Duration
 	now            time.Duration // of the last step
@@ -171,6 +178,27 @@ func (s *splitter) countPartitionBytes(r *Round) {
 	}
 }
 
+// countSmallRound updates smallRounds after countPartitionBytes. A round of only other streams changes nothing, because
+// it is never split.
+func (s *splitter) countSmallRound() {
+	bytes := 0
+	for i := range s.watched {
+		bytes += s.watched[i].currentRoundBytes
+	}
+	switch {
+	case bytes >= s.opts.Runs.RunBytes/smallRoundDivisor:
+		s.smallRounds = 0
+	case bytes > 0:
+		s.smallRounds++
+	}
+}
+
+// mayBeginRunFile reports whether the records of t in the current round may be the first of a run file.
+func (s *splitter) mayBeginRunFile(t *partitionTraffic) bool {
+	return t.busy && s.smallRounds == 0 && len(s.files.endedWindows) < maxEndedWindows &&
+		s.fitsRunFile(0, t.currentRoundBytes)
+}
+
 // runWriteLen returns the length of the write that adds n bytes of records to a run file that ends at end.
 func runWriteLen(end int64, n int) int {
 	if end == 0 {
@@ -193,8 +221,8 @@ func (s *splitter) windowFull(r *Round) bool {
 }
 
 // splitIfWorthwhile decides whether r, which will get the given number, is split: whether the records of busy
-// partitions are written to their run files instead of the journal file. It also updates the statistics and ends a full
-// window.
+// partitions are written to their run files instead of the journal file. It also updates the statistics and ends a
+// window that is full or whose rounds have become small.
 func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 	if (len(s.watched) == 0 && r.encodedBytes < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
 		return
@@ -208,6 +236,12 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 		s.countPartitionBytes(r)
 	}
 	if len(s.watched) == 0 {
+		return
+	}
+	s.countSmallRound()
+	if s.smallRounds >= smallRoundLimit {
+		// This also applies before a partition is busy, so that such traffic does not begin one file after another.
+		s.endWindowAndUnwatch(number - 1)
 		return
 	}
 	s.windowBytes += int64(r.encodedBytes)
@@ -224,7 +258,7 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 		switch {
 		case t.file != nil:
 			size += runWriteLen(t.file.End, t.currentRoundBytes)
-		case t.busy && spare > 0 && len(s.files.endedWindows) < maxEndedWindows && s.fitsRunFile(0, t.currentRoundBytes):
+		case spare > 0 && s.mayBeginRunFile(t):
 			spare--
 			size += runWriteLen(0, t.currentRoundBytes)
 		default:
