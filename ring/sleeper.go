@@ -16,6 +16,9 @@ type Sleeper struct {
 	mu sync.RWMutex // held for reading around each use of fd by Wake, for writing by Close
 	fd int          // -1 after Close
 
+	// slackSet records that the owner's thread has given up its timer slack.
+	slackSet bool
+
 	// These are buffers for the system calls in Sleep.
 	poll       [1]unix.PollFd
 	timeout    unix.Timespec
@@ -51,8 +54,16 @@ func (s *Sleeper) Wake() {
 }
 
 // Sleep blocks until Wake is called or timeout has passed, and returns at once if a Wake is pending. A negative timeout
-// means no limit. It may return early. Only the owner may call it.
-func (s *Sleeper) Sleep(timeout time.Duration) {
+// means no limit. It may return early. Only the owner may call it. The first call sets the thread's timer slack to
+// 1 ns.
+func (s *Sleeper) Sleep(timeout time.Duration) { s.sleep(timeout) }
+
+// sleep is Sleep, and returns the number of system calls that it made.
+func (s *Sleeper) sleep(timeout time.Duration) uint64 {
+	if !s.slackSet {
+		s.slackSet = true
+		_ = setThreadSlack(1) // without it, a timeout is up to 50 µs late
+	}
 	var until *unix.Timespec
 	if timeout >= 0 {
 		s.timeout = unix.NsecToTimespec(timeout.Nanoseconds())
@@ -60,9 +71,10 @@ func (s *Sleeper) Sleep(timeout time.Duration) {
 	}
 	s.poll[0] = unix.PollFd{Fd: int32(s.fd), Events: unix.POLLIN}
 	if n, err := unix.Ppoll(s.poll[:], until, nil); err != nil || n == 0 {
-		return
+		return 1
 	}
 	_, _ = unix.Read(s.fd, s.eventfdBuf[:]) // it was readable, and nobody else reads
+	return 2
 }
 
 // Close closes the descriptor. Only the owner may call it, after its last Sleep.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -56,10 +57,14 @@ type uringBackend struct {
 	freeSlots []uint32
 	// opsAwaitingSlot holds operations that wait for a slot, in order.
 	opsAwaitingSlot opList
-	// opsInKernel counts slots in use.
-	opsInKernel int
+	// opsInKernel counts slots in use. It does not change during a sleep, so it tells signal which kind to end.
+	opsInKernel atomic.Int32
 
-	// wakeFD is the non-blocking eventfd that ends a sleep. wakeGen is the generation of the poll on it.
+	// idle is where the owner sleeps while no operation is in the kernel. It has its own eventfd, because a write to
+	// wakeFD would also complete the poll, and so end the next sleep in the ring early.
+	idle *Sleeper
+
+	// wakeFD is the non-blocking eventfd that ends a sleep in the ring. wakeGen is the generation of the poll on it.
 	wakeFD         int
 	wakeGen        uint32
 	wakePollActive bool
@@ -82,7 +87,12 @@ func newUringWith(entries int, r *Ring, choices []uint32) (backend, error) {
 		ring.QueueExit()
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
-	b := &uringBackend{r: r, ring: ring, wakeFD: wakeFD, slots: make([]slot, entries-1)}
+	idle, err := NewSleeper()
+	if err != nil {
+		ring.QueueExit()
+		return nil, errors.Join(err, unix.Close(wakeFD))
+	}
+	b := &uringBackend{r: r, ring: ring, idle: idle, wakeFD: wakeFD, slots: make([]slot, entries-1)}
 	b.freeSlots = make([]uint32, len(b.slots))
 	for i := range b.freeSlots {
 		b.freeSlots[i] = uint32(len(b.freeSlots) - 1 - i)
@@ -119,7 +129,7 @@ func (b *uringBackend) start(op *Op) {
 	last := len(b.freeSlots) - 1
 	index := b.freeSlots[last]
 	b.freeSlots = b.freeSlots[:last]
-	b.opsInKernel++
+	b.opsInKernel.Add(1)
 	b.slots[index].op = op
 	b.queueNextPart(index)
 }
@@ -232,7 +242,7 @@ func (b *uringBackend) handleCompletion(data uint64, res int32, flags uint32) in
 	s.op = nil
 	s.gen++ // a second completion of this use would be stale
 	b.freeSlots = append(b.freeSlots, index)
-	b.opsInKernel--
+	b.opsInKernel.Add(-1)
 	if next := b.opsAwaitingSlot.pop(); next != nil {
 		b.start(next)
 	}
@@ -261,12 +271,16 @@ func (b *uringBackend) drainWakeFD() {
 }
 
 func (b *uringBackend) signal() {
+	fd := b.wakeFD
+	if b.opsInKernel.Load() == 0 {
+		fd = b.idle.fd
+	}
 	one := [8]byte{1}
 	b.r.stats.syscalls.Add(1)
 	for {
 		// EAGAIN means that the counter is full, so a wake-up is already pending. The write never blocks, and a raw
 		// system call lets the caller keep its Go processor if the woken thread preempts it.
-		_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(b.wakeFD), uintptr(unsafe.Pointer(&one)), 8)
+		_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(&one)), 8)
 		if errno != unix.EINTR {
 			return
 		}
@@ -274,7 +288,7 @@ func (b *uringBackend) signal() {
 }
 
 func (b *uringBackend) flush() error {
-	if b.opsInKernel == 0 && b.ring.SQReady() == 0 {
+	if b.opsInKernel.Load() == 0 && b.ring.SQReady() == 0 {
 		return nil
 	}
 	if err := b.enable(); err != nil {
@@ -299,6 +313,9 @@ func (b *uringBackend) sleep(d time.Duration) error {
 	if err := b.enable(); err != nil {
 		return err
 	}
+	if b.opsInKernel.Load() == 0 {
+		return b.sleepIdle(d)
+	}
 	b.armWakePoll()
 	b.r.stats.syscalls.Add(1)
 	var err error
@@ -314,10 +331,22 @@ func (b *uringBackend) sleep(d time.Duration) error {
 	return enterError(err)
 }
 
+// sleepIdle sleeps outside the ring. Linux counts a wait in io_uring_enter as a wait for I/O while any request is
+// pending, even the wake-up poll, so an idle broker would show full I/O pressure. IORING_ENTER_NO_IOWAIT would prevent
+// that only from Linux 6.15 on.
+func (b *uringBackend) sleepIdle(d time.Duration) error {
+	// This enters the kernel only if that has deferred work, such as releasing the file of a completed operation.
+	if _, err := b.ring.Submit(); enterError(err) != nil {
+		return enterError(err)
+	}
+	b.r.stats.syscalls.Add(b.idle.sleep(d))
+	return nil
+}
+
 // close frees the ring. No operation may be in flight, and signal must not be called any more.
 func (b *uringBackend) close() error {
 	b.ring.QueueExit()
-	return unix.Close(b.wakeFD)
+	return errors.Join(unix.Close(b.wakeFD), b.idle.Close())
 }
 
 // kernelBusy reports whether the kernel refused a submission temporarily: it is out of memory, or completions must be

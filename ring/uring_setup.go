@@ -36,11 +36,12 @@ type setupParams struct {
 var _ [unsafe.Sizeof(setupParams{})]byte = [unsafe.Sizeof(giouring.Params{})]byte{}
 
 // setupFlagChoices lists the setup flags to try, best first, with the Linux release that each needs. With the first,
-// the kernel processes completions when the owner's thread next calls io_uring_enter, instead of interrupting it.
+// the kernel processes completions when the owner's thread next calls io_uring_enter, instead of interrupting it, and
+// sets a flag while such work is waiting.
 var setupFlagChoices = [...]uint32{
-	giouring.SetupSingleIssuer | giouring.SetupDeferTaskrun, // 6.1
-	giouring.SetupSingleIssuer | giouring.SetupCoopTaskrun,  // 6.0
-	giouring.SetupCoopTaskrun,                               // 5.19
+	giouring.SetupSingleIssuer | giouring.SetupDeferTaskrun | giouring.SetupTaskrunFlag, // 6.1
+	giouring.SetupSingleIssuer | giouring.SetupCoopTaskrun,                              // 6.0
+	giouring.SetupCoopTaskrun, // 5.19
 	0,
 }
 
@@ -186,6 +187,7 @@ func flagNames(flags uint32) string {
 		{giouring.SetupSingleIssuer, "SINGLE_ISSUER"},
 		{giouring.SetupDeferTaskrun, "DEFER_TASKRUN"},
 		{giouring.SetupCoopTaskrun, "COOP_TASKRUN"},
+		{giouring.SetupTaskrunFlag, "TASKRUN_FLAG"},
 	} {
 		if flags&f.flag != 0 {
 			names = append(names, f.name)

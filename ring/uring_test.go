@@ -96,6 +96,7 @@ func TestUring_ADriverOnAnotherThreadIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(t, r, &Op{Kind: Sync, FD: syncable(t)})
+	r.Submit(&Op{Kind: Sync, FD: syncable(t), Done: func(*Op) {}})
 	told := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -106,6 +107,7 @@ func TestUring_ADriverOnAnotherThreadIsTold(t *testing.T) {
 	if err := <-told; !errors.Is(err, unix.EEXIST) || !strings.Contains(err.Error(), "locked to its thread") {
 		t.Errorf("Wait from another thread: %v", err)
 	}
+	r.err = nil // so that the owner can finish the operation
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/ring"
 )
 
 // Exit statuses. A broker that was stopped by a signal and closed in order exits with 0.
@@ -27,6 +28,8 @@ const (
 )
 
 func main() {
+	// This comes first, so that later threads inherit it. It reaches those that matter even if it fails.
+	_ = ring.SetTimerSlack(time.Nanosecond)
 	signal.Ignore(syscall.SIGPIPE) // the broker outlives whoever reads its log
 	if err := run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
 		var usage *config.UsageError

@@ -23,11 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
-	"github.com/mortarmq/mortarmq/ring"
 )
-
-// timerSlack is what the kernel may delay a sleep by; its default of 50 us would show in every commit.
-const timerSlack = time.Nanosecond
 
 // How long the steps of an orderly end may take. Acknowledged data is safe however they end.
 const (
@@ -99,9 +95,6 @@ func (b *broker) start(ctx context.Context) error {
 	b.lock, err = lockDir(c.DataDir)
 	if err != nil {
 		return err
-	}
-	if err := ring.SetTimerSlack(timerSlack); err != nil {
-		b.log.Debug("cannot reduce the timer slack", "error", err)
 	}
 	setProcs(c.Shards) // for recovery; fitResources corrects it
 	keepLatency(ctx, c.CPULatencyUs, b.log)
