@@ -23,7 +23,7 @@ type plan map[string]turns
 // latencyTurn has 10 samples beyond p99.9 at 1,000 messages per second.
 const latencyTurn = 10 * time.Second
 
-// overviewPlan shows what mortard does on this machine, in about three minutes.
+// overviewPlan shows what mortard does on this machine, in under four minutes.
 func overviewPlan(cpus int) plan {
 	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
 	p := plan{

@@ -17,7 +17,7 @@ import (
 const usage = `mortarbench measures mortard on this machine. make bench builds both and runs it.
 
 Examples:
-  make bench                        throughput and latency beside the floor; about 3 minutes
+  make bench                        throughput and latency beside the floor; under 4 minutes
   make bench DIR=/mnt/nvme          the same on another disk
   make bench BASE=main              against a commit or a mortard binary; about 6 minutes
   make bench PEERS=kafka            against Apache Kafka, which needs Java; about 10 minutes
