@@ -71,6 +71,7 @@ type ackStream struct {
 	out             *link.Outbox
 	subID, topicID  uint16
 	ranges, details bool // the connection has protocol.FeatureDeliver and protocol.FeatureNackDetails
+	detaches        bool // it has protocol.FeatureSettle
 
 	parts    []*assigned                 // those with gathered ACKs
 	runs     []protocol.AckRun           // reused
@@ -123,6 +124,9 @@ func (s *ackStream) write(a *ackRequest) {
 	}
 	if s.details {
 		a.details.addTo(&nack)
+	}
+	if s.detaches && a.detachesLease() {
+		nack.Flags, nack.LeaseMs, nack.Token = protocol.NackFlagDetach, a.details.detach.leftMs, a.details.detach.token
 	}
 	c, _ := s.out.Reserve(nack.FrameLen())
 	c.Buf = nack.AppendFrame(c.Buf)

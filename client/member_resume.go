@@ -7,11 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// resumeTicks is how long deliveries are kept without a connection.
+// resumeTicks is how long a call waits for the response to an ACK or NACK without a connection. Deliveries are kept
+// that long too, or for their lease if that is longer.
 const resumeTicks = 10
 
-// resumption carries the started deliveries of a shared group over to the next leader, so that no other member gets
-// them, or later messages of their keys, while they are being processed. The member's lock guards it.
+// resumption carries the started deliveries of a shared group over to the next leader or the restarted broker, so that
+// no other member gets them, or later messages of their keys, while they are being processed. The member's lock guards
+// it.
 type resumption struct {
 	acks   *ackStream
 	credit *creditAccount
@@ -27,10 +29,17 @@ type resumption struct {
 }
 
 // followsLeader reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has
-// used an attempt, so it keeps them only if the leader has sent it away.
+// used an attempt, so it keeps them only if the broker has sent it away. That holds while it closes too, since its
+// handlers may still run.
 func (mb *member) followsLeader(l *link.Conn, cause error) bool {
-	return mb.resume.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.slotShare != nil &&
-		mb.sub.memberID != 0 && !mb.sub.closing && !mb.sub.leaveSent && (mb.hosting != nil || link.IsRedirect(cause))
+	switch {
+	case !mb.resume.offered || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
+		return false
+	case mb.hosting != nil: // the gateway of a standalone broker ends with it
+		return l.Broker.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
+	default:
+		return link.IsRedirect(cause)
+	}
 }
 
 // carryOver keeps the messages that the application has, and the ACKs without a response. A NACK in flight is not
@@ -46,9 +55,12 @@ func (mb *member) carryOver() {
 			}
 		}
 	}
+	mb.acks.flush()
 	for i := range mb.acks.inflight.Len() {
-		if a := mb.acks.inflight.At(i); a.op == protocol.OpAck && a.endsDelivery() && a.waiter != nil {
-			r.parked = append(r.parked, ackRequest{m: a.m, op: a.op, merged: a.merged, waiter: a.waiter})
+		if a := mb.acks.inflight.At(i); (a.op == protocol.OpAck || a.detachesLease()) && a.endsDelivery() {
+			r.parked = append(r.parked, ackRequest{
+				m: a.m, op: a.op, merged: a.merged, release: a.release, waiter: a.waiter, details: a.details,
+			})
 			a.waiter = nil
 		}
 	}
@@ -56,9 +68,16 @@ func (mb *member) carryOver() {
 		return
 	}
 	var timer *time.Timer
+	var waited uint64 // in ticks
 	timer = lockedTimer(&mb.mu, func() {
-		if r.expiry == timer {
+		waited += resumeTicks
+		switch {
+		case r.expiry != timer:
+		case waited >= mb.lease.length:
 			r.abandon()
+		default:
+			r.failWaiters()
+			timer.Reset(resumeTicks * mb.client.cfg.Tick)
 		}
 	})
 	r.expiry = timer
@@ -99,10 +118,16 @@ func (r *resumption) abandon() {
 		m.cut = true
 		r.end(m, false)
 	}
-	for _, a := range r.parked {
-		a.notify(ErrConnectionLost)
-	}
+	r.failWaiters()
 	r.expiry, r.parked = nil, nil
+}
+
+// failWaiters ends the calls that wait for parked requests. The requests may still be sent.
+func (r *resumption) failWaiters() {
+	for i := range r.parked {
+		r.parked[i].notify(ErrConnectionLost)
+		r.parked[i].waiter = nil
+	}
 }
 
 // resume asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that of any

@@ -118,6 +118,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
 		mb.acks.ranges, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
+		mb.acks.detaches = leases && l.Broker.Features.Has(protocol.FeatureSettle)
 		if mb.lease.reported && !leases { // as can happen during a rolling upgrade
 			mb.lease.assume(mb.opts.Lease)
 		}
@@ -426,11 +427,12 @@ func (mb *member) Down(err error) error {
 // LogAttrs implements link.Session.
 func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.group} }
 
-// Urgent implements link.Session. A broadcast position belongs to the member, which the broker keeps only for seconds.
+// Urgent implements link.Session. A broadcast position and leases to resume belong to the member, which the broker
+// keeps only for seconds.
 func (mb *member) Urgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return mb.opts.Broadcast && mb.sub.memberID != 0
+	return (mb.opts.Broadcast || mb.resume.suspended()) && mb.sub.memberID != 0
 }
 
 // Ended implements link.Session.

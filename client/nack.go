@@ -76,6 +76,7 @@ type nackDetails struct {
 	delayMs uint32
 	text    string
 	lost    bool
+	detach  *detachedLease // if set, the other fields are not
 }
 
 // addTo sets the fields in a frame. d may be nil.

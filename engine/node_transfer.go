@@ -38,6 +38,8 @@ type leaderTransfer struct {
 	preparing bool
 	// drainingEngine is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	drainingEngine *Engine
+	// leasesSaved gets a value when drainingEngine has saved its leases, or has failed to.
+	leasesSaved <-chan error
 
 	// redirectAddress is the target, from the start of draining until a leader is known or redirectUntil.
 	redirectAddress atomic.Pointer[leaderAddress]
@@ -115,14 +117,22 @@ func (n *Node) stepTransfer() (urgent bool) {
 		n.stateMachine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
 	case t.drainingEngine == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
+		if e := n.servingEngine.Load(); e != nil {
+			t.leasesSaved = e.coord.SaveLeases() // first, because a redirected member disconnects, which ends its leases
+		}
 		t.drainingEngine, t.deadline = n.servingEngine.Swap(nil), now+resignTimeout
-	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.drainingEngine.shards.Settled())):
+	case t.drainingEngine != nil && (err != nil || now >= t.deadline || (flushed && t.drained())):
 		n.finishTransfer()
 	case now >= t.deadline:
 		n.abortTransfer(n.nomineeNotReady(err))
 	}
 	n.executeOutputs()
 	return t.drainingEngine != nil
+}
+
+// drained reports whether the draining engine has nothing more to commit.
+func (t *leaderTransfer) drained() bool {
+	return len(t.leasesSaved) > 0 && t.drainingEngine.shards.Settled()
 }
 
 func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {

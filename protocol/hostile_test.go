@@ -157,7 +157,7 @@ func TestDecode_RefusesWhatBreaksABound(t *testing.T) {
 		{"SUB rejoin without tail", "member_id", OpSub, "\x00\x01g\x00\x01\xff\xff\x00\x00\x00\x00\x00\x00\x00\x00\x08"},
 		{"ACK unknown flag", "flags", OpAck, string(long(30)) + "\x00\x04"},
 		{"NACK reason 3", "reason", OpNack, string(long(30)) + "\x03\x00\x00"},
-		{"NACK flags", "flags", OpNack, string(long(30)) + "\x00\x00\x10"},
+		{"NACK flags", "flags", OpNack, string(long(30)) + "\x00\x00\x20"},
 		{"ERR message of 513", "message", OpErr, "\x00\x08\x03" + key16(513)},
 		{"OK result longer than the payload", "result", OpOK, "\x03\xff\xff\xff\xff"},
 		{"MSG key of 256", "key", OpMsg, string(long(48)) + "\x00\x00" + key16(256) + "\x00\x00\x00\x00"},

@@ -21,7 +21,7 @@ const (
 	// NackFlagError says that error_len u16 and error come last: why the attempt failed, for people to read.
 	NackFlagError uint16 = 1 << 2
 
-	nackFlags = NackFlagRelease | NackFlagDelay | NackFlagError | NackFlagLost
+	nackFlags = NackFlagRelease | NackFlagDelay | NackFlagError | NackFlagLost | NackFlagDetach
 )
 
 // Limits of a NACK.
@@ -53,6 +53,9 @@ func (m *Nack) FrameLen() int {
 	if m.Flags&NackFlagError != 0 {
 		n += 2 + len(m.Error)
 	}
+	if m.Flags&NackFlagDetach != 0 {
+		n += 4 + len(m.Token)
+	}
 	return n
 }
 
@@ -64,14 +67,19 @@ func (m *Nack) appendDetails(dst []byte) []byte {
 		must(OpNack, "error", len(m.Error), MaxNackError)
 		dst = append(be.AppendUint16(dst, uint16(len(m.Error))), m.Error...)
 	}
+	if m.Flags&NackFlagDetach != 0 {
+		dst = append(be.AppendUint32(dst, m.LeaseMs), m.Token[:]...)
+	}
 	return dst
 }
 
 func (m *Nack) decodeDetails(r *reader) {
-	m.DelayMs, m.Error = 0, ""
+	m.DelayMs, m.Error, m.LeaseMs, m.Token = 0, "", 0, LeaseToken{}
 	switch {
 	case m.Flags&NackFlagRelease != 0 && m.Flags != NackFlagRelease:
 		r.fail("flags", r.off-2, "sets RELEASE with another flag")
+	case m.Flags&NackFlagDetach != 0 && m.Flags != NackFlagDetach:
+		r.fail("flags", r.off-2, "sets DETACH with another flag")
 	case m.Flags&NackFlagLost != 0 && (m.Flags&NackFlagDelay != 0 || m.Reason == NackReject):
 		r.fail("flags", r.off-2, "sets LOST with DELAY or reason 2")
 	case m.Flags&NackFlagDelay != 0 && m.Reason != NackRetryLater:
@@ -82,5 +90,9 @@ func (m *Nack) decodeDetails(r *reader) {
 	}
 	if m.Flags&NackFlagError != 0 {
 		m.Error = string(r.bytes("error", int(r.u16("error_len")), 1, MaxNackError, 2))
+	}
+	if m.Flags&NackFlagDetach != 0 {
+		m.LeaseMs = r.within("lease_ms", 0, MaxDetachedLeaseMs)
+		m.Token.read(r)
 	}
 }

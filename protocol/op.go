@@ -44,6 +44,7 @@ var opNames = [...]string{
 	OpReauth:     "REAUTH",
 	OpRetries:    "RETRIES",
 	OpKafkaLink:  "KAFKA_LINK",
+	OpSettle:     "SETTLE",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

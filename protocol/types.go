@@ -254,6 +254,9 @@ type Nack struct {
 	Flags          uint16
 	DelayMs        uint32 // 1 to MaxNackDelayMs, with NackFlagDelay
 	Error          string // 1 to MaxNackError bytes, with NackFlagError
+	// LeaseMs and Token go with NackFlagDetach. LeaseMs is at most MaxDetachedLeaseMs, or 0 for the group's lease.
+	LeaseMs uint32
+	Token   LeaseToken
 }
 
 // ErrFrame is the payload of ERR. Message aliases the decoded payload.

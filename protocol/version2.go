@@ -31,8 +31,9 @@ const (
 	OpReauth
 	OpRetries
 	OpKafkaLink
+	OpSettle
 
-	lastOpV2 = OpKafkaLink
+	lastOpV2 = OpSettle
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

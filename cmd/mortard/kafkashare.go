@@ -32,6 +32,15 @@ func (s *source) recallShareWorkers() error {
 	return nil
 }
 
+// stopShareWorkers gives the share consumers of queues with order per key a moment to finish their records.
+func (b *broker) stopShareWorkers() {
+	if srv := b.source.kafka.Load(); srv != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), recallTimeout)
+		defer cancel()
+		srv.PrepareStop(ctx)
+	}
+}
+
 func shareCounters(n kafka.ShareStats) []admin.Counter {
 	return []admin.Counter{
 		gauge("mortarmq_kafka_share_sessions", n.Sessions, "Open share sessions: at most 2,000."),

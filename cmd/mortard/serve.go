@@ -27,9 +27,11 @@ import (
 
 // How long the steps of an orderly end may take. Acknowledged data is safe however they end.
 const (
-	drainTimeout = 10 * time.Second // responses and client connections did not close cleanly
-	closeTimeout = 60 * time.Second // writing out and checkpointing
-	adminTimeout = 2 * time.Second  // requests of the admin port in progress
+	drainTimeout  = 10 * time.Second // responses and client connections did not close cleanly
+	recallTimeout = 6 * time.Second  // share consumers leave their queues; part of successionTimeout
+	saveTimeout   = 2 * time.Second  // committing the leases of running jobs; part of drainTimeout
+	closeTimeout  = 60 * time.Second // writing out and checkpointing
+	adminTimeout  = 2 * time.Second  // requests of the admin port in progress
 )
 
 // autoWSAddr is where the broker listens if listen_ws is auto. It is a variable so that tests can use a free port.
@@ -321,19 +323,24 @@ func (b *broker) stop() error {
 	began := time.Now()
 	b.source.stopping.Store(true)
 	var errs []error
+	b.stopShareWorkers() // first, so that the other listeners keep serving while it waits
+	recallTook := time.Since(began)
 	if b.admin != nil {
 		b.admin.api.Close() // its receivers leave their groups through the client port
 	}
 	b.stopRocketMQ() // likewise
 	if b.client != nil {
+		var saveTook time.Duration
 		if b.node != nil {
-			b.transferLeadership()
+			b.transferLeadership(successionTimeout - recallTook)
 			b.node.Stopping()
+			saveTook = b.saveLeases(b.node.SaveLeases)
 			b.node.HandOver() // the clients may take a while to close
 		} else {
 			b.engine.Stopping()
+			saveTook = b.saveLeases(b.engine.SaveLeases)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout-saveTook)
 		if err := b.client.Shutdown(ctx); err != nil {
 			b.log.Warn("client connections did not close cleanly", logevent.BrokerDrainFailed.Attr(), "error", err) // theirs, not ours: they reconnect
 		}
@@ -371,11 +378,23 @@ func (b *broker) stop() error {
 }
 
 // transferLeadership runs before the client ports close, so that consumers are redirected and can keep their leases.
-func (b *broker) transferLeadership() {
-	if err := (succession{b.node, b.config.Successors()}).run(); err != nil {
+func (b *broker) transferLeadership(timeout time.Duration) {
+	if err := (succession{b.node, b.config.Successors()}).run(timeout); err != nil {
 		b.log.Warn("cannot transfer the leadership; stopping without a successor",
 			logevent.StopTransferFailed.Attr(), "error", err)
 	}
+}
+
+// saveLeases runs before the client port closes, which ends the leases.
+func (b *broker) saveLeases(save func(context.Context) error) (took time.Duration) {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+	defer cancel()
+	if err := save(ctx); err != nil {
+		b.log.Warn("cannot save the leases of running jobs; they may start again on other workers",
+			logevent.LeasesNotSaved.Attr(), "error", err)
+	}
+	return time.Since(began)
 }
 
 // handler gives the client port the engine.

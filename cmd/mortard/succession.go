@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// successionTimeout is how long a leader that stops tries to transfer its leadership. It is longer than a transfer
-	// waits for a share consumer that renews its locks.
+	// successionTimeout is how long a leader that stops tries to transfer its leadership. It includes the wait for
+	// share consumers.
 	successionTimeout = 10 * time.Second
 	// successionPollInterval is how often it checks the state of the cluster meanwhile.
 	successionPollInterval = 5 * time.Millisecond
@@ -28,20 +28,19 @@ var (
 	errSuccessionTimeout = fmt.Errorf("not finished within %v", successionTimeout)
 )
 
-// succession is the planned transfer with which a leader begins to stop. A mere resignation would not keep order per
-// key: it does not wait for share consumers, and the next leader takes it for a failure and waits only briefly for the
-// workers of work queues.
+// succession is the planned transfer with which a leader begins to stop. The next leader would take a mere resignation
+// for a failure, and wait only briefly for the workers of work queues.
 type succession struct {
 	node       *node
 	candidates []int // node ids, the preferred leader first
 }
 
 // run returns when another node leads. It does nothing unless this node leads and all others are connected.
-func (s succession) run() error {
+func (s succession) run(timeout time.Duration) error {
 	if !s.node.Status().Serving || s.peerAway() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), successionTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	// Every refusal may be temporary: a follower lags, a share consumer holds a record, or the lease has lapsed. After
 	// a transfer, this node stays until the election ends, because the successor needs its vote.

@@ -82,6 +82,13 @@ func (c *Coordinator) Stopping() {
 	c.loops.Stopping()
 }
 
+// SaveLeases starts delivery.Service.SaveLeases, and returns a buffered channel for its outcome.
+func (c *Coordinator) SaveLeases() <-chan error {
+	outcome := make(chan error, 1)
+	c.loops.SaveLeases(func(err error) { outcome <- err })
+	return outcome
+}
+
 // Refused reports that a proposed message was not stored and will not be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
 	c.mailbox.post(event{kind: evRefused, id: proposal, text: reason})

@@ -243,6 +243,10 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		b.errorTexts().add(it.Row.Key, it.Row.Value)
 		return nil
 	}
+	if it.Kind == KindPut && it.Row.Table == LeaseTable {
+		b.leaseRows().add(it.Row.Key, it.Row.Value)
+		return nil
+	}
 	if it.Kind.OfTable() {
 		b.Table(it.Row.Table).apply(it.Kind, &it.Row)
 		return nil
@@ -262,6 +266,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	default:
 		return errNoStart
 	}
+	b.leaseRows().deleteSuperseded(it)
 	onExhausted := func(e *entry) { fx.reportExhausted(c, e) }
 	switch it.Kind {
 	case KindDeliver:
@@ -335,9 +340,19 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	return next
 }
 
-// clearCursor discards a cursor's open messages, their error texts, and its spans.
+// expiryUsesAttempt reports whether an expired lease counts as its worker's failure. A detached lease does not. Nor
+// does that of a gateway, which renews its leases for as long as it runs.
+func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
+	if c.opts.ByKey && holder == NoMember {
+		return false
+	}
+	return b.Hosted == nil || !b.Hosted(c.key.Group, holder)
+}
+
+// clearCursor discards a cursor's open messages, their error texts and saved leases, and its spans.
 func (b *Book) clearCursor(c *Cursor) {
 	b.errorTexts().deleteCursorTexts(c.key, &c.openSet.window)
+	b.leaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
 	c.openSet.removeAll()
 	c.retries.reset()
 	c.delayed.reset()
@@ -390,9 +405,9 @@ func (b *Book) nextDeferralTime() time.Duration {
 	return never
 }
 
-// Restore ends recovery. Messages that were in flight become available again. Retries wait for the rest of their
-// recorded delay, measured by the wall clock but never longer than the whole delay. Exhausted and parked messages are
-// reported in fx.
+// Restore ends recovery. Messages that were in flight become available again, unless their leases were saved. Retries
+// wait for the rest of their recorded delay, measured by the wall clock but never longer than the whole delay.
+// Exhausted and parked messages and restored leases are reported in fx.
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {
@@ -401,4 +416,5 @@ func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 		b.markReadyIfRetryDue(c, now, fx)
 	}
 	b.timesAreMonotonic = true
+	b.restoreLeases(now, wallMs, fx)
 }

@@ -603,11 +603,11 @@ func (c *Cursor) expireLeases(now time.Duration) {
 	if c.openSet.countByState[leased] > 0 && c.Recorded() {
 		l := c.openSet.iterLeases(c.openSet.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
-			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.openSet.leaseHolder(pos)) {
+			if c.book.expiryUsesAttempt(c, c.openSet.leaseHolder(pos)) {
 				c.queueFailure(pos, ReasonExpired, useGroupBackoff, now)
 				continue
 			}
-			c.openSet.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
+			c.openSet.at(pos).dueAt = 0
 			c.retries.enqueue(pos)
 		}
 		c.nextLeaseExpiry = c.openSet.earliestDeadline()

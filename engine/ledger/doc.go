@@ -16,8 +16,8 @@
 //
 //	state after a restart = Load(snapshot) + Apply(every later record) + Restore
 //
-// Messages that were in flight are then available again, without having used an attempt. Until Restore, as on a
-// follower, a book only replays records and delivers nothing.
+// Messages that were in flight are then available again, without having used an attempt, unless the host has saved
+// their leases (SavedLeases). Until Restore, as on a follower, a book only replays records and delivers nothing.
 //
 // # The window
 //

@@ -1,7 +1,5 @@
 package ledger
 
-import "encoding/binary"
-
 // A consumer may attach an error text to a NACK. The latest text of each open message is a row of ErrorTable:
 //
 //	key    group u16 | topic u16 | partition u16 | seq u64
@@ -18,16 +16,6 @@ const (
 	MaxErrorRows  = 1 << 18
 	MaxErrorBytes = 32 << 20
 )
-
-type errorTextKey [3*2 + 8]byte
-
-func errorTextKeyOf(k Key, seq Sequence) (key errorTextKey) {
-	binary.BigEndian.PutUint16(key[0:], k.Group)
-	binary.BigEndian.PutUint16(key[2:], k.Topic)
-	binary.BigEndian.PutUint16(key[4:], k.Partition)
-	binary.BigEndian.PutUint64(key[6:], uint64(seq))
-	return key
-}
 
 // failureWithText is a queued failure with its error text.
 type failureWithText struct {
@@ -46,24 +34,20 @@ func (c *Cursor) Explain(text string) {
 
 // LastError returns the last committed text of an open message, or nil. The caller may keep it.
 func (c *Cursor) LastError(seq Sequence) []byte {
-	key := errorTextKeyOf(c.key, seq)
+	key := messageKeyOf(c.key, seq)
 	text, _ := c.book.Table(ErrorTable).Get(key[:])
 	return text
 }
 
 // putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
 func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool {
-	const fixed = maxItemHeaderBytes + 4 + failElementBytes + 2 + 2 + len(errorTextKey{}) + 4
+	const fixed = maxItemHeaderBytes + 4 + failElementBytes + messageRowHeaderBytes
 	n := 0
 	for ; n < len(*list) && w.elementsThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
 		f := &(*list)[n]
 		w.putFailures(k, &[]failure{f.failure})
-		key := errorTextKeyOf(k, f.seq)
-		w.buf = binary.BigEndian.AppendUint16(append(w.buf, byte(KindPut), byte(ErrorTable)), uint16(len(key)))
-		w.buf = append(w.buf, key[:]...)
-		w.putUint32(uint32(len(f.text)))
+		w.putMessageRowHeader(ErrorTable, messageKeyOf(k, f.seq), len(f.text))
 		w.buf = append(w.buf, f.text...)
-		w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion4)
 	}
 	if *list = dropFront(*list, n); len(*list) > 0 {
 		return false
@@ -88,7 +72,7 @@ func (t errorTexts) add(key, text []byte) {
 
 // deleteText removes the text of a message, if it has one.
 func (t errorTexts) deleteText(k Key, seq Sequence) {
-	key := errorTextKeyOf(k, seq)
+	key := messageKeyOf(k, seq)
 	t.delete(key[:])
 }
 

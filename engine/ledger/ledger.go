@@ -234,7 +234,8 @@ type Effects struct {
 	Exhausted []Exhausted
 	Parked    []Parked
 	// Forgotten are cursors that a FORGET has removed.
-	Forgotten []Key
+	Forgotten      []Key
+	RestoredLeases []RestoredLease
 }
 
 // Reset empties the effects and keeps their memory.
@@ -243,6 +244,7 @@ func (fx *Effects) Reset() {
 	fx.Exhausted = fx.Exhausted[:0]
 	fx.Parked = fx.Parked[:0]
 	fx.Forgotten = fx.Forgotten[:0]
+	fx.RestoredLeases = nil // only Restore has any
 }
 
 // reportExhausted adds a message of c to Parked or Exhausted, according to its state.

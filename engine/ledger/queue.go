@@ -54,6 +54,7 @@ type eventQueue struct {
 	failsWithText []failureWithText
 	exhausted     []exhaustedEvent
 	spanEvents    []spanEvent
+	savedLeases   []savedLease
 	// encodedKeptDelayed are encoded items that follow the START in its record; see SeekKeeping.
 	encodedKeptDelayed []byte
 	keptRecordVersion  byte
@@ -64,12 +65,13 @@ func (q *eventQueue) reset() {
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.exhausted =
 		q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.exhausted[:0]
 	q.skips, q.failsWithText, q.spanEvents, q.encodedKeptDelayed, q.keptRecordVersion = q.skips[:0], nil, nil, nil, 0
+	q.savedLeases = nil
 }
 
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 	return q.startQueued || q.forgetQueued || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
-		(c.skipTo != 0 && len(q.skips) > 0) ||
+		len(q.savedLeases) > 0 || (c.skipTo != 0 && len(q.skips) > 0) ||
 		(len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.acks) > 0 && len(c.retries.suspectHeap) > 0) ||
 		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))

@@ -402,7 +402,7 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		q.exhausted = dropFront(q.exhausted, 1)
 	}
 	q.drops = mergeRuns(q.drops)
-	if !w.putRuns(KindDrop, k, &q.drops) {
+	if !w.putRuns(KindDrop, k, &q.drops) || !w.putSavedLeases(q.cursor, &q.savedLeases) {
 		return false
 	}
 	if q.forgetQueued {

@@ -3,7 +3,7 @@ package ledger
 import "time"
 
 // Resume leases a message to the selected member of a shared cursor, which received it from an earlier leader. It
-// refuses if the message is finished, is leased already, or is known to wait for an earlier one of its key.
+// refuses if the message is finished, is leased to another, or is known to wait for an earlier one of its key.
 func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now time.Duration) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
@@ -19,6 +19,9 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	pos, ok := c.openSet.findInState(seq, waiting)
 	if !ok && c.keyOrder != nil && c.keyOrder.unknownKeysFrom <= seq && seq < c.keyOrder.unknownKeysEnd {
 		pos, ok = c.openSet.findInState(seq, keyBlocked) // it was delivered, so it is the oldest of its key
+	}
+	if !ok {
+		pos, ok = findResumable(c, seq, c.openSet.owner.Member)
 	}
 	if !ok {
 		return UnknownDelivery

@@ -12,7 +12,7 @@ type TableID uint8
 
 // Bounds of the keyed tables. Rows and bytes are counted per table and book; bytes are those of keys and values.
 const (
-	MaxTableID    = 15
+	MaxTableID    = 16
 	MaxRowKey     = 1024
 	MaxTableRows  = 1 << 20
 	MaxTableBytes = 128 << 20

@@ -4,8 +4,10 @@ package clienthook
 
 import (
 	"context"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Stored sets to to the stored form of a *client.Message, without copying bytes. Unlike Message.Properties, it keeps
@@ -18,6 +20,13 @@ var DropContents func(messages any)
 // ReadAhead lets a *client.Consumer of a work queue have this many unfinished messages even while no Receive waits.
 // When the number is lowered, those that nobody takes are released.
 var ReadAhead func(consumer any, window int)
+
+// DetachLease adds to a *client.AckBatch the NACK that detaches the lease of a *client.Message, which then lasts for
+// left, or for the group's lease if that is 0. It does nothing outside a work queue, or if the broker is too old.
+var DetachLease func(batch, message any, left time.Duration, token protocol.LeaseToken)
+
+// Settle sends a SETTLE request through a *client.Client. It sets the request's topic.
+var Settle func(ctx context.Context, client any, topic string, m protocol.Settle) error
 
 // Murmur2 is the hash of client.ProducerOptions.Murmur2.
 var Murmur2 func(key []byte, partitions uint16) uint16

@@ -67,6 +67,8 @@ var (
 	KafkaHome = Feature{"kafka-home", 5, "mortarctl groups set-home: several replica groups form one Kafka cluster"}
 
 	RetryNow = Feature{"retry-now", 5, "groups retry and groups dead-letter: a message's wait for its retry is ended"}
+
+	SavedLeases = Feature{"saved-leases", 6, "with order per key, running jobs keep their keys through a restart"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -78,6 +80,7 @@ func All() []Feature {
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
+		SavedLeases,
 	}
 }
 

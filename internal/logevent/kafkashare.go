@@ -2,6 +2,6 @@ package logevent
 
 // Events of Kafka share groups.
 var (
-	KafkaRecallOverdue = define("kafka.recall_overdue", "A leader transfer has stopped waiting for a share consumer "+
-		"that keeps renewing records with order per key. They are delivered again, possibly while it still runs them.")
+	KafkaRecallOverdue = define("kafka.recall_overdue", "A leader transfer or a stop no longer waits for a share "+
+		"consumer's records with order per key. They are delivered again when their locks expire.")
 )

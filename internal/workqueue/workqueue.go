@@ -5,6 +5,7 @@ package workqueue
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -80,10 +81,14 @@ const (
 	Renewed
 	// Returned gives the message back without using an attempt. It also disposes of a delivery that has ended.
 	Returned
+	// Detached is Returned after Verdict.Left. Until then the message holds its key, also under the next leader.
+	Detached
 )
 
 // Verdict gives a delivery its outcome.
 type Verdict struct {
 	Delivery Delivery
 	Outcome  Outcome
+	// Left is the positive time that remains of a Detached delivery's lock.
+	Left time.Duration
 }

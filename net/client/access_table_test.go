@@ -170,6 +170,9 @@ var operations = []struct {
 	{"preview a reset", wire(&protocol.Declare{Topic: []byte("orders.eu"), Group: []byte("billing"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{Options: protocol.ResetDryRun}}), members + " " + admins},
 	{"list retries", retriesFrame(protocol.RetriesList, 0), members + " " + admins},
+	{"settle a detached lease", wire(&protocol.Settle{
+		TopicID: ordersID, Incarnation: protocol.UnknownIncarnation, Group: "billing",
+	}), members},
 	{"retry now", retriesFrame(protocol.RetriesRetry, 0), admins},
 	{"dead-letter now", retriesFrame(protocol.RetriesDeadLetter, protocol.RetriesAllMessages), admins},
 	{"preview a retry", retriesFrame(protocol.RetriesRetry, protocol.RetriesDryRun), members + " " + admins},

@@ -58,6 +58,7 @@ type conn struct {
 	inWritePoller            bool   // fd is registered with the writePoller
 	hasPulled                bool   // lastPullRequest is valid
 	hasSubscribed            bool   // a SUB was passed on
+	joinsWorkQueue           bool   // one with the flags SHARED and LEASES was
 	nextRequestNumber        uint64 // number of the next request
 	lastPullRequest          uint64 // number of the last PULL
 	interruptedPullsBefore   uint64 // 1 + number of the last PULL that was interrupted

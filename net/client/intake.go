@@ -283,7 +283,7 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (ke
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
 		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer,
-		protocol.OpStats, protocol.OpRetries, protocol.OpKafkaLink:
+		protocol.OpStats, protocol.OpRetries, protocol.OpKafkaLink, protocol.OpSettle:
 		c.handleRequest(op, payload)
 	}
 	return false

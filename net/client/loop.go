@@ -355,11 +355,15 @@ func (l *loop) handleTimer(c *conn) {
 
 // beginStop closes c gracefully, after responding to the requests that it has received.
 func (l *loop) beginStop(c *conn) {
-	redirect := l.srv.opts.Clustered && c.hasSubscribed && c.phase == phaseOpen
+	wasOpen := c.phase == phaseOpen
 	c.interruptPulls()
 	c.beginClosing(l.now + maxShutdownWait)
-	if redirect {
+	// From this error a worker learns that the end is planned, so it keeps its running jobs.
+	switch {
+	case wasOpen && l.srv.opts.Clustered && c.hasSubscribed:
 		c.failAndClose(protocol.CodeStaleLeaderEpoch, 0, "this node is stopping: connect to another one")
+	case wasOpen && c.joinsWorkQueue:
+		c.failAndClose(protocol.CodeStaleLeaderEpoch, 0, "the broker is stopping: connect again when it is back")
 	}
 	l.serviceOrClose(c)
 }

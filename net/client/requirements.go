@@ -74,6 +74,13 @@ func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 		return accessRequirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpRetries:
 		return retriesRequirement(payload)
+	case protocol.OpSettle:
+		var m protocol.Settle
+		if err := m.Decode(payload); err != nil {
+			return accessRequirement{}, err
+		}
+		need := access.Need{Action: access.Join, Group: m.Group}
+		return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {

@@ -58,11 +58,14 @@ func (c *conn) parseFrame(b []byte) (op protocol.Op, payload []byte, n int, err 
 // other error in it.
 func (c *conn) handleSub(payload []byte) {
 	var sub protocol.Sub
-	if !c.usesProtocolV2 && sub.Decode(payload) == nil && sub.Flags&protocol.SubFlagBatches != 0 {
+	valid := sub.Decode(payload) == nil
+	if !c.usesProtocolV2 && valid && sub.Flags&protocol.SubFlagBatches != 0 {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpSub, "SUB flags: BATCHES requires a CONNECT with version 2")
 		return
 	}
+	const workerFlags = protocol.SubFlagShared | protocol.SubFlagLeases
 	c.hasSubscribed = true
+	c.joinsWorkQueue = c.joinsWorkQueue || (valid && sub.Flags&workerFlags == workerFlags)
 	c.handleRequest(protocol.OpSub, payload)
 }
 

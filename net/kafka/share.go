@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -41,3 +42,6 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 // PrepareTransfer recalls the records with order per key from share consumers. It returns an error while it waits for
 // some, because a change of leader could then reorder a key. It does not block, and must be called repeatedly.
 func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }
+
+// PrepareStop recalls those records permanently, and waits for them until ctx ends. It needs the client port.
+func (s *Server) PrepareStop(ctx context.Context) { s.shares.PrepareStop(ctx) }

@@ -305,7 +305,8 @@ func TestShareGroup_ARenewedJobStopsNeitherOtherQueuesNorTheTransfer(t *testing.
 	other.acknowledge(nil, 1, kgo.AckAccept)
 	busy.acknowledge(nil, 0, kgo.AckRenew)
 	f.Transfer(to)
-	at(f.Leader()).wireWorker().acquire("0#1")
+	runCLI(ctx, t, f.Node(f.Leader()), "pub", shareTopic, "--key", "bob", "third")
+	at(f.Leader()).wireWorker().acquire("2#1") // the renewed job still holds its key
 }
 
 func TestShareGroup_KeepsTheProducersCompression(t *testing.T) {

@@ -29,6 +29,9 @@ var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 var errNoKafkaLink = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
 
+// errNoSettle stands for the response of a broker that lacks SETTLE, and so has no detached leases.
+var errNoSettle = &protocol.Error{Code: protocol.CodeUnknownDelivery}
+
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
 // connection between two attempts.
@@ -134,6 +137,9 @@ func (ln *Link) tryCall(
 	}
 	if op == protocol.OpKafkaLink && !used.Broker.Features.Has(protocol.FeatureKafkaLink) {
 		return nil, used.Addr, errNoKafkaLink
+	}
+	if op == protocol.OpSettle && !used.Broker.Features.Has(protocol.FeatureSettle) {
+		return nil, used.Addr, errNoSettle
 	}
 	stop := context.AfterFunc(ctx, used.Close)
 	stopWatching := ln.Watch(used)

@@ -246,6 +246,9 @@ func (s *Service) GroupConfigured(group uint16) {
 func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
 	g.opts, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	if opts.ByKey {
+		s.usesKeyOrder.Store(true)
+	}
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
 	g.withheld = s.isWithheld(g.id)
 	g.paused = g.paused || g.withheld

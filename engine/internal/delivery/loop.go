@@ -42,6 +42,7 @@ type Loop struct {
 	tables        tableWriter
 	deadLetters   deadLetterWriter
 	keys          keyReader
+	leases        leaseKeeper
 	delays        delayScheduler
 	ageSweeps     ageSweeper
 	timerStore    timerStore
@@ -151,6 +152,7 @@ func newLoop(s *Service, journal int) *Loop {
 		proposed: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
 	d.keys = keyReader{clock: &d.turnTime, ids: &d.deliveryIDIssuer, expander: &d.expander}
+	d.leases = leaseKeeper{d}
 	limits := defaultTimerLimits
 	if cfg.TinyTimers {
 		limits = tinyTimerLimits

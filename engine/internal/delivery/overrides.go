@@ -197,7 +197,10 @@ func explainInFlight(rd *groupReader, seq ledger.Sequence) string {
 		return "the leader has just changed or restarted, and a member may still be running the message, " +
 			"so nothing was changed"
 	}
-	member, _ := rd.cur.Holder(seq)
+	member, held := rd.cur.Holder(seq)
+	if held && member == ledger.NoMember {
+		return "a worker got the message before a restart and may be running it, so nothing was changed"
+	}
 	return fmt.Sprintf("member %d has the message and may be running it, so nothing was changed", member)
 }
 

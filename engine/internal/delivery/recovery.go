@@ -114,6 +114,10 @@ func (s *Service) Recovered() {
 		}
 		l.book.Hosted = s.groups.isHostedMember
 		l.book.Restore(d.leaseNow, d.wallMs, &l.effects)
+		for _, restored := range l.effects.RestoredLeases {
+			rd := s.groups.readerOf(restored.Key)
+			rd.group.disconnected.addLease(restored.Member, restoredLease{rd, restored.Sequence})
+		}
 		d.applyEffects(l)
 		if err := d.txns.Restore(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))

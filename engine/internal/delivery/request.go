@@ -27,7 +27,7 @@ func (d *Loop) handleRequests(b *port.Batch) {
 
 // needsCommit reports whether requests with op need a commit.
 func needsCommit(op protocol.Op) bool {
-	return op == protocol.OpAck || op == protocol.OpNack || op == protocol.OpAckRanges
+	return op == protocol.OpAck || op == protocol.OpNack || op == protocol.OpAckRanges || op == protocol.OpSettle
 }
 
 // handleRequest handles one request. payload is borrowed.
@@ -64,6 +64,11 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpNack:
 		if err = d.nack.Decode(payload); err == nil {
 			d.onNack(r)
+		}
+	case protocol.OpSettle:
+		var m protocol.Settle
+		if err = m.Decode(payload); err == nil {
+			d.leases.onSettle(r, &m)
 		}
 	case protocol.OpPull:
 		if err = d.pullMsg.Decode(payload); err == nil {
@@ -150,6 +155,9 @@ func (d *Loop) onAck(r *Request) {
 		since = s.deliverableAtMs
 		*s = latencySample{}
 	}
+	if verdict == ledger.Renewed {
+		verdict = d.leases.onRenewed(rd, ledger.Sequence(m.Sequence))
+	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
 
@@ -159,6 +167,10 @@ func (d *Loop) onNack(r *Request) {
 	if con == nil || (release && d.refuseUnlessNegotiated(r, con, "flag RELEASE")) {
 		return
 	}
+	detach := m.Flags&protocol.NackFlagDetach != 0
+	if detach && d.refuseUnlessNegotiated(r, con, "flag DETACH") {
+		return
+	}
 	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
@@ -166,7 +178,9 @@ func (d *Loop) onNack(r *Request) {
 	verdict := ledger.StaleOwner
 	switch {
 	case !rd.authorizeConsumer(con):
-	case release:
+	case detach && d.leases.covers(rd):
+		verdict = d.leases.detach(rd, m)
+	case release, detach:
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wakeReader(rd)
 	default:

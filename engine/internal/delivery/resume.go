@@ -13,6 +13,7 @@ import (
 // Leases are not replicated, but workers keep working through a change of leader. If the new leader gave their messages
 // to others, a key's later messages could finish first. Members of a work queue therefore resume their leases, and a
 // group with order per key delivers nothing from the start of the handover until its members are back.
+// After a planned change, a member that takes longer still finds its leases; see leaseKeeper.
 
 const (
 	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
@@ -24,13 +25,19 @@ const (
 	resumePollInterval = 10 * time.Millisecond
 )
 
-// disconnectedMembers are the members of a work queue that may still resume leases after a change of leader. Any loop
-// may use it.
+// disconnectedMembers are the members of a work queue that may still resume leases after a restart or a change of
+// leader. Any loop may use it.
 type disconnectedMembers struct {
 	resumeDeadline time.Duration // in real time; set during a pause
 	rejoinDeadline time.Duration // likewise, but of any group; see mayRunEarlierAttempt
 	count          atomic.Int32
-	members        sync.Map
+	members        sync.Map // from a member's id to its []restoredLease, or nil
+}
+
+// restoredLease is a saved lease that waits for its member.
+type restoredLease struct {
+	reader *groupReader
+	seq    ledger.Sequence
 }
 
 // startWaiting starts the wait for the members that a new leader finds in the metadata.
@@ -38,12 +45,15 @@ func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now
 	if len(g.Members) > 0 {
 		a.rejoinDeadline = now + rejoinWait
 	}
-	if node == nil || !g.Settings.Shared {
+	if !g.Settings.Shared {
 		return
 	}
-	a.resumeDeadline = now + resumeWaitAfterFailure
-	if node.TakingOver.Load() {
+	switch {
+	case node == nil: // a standalone broker delivers at once whatever has no saved lease
+	case node.TakingOver.Load():
 		a.resumeDeadline = now + resumeWaitAfterTransfer
+	default:
+		a.resumeDeadline = now + resumeWaitAfterFailure
 	}
 	for _, m := range g.Members {
 		a.members.Store(m.ID, nil)
@@ -51,11 +61,26 @@ func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now
 	}
 }
 
-// markResumed notes that a member has nothing more to resume.
-func (a *disconnectedMembers) markResumed(member uint64) {
-	if _, was := a.members.LoadAndDelete(member); was {
-		a.count.Add(-1)
+// addLease notes a restored lease of a member. It needs a pause.
+func (a *disconnectedMembers) addLease(member uint64, l restoredLease) {
+	if value, ok := a.members.Load(member); ok {
+		leases, _ := value.([]restoredLease)
+		a.members.Store(member, append(leases, l))
 	}
+}
+
+// markResumed notes that a member has nothing more to resume, and releases its other saved leases. It has not started
+// those messages, or never got them.
+func (a *disconnectedMembers) markResumed(member uint64) {
+	value, was := a.members.LoadAndDelete(member)
+	if !was {
+		return
+	}
+	leases, _ := value.([]restoredLease)
+	for _, l := range leases {
+		l.reader.loop.leases.releaseSoon(l.reader, l.seq, member)
+	}
+	a.count.Add(-1)
 }
 
 // mayResume reports whether a new leader still waits for members to resume their leases. now is real time.
@@ -77,7 +102,7 @@ func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load()
 // wake-up to check again.
 func (rd *groupReader) waitForHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
-	if !a.mayResume(d.monotonicNow) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
+	if !a.mayResume(d.monotonicNow) && !d.s.isLeaving() {
 		return false
 	}
 	d.delays.wakeAfter(rd, resumePollInterval)

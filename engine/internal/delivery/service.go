@@ -104,6 +104,7 @@ type Service struct {
 
 	lastDeliveryIDBlockEnd atomic.Uint64 // the end of the last block, see deliveryIDs
 	stopping               atomic.Bool
+	usesKeyOrder           atomic.Bool // a group with order per key has been opened
 	streamingUntil         atomic.Int64
 }
 

@@ -191,7 +191,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 // likely cause if it is stopping, is handing over leadership, has no quorum or was just suspended. A cursor that is
 // being reset cannot record a failure.
 func (s *Service) disconnectCostsNoAttempt(rd *groupReader) bool {
-	return s.stopping.Load() || s.cfg.Replica.isHandingOver() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
+	return s.isLeaving() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
 }
 
 // wakeReader marks a partition as possibly having something to deliver, and queues a consumer for it.

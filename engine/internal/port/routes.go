@@ -45,6 +45,7 @@ var routes = [256]route{
 	protocol.OpQuery:      {owner: Loop, topicAt: 2, partitionAt: 12, read: always},
 	protocol.OpTxPrepare:  {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpTxEnd:      {owner: Loop, topicAt: 2, partitionAt: 12},
+	protocol.OpSettle:     {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpCredit:     {owner: Loop},
 	protocol.OpPull:       {owner: Loop},
 	protocol.OpTxListen:   {owner: PausedLoop},

@@ -53,7 +53,7 @@ type Gateway struct {
 
 	mu      sync.Mutex // orders Go and Close
 	ctx     context.Context
-	cancel  context.CancelFunc
+	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
 }
 
@@ -61,7 +61,7 @@ type Gateway struct {
 func New(opts Options) *Gateway {
 	g := &Gateway{opts: opts}
 	g.MaxSessions.Store(int64(opts.MaxSessions))
-	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.ctx, g.cancel = context.WithCancelCause(context.Background())
 	return g
 }
 
@@ -80,10 +80,10 @@ func (g *Gateway) Go(f func(context.Context)) (stop context.CancelCauseFunc, err
 	return stop, nil
 }
 
-// Close ends all sessions and waits for them.
+// Close ends all sessions with the cause ErrStopping, and waits for them.
 func (g *Gateway) Close() {
 	g.mu.Lock()
-	g.cancel()
+	g.cancel(ErrStopping)
 	g.mu.Unlock()
 	g.running.Wait()
 }

@@ -26,7 +26,7 @@ type ReceiptCounters struct {
 }
 
 // Drain waits while consumers keep finishing their messages, at most until ctx ends. A node that stops calls it after
-// its last delivery, because other consumers may overtake those whose receipts end with the node.
+// its last delivery, because only receipts with order per key outlast the node.
 func (n *ReceiptCounters) Drain(ctx context.Context) {
 	const poll, stallTimeout = 10 * time.Millisecond, time.Second
 	for held, since := n.Held.Load(), time.Now(); held > 0 && time.Since(since) < stallTimeout && ctx.Err() == nil; {
@@ -70,19 +70,20 @@ func (t *Receipts[M]) Len() int {
 	return len(t.byHandle)
 }
 
-// Issue returns the handle of a receipt that expires after d. batch labels it for TakeAll. After Close the handle is
-// invalid, because the message has returned to its group.
+// Issue returns the handle of a receipt that expires after d. batch labels it for TakeAll. After Close or Detach it
+// returns "". The message then returns to its group, and must not be handed out.
 //
 // The message must come from Account.Admit, and loses its content.
 func (t *Receipts[M]) Issue(m M, d time.Duration, batch string) string {
 	m.DropContent()
-	handle := t.prefix + rand.Text()
+	handle := t.prefix + rand.Text() + positionSuffix(m)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.byHandle != nil {
-		t.byHandle[handle] = &receipt[M]{m, batch, time.Now().Add(d), time.AfterFunc(d, func() { t.expire(handle) })}
-		t.counters.Held.Add(1)
+	if t.byHandle == nil {
+		return ""
 	}
+	t.byHandle[handle] = &receipt[M]{m, batch, time.Now().Add(d), time.AfterFunc(d, func() { t.expire(handle) })}
+	t.counters.Held.Add(1)
 	return handle
 }
 

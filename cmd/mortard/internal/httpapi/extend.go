@@ -3,6 +3,9 @@ package httpapi
 import (
 	"context"
 	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 type extendInput struct {
@@ -14,7 +17,5 @@ type extendInput struct {
 // extend restarts the leases of all valid receipts, which stay the same. Any other receipt makes the request fail.
 func (a *API) extend(ctx context.Context, in *extendInput) (settled, error) {
 	d := time.Duration(in.LeaseMs) * time.Millisecond
-	return a.eachReceipt(ctx, &in.GroupPath, in.Body.Receipts, func(r receiver, handle string) bool {
-		return r.receipts.Extend(handle, d)
-	})
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, gateway.Settlement{Action: protocol.SettleExtend, Lease: d})
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"time"
 
@@ -26,7 +25,7 @@ type receiveInput struct {
 }
 
 type receivedMessage struct {
-	Receipt   string `json:"receipt" doc:"Pass it to ack, nack or extend, on the same node and with the same token"`
+	Receipt   string `json:"receipt" doc:"For ack, nack or extend with the same token, on this node while it runs"`
 	Partition uint16 `json:"partition" doc:"Numbered from 0"`
 	Sequence  uint64 `json:"sequence" doc:"The position in the partition, from 1"`
 	Attempt   uint16 `json:"attempt" doc:"1 for the first delivery, and one more after each failure"`
@@ -70,9 +69,12 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	out.Messages = []receivedMessage{}
 	for _, m := range messages {
 		content := msgjson.ContentOf(m.Key, m.Value, m.Properties()) // before Issue drops it
+		handle := s.Value.receipts.Issue(m, lease, "")
+		if handle == "" { // the receiver has ended meanwhile
+			break
+		}
 		out.Messages = append(out.Messages, receivedMessage{
-			s.Value.receipts.Issue(m, lease, ""), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()),
-			m.Redriven, content,
+			handle, m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven, content,
 		})
 	}
 	return out, nil
@@ -154,7 +156,7 @@ type settled struct {
 }
 
 func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
-	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(ctx context.Context, m *client.Message) error { return m.AckSync(ctx) })
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, gateway.Settlement{Action: protocol.SettleAck})
 }
 
 var nackReasons = map[string]protocol.NackReason{"retry": protocol.NackRetryLater, "retry-now": protocol.NackRetryNow, "dead-letter": protocol.NackReject}
@@ -166,46 +168,5 @@ func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
 	if opts.Delay > 0 && opts.Reason != protocol.NackRetryLater {
 		return settled{}, invalid("delay_ms goes with then=retry, but then is %s: omit one of them", in.Then)
 	}
-	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(_ context.Context, m *client.Message) error {
-		err := m.NackWith(opts)
-		if errors.Is(err, client.ErrBrokerTooOld) { // the leader is not upgraded yet
-			return m.Nack(opts.Reason)
-		}
-		return err
-	})
-}
-
-// settle ends the deliveries of all valid receipts.
-func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string,
-	end func(context.Context, *client.Message) error,
-) (settled, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return a.eachReceipt(ctx, p, receipts, func(r receiver, handle string) bool {
-		m := r.receipts.Take(handle)
-		return m != nil && end(ctx, m) == nil
-	})
-}
-
-// eachReceipt confirms the receipts concurrently, so that they share a commit. It fails unless all were confirmed.
-func (a *API) eachReceipt(ctx context.Context, p *GroupPath, receipts []string,
-	confirm func(r receiver, handle string) bool,
-) (out settled, err error) {
-	if s := a.receivers.pool.Find(keyOf(ctx, p)); s != nil {
-		defer s.Release(nil)
-		confirmed := make(chan bool)
-		for _, handle := range receipts {
-			go func() { confirmed <- confirm(s.Value, handle) }()
-		}
-		for range receipts {
-			if <-confirmed {
-				out.Count++
-			}
-		}
-	}
-	if all := len(receipts); out.Count < all {
-		err = problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, "+
-			"or the partition or the leader has moved; unfinished messages are delivered again", all-out.Count, all)
-	}
-	return out, err
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, gateway.Settlement{Action: protocol.SettleNack, Nack: opts})
 }

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -27,6 +28,7 @@ type receivers struct {
 }
 
 type receiver struct {
+	key      gateway.Key
 	consumer *client.Consumer
 	receipts *gateway.Receipts[*client.Message]
 }
@@ -69,14 +71,18 @@ func (rs *receivers) join(ctx context.Context, s *gateway.Session[receiver]) (re
 	opts := client.ConsumerOptions{CreditCount: receiverCredit, Proxy: true, MaxProcessing: maxLease}
 	k, err := s.Client.NewConsumer(ctx, s.Key.Topic, s.Key.Group, opts)
 	expired := client.NackOptions{Error: "not acknowledged within lease_ms"}
-	return receiver{k, gateway.NewReceipts[*client.Message]("", expired, s.Account, &rs.counters)}, err
+	return receiver{s.Key, k, gateway.NewReceipts[*client.Message]("", expired, s.Account, &rs.counters)}, err
 }
 
 // Topic lets the pool charge the session for its partitions.
 func (r receiver) Topic() client.Topic { return r.consumer.Topic() }
 
-// leave ends the membership. Unacknowledged messages return to the group without a failed attempt.
-func (r receiver) leave(error) {
+// leave ends the membership. Unacknowledged messages return to the group without a failed attempt, except for those
+// whose leases outlast a node that stops.
+func (r receiver) leave(cause error) {
+	if errors.Is(cause, gateway.ErrStopping) {
+		r.receipts.Detach(r.key)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	_ = r.consumer.Close(ctx) // every ACK that a request reported was confirmed before

@@ -23,6 +23,8 @@ const (
 	maxTagsAge = time.Second
 	// leaveTimeout bounds leaving a group.
 	leaveTimeout = 3 * time.Second
+	// pushPrefix starts the id of a push consumer, so that any node can tell its receipts from a simple consumer's.
+	pushPrefix = "push"
 )
 
 // errDisconnected ends the session of a push consumer whose client has gone without notice.
@@ -46,6 +48,9 @@ type consumer struct {
 
 func newConsumer(s *gateway.Session[*consumer], member *client.Consumer, tags []string, n *counters) *consumer {
 	k := &consumer{id: rand.Text(), key: s.Key, member: member, tags: tags, tagsAt: time.Now()}
+	if k.pushes() {
+		k.id = pushPrefix + k.id
+	}
 	expired := client.NackOptions{Error: "not acknowledged within the invisible duration", Lost: true}
 	k.receipts = gateway.NewReceipts[*client.Message](k.id+".", expired, s.Account, &n.receipts)
 	return k

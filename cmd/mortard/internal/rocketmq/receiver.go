@@ -36,18 +36,29 @@ var statusEmpty = &pb.Status{Code: pb.Code_MESSAGE_NOT_FOUND, Message: "no new m
 type receiver struct {
 	stopping  context.Context
 	consumers *gateway.Pool[*consumer]
+	lookups   *gateway.Pool[struct{}]
 	byID      sync.Map // of the open consumers
 	counters  *counters
 }
 
-func newReceiver(stopping context.Context, g *gateway.Gateway, n *counters) *receiver {
-	r := &receiver{stopping: stopping, consumers: gateway.NewPool[*consumer](g), counters: n}
+func newReceiver(stopping context.Context, g *gateway.Gateway, lookups *gateway.Pool[struct{}], n *counters) *receiver {
+	r := &receiver{stopping: stopping, consumers: gateway.NewPool[*consumer](g), lookups: lookups, counters: n}
 	r.consumers.InUse = func(k *consumer) bool { return k.receipts.Len() > 0 }
 	r.consumers.Finish = func(k *consumer, cause error) {
 		r.byID.Delete(k.id)
 		k.close(cause)
 	}
 	return r
+}
+
+// detachReceipts lets the receipts with order per key outlast this node, and ends the others.
+func (r *receiver) detachReceipts() {
+	var detaching sync.WaitGroup
+	for _, found := range r.byID.Range {
+		k := found.(*consumer)
+		detaching.Go(func() { k.receipts.Detach(k.key) })
+	}
+	detaching.Wait()
 }
 
 // poll is a checked ReceiveMessageRequest.
@@ -189,6 +200,10 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		out[i] = deliveryOf(p.topic, m)
 		sys := out[i].SystemProperties
 		sys.ReceiptHandle, sys.InvisibleDuration = new(k.issue(m, p.invisible, p.attemptID)), invisible
+		if sys.GetReceiptHandle() == "" { // the consumer has ended meanwhile
+			out, messages = out[:i], messages[:i]
+			break
+		}
 	}
 	if err := respond(c, out, reserved); err != nil { // clients discard an incomplete response
 		for i, m := range out {

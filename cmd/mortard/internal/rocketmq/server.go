@@ -75,6 +75,7 @@ type Server struct {
 	grpc     *grpc.Server
 	listener *listener
 	gateway  *gateway.Gateway
+	receiver *receiver
 	counters counters
 	stop     context.CancelFunc // ends long polls and Telemetry streams
 	served   chan struct{}
@@ -120,7 +121,8 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	checks := newChecks(s.gateway)
 	transactions := &transactions{gateway.NewPool[*txProducer](s.gateway), checks}
 	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters, o.Now}
-	receiver := newReceiver(stopping, s.gateway, &s.counters)
+	receiver := newReceiver(stopping, s.gateway, lookups, &s.counters)
+	s.receiver = receiver
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
 	return map[string]handler{
 		"QueryRoute":                      unary(routes.queryRoute),
@@ -148,11 +150,12 @@ func (s *Server) SetDescriptorBudget(n int) {
 	s.listener.limit.Store(int64(max(n-sessions*perSession, 1)))
 }
 
-// Shutdown waits for the calls in progress until ctx ends, and closes the connections. Unfinished messages return to
-// their groups without using up an attempt, which needs the client port, so stop that afterwards.
+// Shutdown waits for the calls in progress until ctx ends, and closes the connections. Unfinished messages keep their
+// leases or return to their groups without using up an attempt. That needs the client port, so stop it afterwards.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.stop()
 	s.counters.receipts.Drain(ctx)
+	s.receiver.detachReceipts() // before the clients take their receipts to other nodes
 	defer context.AfterFunc(ctx, s.grpc.Stop)()
 	s.grpc.GracefulStop()
 	<-s.served

@@ -3,11 +3,13 @@ package rocketmq
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -24,16 +26,38 @@ func (r *receiver) holder(who *caller, sub subscription, handle string) *consume
 	return k
 }
 
-// settle ends a receipt and the delivery of its message. k may be nil.
-func settle(k *consumer, handle string, end func(*client.Message) error) error {
-	if k == nil {
+// settle ends or extends a receipt of this node, or one that a node has issued before it stopped.
+func (r *receiver) settle(
+	ctx context.Context, who *caller, sub subscription, handle string, how gateway.Settlement,
+) error {
+	switch k := r.holder(who, sub, handle); {
+	case k == nil:
+	case how.Action == protocol.SettleExtend:
+		if k.receipts.Extend(handle, how.Lease) {
+			return nil
+		}
+	default:
+		if m := k.receipts.Take(handle); m != nil {
+			return endDelivery(ctx, m, how)
+		}
+	}
+	receipt, err := gateway.ParseReceipt(gateway.Key{Token: who.LoginKey(), Topic: sub.topic, Group: sub.group}, handle)
+	if err == nil {
+		err = lookUp(ctx, r.lookups, who, func(c *client.Client) error { return receipt.Settle(ctx, c, how) })
+	}
+	if errors.Is(err, gateway.ErrUnknownReceipt) {
 		return errStaleReceipt
 	}
-	m := k.receipts.Take(handle)
-	if m == nil {
-		return errStaleReceipt
+	return err
+}
+
+func endDelivery(ctx context.Context, m *client.Message, how gateway.Settlement) (err error) {
+	if how.Action == protocol.SettleAck {
+		err = m.AckSync(ctx)
+	} else {
+		err = m.NackSync(ctx, how.Nack)
 	}
-	switch err := end(m); {
+	switch {
 	case errors.Is(err, client.ErrDeliveryEnded), errors.Is(err, client.ErrUnknownDelivery):
 		return errStaleReceipt
 	case errors.Is(err, protocol.CodeDLQUnavailable), errors.Is(err, protocol.CodeDLQPathOverflow):
@@ -55,8 +79,7 @@ func (r *receiver) ack(ctx context.Context, c *call, in *pb.AckMessageRequest) (
 	results := make([]*pb.AckMessageResultEntry, len(in.Entries))
 	ackEntry := func(i int) {
 		e := in.Entries[i]
-		k := r.holder(c.caller, sub, e.ReceiptHandle)
-		err := settle(k, e.ReceiptHandle, func(m *client.Message) error { return m.AckSync(ctx) })
+		err := r.settle(ctx, c.caller, sub, e.ReceiptHandle, gateway.Settlement{Action: protocol.SettleAck})
 		if err == nil {
 			r.counters.acked.Add(1)
 		}
@@ -82,26 +105,24 @@ func (r *receiver) changeInvisibleDuration(ctx context.Context, c *call,
 		return nil, err
 	}
 	handle, d, limit := in.ReceiptHandle, in.InvisibleDuration.AsDuration(), maxInvisibleTime
-	k := r.holder(c.caller, sub, handle)
-	if k != nil && k.pushes() {
+	pushes := strings.HasPrefix(handle, pushPrefix)
+	if pushes {
 		limit = client.MaxNackDelay // d comes from the group's retry schedule
 	}
 	switch {
-	case k == nil:
-		err = errStaleReceipt
 	case in.GetSuspend():
 		err = refuse(pb.Code_UNSUPPORTED, "a message cannot be suspended without using up an attempt")
 	case d < 0 || d > limit:
 		err = illegalInvisibleTime(d, limit)
-	case k.pushes() || d == 0:
+	case pushes || d == 0:
 		nack := client.NackOptions{Reason: protocol.NackRetryLater, Delay: d}
 		// From a push consumer, 0 stands for the group's schedule. The Node.js client sends nothing else.
-		if !k.pushes() {
+		if !pushes {
 			nack.Reason = protocol.NackRetryNow
 		}
-		err = settle(k, handle, func(m *client.Message) error { return m.NackSync(ctx, nack) })
-	case !k.receipts.Extend(handle, d):
-		err = errStaleReceipt
+		err = r.settle(ctx, c.caller, sub, handle, gateway.Settlement{Action: protocol.SettleNack, Nack: nack})
+	default:
+		err = r.settle(ctx, c.caller, sub, handle, gateway.Settlement{Action: protocol.SettleExtend, Lease: d})
 	}
 	// Clients replace their handle with this one even after a refusal.
 	return &pb.ChangeInvisibleDurationResponse{Status: statusOf(err), ReceiptHandle: handle}, nil
@@ -114,9 +135,8 @@ func (r *receiver) forwardToDeadLetters(ctx context.Context, c *call,
 	if err != nil {
 		return nil, err
 	}
-	err = settle(r.holder(c.caller, sub, in.ReceiptHandle), in.ReceiptHandle, func(m *client.Message) error {
-		return m.NackSync(ctx, client.NackOptions{Reason: protocol.NackReject})
-	})
+	reject := gateway.Settlement{Action: protocol.SettleNack, Nack: client.NackOptions{Reason: protocol.NackReject}}
+	err = r.settle(ctx, c.caller, sub, in.ReceiptHandle, reject)
 	if errors.Is(err, errStaleReceipt) {
 		err = nil // the Java client would repeat the call forever; the message is delivered again
 	}

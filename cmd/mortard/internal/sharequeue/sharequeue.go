@@ -156,6 +156,8 @@ func (w *worker) Settle(verdicts []workqueue.Verdict) func(context.Context) erro
 			unrenewed, ended = cmp.Or(unrenewed, m.Progress()), ended-1
 		case workqueue.Returned:
 			_ = m.Release() // it fails only if the delivery has ended
+		case workqueue.Detached: // without a token, because Kafka's clients never acknowledge it in a later session
+			clienthook.DetachLease(&batch, m, v.Left, protocol.LeaseToken{})
 		default:
 			batch.Nack(m, failures[v.Outcome])
 		}

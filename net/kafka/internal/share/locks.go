@@ -187,7 +187,11 @@ func (l *locks) drop(outcome workqueue.Outcome) {
 	if outcome != workqueue.Returned {
 		verdicts := make([]workqueue.Verdict, 0, l.held.len)
 		for _, k := range l.held.all() {
-			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcome})
+			v := workqueue.Verdict{Delivery: k.delivery, Outcome: outcome}
+			if outcome == workqueue.Detached {
+				v.Left = max(k.deadline-time.Since(l.began), time.Millisecond)
+			}
+			verdicts = append(verdicts, v)
 		}
 		l.worker.Settle(verdicts)
 	}

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -18,25 +19,28 @@ const (
 	// maxRenewingWait is how long a recall waits for a client that renews its locks, since those may never expire. It
 	// is below the default timeout of 'mortarmq leader transfer'.
 	maxRenewingWait = 8 * time.Second
+	// maxStopWait is how long the recall of a node that stops waits for any client.
+	maxStopWait = 5 * time.Second
 	// slowAfter is the wait after which a feed counts as slow.
 	slowAfter = time.Second
 )
 
-// recall takes the workers out of the queues with order per key before a planned transfer. A recalled feed gets no
-// more records, and leaves its queue when it holds none.
+// recall takes the workers out of the queues with order per key before a planned transfer or a stop. A recalled feed
+// gets no more records, and leaves its queue when it holds none.
 //
 // Their locks cannot move to the next leader as native leases do. Kafka's clients drop the acknowledgements of a former
-// leader's records but keep processing them, so that leader could not learn when a key is free.
+// leader's records but keep processing them, so that leader could not learn when a key is free. An overdue feed
+// therefore detaches its locks as it leaves: each holds its key until it expires, and the record is delivered again.
 //
 // A recall has two rounds, so that one long job does not stop all queues. In the first, a feed that has left may join
 // again. The final round begins when every feed has left once or is overdue, and lets none back in. It is short,
-// because the slow feeds have had only one record at a time since the first.
+// because the slow feeds have had only one record at a time since the first. A stop has only the final round.
 type recall struct {
 	log *slog.Logger
 
 	mu                sync.Mutex
 	until, remindedAt time.Time
-	final             bool
+	final, stopping   bool
 	feeds             map[*feed]*orderedFeed
 }
 
@@ -56,11 +60,32 @@ func (co *Coordinator) PrepareTransfer() error {
 	return nil
 }
 
+// PrepareStop recalls the records with order per key permanently, and waits until that is complete or ctx ends.
+func (co *Coordinator) PrepareStop(ctx context.Context) {
+	if t := co.current(); t != nil {
+		t.recall.beginStop()
+		for t.recall.request() != nil && pause(ctx, time.Millisecond) {
+		}
+	}
+}
+
+func (r *recall) beginStop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stopping, r.final = true, true
+	for _, o := range r.feeds {
+		o.recalledAt, o.overdue = time.Now(), false
+	}
+}
+
+// active reports whether a recall is in progress. The caller holds the mutex.
+func (r *recall) active(now time.Time) bool { return r.stopping || now.Before(r.until) }
+
 func (r *recall) request() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if !now.Before(r.until) {
+	if !r.active(now) {
 		r.final = false
 		for f, o := range r.feeds {
 			f.slow.Store(false)
@@ -98,21 +123,39 @@ func (r *recall) advance(now time.Time) *session {
 	return r.awaited(now)
 }
 
-// awaited returns a session that the current round waits for, or nil. It gives up on those that are overdue.
-func (r *recall) awaited(now time.Time) *session {
+// awaited marks the feeds that are overdue, and returns a session that the current round waits for, or nil. The first
+// round passes over an overdue feed. The final one waits until it is evicted.
+func (r *recall) awaited(now time.Time) (s *session) {
 	for f, o := range r.feeds {
-		if o.recalledAt.IsZero() || o.overdue {
+		if o.recalledAt.IsZero() {
 			continue
 		}
-		if !f.renews.Load() || now.Sub(o.recalledAt) < maxRenewingWait {
-			return o.session
+		if !o.overdue && r.exceedsWait(f, now.Sub(o.recalledAt)) {
+			o.overdue = true
+			r.log.Warn("no longer waiting for a share consumer; its records hold their keys until their locks expire",
+				logevent.KafkaRecallOverdue.Attr(),
+				slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
 		}
-		o.overdue = true
-		r.log.Warn("the leader transfer no longer waits for a share consumer that keeps renewing its records",
-			logevent.KafkaRecallOverdue.Attr(),
-			slog.String("group", o.session.key.group), slog.String("member", o.session.key.member))
+		if !o.overdue || r.final {
+			s = o.session
+		}
 	}
-	return nil
+	return s
+}
+
+func (r *recall) exceedsWait(f *feed, waited time.Duration) bool {
+	if r.stopping {
+		return waited >= maxStopWait
+	}
+	return f.renews.Load() && waited >= maxRenewingWait
+}
+
+// evicts reports whether a feed must leave its queue although it holds records.
+func (r *recall) evicts(f *feed) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o := r.feeds[f]
+	return o != nil && o.overdue && r.final && r.active(time.Now())
 }
 
 // allowance returns how many records a feed may get in one fetch.
@@ -120,7 +163,7 @@ func (r *recall) allowance(f *feed) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch o := r.feeds[f]; {
-	case !time.Now().Before(r.until):
+	case !r.active(time.Now()):
 	case r.final || o != nil && !o.recalledAt.IsZero():
 		return 0
 	case f.slow.Load():
@@ -133,7 +176,7 @@ func (r *recall) allowance(f *feed) int {
 func (r *recall) admit(f *feed, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := time.Now(); now.Before(r.until) {
+	if now := time.Now(); r.active(now) {
 		r.advance(now) // the last feed to leave must not start another job
 		if r.final {
 			return false

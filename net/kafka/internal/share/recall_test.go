@@ -68,8 +68,23 @@ func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 		if waited < maxRenewingWait || waited > maxRenewingWait+time.Second {
 			t.Errorf("it waited %v", waited)
 		}
-		if len(r.feeds) != 1 || fast.allowance() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
+		if len(r.feeds) != 0 || fast.allowance() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
 			t.Errorf("%d feeds are left, and the log is %q", len(r.feeds), &log)
+		}
+	})
+}
+
+func TestRecall_AStopWaitsBrieflyAndNeverLapses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := recall{log: slog.New(slog.DiscardHandler)}
+		f, s := joinOrdered(&r, 1)
+		r.beginStop()
+		if waited := requestFor(&r, time.Hour); waited < maxStopWait || waited > maxStopWait+time.Second {
+			t.Errorf("it waited %v", waited)
+		}
+		time.Sleep(time.Hour)
+		if f.worker != nil || r.admit(f, s) {
+			t.Error("a worker is in its queue although the node stops")
 		}
 	})
 }

@@ -171,12 +171,15 @@ func (s *session) feed(id [16]byte) *feed {
 	return nil
 }
 
-// prune leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled.
+// prune leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled. It also
+// leaves those for which a recall waits no longer.
 func (s *session) prune() {
 	s.feeds = slices.DeleteFunc(s.feeds, func(f *feed) bool {
 		unused := !slices.Contains(f.wanted, true) && f.held() == 0
 		if unused || f.recalled() && f.held() == 0 {
 			f.leave(workqueue.Returned)
+		} else if f.recall != nil && f.recall.evicts(f) {
+			f.leave(workqueue.Detached)
 		}
 		return unused
 	})

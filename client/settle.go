@@ -1,0 +1,70 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func init() {
+	clienthook.DetachLease = func(batch, message any, left time.Duration, token protocol.LeaseToken) {
+		detachLease(batch.(*AckBatch), message.(*Message), left, token)
+	}
+	clienthook.Settle = func(ctx context.Context, c any, topic string, m protocol.Settle) error {
+		return settleDetached(ctx, c.(*Client), topic, m)
+	}
+}
+
+// detachedLease has the fields of a NACK with the flag DETACH.
+type detachedLease struct {
+	leftMs uint32
+	token  protocol.LeaseToken
+}
+
+func (a *ackRequest) detachesLease() bool { return a.details != nil && a.details.detach != nil }
+
+func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.LeaseToken) {
+	mb := m.part.member
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if !mb.dispatch.shared || !mb.acks.detaches || !m.Active() {
+		return
+	}
+	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
+	// It is sent as a release if the next connection is to an older broker.
+	a := ackRequest{m: m, op: protocol.OpNack, release: true, waiter: make(chan error, 1)}
+	a.details = &nackDetails{detach: &detachedLease{leftMs, token}}
+	b.expect(a.waiter, mb.finishLocked(a))
+}
+
+func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
+	if err := validateGroup(topic, m.Group); err != nil {
+		return ErrUnknownGroup // none can have such a name
+	}
+	var t Topic
+	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = c.lookUpLocal(ctx, topic)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if route != nil {
+		home, local, inside := route.Locate(int(m.Partition))
+		if !inside {
+			return protocol.CodeUnknownPartition
+		}
+		if c, err = c.ShareClient(route.Shares[home]); err != nil {
+			return err
+		}
+		if t, err = c.lookUpLocal(ctx, topic); err != nil {
+			return err
+		}
+		m.Partition = local
+	}
+	m.TopicID, m.Incarnation = uint32(t.ID), protocol.UnknownIncarnation
+	_, err = c.link.Call(ctx, m.AppendFrame(nil))
+	return err
+}

@@ -1,0 +1,116 @@
+package ledger
+
+import "encoding/binary"
+
+// Each saved lease is a row of LeaseTable:
+//
+//	key    group u16 | topic u16 | partition u16 | seq u64
+//	value  member u64 | until_ms u64 | left_ms u32 | token [16]
+//
+// Its PUT follows the message's DELIVER. There is no DELETE item: Apply removes the row when the message is delivered
+// again, fails or is finished, when its cursor is reset or removed, and when newer rows fill the table.
+
+// LeaseTable holds the saved leases, from feature level 6 on. Only the ledger changes it.
+const LeaseTable TableID = 16
+
+const (
+	// maxLeaseRows bounds a book's LeaseTable.
+	maxLeaseRows  = 1 << 18
+	leaseRowBytes = 8 + 8 + 4 + len(LeaseToken{})
+)
+
+type leaseRow struct {
+	member  uint64 // who may resume the lease, or NoMember
+	untilMs uint64 // its wall-clock deadline
+	leftMs  uint32 // the time until then when it was saved
+	token   LeaseToken
+}
+
+func (r *leaseRow) appendTo(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, r.member)
+	dst = binary.BigEndian.AppendUint64(dst, r.untilMs)
+	return append(binary.BigEndian.AppendUint32(dst, r.leftMs), r.token[:]...)
+}
+
+func decodeLeaseRow(b []byte) (_ leaseRow, ok bool) {
+	if len(b) != leaseRowBytes {
+		return leaseRow{}, false
+	}
+	be := binary.BigEndian
+	return leaseRow{be.Uint64(b), be.Uint64(b[8:]), be.Uint32(b[16:]), LeaseToken(b[20:])}, true
+}
+
+// savedLease is a queued row.
+type savedLease struct {
+	seq      Sequence
+	delivery DeliveryID
+	row      leaseRow
+}
+
+// putSavedLeases writes the rows of the leases that have not ended meanwhile, and reports whether all of them fit.
+func (w *recordWriter) putSavedLeases(c *Cursor, list *[]savedLease) bool {
+	for i, s := range *list {
+		if w.elementsThatFit(messageRowHeaderBytes+leaseRowBytes, 0) == 0 {
+			*list = dropFront(*list, i)
+			return false
+		}
+		if e := c.openSet.openEntry(s.seq); e != nil && e.state == leased && e.delivery == s.delivery {
+			w.putMessageRowHeader(LeaseTable, messageKeyOf(c.key, s.seq), leaseRowBytes)
+			w.buf = s.row.appendTo(w.buf)
+		}
+	}
+	*list = nil // rare, so the slice is not kept for reuse
+	return true
+}
+
+// leaseRows is a book's LeaseTable.
+type leaseRows struct{ *Table }
+
+func (b *Book) leaseRows() leaseRows { return leaseRows{b.Table(LeaseTable)} }
+
+func (t leaseRows) find(k Key, seq Sequence) (_ leaseRow, ok bool) {
+	key := messageKeyOf(k, seq)
+	value, _ := t.Get(key[:])
+	return decodeLeaseRow(value)
+}
+
+// add stores a row, and removes the oldest one beyond the bound.
+func (t leaseRows) add(key, value []byte) {
+	t.put(key, value)
+	if t.Len() > maxLeaseRows {
+		t.remove(t.oldest)
+	}
+}
+
+// deleteSuperseded removes the rows of the messages that an item delivers, fails or finishes.
+func (t leaseRows) deleteSuperseded(it *Item) {
+	for i := 0; i < it.Len && t.Len() > 0; i++ {
+		switch it.Kind {
+		case KindDeliver, KindAck, KindDrop, KindFilter:
+			first, count := it.Run(i)
+			t.deleteRange(it.Key, first, first+Sequence(count))
+		case KindFail:
+			seq := it.Failure(i).Sequence
+			t.deleteRange(it.Key, seq, seq+1)
+		default:
+			return
+		}
+	}
+}
+
+// deleteRange removes a cursor's rows from first up to, but not including, end. It walks the range or the table,
+// whichever is shorter.
+func (t leaseRows) deleteRange(k Key, first, end Sequence) {
+	if end-first <= Sequence(t.Len()) {
+		for seq := first; seq < end; seq++ {
+			key := messageKeyOf(k, seq)
+			t.delete(key[:])
+		}
+		return
+	}
+	for r := t.oldest; r != nil; r = r.newer {
+		if of, seq := parseMessageKey(r.key); of == k && first <= seq && seq < end {
+			t.remove(r)
+		}
+	}
+}
