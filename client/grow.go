@@ -168,11 +168,14 @@ func (f *fetcher) addCursors() {
 // Refresh makes the Producer use added partitions now, not within ten seconds. It costs a round trip, except on a
 // spread topic, whose keys never move.
 func (p *Producer) Refresh(ctx context.Context) error {
-	if p.spread != nil {
+	p.mu.Lock()
+	s := p.sessions[0]
+	c, spread := s.client, p.spread != nil
+	p.mu.Unlock()
+	if spread {
 		return nil
 	}
-	s := p.sessions[0]
-	err := p.grown.refresh(ctx, s.client, p.topic)
+	err := p.grown.refresh(ctx, c, p.topic)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.addPartitions()
@@ -182,15 +185,18 @@ func (p *Producer) Refresh(ctx context.Context) error {
 // Refresh is like Producer.Refresh.
 func (p *TxProducer) Refresh(ctx context.Context) error {
 	r, plain := p.sessions.(*plainTxRouter)
-	if !plain {
+	if !plain || r.spread.Load() != nil {
 		return nil
 	}
-	s := r.all[0]
+	s := r.sole.all[0]
 	return s.grown.refresh(ctx, s.client, s.topic)
 }
 
 func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
 	now, err := c.lookUpLocal(ctx, t.Name)
+	if c.reportsAdoption(err) { // the session follows that with its next request
+		return nil
+	}
 	if err == nil && now.ID == t.ID {
 		n.raise(now.Partitions)
 	}

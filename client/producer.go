@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -28,18 +29,20 @@ const maxPublishes = 32 << 10
 // On a spread topic it has a connection to each replica group, and partition numbers are global. A message with a key
 // waits for its replica group. One without a key avoids those that are down or slow. An accepted message never moves to
 // another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
-// separately.
+// separately. A Producer continues when its plain topic is adopted as a spread topic.
 type Producer struct {
 	opts   ProducerOptions
 	topic  Topic
 	flags  uint16
-	spread *spreadProducer // nil on a plain topic
-	grown  partitionCount  // of a plain topic
-	usable partitionCount  // follows grown, once messages are routed to the added partitions
+	grown  partitionCount // of a plain topic
+	usable partitionCount // follows grown, once messages are routed to the added partitions
+	// newestRoute is nil on a plain topic.
+	newestRoute atomic.Pointer[Route]
 
 	mu       sync.Mutex
-	closed   bool  // no more Sends
-	err      error // why, if not because of Close
+	spread   *spreadProducer // nil on a plain topic
+	closed   bool            // no more Sends
+	err      error           // why, if not because of Close
 	sessions []*producerSession
 	parts    []*partition // of all sessions
 	count    int          // all messages without a response
@@ -109,8 +112,8 @@ func (p *Producer) newProducerID() uint64 {
 
 // Topic describes the Producer's topic. The partition count rises when the topic grows.
 func (p *Producer) Topic() Topic {
-	if p.spread != nil {
-		return spreadTopic(p.spread.route.Load())
+	if r := p.newestRoute.Load(); r != nil {
+		return spreadTopic(r)
 	}
 	return p.usable.of(p.topic)
 }

@@ -654,6 +654,9 @@ func (s *producerSession) refused(refusal *protocol.Error) error {
 	if s.inflight.Len() == 0 {
 		return s.unexpected(protocol.OpErr)
 	}
+	if s.client.reportsAdoption(refusal) {
+		return refusal // everything in flight is resent after Relocate
+	}
 	if code.Closes() && code != protocol.CodeMalformedPayload {
 		return refusal
 	}

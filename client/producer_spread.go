@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -17,7 +16,6 @@ import (
 type spreadProducer struct {
 	client        *Client // the one that follows routes
 	keyPartitions uint16
-	route         atomic.Pointer[Route] // the newest; it has a session for each share
 	stopFollowing func()
 	balancer      balancer // guarded by the Producer's lock
 }
@@ -40,20 +38,10 @@ func (s *producerShare) name(err error) error {
 
 // openSpread starts a session for each share of r, and waits until messages can be sent.
 func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
-	p.topic, p.spread = Topic{Name: r.Topic}, &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
+	p.topic = Topic{Name: r.Topic}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if err == nil && !p.closed {
-			err = p.grow(r)
-		}
-		if err != nil {
-			p.stop(err)
-		}
-	})
-	err := p.grow(r)
+	err := p.follow(c, r)
 	if err == nil {
 		err = p.awaitShares(ctx)
 	}
@@ -64,10 +52,26 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 	return nil
 }
 
-// grow starts sessions for the new shares of r.
+// follow keeps a session for each share of r and of its later epochs. The caller holds the lock.
+func (p *Producer) follow(c *Client, r *Route) error {
+	p.spread = &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
+	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if err == nil {
+			err = p.grow(r)
+		}
+		if err != nil {
+			p.stop(err)
+		}
+	})
+	return p.grow(r)
+}
+
+// grow starts sessions for the new shares of r, unless the Producer is closing.
 func (p *Producer) grow(r *Route) error {
-	p.spread.route.Store(r)
-	for i := len(p.sessions); i < len(r.Shares); i++ {
+	p.newestRoute.Store(r)
+	for i := len(p.sessions); i < len(r.Shares) && !p.closed; i++ {
 		share := r.Shares[i]
 		inner, err := p.spread.client.ShareClient(share)
 		if err == nil {
@@ -156,7 +160,8 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	}
 	if len(answer.Routes) == 1 {
 		r := &answer.Routes[0]
-		if r.ID == s.spread.route.Load().ID && r.State == protocol.RouteActive && r.ShareOf(l.Broker.ClusterID) == s.share.index {
+		if r.ID == s.newestRoute.Load().ID && r.State == protocol.RouteActive &&
+			r.ShareOf(l.Broker.ClusterID) == s.share.index {
 			return nil
 		}
 	}

@@ -64,7 +64,8 @@ type StoredMessage struct {
 // On a spread topic it has a connection to each replica group and reads at least 1 MiB ahead from each. One that is
 // down does not delay the others.
 //
-// Without Partitions or StopAtEnd, a partition that is added later is read from its first message.
+// Without Partitions or StopAtEnd, a partition that is added later is read from its first message. That includes those
+// that a plain topic gains when it is adopted as a spread topic.
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
@@ -73,6 +74,7 @@ type Reader struct {
 	ranges   []PartitionRange
 	stale    bool
 	pages    <-chan page
+	added    <-chan page     // from the shares that a plain topic gains after its adoption
 	done     <-chan struct{} // closed when no more pages come
 	cause    func() error    // why, after that
 
@@ -112,11 +114,29 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 	if route != nil {
 		return c.newSpreadReader(ctx, route, opts)
 	}
-	f, err := c.openFetcher(ctx, t, reads, opts, 0, readAhead)
-	if err != nil {
+	return c.newPlainReader(ctx, t, reads, opts)
+}
+
+func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions) (*Reader, error) {
+	f := newFetcher(c, t, opts)
+	set := &adoptableSet[fetcher]{sole: newSoleSession(t, &f.grown, f)}
+	spread := &spreadReader{opts: opts, pages: make(chan page), direct: f}
+	f.onAdoption = func(route *Route) {
+		spread.shares = newShareSessions(c, route, spread.open, spread.forward)
+		set.adopt(spread.shares, !opts.StopAtEnd)
+		context.AfterFunc(spread.shares.ctx, spread.close)
+	}
+	if err := f.open(ctx, reads, 0, readAhead); err != nil {
 		return nil, err
 	}
-	return readerOf(newSoleSession(t, &f.grown, f), f.pages, f.done, func() error { return f.err }), nil
+	r := readerOf(set, f.pages, f.done, func() error {
+		if shares := set.shares.Load(); shares != nil { // another share's failure closes f too
+			return cmp.Or(shares.err(), f.err)
+		}
+		return f.err
+	})
+	r.added = spread.pages
+	return r, nil
 }
 
 // readerOf returns a Reader of the open fetchers, whose responses arrive on pages.
@@ -207,6 +227,7 @@ func (r *Reader) turnPage(ctx context.Context) error {
 	}
 	select {
 	case r.page = <-r.pages:
+	case r.page = <-r.added:
 	case <-r.done:
 		r.err = fmt.Errorf("reader for %q: %w", r.name, r.cause())
 		return r.err

@@ -32,7 +32,8 @@ type readCursor struct {
 type page struct {
 	fetcher   *fetcher
 	cursor    *readCursor
-	node      string // the address that it came from
+	node      string  // the address that it came from
+	client    *Client // that reached it
 	records   []byte
 	next, end uint64
 	gaps      bool // some of them may be missing
@@ -52,6 +53,8 @@ type fetcher struct {
 	ahead   int    // bytes; see readAhead
 	cancel  context.CancelFunc
 	done    chan struct{} // closed when the session has ended
+	// onAdoption is set on a plain topic.
+	onAdoption func(*Route)
 
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
@@ -86,28 +89,25 @@ func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
 	return f
 }
 
-// openFetcher starts to read a topic of the Client's replica group, up to ahead bytes ahead, and waits until the start
-// positions are fixed. first is the global number of partition 0.
-func (c *Client) openFetcher(
-	ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions, first uint16, ahead int,
-) (_ *fetcher, err error) {
-	if err := checkPartitions(opts.Partitions, int(t.Partitions)); err != nil {
-		return nil, err
+// open starts to read, up to ahead bytes ahead, and waits until the start positions are fixed. first is the global
+// number of partition 0.
+func (f *fetcher) open(ctx context.Context, reads *readRoute, first uint16, ahead int) (err error) {
+	if err := checkPartitions(f.opts.Partitions, int(f.topic.Partitions)); err != nil {
+		return err
 	}
-	f := newFetcher(c, t, opts)
 	f.route, f.first, f.ahead = reads, first, ahead
-	f.cancel, f.done, err = c.link.Start(f)
+	f.cancel, f.done, err = f.client.link.Start(f)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	select {
 	case <-f.positioned:
-		return f, nil
+		return nil
 	case <-f.done:
-		return nil, f.err
+		return f.err
 	case <-ctx.Done():
 		f.close()
-		return nil, link.WithLastError(ctx.Err(), f.trouble)
+		return link.WithLastError(ctx.Err(), f.trouble)
 	}
 }
 
@@ -291,7 +291,7 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 	if !gaps {
 		f.warnOfRemoval(c.Partition, c.next, first)
 	}
-	p := page{fetcher: f, cursor: c, node: f.node, records: records, next: max(first, c.next),
+	p := page{fetcher: f, cursor: c, node: f.node, client: f.client, records: records, next: max(first, c.next),
 		end: min(next, f.end(c.PartitionRange)), gaps: gaps}
 	c.next = next
 	if next > c.mark.next {

@@ -13,6 +13,8 @@ type spreadReader struct {
 	opts   ReaderOptions
 	shares *shareSessions[fetcher]
 	pages  chan page
+	// direct is the fetcher from before an adoption, or nil. The Reader takes its pages itself.
+	direct *fetcher
 }
 
 func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderOptions) (*Reader, error) {
@@ -56,13 +58,21 @@ func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[
 	if err != nil {
 		return nil, err
 	}
-	return share.openFetcher(ctx, t, reads, opts, slot.first, max(readAhead/len(route.Shares), maxFetchBytes))
+	f := newFetcher(share, t, opts)
+	if err := f.open(ctx, reads, slot.first, max(readAhead/len(route.Shares), maxFetchBytes)); err != nil {
+		return nil, err
+	}
+	return f, nil
 }
 
 func (s *spreadReader) forward(ctx context.Context, share *fetcher) error {
+	pages := share.pages
+	if share == s.direct {
+		pages = nil
+	}
 	for {
 		select {
-		case p := <-share.pages:
+		case p := <-pages:
 			select {
 			case s.pages <- p:
 			case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -116,17 +117,46 @@ type txRouter interface {
 	explain(s *txSession, err error) error
 }
 
-// plainTxRouter is the txRouter of a plain topic.
+// plainTxRouter is the txRouter of a topic that was plain when the TxProducer began.
 type plainTxRouter struct {
-	soleSession[txSession]
+	adoptableSet[txSession]
 	opts TxProducerOptions
+	// spread takes over once the topic is adopted.
+	spread atomic.Pointer[spreadTxRouter]
 }
 
-func (r *plainTxRouter) choose(key []byte) uint16 { return r.opts.route(key, r.topic().Partitions) }
+func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
+	r := &plainTxRouter{opts: *opts}
+	r.sole = newSoleSession(s.topic, &s.grown, s)
+	s.onAdoption = func(route *Route) {
+		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.schedule)
+		r.adopt(spread.shareSessions, true)
+		r.spread.Store(spread)
+		context.AfterFunc(spread.ctx, spread.close)
+	}
+	return r
+}
 
-func (r *plainTxRouter) sessionOf(context.Context, uint16) (*txSession, error) { return r.all[0], nil }
+func (r *plainTxRouter) choose(key []byte) uint16 {
+	if spread := r.spread.Load(); spread != nil {
+		return spread.choose(key)
+	}
+	return r.opts.route(key, r.sole.topic().Partitions)
+}
 
-func (*plainTxRouter) explain(_ *txSession, err error) error { return err }
+func (r *plainTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSession, error) {
+	if spread := r.spread.Load(); spread != nil {
+		return spread.sessionOf(ctx, partition)
+	}
+	return r.sole.all[0], nil
+}
+
+func (r *plainTxRouter) explain(s *txSession, err error) error {
+	if spread := r.spread.Load(); spread != nil {
+		return spread.explain(s, err)
+	}
+	return err
+}
 
 // NewTxProducer returns a TxProducer for an existing topic. group names the producers that can decide each other's
 // transactions, and follows the rules for consumer group names. Transactions need feature level 2.
@@ -153,12 +183,16 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 		return nil, err
 	}
 	p := &TxProducer{topic: topic, group: group}
+	if opts.Check != nil {
+		opts.Check = limitChecks(opts.Check)
+	}
 	if route != nil {
-		p.sessions, err = c.newSpreadTxRouter(ctx, route, group, opts, schedule)
-		return p, err
+		spread := c.newSpreadTxRouter(route, group, opts, schedule)
+		p.sessions = spread
+		return p, spread.connect(ctx)
 	}
 	s := newTxSession(c, t, group, schedule)
-	p.sessions = &plainTxRouter{newSoleSession(t, &s.grown, s), *opts}
+	p.sessions = newPlainTxRouter(s, opts)
 	return p, s.open(ctx, opts.Check)
 }
 
@@ -221,6 +255,12 @@ func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (
 		return 0, err
 	}
 	sequence, err := s.end(ctx, h, decision)
+	if errors.Is(err, protocol.CodeUnknownPartition) {
+		// This call may have been the first since an adoption, with a handle from another share.
+		if other, _ := p.sessions.sessionOf(ctx, h.Partition); other != nil && other != s {
+			return p.end(ctx, h, decision)
+		}
+	}
 	return sequence, p.sessions.explain(s, err)
 }
 

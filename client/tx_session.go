@@ -102,6 +102,10 @@ type txSession struct {
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
 	replicaGroup string
 	first        uint16
+	// via has the session's connections. It is client until an adoption, and belongs to the session's goroutine.
+	via *Client
+	// onAdoption is set on a plain topic.
+	onAdoption func(*Route)
 
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the session has ended
@@ -125,7 +129,7 @@ type txSession struct {
 
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
-		client: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
+		client: c, via: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
 		ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls),
 	}
 	s.out.Init(&s.mu, nil)
@@ -353,7 +357,7 @@ func (s *txSession) bind(l *link.Conn) error {
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
 	first := !s.binding.known
-	if err := s.grown.bind(s.client, l, s.topic, &s.binding, false); err != nil {
+	if err := s.grown.bind(s.via, l, s.topic, &s.binding, false); err != nil {
 		return err
 	}
 	if first {
@@ -381,7 +385,7 @@ func (s *txSession) keepAlive(l *link.Conn) {
 	}
 	s.mu.Unlock()
 	if owed {
-		s.client.link.Waiting(l)
+		s.via.link.Waiting(l)
 	}
 }
 
@@ -402,7 +406,8 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	payload, answered, err := link.MatchResponse(expected, op, payload)
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
-		(!s.client.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
+		!s.via.reportsAdoption(refusal) && // the call is sent again after Relocate
+		(!s.via.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
 	if !answered && !refused || s.calls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
@@ -411,7 +416,7 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	s.trouble, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
-		s.client.link.Refused(l, refusal.Code)
+		s.via.link.Refused(l, refusal.Code)
 		s.finish(call, txResult{}, err)
 		return false, nil
 	}
@@ -446,7 +451,7 @@ func (s *txSession) Down(err error) error {
 	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bind
 		return err
 	case refusal != nil && refusal.RequestOp == protocol.OpTxListen && refusal.Code != protocol.CodeFeatureNotEnabled &&
-		!refusal.Code.Retriable() && !s.client.link.ShouldLeave(refusal):
+		!refusal.Code.Retriable() && !s.via.link.ShouldLeave(refusal):
 		return err
 	}
 	return nil

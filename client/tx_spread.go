@@ -20,21 +20,25 @@ type spreadTxRouter struct {
 }
 
 func (c *Client) newSpreadTxRouter(
-	ctx context.Context, route *Route, group string, opts *TxProducerOptions, schedule protocol.TxSchedule,
-) (*spreadTxRouter, error) {
+	route *Route, group string, opts *TxProducerOptions, schedule protocol.TxSchedule,
+) *spreadTxRouter {
 	r := &spreadTxRouter{group: group, opts: *opts, schedule: schedule}
-	if opts.Check != nil {
-		r.opts.Check = limitChecks(opts.Check)
-	}
 	r.shareSessions = newShareSessions(c, route, r.openSession, serveTxSession)
+	return r
+}
+
+// connect starts the sessions, and waits until transactions can be prepared.
+func (r *spreadTxRouter) connect(ctx context.Context) error {
 	r.start(true)
 	if err := r.awaitAny(ctx, joinGrace); err != nil {
-		closeTxSessions(r)
-		return nil, err
+		r.close()
+		return err
 	}
-	context.AfterFunc(r.ctx, func() { closeTxSessions(r) })
-	return r, nil
+	context.AfterFunc(r.ctx, r.close)
+	return nil
 }
+
+func (r *spreadTxRouter) close() { closeTxSessions(r) }
 
 // limitChecks applies the limit of concurrent checks to all shares together.
 func limitChecks(check TxChecker) TxChecker {

@@ -34,6 +34,12 @@ func outlastsDenial(s Session, err error) bool {
 	return ok && tolerant.OutlastsDenial(err)
 }
 
+// Relocating is a Session that may continue on another Link.
+type Relocating interface {
+	// Relocate gets the error of Serve. It returns the other Link, or else the error to go on with.
+	Relocate(ctx context.Context, cause error) (*Link, error)
+}
+
 // urgentPause is the longest pause of an urgent session.
 const urgentPause = time.Second
 
@@ -64,6 +70,13 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 				walk.succeeded()
 			} else if time.Since(since) > minAttempt {
 				walk.unlisted.since = nil // the node may have led an idle session meanwhile
+			}
+		}
+		if r, ok := s.(Relocating); ok && opened {
+			var next *Link
+			if next, err = r.Relocate(ctx, err); next != nil {
+				next.Run(ctx, s)
+				return
 			}
 		}
 		if ctx.Err() != nil {

@@ -1,0 +1,168 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+)
+
+// An adoption makes a plain topic the first share of a spread topic, with the same id, partitions and deduplication
+// state. From then on the broker refuses connections that do not follow routes. A session treats that refusal like a
+// lost connection, and continues on the share's client with everything that it had in flight.
+
+// adoption is where the session of an adopted topic continues.
+type adoption struct {
+	route *Route
+	share *Client // of the first share
+}
+
+// reportsAdoption reports whether err means that the topic of one of c's sessions is no longer plain.
+func (c *Client) reportsAdoption(err error) bool {
+	return !c.cfg.LocalShares && errors.Is(err, ErrSpreadTopic)
+}
+
+// findAdoption returns the adoption that made a session on t fail with cause. Otherwise it returns cause, or why the
+// adoption cannot be followed.
+func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, cause error) (*adoption, error) {
+	if !c.reportsAdoption(cause) {
+		return nil, cause
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
+	defer cancel()
+	a, err := c.lookUpAdoption(ctx, t, b)
+	if errors.Is(err, context.DeadlineExceeded) { // only the end of the caller's context may look like a context error
+		err = errors.New(err.Error())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("topic %q is now a spread topic: %w", t.Name, err)
+	}
+	return a, nil
+}
+
+// lookUpAdoption tells an adoption of t from a new spread topic of the same name.
+func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*adoption, error) {
+	recreated := &otherTopic{"the plain topic was deleted"}
+	r, err := c.fetchRoute(ctx, t.Name, c.routeSources(t.Name))
+	switch {
+	case err != nil:
+		return nil, err
+	case r == nil:
+		return nil, errors.New("its route has not reached this node yet")
+	case r.ShareOf(c.ClusterID()) != 0:
+		return nil, recreated
+	}
+	share, err := c.ShareClient(r.Shares[0])
+	if err != nil {
+		return nil, err
+	}
+	local, err := share.lookUpLocal(ctx, t.Name)
+	if err != nil {
+		return nil, err
+	}
+	incarnation, err := share.localIncarnation(ctx, t.Name)
+	if err != nil {
+		return nil, err
+	}
+	if local.ID != t.ID || (b.known && incarnation != b.number) {
+		return nil, recreated
+	}
+	return &adoption{r, share}, nil
+}
+
+// Relocate implements link.Relocating.
+func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
+	a, err := s.client.findAdoption(ctx, s.local, s.binding, cause)
+	if a == nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ctx.Err() != nil { // the Producer has stopped, so nothing would stop following the route
+		return nil, ErrClosed
+	}
+	first, owner := a.route.Shares[0], s.client
+	s.local.Partitions = first.Partitions // the topic may have grown just before its adoption
+	s.addPartitions()
+	s.client, s.share = a.share, &producerShare{group: first.Group}
+	if err := s.follow(owner, a.route); err != nil {
+		s.stop(err)
+	}
+	return a.share.link, nil
+}
+
+// Relocate implements link.Relocating.
+func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error) {
+	a, err := f.client.findAdoption(ctx, f.topic, f.binding, cause)
+	if a == nil {
+		return nil, err
+	}
+	f.client, f.route = a.share, a.share.newReadRoute(f.topic.Name)
+	f.onAdoption(a.route)
+	return a.share.link, nil
+}
+
+// Relocate implements link.Relocating.
+func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
+	a, err := s.via.findAdoption(ctx, s.topic, s.binding, cause)
+	if a == nil {
+		return nil, err
+	}
+	s.via, s.replicaGroup = a.share, a.route.Shares[0].Group
+	s.onAdoption(a.route)
+	return a.share.link, nil
+}
+
+// adoptableSet is a sessionSet that is a soleSession until its topic is adopted, and shareSessions afterward.
+type adoptableSet[T any] struct {
+	sole   soleSession[T]
+	shares atomic.Pointer[shareSessions[T]]
+
+	mu      sync.Mutex // orders adopt and stop
+	stopped bool
+}
+
+// adopt makes the sole session that of the first share, and starts the shares; more is as for shareSessions.start.
+func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stopped {
+		shares.cancel(ErrClosed)
+		return
+	}
+	slots := shares.view.Load().slots
+	slots[0].session.Store(s.sole.all[0])
+	close(slots[0].opened)
+	for _, slot := range slots[1:] {
+		slot.late = true
+	}
+	shares.start(more)
+	s.shares.Store(shares)
+}
+
+func (s *adoptableSet[T]) current() sessionSet[T] {
+	if shares := s.shares.Load(); shares != nil {
+		return shares
+	}
+	return &s.sole
+}
+
+func (s *adoptableSet[T]) topic() Topic { return s.current().topic() }
+
+func (s *adoptableSet[T]) sessions() []*T { return s.current().sessions() }
+
+func (s *adoptableSet[T]) unreachable(down func(*T) bool) []string {
+	return s.current().unreachable(down)
+}
+
+func (s *adoptableSet[T]) joinErrors(errs []error) error { return s.current().joinErrors(errs) }
+
+func (s *adoptableSet[T]) stop() []*T {
+	s.mu.Lock()
+	s.stopped = true
+	s.mu.Unlock()
+	return s.current().stop()
+}
