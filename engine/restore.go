@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -88,6 +90,19 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 		return err
 	}
 	return dirsync.Sync(dir)
+}
+
+// MarkRestoredProducers changes the shards' states from a backup that is not final, so that idempotent Kafka producers
+// can continue although their latest batches are lost.
+func MarkRestoredProducers(states []wal.ImageState) error {
+	for i := range states {
+		marked, err := producer.MarkRestored(states[i].Producers)
+		if err != nil {
+			return fmt.Errorf("shard %d: %w", i, err)
+		}
+		states[i].Producers = marked
+	}
+	return nil
 }
 
 // checkRestoreComplete refuses a data directory whose restore has not finished.

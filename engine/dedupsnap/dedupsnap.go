@@ -18,7 +18,7 @@
 //
 // All numbers are big-endian. A run says that count consecutive messages, starting with producer_seq, were stored at
 // consecutive sequences starting with sequence. A window's runs are contiguous, oldest first. Windows come least
-// recently used first.
+// recently used first. A window with producer_id 0 marks the sequence up to which a partition was restored.
 package dedupsnap
 
 import (

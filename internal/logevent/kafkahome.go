@@ -11,6 +11,8 @@ var (
 		"not serve its request. If this repeats, check that the home has the same users in its auth file.")
 	KafkaHomeRestored = define("kafka.home_restored", "This replica group was restored from a backup of the home, and "+
 		"lists no partitions to Kafka clients until it replaces the original. Run mortarctl groups update --restored.")
+	KafkaProducerResumed = define("kafka.producer_resumed", "An idempotent Kafka producer continues in a partition "+
+		"that was restored from a backup. What it wrote there after the backup is lost; publish that again if you can.")
 	KafkaJoinNotStored = define("kafka.join_not_stored", "kafka-member.json in the data directory cannot be written. "+
 		"The replica group cannot join a Kafka cluster until it can. Check the disk's free space and permissions.")
 	ControlKafkaAdopted = define("control.kafka_cluster_adopted", "The controller copied the members of the Kafka "+

@@ -328,6 +328,9 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 			if b.appendTime {
 				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
 			}
+			if b.SkippedLost {
+				logResumed(r.c.s.opts.Logger, b)
+			}
 			counters.producedMessages.Add(uint64(b.count))
 			counters.producedBytes.Add(uint64(b.size))
 		} else {

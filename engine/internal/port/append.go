@@ -38,6 +38,8 @@ type Append struct {
 	// reports success.
 	Resent bool
 	Doubt  producer.Doubt
+	// SkippedLost is set if the producer's previous batches are missing because a backup was restored.
+	SkippedLost bool
 	// Committed and Last are the partition's last committed and last assigned sequences.
 	Committed, Last uint64
 	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed

@@ -114,3 +114,15 @@ func (w *Window) committedRuns(limit wal.Sequence) []run {
 	}
 	return w.runs
 }
+
+// KafkaProducers returns the sorted ids, without KafkaBit, of the producers that have a window in a topic. Some may be
+// native producers.
+func (d *Dedup) KafkaProducers(topic uint16) (ids []int64) {
+	for w := d.lru.next; w != &d.lru; w = w.next {
+		if w.key.Stream.Topic == topic && w.key.Producer&KafkaBit != 0 {
+			ids = append(ids, int64(w.key.Producer&^KafkaBit))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}

@@ -284,9 +284,9 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		var seq wal.Sequence
 		switch {
 		case r.appendReq != nil:
-			at := producer.Position{Epoch: r.appendReq.Producer.Epoch, Sequence: r.appendReq.Producer.Sequence}
-			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.cachedProducerWindow, key, at, uint64(r.messageCount))
-			if w == nil && r.appendReq.FromZero && at.Sequence != 0 {
+			count := uint64(r.messageCount)
+			w, v, seq, r.producerSeq = checkKafkaSequence(s.dedup, part.cachedProducerWindow, key, r.appendReq, count)
+			if w == nil && r.appendReq.FromZero && r.appendReq.Producer.Sequence != 0 {
 				v = producer.Gap
 			}
 			r.appendReq.Resent = v == producer.Duplicate

@@ -165,6 +165,9 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 		if err := engine.FenceKafkaTransactions(states); err != nil {
 			return nil, fmt.Errorf("cannot abort the backup's open Kafka transactions: %w", err)
 		}
+		if err := engine.MarkRestoredProducers(states); err != nil {
+			return nil, fmt.Errorf("cannot read the backup's producers: %w", err)
+		}
 	}
 	states[0].Metadata = wal.ImageSnapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
 	return states, nil

@@ -1,0 +1,77 @@
+package producer
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// reopened returns d after a restart or, with restore, after a backup and its restore.
+func reopened(t *testing.T, d *Dedup, restore bool) *Dedup {
+	t.Helper()
+	snapshot, next := d.Snapshot(func(wal.StreamID) wal.Sequence { return 1 << 40 }), NewDedup(MaxBytes)
+	var err error
+	if restore {
+		snapshot, err = MarkRestored(snapshot)
+	}
+	if err == nil {
+		err = next.Restore(snapshot)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
+}
+
+func TestSkipLost_AllowsOneSkipAheadForEachRestore(t *testing.T) {
+	key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: 1}, Producer: KafkaBit | 7}
+	for name, c := range map[string]struct {
+		backedUp, next Position
+		allowed        bool
+	}{
+		"ahead":            {Position{1, 10}, Position{1, 50}, true},
+		"across the wrap":  {Position{1, sequenceMask - 5}, Position{1, 3}, true},
+		"in a later epoch": {Position{1, 10}, Position{2, 4}, true},
+		"backward":         {Position{1, 10}, Position{1, 4}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			skip := func(d *Dedup, at Position) (uint64, bool) {
+				w, v, _, _ := d.CheckEpoch(nil, key, at, 1)
+				if v != Gap {
+					t.Fatalf("%+v has the verdict %d", at, v)
+				}
+				return d.SkipLost(w, at)
+			}
+			d := NewDedup(MaxBytes)
+			_, _, _, pseq := d.CheckEpoch(nil, key, c.backedUp, 1)
+			d.RecordBatch(nil, key, pseq, 1, 20)
+			if _, ok := skip(reopened(t, d, false), c.next); ok {
+				t.Fatal("a restart allows a gap")
+			}
+			d = reopened(t, reopened(t, d, true), false)
+			if _, v, seq, _ := d.CheckEpoch(nil, key, c.backedUp, 1); v != Duplicate || seq != 20 {
+				t.Errorf("a batch of the backup has the verdict %d at %d", v, seq)
+			}
+			pseq, ok := skip(d, c.next)
+			if ok != c.allowed {
+				t.Fatalf("allowed is %t", ok)
+			} else if !ok {
+				return
+			}
+			d.Replay(key.Stream, &wal.Record{Sequence: 21, ProducerID: key.Producer, ProducerSeq: pseq})
+			for ahead, want := range []Verdict{Duplicate, Accept} {
+				at := Position{c.next.Epoch, c.next.Sequence + uint32(ahead)}
+				if _, v, _, _ := d.CheckEpoch(nil, key, at, 1); v != want {
+					t.Errorf("%+v has the verdict %d, want %d", at, v, want)
+				}
+			}
+			later := Position{c.next.Epoch, c.next.Sequence + 9}
+			if _, ok := skip(d, later); ok {
+				t.Error("a second gap is allowed")
+			}
+			if _, ok := skip(reopened(t, d, true), later); !ok {
+				t.Error("a gap after a second restore is refused")
+			}
+		})
+	}
+}

@@ -1,0 +1,32 @@
+package shard
+
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// checkKafkaSequence is Dedup.CheckEpoch, except that a producer without transactions may skip the batches that a
+// restore has lost.
+func checkKafkaSequence(
+	d *producer.Dedup, hint *producer.Window, key producer.Key, a *port.Append, count uint64,
+) (w *producer.Window, v producer.Verdict, seq wal.Sequence, pseq uint64) {
+	at := producer.Position{Epoch: a.Producer.Epoch, Sequence: a.Producer.Sequence}
+	w, v, seq, pseq = d.CheckEpoch(hint, key, at, count)
+	if v == producer.Gap && !a.Transactional {
+		if next, ok := d.SkipLost(w, at); ok {
+			a.SkippedLost = true
+			return w, producer.Accept, 0, next
+		}
+	}
+	return w, v, seq, pseq
+}
+
+// KafkaProducers sends each shard's producer.Dedup.KafkaProducers on the returned channel, unless that shard stops.
+func (set Set) KafkaProducers(topic uint16) <-chan []int64 {
+	replies := make(chan []int64, len(set))
+	for _, s := range set {
+		s.post(func() { replies <- s.dedup.KafkaProducers(topic) })
+	}
+	return replies
+}

@@ -1,0 +1,26 @@
+package shard
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+func TestKafkaSequence_ATransactionNeverSkipsWhatARestoreLost(t *testing.T) {
+	key := producer.Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, Producer: producer.KafkaBit}
+	original, restored := producer.NewDedup(producer.MaxBytes), producer.NewDedup(producer.MaxBytes)
+	original.RecordBatch(nil, key, 1, 1, 1)
+	snapshot, err := producer.MarkRestored(original.Snapshot(func(wal.StreamID) wal.Sequence { return 1 }))
+	if err := errors.Join(err, restored.Restore(snapshot)); err != nil {
+		t.Fatal(err)
+	}
+	for transactional, want := range map[bool]producer.Verdict{false: producer.Accept, true: producer.Gap} {
+		a := port.Append{Producer: port.EpochProducer{Sequence: 9}, Transactional: transactional}
+		if _, v, _, _ := checkKafkaSequence(restored, nil, key, &a, 1); v != want || a.SkippedLost == transactional {
+			t.Errorf("transactional=%t: verdict %d, skipped=%t", transactional, v, a.SkippedLost)
+		}
+	}
+}
