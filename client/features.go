@@ -40,3 +40,22 @@ func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 	}
 	return result.Level, nil
 }
+
+// CheckFinalize runs the checks of Finalize and changes nothing. It returns the feature level in effect, and the one
+// that Finalize would return. If the leader runs 0.5.0 or older, the error matches ErrFeatureNotEnabled.
+func (c *Client) CheckFinalize(ctx context.Context) (level, target uint16, err error) {
+	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize | protocol.DeclareFlagDryRun}
+	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
+	if errors.Is(err, protocol.CodeMalformedPayload) { // those releases allow no other flag with FINALIZE
+		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "a node runs 0.5.0 or older, which has " +
+			"no dry run, and nothing was changed; upgrade every node, then try again"}
+	}
+	var result protocol.FinalizePreview
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	if err != nil {
+		return 0, 0, fmt.Errorf("finalize: %w", err)
+	}
+	return result.Level, result.Target, nil
+}

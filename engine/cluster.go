@@ -34,6 +34,8 @@ type clusterOptions struct {
 	logsKnown
 	// raiseFeatureLevel is Node.raiseFeatureLevel.
 	raiseFeatureLevel func() error
+	// checkNodeLevels is Node.checkNodeLevels.
+	checkNodeLevels func() error
 	// clock and reads belong to the node, because they outlive an engine.
 	clock        *wallclock.Clock
 	replicaReads *delivery.Replica

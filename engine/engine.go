@@ -120,6 +120,7 @@ func Open(opts Options) (*Engine, error) {
 	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raise)
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseFeatureLevel,
+		CheckLevel:              e.checkNodeLevels,
 		ClusterID:               func() [16]byte { return e.identity.connectResult().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,

@@ -40,6 +40,14 @@ func (e *Engine) raiseFeatureLevel() (uint16, error) {
 	return target, nil
 }
 
+// checkNodeLevels implements coord.Options.CheckLevel.
+func (e *Engine) checkNodeLevels() (uint16, error) {
+	if c := e.opts.cluster; c != nil {
+		return e.opts.maxFeatureLevel(), c.checkNodeLevels()
+	}
+	return e.opts.maxFeatureLevel(), nil
+}
+
 // persistFeatureLevel raises a standalone broker's layout to at least level and tells the coordinator.
 func (e *Engine) persistFeatureLevel(level uint16) error {
 	if level > e.layout.level() {
@@ -84,6 +92,15 @@ func (n *Node) FeatureLevels() []replica.LevelReport {
 // raiseFeatureLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine
 // may call it.
 func (n *Node) raiseFeatureLevel() error {
+	if err := n.checkNodeLevels(); err != nil {
+		return err
+	}
+	n.runOnLoop(func() { n.stateMachine.RaiseLevel(n.now()) })
+	return nil
+}
+
+// checkNodeLevels names a node that cannot persist the newest level now.
+func (n *Node) checkNodeLevels() error {
 	target := n.opts.Engine.maxFeatureLevel()
 	reports := n.FeatureLevels()
 	for _, r := range reports {
@@ -100,6 +117,5 @@ func (n *Node) raiseFeatureLevel() error {
 				target, n.nameOf(r.Node), r.Supported, protocol.CodeFeatureNotEnabled)
 		}
 	}
-	n.runOnLoop(func() { n.stateMachine.RaiseLevel(n.now()) })
 	return nil
 }

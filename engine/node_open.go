@@ -216,7 +216,8 @@ func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logCount: logs,
-		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random, raiseFeatureLevel: n.raiseFeatureLevel,
+		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random,
+		raiseFeatureLevel: n.raiseFeatureLevel, checkNodeLevels: n.checkNodeLevels,
 		clock: n.time.clock, replicaReads: &n.readState.replicaReads,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
 		historyBytes: n.opts.historyBytes(), logsKnown: known,

@@ -137,6 +137,7 @@
 // DECLARE with only flag bit 14 (INCARNATION) returns incarnation u64, which tells apart the topics that have held one id and is 0 for the
 // first. DECLARE with only flag bit 15 (FINALIZE), an empty topic and partition_count 0 finalizes the newest feature level and returns
 // feature_level u16. A broker that predates these flags responds with CodeMalformedPayload and closes the connection.
+// So does 0.5.0 to FINALIZE with DRY_RUN, which only checks, and returns feature_level u16 | target_level u16.
 //
 // # Version 2
 //

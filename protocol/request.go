@@ -112,16 +112,18 @@ func (m *Declare) Decode(payload []byte) error {
 		r.fail("flags", r.off-2, "asks for LOCATE, which takes no other flag")
 	}
 	const purgeOptions, growOptions = DeclareFlagDryRun | DeclareFlagBounds, DeclareFlagDryRun | DeclareFlagForce
-	if m.Flags&(DeclareFlagGrow|DeclareFlagForce) != 0 {
+	switch {
+	case m.Flags&DeclareFlagFinalize != 0:
+		if m.Flags&^DeclareFlagDryRun != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0 {
+			r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag but DRY_RUN")
+		}
+	case m.Flags&(DeclareFlagGrow|DeclareFlagForce) != 0:
 		if m.Flags&^growOptions != DeclareFlagGrow {
 			r.fail("flags", r.off-2, "sets GROW or FORCE: GROW allows only FORCE and DRY_RUN besides")
 		}
-	} else if m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
-		(m.Flags&^purgeOptions != DeclareFlagPurge || m.Partitions != 0) {
+	case m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
+		(m.Flags&^purgeOptions != DeclareFlagPurge || m.Partitions != 0):
 		r.fail("flags", r.off-2, "sets PURGE, BOUNDS or DRY_RUN: PURGE takes only a topic, BOUNDS and DRY_RUN")
-	}
-	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
-		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")
 	}
 	m.Settings, m.Group, m.StartPolicy, m.Reset = nil, nil, 0, Reset{}
 	if m.Flags&DeclareFlagSettings != 0 {

@@ -70,7 +70,7 @@ const (
 	DeclareFlagGrow        uint16 = 1 << 8  // raise the topic's partition count; the result is a GrowResult
 	DeclareFlagForce       uint16 = 1 << 9  // with GROW: also while clients that cannot follow use the topic
 	DeclareFlagBounds      uint16 = 1 << 10 // with PURGE: only below Declare.Bounds; the result is a BoundedPurgeResult
-	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE or GROW: report the result, and change nothing
+	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE, GROW or FINALIZE: report the result, and change nothing
 	DeclareFlagPurge       uint16 = 1 << 12 // remove all messages of the topic; the result is a PurgeResult
 	DeclareFlagLocate      uint16 = 1 << 13 // look the topic up on any node; the result is a LocateResult
 	DeclareFlagIncarnation uint16 = 1 << 14 // look up the topic's incarnation; the result is an IncarnationResult

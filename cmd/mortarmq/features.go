@@ -64,7 +64,8 @@ func noteLevel(inv *invocation.Invocation, s *feature.Status) {
 }
 
 func clusterFinalize(inv *invocation.Invocation) *cobra.Command {
-	return &cobra.Command{
+	var dryRun bool
+	c := &cobra.Command{
 		Use:   "finalize",
 		Short: "Enable the newest feature level after an upgrade (ends rollback)",
 		Long: `Raise a cluster or a standalone broker to the newest feature level that it supports.
@@ -72,15 +73,19 @@ func clusterFinalize(inv *invocation.Invocation) *cobra.Command {
 Every node must be running and upgraded. This cannot be undone: older binaries refuse the data afterwards.
 Stored messages are not rewritten, and clients stay connected. Running it again is harmless.
 
-Columns: feature_level.`,
-		Example: "  mortarmq cluster finalize",
+Columns: feature_level. With --dry-run it is the level that would be reached.`,
+		Example: "  mortarmq cluster finalize --dry-run\n  mortarmq cluster finalize",
 		Args:    cli.Names(0),
 		RunE: cli.Action(func(ctx context.Context, _ []string) error {
 			var row struct {
 				Level uint16 `json:"feature_level"`
 			}
 			err := inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
-				row.Level, err = c.Finalize(ctx)
+				if dryRun {
+					row.Level, err = previewFinalize(ctx, inv, c)
+				} else {
+					row.Level, err = c.Finalize(ctx)
+				}
 				if err != nil {
 					return inv.BrokerError(err)
 				}
@@ -96,4 +101,27 @@ Columns: feature_level.`,
 			return invocation.PrintRow(inv, row)
 		}),
 	}
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "run the checks and name the effects, without changing anything")
+	return c
+}
+
+// previewFinalize describes what finalizing would do, and returns the level that it would reach.
+func previewFinalize(ctx context.Context, inv *invocation.Invocation, c *client.Client) (uint16, error) {
+	level, target, err := c.CheckFinalize(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if level == target {
+		inv.Note("dry run: feature level %d is already finalized", level)
+		return target, nil
+	}
+	inv.Note("dry run: the feature level would rise from %d to %d; nothing was changed", level, target)
+	for _, f := range feature.All() {
+		if f.Level > feature.Level(level) && f.Level <= feature.Level(target) {
+			inv.Note("would enable %s (%s)", f.Name, f.Summary)
+		}
+	}
+	inv.Note("warning: a release without level %d could then not open any node's data or restore a new backup, so "+
+		"upgrade standby sites first; clients stay connected", target)
+	return target, nil
 }

@@ -44,6 +44,8 @@ func (c *catalog) handleDeclare(from caller, payload []byte) error {
 	switch err := m.Decode(payload); {
 	case err != nil:
 		return err
+	case m.Flags == protocol.DeclareFlagFinalize|protocol.DeclareFlagDryRun:
+		return c.previewFinalize(from)
 	case m.Flags&protocol.DeclareFlagFinalize != 0:
 		return c.handleFinalize(from)
 	case m.Flags&protocol.DeclareFlagIncarnation != 0:
@@ -68,6 +70,14 @@ func (c *catalog) handleFinalize(from caller) error {
 	result := protocol.FinalizeResult{Level: c.meta.FeatureLevel()}
 	c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
 	return nil
+}
+
+func (c *catalog) previewFinalize(from caller) error {
+	result, err := c.features.preview()
+	if err == nil {
+		c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+	}
+	return err
 }
 
 func (c *catalog) handleIncarnation(from caller, name string) error {

@@ -56,6 +56,8 @@ type Options struct {
 	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with
 	// an error, which wraps a response code. LevelPersisted reports the outcome. nil: the level cannot be raised.
 	RaiseLevel func() (level uint16, err error)
+	// CheckLevel is RaiseLevel without its effect.
+	CheckLevel func() (level uint16, err error)
 	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
 	ClusterID func() [16]byte
 	// FixedCountUser is engine.Options.FixedCountUser.

@@ -113,3 +113,17 @@ func (f *features) finalize() error {
 	return fmt.Errorf("feature level %d is still being persisted on the nodes; try again: %w",
 		target, protocol.CodeBackpressure)
 }
+
+// preview runs the checks of finalize, and changes nothing.
+func (f *features) preview() (protocol.FinalizePreview, error) {
+	result := protocol.FinalizePreview{Level: f.meta.FeatureLevel(), Target: f.meta.FeatureLevel()}
+	if err := f.status.writable(); err != nil || f.opts.CheckLevel == nil {
+		return result, err
+	}
+	target, err := f.opts.CheckLevel()
+	if target <= result.Level {
+		return result, nil
+	}
+	result.Target = target
+	return result, err
+}

@@ -144,6 +144,8 @@ var operations = []struct {
 	{"add partitions by force", growFrame(protocol.DeclareFlagForce), admins},
 	{"preview adding partitions", growFrame(protocol.DeclareFlagDryRun), admins},
 	{"purge dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagPurge), "operator almostRoot"},
+	{"preview finalizing", declareFrame("", protocol.DeclareFlagFinalize|protocol.DeclareFlagDryRun),
+		"operator almostRoot"},
 	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
 
 	{"back up", (&protocol.Backup{Action: protocol.BackupBegin}).AppendFrame(nil), "operator almostRoot"},

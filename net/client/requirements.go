@@ -195,6 +195,8 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 		if m.Reset.Options&protocol.ResetDryRun != 0 {
 			need.Action, change = access.DescribeGroup, ""
 		}
+	case protocol.DeclareFlagFinalize | protocol.DeclareFlagDryRun:
+		need.Action = access.ManageCluster
 	case protocol.DeclareFlagFinalize:
 		need.Action, change = access.ManageCluster, finalizeCluster
 	default:
