@@ -21,6 +21,14 @@ func (e *Engine) AdoptTopic(ctx context.Context, r protocol.TopicRoute) error {
 	return awaitDone(ctx, func(done func(error)) { e.coord.AdoptTopic(r, done) })
 }
 
+// CheckAdoption returns why AdoptTopic would fail, and changes nothing.
+func (e *Engine) CheckAdoption(ctx context.Context, r protocol.TopicRoute) error {
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	return awaitDone(ctx, func(done func(error)) { e.coord.CheckAdoption(r, done) })
+}
+
 func awaitDone(ctx context.Context, start func(done func(error))) error {
 	result := make(chan error, 1)
 	start(func(err error) { result <- err })

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"context"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
@@ -10,6 +12,22 @@ import (
 // KafkaTransactions runs f with the coordinator of Kafka transactions; see coord.Coordinator.KafkaTransactions.
 func (e *Engine) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 	return e.coord.KafkaTransactions(f)
+}
+
+// KafkaProducers returns a set that has the id of every Kafka producer that the topic's deduplication state remembers.
+func (e *Engine) KafkaProducers(ctx context.Context, topic uint16) (map[int64]bool, error) {
+	producers, replies := map[int64]bool{}, e.shards.KafkaProducers(topic)
+	for range e.shards {
+		select {
+		case ids := <-replies:
+			for _, id := range ids {
+				producers[id] = true
+			}
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return producers, nil
 }
 
 // KafkaTxStats describes Kafka transactions without waiting for a disk. Any goroutine may call it.

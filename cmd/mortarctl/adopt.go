@@ -8,11 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
-// adoptTopic makes a plain topic of the home a spread topic that can be extended to a group by so many partitions. It
-// does nothing, and returns false, if the topic is spread already.
-func (s session) adoptTopic(ctx context.Context, name, group string, partitions int) (adopted bool, err error) {
+// adoptTopic makes a plain topic of the home a spread topic that can be extended as e says. It does nothing, and
+// returns false, if the topic is spread already.
+func (s session) adoptTopic(ctx context.Context, e extension) (adopted bool, err error) {
+	name := e.topic
 	r, err := control.Read(ctx, s.store)
 	if err != nil || r.Topics[name].Route != nil {
 		return false, err
@@ -23,14 +25,8 @@ func (s session) adoptTopic(ctx context.Context, name, group string, partitions 
 	}
 	var route *control.Route
 	err = s.inGroup(ctx, home, func(conn control.Conn) error {
-		plain, err := readPlainTopic(ctx, conn, home.Name, name)
+		plain, err := s.checkAdoption(ctx, r, conn, home, e)
 		if err != nil {
-			return err
-		}
-		if err := r.CheckAdoption(plain, group, partitions); err != nil {
-			return withExitCode(err)
-		}
-		if err := s.checkNameIsFree(ctx, r.Groups[group], name); err != nil {
 			return err
 		}
 		route, err = conn.Adopt(ctx, home, name, plain.Partitions)
@@ -47,6 +43,55 @@ func (s session) adoptTopic(ctx context.Context, name, group string, partitions 
 		return true, afterAdoption(name, "was", err)
 	}
 	return true, nil
+}
+
+// checkAdoption runs every check of an adoption, and names the clients that it affects. conn reaches the home.
+func (s session) checkAdoption(
+	ctx context.Context, r *control.Registry, conn control.Conn, home control.Group, e extension,
+) (control.PlainTopic, error) {
+	plain, err := readPlainTopic(ctx, conn, home.Name, e.topic)
+	if err != nil {
+		return plain, err
+	}
+	if err := r.CheckAdoption(plain, e.group, e.partitions); err != nil {
+		return plain, withExitCode(err)
+	}
+	if err := s.checkNameIsFree(ctx, r.Groups[e.group], e.topic); err != nil {
+		return plain, err
+	}
+	users, err := conn.CheckAdoption(ctx, home, plain)
+	if err != nil {
+		return plain, err
+	}
+	return plain, s.reviewUsers(users, e)
+}
+
+// reviewUsers names the clients of a topic, and refuses an adoption that would harm some permanently, unless it is
+// forced. users is nil if the home cannot tell.
+func (a *app) reviewUsers(users *kafkahome.TopicUsers, e extension) error {
+	refuse := func(harm, remedy string) error {
+		if !e.force {
+			return exit.Refusedf("topic %q was not adopted: %s; %s, or add --force", e.topic, harm, remedy)
+		}
+		a.note("warning: %s", harm)
+		return nil
+	}
+	if users == nil {
+		return refuse("the home runs 0.5.0, which cannot check the topic or name its transactional producers "+
+			"beforehand, and whose Kafka groups may skip messages in the new partitions", "upgrade it")
+	}
+	if users.Groups.Total > 0 {
+		a.note("these Kafka groups start at offset 0 in the new partitions: %s", users.Groups)
+	}
+	if users.Connections.Total > 0 {
+		a.note("warning: of these native connections, Go clients and commands of 0.5.0 or older need a restart, and "+
+			"JavaScript clients cannot use a spread topic: %s", users.Connections)
+	}
+	if users.TransactionalIDs.Total > 0 {
+		return refuse(fmt.Sprintf("transactions cannot write to a spread topic, and these transactional ids have "+
+			"written to this one: %s", users.TransactionalIDs), "keep the topic plain")
+	}
+	return nil
 }
 
 func readPlainTopic(ctx context.Context, conn control.Conn, home, name string) (control.PlainTopic, error) {
@@ -77,6 +122,6 @@ func (s session) checkNameIsFree(ctx context.Context, g control.Group, name stri
 
 // afterAdoption adds to an error that the topic "was" or "may have been" adopted. It keeps the exit code.
 func afterAdoption(name, was string, err error) error {
-	return fmt.Errorf("topic %q %s adopted, which cannot be undone; restart its native producers and readers. "+
-		"The extension is not finished: %w", name, was, withExitCode(err))
+	return fmt.Errorf("topic %q %s adopted, which cannot be undone. The extension is not finished: %w",
+		name, was, withExitCode(err))
 }

@@ -16,7 +16,8 @@ import (
 )
 
 func (a *app) groupsSetHome() *cobra.Command {
-	return &cobra.Command{
+	var dryRun bool
+	c := &cobra.Command{
 		Use:   "set-home NAME",
 		Short: "Make a replica group the home of one Kafka cluster",
 		Long: `Make a replica group the home of a Kafka cluster that others can join. It stays the Kafka cluster that
@@ -25,11 +26,15 @@ whose first share it holds; any others are named on standard error. The home can
 
 It needs feature level 5, every node with its Kafka listener and, if clients log in, home_token_file.
 
-Columns: result (set or unchanged).`,
-		Example: `  mortarctl groups set-home g1`,
-		Args:    cli.Names(1),
+Columns: result (set, unchanged or would_set).`,
+		Example: `  mortarctl groups set-home g1 --dry-run
+  mortarctl groups set-home g1`,
+		Args: cli.Names(1),
 		RunE: a.does(func(ctx context.Context, s session, args []string) error {
 			name := args[0]
+			if dryRun {
+				return s.previewHome(ctx, name)
+			}
 			set, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
 				status, err := s.kafkaStatus(ctx, r, name)
 				if err != nil {
@@ -43,6 +48,8 @@ Columns: result (set or unchanged).`,
 			return s.awaitMember(ctx, name, result(set, "set", "unchanged"))
 		}),
 	}
+	c.Flags().BoolVar(&dryRun, "dry-run", false, dryRunUsage)
+	return c
 }
 
 func (a *app) groupsJoinKafka() *cobra.Command {

@@ -81,3 +81,25 @@ func TestAfterAdoption_SaysSoAndKeepsTheExitCode(t *testing.T) {
 		}
 	}
 }
+
+func TestAdoption_NeedsForceIfItMayEndTransactions(t *testing.T) {
+	many := kafkahome.NamesOf(strings.Fields(strings.Repeat("pay ", 23)))
+	for _, c := range []struct {
+		users   *kafkahome.TopicUsers
+		refused bool
+		text    string
+	}{
+		{nil, true, "the home runs 0.5.0"},
+		{&kafkahome.TopicUsers{TransactionalIDs: many}, true, `"pay" and 3 more`},
+		{&kafkahome.TopicUsers{Groups: many}, false, "start at offset 0"},
+		{&kafkahome.TopicUsers{Connections: many}, false, "need a restart"},
+	} {
+		for _, force := range []bool{false, true} {
+			var stderr strings.Builder
+			err := (&app{stderr: &stderr}).reviewUsers(c.users, extension{topic: "t", force: force})
+			if (err != nil) != (c.refused && !force) || !strings.Contains(fmt.Sprint(err, &stderr), c.text) {
+				t.Errorf("%q with force=%t: got %v and %q", c.text, force, err, &stderr)
+			}
+		}
+	}
+}

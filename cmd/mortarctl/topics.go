@@ -160,6 +160,14 @@ func removalAnnounced(r *control.Registry, name string) bool {
 	return true
 }
 
+// extension is the request of topics extend.
+type extension struct {
+	topic, group string
+	// partitions is how many to add; 0 means as many as the first share has.
+	partitions   int
+	adopt, force bool
+}
+
 func (a *app) topicsExtend() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "extend NAME GROUP",
@@ -169,31 +177,47 @@ Running producers and consumers start to use it within seconds. It takes only me
 key, so every key keeps its partition. Kafka producers hash keys over all partitions, as in Kafka. A
 share cannot be removed or resized.
 
-With --adopt, a plain topic of the Kafka cluster's home first becomes a spread topic, with its id,
-messages and offsets. Kafka clients keep running; native producers and readers must be restarted. This
-cannot be undone. It is refused while the topic has a share group or work queue, an open Kafka
-transaction or a native consumer.
+Kafka groups that read the topic start at offset 0 in the new partitions.
 
-Columns: result (extended or existed), partitions, shares.`,
+With --adopt, a plain topic of the Kafka cluster's home first becomes a spread topic, with its id,
+messages and offsets. This cannot be undone, so see with --dry-run whom it affects. It is refused while
+the topic has a share group or work queue, an open Kafka transaction or a native consumer. Kafka
+transactions cannot write to a spread topic, so a topic that they recently wrote needs --force.
+
+Columns: result (extended, existed or would_extend), partitions, shares.`,
 		Example: `  mortarctl topics extend orders g3
   mortarctl topics extend orders g4 --partitions 8
+  mortarctl topics extend clicks g2 --adopt --dry-run
   mortarctl topics extend clicks g2 --adopt`,
 		Args: cli.Names(2),
 	}
-	partitions := c.Flags().Uint16("partitions", 0, "number of partitions to add (default: as many as the first share has)")
-	adopt := c.Flags().Bool("adopt", false, "first make the home's plain topic of this name a spread topic")
+	var e extension
+	f := c.Flags()
+	partitions := f.Uint16("partitions", 0, "number of partitions to add (default: as many as the first share has)")
+	f.BoolVar(&e.adopt, "adopt", false, "first make the home's plain topic of this name a spread topic")
+	f.BoolVar(&e.force, "force", false, "adopt although Kafka transactions wrote the topic, or the home cannot tell")
+	dryRun := f.Bool("dry-run", false, dryRunUsage)
+	c.PreRunE = func(*cobra.Command, []string) error {
+		if e.force && !e.adopt {
+			return errors.New("--force needs --adopt")
+		}
+		return nil
+	}
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
-		name, group := args[0], args[1]
+		e.topic, e.group, e.partitions = args[0], args[1], int(*partitions)
+		if *dryRun {
+			return s.previewExtension(ctx, e)
+		}
 		var adopted bool
-		if *adopt {
+		if e.adopt {
 			var err error
-			if adopted, err = s.adoptTopic(ctx, name, group, int(*partitions)); err != nil {
+			if adopted, err = s.adoptTopic(ctx, e); err != nil {
 				return err
 			}
 		}
-		err := s.extendTopic(ctx, name, group, int(*partitions))
+		err := s.extendTopic(ctx, e.topic, e.group, e.partitions)
 		if err != nil && adopted {
-			return afterAdoption(name, "was", err)
+			return afterAdoption(e.topic, "was", err)
 		}
 		return err
 	})

@@ -7,3 +7,11 @@ func (s *source) fixedCountUser(id uint16, name string) string {
 	}
 	return ""
 }
+
+// plainTopicUsers implements kafka.Options.PlainTopicUsers.
+func (s *source) plainTopicUsers(id uint16, name string) []string {
+	if srv := s.client.Load(); srv != nil {
+		return srv.PlainTopicUsers(id, name)
+	}
+	return nil
+}

@@ -32,6 +32,7 @@ func (b *broker) startKafka(secure *config.TLS) error {
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	o.DialMember = memberDialer{secure, b.homeTokens}.dial
+	o.PlainTopicUsers = b.source.plainTopicUsers
 	o.LinkAccess = func() kafkahome.Access { return b.homeTokens.describe(b.access) }
 	if c.ListenKafkaExternal != config.Off {
 		o.ExternalAddr, o.Nodes[0].ExternalAddr = c.ListenKafkaExternal, c.KafkaExternalAddr

@@ -25,7 +25,12 @@ func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 
 // AdoptTopic makes a plain topic of the home the only share of a valid route. done is as for ChangeKafkaHome.
 func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
-	c.mailbox.do(func() { c.catalog.adoptTopic(r, done) })
+	c.mailbox.do(func() { c.catalog.adoptTopic(r, false, done) })
+}
+
+// CheckAdoption runs the checks of AdoptTopic, and changes nothing.
+func (c *Coordinator) CheckAdoption(r protocol.TopicRoute, done func(error)) {
+	c.mailbox.do(func() { c.catalog.adoptTopic(r, true, done) })
 }
 
 func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
@@ -52,12 +57,12 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	c.changes.byName.begin(kafkaHomeKey)
 }
 
-func (c *catalog) adoptTopic(r protocol.TopicRoute, done func(error)) {
+func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error)) {
 	d := &declaration{
 		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
-		route: &routeChange{wanted: r, adopts: true},
+		route: &routeChange{wanted: r, adopts: true, dryRun: dryRun},
 		system: func(_ uint16, err error) {
-			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil {
+			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil && !dryRun {
 				c.members.endUnrouted(t)
 			}
 			done(err)

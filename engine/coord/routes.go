@@ -14,6 +14,8 @@ type routeChange struct {
 	wanted protocol.TopicRoute
 	// adopts lets a plain topic become the route's share.
 	adopts bool
+	// dryRun ends an adoption after its checks.
+	dryRun bool
 	// planned is the route to store and added is its size. They are set when it is the request's turn.
 	planned *metadata.Route
 	added   metadata.RouteUsage
@@ -49,11 +51,14 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 		return nil
 	case d.settings.Import.Imported(), t != nil && t.Settings.Import.Imported():
 		return metadata.ErrImportedShare
+	case t != nil && t.Settings.Compacted():
+		return metadata.ErrCompactedShare
+	case d.route.dryRun:
+		d.respond(nil, false, nil)
+		return nil
 	case t == nil && next.Local != metadata.NoShare:
 		d.partitions = next.Shares[next.Local].Partitions
 		return c.createTopic(d)
-	case t != nil && t.Settings.Compacted():
-		return metadata.ErrCompactedShare
 	case t != nil && next.Local == metadata.NoShare:
 		return c.deleteTopic(d, t)
 	}

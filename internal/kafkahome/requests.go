@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -46,6 +48,10 @@ type None struct{}
 // StatusRequest is the body of protocol.KafkaLinkStatus.
 type StatusRequest struct {
 	PlainTopics bool `json:"plain_topics,omitempty"`
+	// Adoption is the body of a protocol.KafkaLinkAdopt to check. The request fails if that would.
+	Adoption []byte `json:"adoption,omitempty"`
+	// Join asks whether the nodes are ready to join a Kafka cluster.
+	Join bool `json:"join,omitempty"`
 }
 
 // MaxPlainTopics is how many plain topics a Status names.
@@ -65,6 +71,50 @@ type Status struct {
 	Silent []string `json:"silent,omitempty"`
 	// PlainTopics has the first few that Kafka clients could use, if the request asks for them.
 	PlainTopics []string `json:"plain_topics,omitempty"`
+	// Adoption and Join are set if the request asks for them, except by 0.5.0.
+	Adoption *TopicUsers `json:"adoption,omitempty"`
+	Join     *JoinCheck  `json:"join,omitempty"`
+}
+
+// TopicUsers names the clients that the adoption of a topic would affect.
+type TopicUsers struct {
+	// TransactionalIDs have written to the topic, and have not expired.
+	TransactionalIDs Names `json:"transactional_ids,omitzero"`
+	// Groups are the Kafka groups with offsets or subscriptions on it.
+	Groups Names `json:"groups,omitzero"`
+	// Connections are those of native clients that have used it as a plain topic.
+	Connections Names `json:"connections,omitzero"`
+}
+
+// maxNames is how many entries of a list Names keeps.
+const maxNames = 20
+
+// Names is the beginning of a list that may be long.
+type Names struct {
+	First []string `json:"first"`
+	Total int      `json:"total"`
+}
+
+// NamesOf abridges a list.
+func NamesOf(all []string) Names { return Names{all[:min(len(all), maxNames)], len(all)} }
+
+// String quotes the names, which clients have chosen.
+func (n Names) String() string {
+	quoted := make([]string, len(n.First))
+	for i, name := range n.First {
+		quoted[i] = strconv.Quote(name)
+	}
+	text := strings.Join(quoted, ", ")
+	if more := n.Total - len(n.First); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// JoinCheck says whether a replica group's nodes are ready to join a Kafka cluster.
+type JoinCheck struct {
+	// Problem is what the join would wait for, or empty.
+	Problem string `json:"problem,omitempty"`
 }
 
 // Access lets the controller compare the credentials of replica groups without learning them.
@@ -81,10 +131,20 @@ type Access struct {
 type Rewind struct {
 	Group   string  `json:"group"`
 	Restore Restore `json:"restore"`
+	// Extension, in place of the other fields, puts the groups at the start of new partitions. 0.5.0 ignores it.
+	Extension *Extension `json:"extension,omitempty"`
+}
+
+// Extension announces that the home is about to get a route with more partitions.
+type Extension struct {
+	Topic string `json:"topic"`
+	Route uint64 `json:"route"`
+	// Partitions is the new total.
+	Partitions uint16 `json:"partitions"`
 }
 
 // Rewound is its result.
 type Rewound struct {
-	// Offsets counts the committed offsets that were past the end.
+	// Offsets counts the committed offsets that were past the end, or those that an Extension has added.
 	Offsets int `json:"offsets"`
 }

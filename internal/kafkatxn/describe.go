@@ -52,6 +52,17 @@ func (m *Machine) List(keep func(Description) bool) (list []Description) {
 	return list
 }
 
+// IDsOf returns the sorted transactional ids whose current or previous producer id is in the set.
+func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
+	for _, e := range m.ids {
+		if producers[e.producer.ID] || producers[e.previous.ID] {
+			ids = append(ids, e.id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
 // Writer is an open transaction in one partition.
 type Writer struct {
 	Description

@@ -20,11 +20,11 @@ const maxTrackedTopics = 4096
 
 var topicNameHashSeed = maphash.MakeSeed()
 
-// usedTopicSet records the topics that a connection has used, as long as its client may assume that partition counts
-// never change. Adding partitions would break such a client, so the engine first calls Server.FixedCountUser. The loop
-// adds topics, and any goroutine may read them.
+// usedTopicSet records the topics that a connection has used. Adding partitions or adopting a topic breaks some
+// clients, which Server.FixedCountUser and Server.PlainTopicUsers name beforehand. The loop adds topics, and any
+// goroutine may read them.
 type usedTopicSet struct {
-	// followsPartitionGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
+	// followsPartitionGrowth is set once the client has sent PARTITIONS.
 	followsPartitionGrowth atomic.Bool
 	// recentIDs caches ids that are in idsAndNameHashes, indexed by their low bits, so that a publish takes no lock. It
 	// belongs to the loop.
@@ -42,9 +42,6 @@ func (u *usedTopicSet) addID(id uint16) {
 }
 
 func (u *usedTopicSet) add(key uint64) {
-	if u.followsPartitionGrowth.Load() {
-		return
-	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.idsAndNameHashes == nil {
@@ -58,9 +55,6 @@ func (u *usedTopicSet) add(key uint64) {
 // addTopicOfRequest records the topic of a request other than a publish. A lookup counts, because it is all that an
 // idle producer has sent on its connection.
 func (u *usedTopicSet) addTopicOfRequest(op protocol.Op, payload []byte) {
-	if u.followsPartitionGrowth.Load() {
-		return
-	}
 	switch op {
 	case protocol.OpDeclare:
 		var m protocol.Declare
@@ -81,9 +75,6 @@ func (u *usedTopicSet) addTopicOfRequest(op protocol.Op, payload []byte) {
 }
 
 func (u *usedTopicSet) has(id uint16, name string) bool {
-	if u.followsPartitionGrowth.Load() {
-		return false
-	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	_, byID := u.idsAndNameHashes[uint64(id)]
@@ -119,7 +110,9 @@ func (c *conn) handlePartitions(payload []byte) {
 // FixedCountUser describes the oldest connection that has used a topic and cannot follow added partitions, or returns
 // "". It is for engine.Options. Any goroutine may call it.
 func (s *Server) FixedCountUser(id uint16, name string) string {
-	users := slices.DeleteFunc(s.registry.list(), func(c *conn) bool { return !c.usedTopics.has(id, name) })
+	users := slices.DeleteFunc(s.registry.list(), func(c *conn) bool {
+		return !c.AssumesFixedCount() || !c.usedTopics.has(id, name)
+	})
 	if len(users) == 0 {
 		return ""
 	}

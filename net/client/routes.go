@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -13,6 +14,25 @@ var _ coord.RouteFollower = (*conn)(nil)
 
 // FollowsRoutes implements coord.RouteFollower.
 func (c *conn) FollowsRoutes() bool { return c.followsRoutes }
+
+// PlainTopicUsers describes the connections that have used a topic and would be refused once it is spread. It leaves
+// out those that this broker's other listeners open, which follow an adoption. Any goroutine may call it.
+func (s *Server) PlainTopicUsers(id uint16, name string) (users []string) {
+	for _, c := range s.registry.list() {
+		local := c.transport == transportHTTP || c.transport == transportRocketMQ || c.transport == transportKafka
+		// followsRoutes is set before any topic is recorded, so it is safe to read after has.
+		if local || !c.usedTopics.has(id, name) || c.followsRoutes {
+			continue
+		}
+		text := c.addr
+		if l := c.login.Load(); l != nil && l.clientName != "" {
+			text = l.clientName + " at " + c.addr
+		}
+		users = append(users, text)
+	}
+	slices.Sort(users)
+	return users
+}
 
 // auditActionSetRoute is the audit log's name for a SET_ROUTE.
 const auditActionSetRoute = "route.set"

@@ -109,10 +109,13 @@ func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byt
 
 // ServeForwarded serves a request that another node's Cluster.Forward has sent. It reports false, and does nothing,
 // if this node does not lead, does not know the caller or cannot read the request. Every node takes a rackReport,
-// and the announcement of a join.
+// and the probe and the announcement of a join.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
+	}
+	if string(request) == joinProbe {
+		return nil, true
 	}
 	if join, ok := bytes.CutPrefix(request, []byte(joinPrefix)); ok {
 		return nil, s.receiveJoin(join)

@@ -91,7 +91,8 @@ func startTwoGroups(t *testing.T, homeOptions, secondaryOptions Options) *twoGro
 		return b
 	}
 	g.home, g.secondary = start(0, homeOptions), start(1, secondaryOptions)
-	g.restartSecondary() // so that the two have different epochs
+	g.restartSecondary()                           // so that the two have different epochs
+	g.route.Shares[1] = g.secondary.share("g2", 3) // with its new port
 	g.route.Topic, g.route.ID, g.route.Epoch, g.route.State = "orders", 7, 1, protocol.RouteActive
 	g.route.KeyPartitions = 5
 	g.secondary.setRoute(g.route)

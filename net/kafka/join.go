@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -19,6 +20,9 @@ import (
 const (
 	// joinPrefix begins a forwarded request that is a membersVersion in JSON.
 	joinPrefix = "mortarmq kafka join\n"
+	// joinProbe is a forwarded request that only shows that the node has a Kafka listener. 0.5.0 declines it.
+	joinProbe    = "mortarmq kafka probe\n"
+	joinNeedsAll = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinWait is how long a leader waits for the nodes. It is below the controller's timeout.
 	joinWait = 3 * time.Second
 )
@@ -39,25 +43,40 @@ func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.C
 	if err := feature.Level(v.Registry.FeatureLevel()).Require(feature.KafkaHome); err != nil {
 		return err
 	}
-	const needsAll = "joining a Kafka cluster needs every node, with its Kafka listener"
+	text, _ := json.Marshal(versionOf(&c)) // it has only numbers
+	if problem := s.sendToPeers(ctx, append([]byte(joinPrefix), text...)); problem != "" {
+		return conflict("%s", problem)
+	}
+	if !s.recordJoin(versionOf(&c)) {
+		return conflict("%s; see the leader's log", joinNeedsAll)
+	}
+	return nil
+}
+
+// joinProblem returns why announceJoin would not reach every node, or "". It changes nothing.
+func (s *Server) joinProblem(ctx context.Context) string {
+	if s.opts.Cluster == nil {
+		return ""
+	}
+	return s.sendToPeers(ctx, []byte(joinProbe))
+}
+
+// sendToPeers forwards a request to all other nodes if all are connected. It returns what went wrong, or "".
+func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem string) {
 	peers := s.opts.Cluster.Peers()
 	for _, p := range peers {
 		if !p.Connected {
-			return conflict("%s; start node %d", needsAll, p.ID)
+			return fmt.Sprintf("%s; start node %d", joinNeedsAll, p.ID)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()
-	text, _ := json.Marshal(versionOf(&c)) // it has only numbers
 	for _, p := range peers {
-		if _, err := s.opts.Cluster.Forward(ctx, p.ID, append([]byte(joinPrefix), text...)); err != nil {
-			return conflict("%s; see the log of node %d: %v", needsAll, p.ID, err)
+		if _, err := s.opts.Cluster.Forward(ctx, p.ID, request); err != nil {
+			return fmt.Sprintf("%s; see the log of node %d: %v", joinNeedsAll, p.ID, err)
 		}
 	}
-	if !s.recordJoin(versionOf(&c)) {
-		return conflict("%s; see the leader's log", needsAll)
-	}
-	return nil
+	return ""
 }
 
 // receiveJoin takes a leader's announcement, and reports whether it is durable.

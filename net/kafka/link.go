@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
-	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/homelink"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -16,6 +15,8 @@ import (
 
 // ErrNotLeading is the error of ServeLink on a node that does not lead. The request has had no effect.
 var ErrNotLeading = homelink.ErrNotLeading
+
+var errGroupsUnavailable = fmt.Errorf("the offsets of Kafka groups are unavailable now: %w", protocol.CodeBackpressure)
 
 // ServeLink serves a KAFKA_LINK request, which the client port has allowed the session to make. Any error but
 // ErrNotLeading is for the client.
@@ -78,6 +79,16 @@ func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error
 	if s := registry.KafkaHome(); s != nil {
 		status.Cluster, status.Self = s.Cluster, s.Self
 	}
+	if q.Join {
+		status.Join = &kafkahome.JoinCheck{Problem: r.s.joinProblem(r.ctx)}
+	}
+	if q.Adoption != nil {
+		users, err := r.checkAdoption(q.Adoption)
+		if err != nil {
+			return status, err
+		}
+		status.Adoption = &users
+	}
 	if !q.PlainTopics {
 		return status, nil
 	}
@@ -132,46 +143,6 @@ func (r *linkRequest) requireHome() error {
 	return conflict("this replica group is not the home of a Kafka cluster")
 }
 
-// adopt makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
-func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
-	var route protocol.TopicRoute
-	if err := route.Decode(encoded); err != nil {
-		return nil, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
-	}
-	if err := r.requireHome(); err != nil {
-		return nil, err
-	}
-	if held := r.view.Registry.Route(route.Topic); held != nil { // an earlier attempt has succeeded
-		return held.Append(nil), nil
-	}
-	// A transaction that begins after this check fails like any that writes a spread topic, and aborts.
-	if id := r.openTransaction(route.Topic); id != "" {
-		return nil, conflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
-			"and transactions cannot write spread topics", route.Topic, id)
-	}
-	if err := r.view.Engine.AdoptTopic(r.ctx, route); err != nil {
-		return nil, err
-	}
-	r.session.Changed(access.Change{Op: "topic.adopt", Topic: route.Topic})
-	return encoded, nil
-}
-
-// openTransaction returns the id of a transaction that writes to a topic, or "".
-func (r *linkRequest) openTransaction(topic string) (id string) {
-	t, ok := r.view.Registry.ByName(topic)
-	if !ok {
-		return ""
-	}
-	_ = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // without a coordinator there are none
-		for p, writers := range m.Writers() {
-			if p.Topic == t.ID && p.Incarnation == t.Incarnation {
-				id = writers[0].ID
-			}
-		}
-	})
-	return id
-}
-
 // restored records where the partitions end, unless this copy has done so before. A copy takes no messages until the
 // routes name it, which the controller arranges only afterward.
 func (r *linkRequest) restored(kafkahome.None) (kafkahome.Restore, error) {
@@ -201,13 +172,15 @@ func (r *linkRequest) rewind(req kafkahome.Rewind) (kafkahome.Rewound, error) {
 	if err := r.requireHome(); err != nil {
 		return kafkahome.Rewound{}, err
 	}
+	if req.Extension != nil {
+		return r.extendGroups(*req.Extension)
+	}
 	moved, ok := r.s.groups.Rewind(func(route *protocol.TopicRoute, partition int) (int64, bool) {
 		share, local, ok := route.Locate(partition)
 		return req.Restore.End(route.ID, int(local)), ok && route.Shares[share].Group == req.Group
 	})
 	if !ok {
-		return kafkahome.Rewound{}, fmt.Errorf("the offsets of Kafka groups cannot be changed now: %w",
-			protocol.CodeBackpressure)
+		return kafkahome.Rewound{}, errGroupsUnavailable
 	}
 	detail := fmt.Sprintf("replica_group=%.64q offsets=%d", req.Group, moved)
 	r.session.Changed(access.Change{Op: "kafka.rewind", Detail: detail})

@@ -57,6 +57,8 @@ type Options struct {
 	// that token and the logins to the controller. Without them, this replica group cannot be a secondary.
 	DialMember func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 	LinkAccess func() kafkahome.Access
+	// PlainTopicUsers, if set, describes the native connections that have used a topic without following routes.
+	PlainTopicUsers func(id uint16, name string) []string
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
 	TLSOptional bool

@@ -23,6 +23,8 @@ type Broker interface {
 	CopyGroups(ctx context.Context, topic string, from []protocol.Share) error
 	KafkaStatus(ctx context.Context, q kafkahome.StatusRequest) (kafkahome.Status, error)
 	ConfigureKafka(ctx context.Context, c kafkahome.Cluster) error
+	// ExtendKafkaGroups has the home start a topic's Kafka groups at offset 0 in the partitions that it is about to get.
+	ExtendKafkaGroups(ctx context.Context, e kafkahome.Extension) error
 	Close() error
 }
 

@@ -42,6 +42,12 @@ func (c Conn) ConfigureKafka(ctx context.Context, cluster kafkahome.Cluster) err
 	return err
 }
 
+// ExtendKafkaGroups implements Broker.
+func (c Conn) ExtendKafkaGroups(ctx context.Context, e kafkahome.Extension) error {
+	_, err := kafkahome.Call[kafkahome.Rewound](ctx, c, protocol.KafkaLinkRewind, kafkahome.Rewind{Extension: &e})
+	return err
+}
+
 // HasPlainTopic reports whether the group has a topic of that name without a route.
 func (c Conn) HasPlainTopic(ctx context.Context, name string, held []protocol.TopicRoute) (bool, error) {
 	if slices.ContainsFunc(held, func(r protocol.TopicRoute) bool { return r.Topic == name }) {
@@ -68,6 +74,17 @@ func (c Conn) Adopt(ctx context.Context, g Group, topic string, partitions int) 
 		err = r.Validate()
 	}
 	return r, err
+}
+
+// CheckAdoption has the home g run the checks of Adopt, and returns who uses the topic. The result is nil if the home
+// is too old for that. It is a status request, so no release can take it for an adoption.
+func (c Conn) CheckAdoption(ctx context.Context, g Group, plain PlainTopic) (*kafkahome.TopicUsers, error) {
+	r := adoptionRoute(g, plain.Name, plain.Partitions)
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	status, err := c.KafkaStatus(ctx, kafkahome.StatusRequest{Adoption: r.Append(nil)})
+	return status.Adoption, err
 }
 
 // adoptionRoute returns the route that a plain topic of the home gets when it is adopted.
@@ -130,6 +147,15 @@ func (r *Registry) SetHome(name string, status *kafkahome.Status) (Change, error
 	}
 	next.Members = []kafkahome.Member{g.member(0)}
 	return putKafka(next), nil
+}
+
+// WithKafka returns a copy of the registry with the Kafka cluster that a change would leave.
+func (r *Registry) WithKafka(change Change) *Registry {
+	after := *r
+	if c, ok := change[kafkaKey].(kafkahome.Cluster); ok {
+		after.Kafka = c
+	}
+	return &after
 }
 
 // JoinKafka makes a group a secondary. status is what it reports, with its plain topics, and home what the home does.

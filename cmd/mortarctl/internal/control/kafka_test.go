@@ -45,6 +45,14 @@ func (l link) ConfigureKafka(_ context.Context, c kafkahome.Cluster) error {
 	})
 }
 
+func (l link) ExtendKafkaGroups(_ context.Context, e kafkahome.Extension) error {
+	return l.w.effect(func() error {
+		held := l.g.state.Routes().Find(e.Topic).Partitions()
+		l.g.extended = fmt.Sprintf("%s from %d to %d", e.Topic, held, e.Partitions)
+		return nil
+	})
+}
+
 // newKafkaWorld has the home h, which sorts between the others, and the secondaries a and z. x is not a member.
 func newKafkaWorld(t *testing.T) *world {
 	w := newWorld(t, "a", "h", "x", "z")
@@ -183,6 +191,20 @@ func TestKafka_TheHomeGetsNewPartitionsLast(t *testing.T) {
 		w.groups["z"].down = false
 		w.add("z")
 		w.want("t", "active h:2 a:2")
+	}
+}
+
+// The controller dies at each of its writes in turn.
+func TestKafka_GroupsAreExtendedBeforeTheHomeHasThePartitions(t *testing.T) {
+	for killIn := range 16 {
+		w := newKafkaWorld(t)
+		w.create("t", Placement{Partitions: 2, Groups: []string{"h"}})
+		w.killIn = killIn
+		w.extend("t", "a")
+		w.want("t", "active h:2 a:2")
+		if home, other := w.groups["h"].extended, w.groups["a"].extended; home != "t from 2 to 4" || other != "" {
+			t.Errorf("kill at %d: the home extended %q, and a secondary %q", killIn, home, other)
+		}
 	}
 }
 

@@ -153,7 +153,10 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 			continue
 		case !ok || !held.Equal(&t.Route.TopicRoute):
 			s.defineNew(ctx, t.Route, held.State, v.group.Name)
-			err = s.set(ctx, t.Route.TopicRoute, t.Settings)
+			err = v.kafka.extendGroups(ctx, s.broker, t.Route, &held)
+			if err == nil {
+				err = s.set(ctx, t.Route.TopicRoute, t.Settings)
+			}
 		case !s.claimed:
 			if err = s.set(ctx, held, nil); Refused(err) {
 				s.claimed, err = true, nil // it has the route all the same

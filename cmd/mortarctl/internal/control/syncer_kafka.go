@@ -78,3 +78,19 @@ func (k *kafkaView) holdsBack(r *Registry, t *Topic, held *protocol.TopicRoute, 
 	return served && route.Shares[0].Group == group && held.ID == route.ID && held.State == protocol.RouteActive &&
 		route.Partitions() > max(held.Partitions(), t.SecondariesHave)
 }
+
+// extendGroups prepares the Kafka groups if the group is the home, and next has more partitions than the route that it
+// holds. Kafka clients learn of those partitions only when the home has next.
+func (k *kafkaView) extendGroups(ctx context.Context, b Broker, next *Route, held *protocol.TopicRoute) error {
+	isHome := k.status.Cluster.Serves(&next.TopicRoute) && k.status.Self == next.Shares[0].Group
+	if !isHome || held.ID != next.ID || next.Partitions() <= held.Partitions() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	e := kafkahome.Extension{Topic: next.Topic, Route: next.ID, Partitions: uint16(next.Partitions())}
+	if err := b.ExtendKafkaGroups(ctx, e); !Refused(err) {
+		return err
+	}
+	return nil // a restored home coordinates no groups yet, and needs its routes before it can
+}

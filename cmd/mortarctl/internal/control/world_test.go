@@ -77,6 +77,8 @@ type fakeGroup struct {
 	kafka *kafkahome.Status
 	// created and deleted count the local topics by name.
 	created, deleted map[string]int
+	// extended describes the last call of ExtendKafkaGroups.
+	extended string
 }
 
 func newFakeGroup(name string, id byte) *fakeGroup {

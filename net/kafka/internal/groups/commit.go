@@ -107,13 +107,19 @@ func (t *term) commit(group string, from committer, commits map[partition]offset
 			return retry
 		}
 		refused = codeInvalidCommitOffsetSize
-		if time.Since(t.warnedFull) > time.Minute {
-			t.warnedFull = time.Now()
-			t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(), "group", group, "limit_bytes", maxOffsetBytes)
-		}
+		t.warnFull(group)
 		return nil
 	})
 	return cmp.Or(failed, refused)
+}
+
+// warnFull logs, at most once a minute, that a group's offsets did not fit. The caller holds mu.
+func (t *term) warnFull(group string) {
+	if time.Since(t.warnedFull) > time.Minute {
+		t.warnedFull = time.Now()
+		t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(),
+			"group", group, "limit_bytes", maxOffsetBytes)
+	}
 }
 
 func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) kmsg.Response {

@@ -104,7 +104,8 @@ func (co *Coordinator) fetchGroup(
 func describable(c *api.Call, group string, stored map[partition]offset) (list []kmsg.OffsetFetchRequestGroupTopic) {
 	byTopic := map[string][]int32{}
 	for p := range stored {
-		if t := p.in(c.View.Registry); t != nil {
+		// Extend stores offsets just before their partitions exist.
+		if t := p.in(c.View.Registry); t != nil && int32(p.index) < api.Partitions(t) {
 			byTopic[t.Name] = append(byTopic[t.Name], int32(p.index))
 		}
 	}

@@ -1,0 +1,118 @@
+package kafka
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/kafkahome"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// adopt makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
+func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
+	route, adopted, err := r.admitAdoption(encoded)
+	if err != nil {
+		return nil, err
+	}
+	if !adopted {
+		if err := r.view.Engine.AdoptTopic(r.ctx, route); err != nil {
+			return nil, err
+		}
+		r.session.Changed(access.Change{Op: "topic.adopt", Topic: route.Topic})
+	}
+	return route.Append(nil), nil
+}
+
+// checkAdoption runs the checks of adopt, changes nothing, and returns who uses the topic.
+func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error) {
+	route, adopted, err := r.admitAdoption(encoded)
+	if err != nil || adopted {
+		return kafkahome.TopicUsers{}, err
+	}
+	if err := r.view.Engine.CheckAdoption(r.ctx, route); err != nil {
+		return kafkahome.TopicUsers{}, err
+	}
+	return r.usersOf(route.Topic)
+}
+
+// admitAdoption has the checks that the engine does not make. If an earlier attempt has adopted the topic, it returns
+// that attempt's route.
+func (r *linkRequest) admitAdoption(encoded []byte) (route protocol.TopicRoute, adopted bool, err error) {
+	if err := route.Decode(encoded); err != nil {
+		return route, false, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
+	}
+	if err := r.requireHome(); err != nil {
+		return route, false, err
+	}
+	if held := r.view.Registry.Route(route.Topic); held != nil {
+		return held.TopicRoute, true, nil
+	}
+	// A transaction that begins after this check fails like any that writes a spread topic, and aborts.
+	if id := r.openTransaction(route.Topic); id != "" {
+		return route, false, conflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
+			"and transactions cannot write spread topics", route.Topic, id)
+	}
+	return route, false, nil
+}
+
+// openTransaction returns the id of a transaction that writes to a topic, or "".
+func (r *linkRequest) openTransaction(topic string) (id string) {
+	t, ok := r.view.Registry.ByName(topic)
+	if !ok {
+		return ""
+	}
+	_ = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // without a coordinator there are none
+		for p, writers := range m.Writers() {
+			if p.Topic == t.ID && p.Incarnation == t.Incarnation {
+				id = writers[0].ID
+			}
+		}
+	})
+	return id
+}
+
+// usersOf returns the clients of a plain topic. The transaction coordinator forgets a transaction's partitions when it
+// ends, so the writers come from the deduplication state, which also survives restarts and failovers.
+func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err error) {
+	t, ok := r.view.Registry.ByName(topic)
+	if !ok {
+		return users, conflict("topic %.64q was created meanwhile; repeat the command", topic)
+	}
+	producers, err := r.view.Engine.KafkaProducers(r.ctx, t.ID)
+	if err != nil {
+		return users, err
+	}
+	err = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) {
+		users.TransactionalIDs = kafkahome.NamesOf(m.IDsOf(producers))
+	})
+	if err != nil {
+		return users, fmt.Errorf("the Kafka transactions are unavailable now: %s: %w",
+			err.Error(), protocol.CodeBackpressure)
+	}
+	groups, ok := r.s.groups.ReadersOf(topic)
+	if !ok {
+		return users, errGroupsUnavailable
+	}
+	users.Groups = kafkahome.NamesOf(groups)
+	if r.s.opts.PlainTopicUsers != nil {
+		users.Connections = kafkahome.NamesOf(r.s.opts.PlainTopicUsers(t.ID, t.Name))
+	}
+	return users, nil
+}
+
+// extendGroups prepares a topic's Kafka groups for its new partitions.
+func (r *linkRequest) extendGroups(e kafkahome.Extension) (kafkahome.Rewound, error) {
+	t, ok := r.view.Registry.ByName(e.Topic)
+	if !ok || t.Route == nil || t.Route.ID != e.Route {
+		return kafkahome.Rewound{}, conflict("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
+	}
+	added, ok := r.s.groups.Extend(t, int(e.Partitions))
+	if !ok {
+		return kafkahome.Rewound{}, errGroupsUnavailable
+	}
+	if added > 0 {
+		r.session.Changed(access.Change{Op: "kafka.rewind", Topic: t.Name, Detail: fmt.Sprintf("offsets=%d", added)})
+	}
+	return kafkahome.Rewound{Offsets: added}, nil
+}

@@ -1,0 +1,55 @@
+package groups
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// ReadersOf returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
+// cannot tell now.
+func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
+	ok = co.eachReader(topic, func(_ *term, _ *offsets, group string) { groups = append(groups, group) })
+	return groups, ok
+}
+
+// Extend commits offset 0 for a topic's readers in the partitions that it is about to gain, up to the new total.
+// Producers may find those partitions first, and a consumer without an offset may then start at their end. Extend
+// returns how many offsets it added, and reports whether they are committed. It never replaces an offset.
+func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
+	ok = co.eachReader(topic.Name, func(t *term, o *offsets, group string) {
+		starts := map[partition]offset{}
+		for index := api.Partitions(topic); int(index) < total; index++ {
+			p, _ := partitionOf(topic, index)
+			if _, committed := o.of(group)[p]; !committed {
+				starts[p] = offset{next: 0, leaderEpoch: noOffset.leaderEpoch}
+			}
+		}
+		switch {
+		case len(starts) == 0, o.isCorrupt(group):
+		case o.commit(group, "", starts):
+			added += len(starts)
+		default:
+			t.warnFull(group)
+		}
+	})
+	return added, ok
+}
+
+// eachReader calls f, within term.withOffsets, for each group that has offsets or subscriptions on a topic.
+func (co *Coordinator) eachReader(topic string, f func(t *term, o *offsets, group string)) bool {
+	t, v := co.current(), co.view()
+	if t == nil || !coordinates(&v) || t.resume() != 0 {
+		return false
+	}
+	code := t.withOffsets(func(o *offsets) {
+		all := t.viewGroups(o, v.Registry)
+		for _, group := range all.names() {
+			if slices.Contains(all.summarize(group).topics, topic) {
+				f(t, o, group)
+			}
+		}
+	})
+	return code == 0
+}
