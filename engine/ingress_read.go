@@ -21,6 +21,9 @@ type Read struct {
 	MaxBytes int
 	// Wait is how long to wait for From to be committed. The broker may wait less.
 	Wait time.Duration
+	// Watch, if set, has the bounds that the caller knows. The wait then also ends when they change, and no records
+	// are returned.
+	Watch *ReadBounds
 	// AllowFile lets the engine respond with File instead of Records.
 	AllowFile bool
 	// Uncommitted shows the messages of open and aborted transactions.
@@ -46,6 +49,9 @@ type Read struct {
 
 // ReadExtent describes a partition's bounds, regardless of which messages a Read may see.
 type ReadExtent = logread.Extent
+
+// ReadBounds are Result.Oldest, Extent.Stable and Extent.End of an earlier Read.
+type ReadBounds = logread.Bounds
 
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.
 type ReadSink interface{ ReadDone(*Read) }
@@ -115,5 +121,6 @@ func (r *readSinkAdapter) SendFile(_ wal.StreamID, f *wal.FileRange) {
 
 func (r *readSinkAdapter) SendsFiles() bool       { return r.AllowFile }
 func (r *readSinkAdapter) ReadsUncommitted() bool { return r.Uncommitted }
+func (r *readSinkAdapter) Watches() *ReadBounds   { return r.Watch }
 func (*readSinkAdapter) NeedsHeads() bool         { return true }
 func (*readSinkAdapter) Congested() bool          { return false }

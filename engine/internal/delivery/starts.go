@@ -25,6 +25,7 @@ func (s *Service) Starts(topic, partition uint16, to Start) {
 	if p.compacted != nil {
 		p.compacted.StartMoved()
 	}
+	s.loopOf(topic, partition).fetcher.Committed(&p.Partition)
 }
 
 // Range is the sequences from From up to, but excluding, To.

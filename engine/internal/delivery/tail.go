@@ -180,18 +180,20 @@ func (t *partitionTable) add(p *partition) {
 	parts[p.id] = p
 }
 
-// forget drops the partitions of a topic. It also clears their references to the tail, since a caller may still hold
-// such a partition and the rounds are later released without updating it.
-func (t partitionTable) forget(topic uint16) {
+// forget drops the partitions of a topic and returns them. It also clears their references to the tail, since a caller
+// may still hold such a partition and the rounds are later released without updating it.
+func (t partitionTable) forget(topic uint16) (dropped []*partition) {
 	if int(topic) >= len(t) {
-		return
+		return nil
 	}
 	for _, p := range t[topic] {
 		if p != nil {
 			p.Drop()
+			dropped = append(dropped, p)
 		}
 	}
 	t[topic] = nil
+	return dropped
 }
 
 // get returns the partition, or nil if it is unknown.
@@ -244,7 +246,12 @@ func (s *Service) partition(topic, id uint16) *partition {
 }
 
 // TopicDropped forgets a topic's partitions in one journal. Their rounds stay in the tail until they are evicted.
-func (s *Service) TopicDropped(journal int, topic uint16) { s.loops[journal].parts.forget(topic) }
+func (s *Service) TopicDropped(journal int, topic uint16) {
+	d := s.loops[journal]
+	for _, p := range d.parts.forget(topic) {
+		d.fetcher.Committed(&p.Partition)
+	}
+}
 
 // TopicDeleted is TopicDropped for every journal. The topic's groups were deleted before.
 func (s *Service) TopicDeleted(topic uint16) {

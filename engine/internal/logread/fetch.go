@@ -83,6 +83,7 @@ type fetch struct {
 	it       Iterator
 	read     wal.ReadRequest // MaxBytes and the position, whether or not the store is asked
 	file     *wal.FileRange  // a result that waits for the budget
+	watched  *Bounds         // nil unless it is a watch
 	deadline time.Duration
 	wakeAt   time.Duration
 	place    int
@@ -119,16 +120,19 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	case protocol.FetchFromEnd:
 		f.read.From = f.end() + 1
 	}
+	if w, ok := sink.(Watcher); ok {
+		f.watched = w.Watches()
+	}
 	f.asked = f.read.From
 	x.open++
 	p.fetches = append(p.fetches, f)
 	x.timers.Push(f)
 }
 
-// Committed wakes the fetches that wait for new records of p.
+// Committed wakes the fetches that wait for new records of p, and the watches whose bounds have changed.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
-		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.read.From <= f.end() {
+		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.due() {
 			f.wakeAt = 0
 			x.timers.Fix(f.place - 1)
 		}
@@ -178,9 +182,9 @@ func (x *Fetcher) serve(f *fetch) {
 		r.ByTime = false
 	}
 	switch {
-	case r.From > end && x.now < f.deadline:
+	case !f.due() && x.now < f.deadline:
 		x.sleep(f, f.deadline)
-	case r.From > end:
+	case r.From > end, f.watched != nil:
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
@@ -329,13 +333,13 @@ func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	if from := f.read.From; x.Delivered != nil && next > from && from > p.LastGap {
 		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
 	}
-	oldest := min(p.logStart(), f.read.From)
+	bounds := f.bounds()
 	f.sink.Finish(f.req, Result{
 		protocol.FetchResult{
-			Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(oldest),
+			Start: uint64(f.read.From), Next: uint64(next), Oldest: bounds.Oldest,
 			Last: uint64(f.end()), NowMs: x.wallMs,
 		},
-		Extent{Dense: uint64(p.First), Stable: uint64(p.Stable()), End: uint64(p.Last)},
+		Extent{Dense: uint64(p.First), Stable: bounds.Stable, End: bounds.End},
 	})
 }
 

@@ -1,0 +1,24 @@
+package logread
+
+// Bounds are the sequences of the same names in a Result.
+type Bounds struct{ Oldest, Stable, End uint64 }
+
+// Watcher is a Sink that can make its FETCH a watch. A watch reads no records. It finishes when there are some to
+// read, when the partition's bounds have changed, or at its deadline.
+type Watcher interface {
+	// Watches returns the bounds that the reader knows, or nil for an ordinary FETCH.
+	Watches() *Bounds
+}
+
+// due reports whether f has no more reason to wait.
+func (f *fetch) due() bool {
+	if f.read.From <= f.end() {
+		return true
+	}
+	return f.watched != nil && (f.part.dropped || *f.watched != f.bounds())
+}
+
+func (f *fetch) bounds() Bounds {
+	p := f.part
+	return Bounds{Oldest: uint64(min(p.logStart(), f.read.From)), Stable: uint64(p.Stable()), End: uint64(p.Last)}
+}
