@@ -111,5 +111,22 @@ func kafkaCounters(srv *kafka.Server) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-	}, slices.Concat(rackCounters(n), shareCounters(n.Share), kafkaClusterCounters(n, srv.Membership()))...)
+	}, slices.Concat(
+		fetchSessionCounters(n.FetchSessions), rackCounters(n), shareCounters(n.Share),
+		kafkaClusterCounters(n, srv.Membership()),
+	)...)
+}
+
+func fetchSessionCounters(n kafka.FetchSessionStats) []admin.Counter {
+	return []admin.Counter{
+		gauge("mortarmq_kafka_fetch_sessions", n.Open, "Open fetch sessions of Kafka consumers."),
+		gauge("mortarmq_kafka_fetch_session_slots", n.Slots,
+			"Slots that fetch sessions occupy, of 131,072: one per partition and 16 per session."),
+		counter("mortarmq_kafka_fetch_sessions_opened_total", n.Opened, "Fetch sessions opened."),
+		counter("mortarmq_kafka_fetch_sessions_evicted_total", n.Evicted, "Fetch sessions ended for lack of space."),
+		counter("mortarmq_kafka_fetch_sessions_declined_total", n.Declined,
+			"Requests for a fetch session that were served without one, for lack of space."),
+		counter("mortarmq_kafka_incremental_fetches_total", n.Incremental,
+			"Fetch requests that continued a session, and so named only the partitions that had changed."),
+	}
 }

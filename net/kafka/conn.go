@@ -73,6 +73,7 @@ func (c *conn) serve() {
 	c.flush()
 	c.pipeline.close()
 	c.ahead.discard()
+	c.fetcher.incremental.abandon(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
 		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))

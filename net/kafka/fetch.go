@@ -1,10 +1,8 @@
 package kafka
 
 import (
-	"maps"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,8 +15,6 @@ import (
 )
 
 const (
-	// watchFor is how long a watch waits before it has to be renewed.
-	watchFor = 5 * time.Second
 	// pollEvery paces a Fetch that got no memory or no watch.
 	pollEvery = 10 * time.Millisecond
 	// maxReadBytes bounds one read from the engine, apart from its first record.
@@ -33,26 +29,29 @@ var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
 
 // fetcher is a connection's state for Fetch.
 //
-// Reads never wait. When a partition has nothing more, a watch is left on it: a waiting read that only signals. Watches outlast requests, so
-// an idle partition costs the engine nothing however often the consumer asks about it.
+// Reads never wait. When a partition has nothing more, a watch is left on it.
 type fetcher struct {
-	watches   map[partitionKey]*watch
-	sentFiles sentFiles
-	wake      chan struct{}
-	reads     readGroup
-	referrals referrals
-	follower  followerFetch
+	watches     watchSet
+	sentFiles   sentFiles
+	reads       readGroup
+	referrals   referrals
+	follower    followerFetch
+	incremental incrementalFetch
 	gathering
 }
 
 // gathering is the state of one response.
 type gathering struct {
-	parts []fetchPart
-	// bytes counts the records gathered, limit is the most, and held is their share of the budget.
-	bytes, limit int
-	held         charge
-	failed       bool
-	acquired     *[]byte // the records of a ShareFetch, or nil
+	// outcomes has every planned partition, and parts, in the same order, those that are read.
+	outcomes []*kmsg.FetchResponseTopicPartition
+	parts    []fetchPart
+	// bytes counts the records gathered, between minimum and limit if possible. held is their share of the budget.
+	bytes, minimum, limit int
+	held                  charge
+	failed                bool
+	acquired              *[]byte // the records of a ShareFetch, or nil
+	// filled is set once a batch has not fitted within limit.
+	filled bool
 }
 
 // fetchPart is one partition of a Fetch.
@@ -68,33 +67,22 @@ type fetchPart struct {
 	// room is how many more bytes it may get. It is 0 when the partition is finished.
 	room  int
 	atEnd bool
+	watch *watch // nil until it needs one
 	// gapReads counts the latest reads that have returned only a gap.
 	gapReads int
 }
 
-// watch waits in the engine for the next message of a partition.
-type watch struct {
-	read engine.Read
-	wake chan struct{}
-	// These are as of when it was armed.
-	from                                uint64
-	uncommitted                         bool
-	highWatermark, lastStable, logStart int64
-
-	armed, refused atomic.Bool
+// fetchPosition is what a request asks of one partition.
+type fetchPosition struct {
+	offset                                      int64
+	partition, maxBytes, leaderEpoch, lastEpoch int32
 }
 
-// ReadDone implements engine.ReadSink.
-func (w *watch) ReadDone(r *engine.Read) {
-	r.Release()
-	w.refused.Store(r.Code != 0)
-	w.armed.Store(false)
-	signal(w.wake)
-}
-
-// serves reports whether w, which may be nil, is armed and will signal by the time r has something to read.
-func (w *watch) serves(r *engine.Read) bool {
-	return w != nil && w.armed.Load() && w.from <= r.From && w.uncommitted == r.Uncommitted
+func positionOf(p *kmsg.FetchRequestTopicPartition) fetchPosition {
+	return fetchPosition{
+		offset: p.FetchOffset, partition: p.Partition, maxBytes: p.PartitionMaxBytes,
+		leaderEpoch: p.CurrentLeaderEpoch, lastEpoch: p.LastFetchedEpoch,
+	}
 }
 
 // readGroup waits for reads and probes.
@@ -105,12 +93,14 @@ func (g *readGroup) Appended(*engine.Append) { g.Done() }
 
 func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	f, resp := &c.fetcher, kmsg.NewPtrFetchResponse()
-	if req.SessionID != 0 && req.SessionEpoch > 0 { // no session is ever offered
-		resp.ErrorCode = api.ErrFetchSessionIDNotFound
-		return resp
-	}
 	mergeFetchRepeats(req)
 	f.follower.begin(c, req)
+	resp.ErrorCode = f.incremental.begin(c, req)
+	empty := len(req.Topics) == 0 && (isFullFetch(req) || f.incremental.session == nil)
+	if resp.ErrorCode != 0 || empty {
+		f.incremental.finish(c, resp)
+		return resp
+	}
 	c.planFetch(req, resp)
 	f.referrals.refer(c, req.Rack)
 	c.allowFiles()
@@ -119,60 +109,92 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	for {
 		throttle := c.Session.ConsumeDelay()
 		stalled := throttle > 0 || !c.readAvailable()
-		if f.failed || f.bytes >= int(req.MinBytes) || f.bytes > 0 && (stalled || f.full()) || !c.awaitRecords(deadline, stalled) {
+		ready := f.failed || f.bytes >= f.minimum || (f.bytes > 0 && (stalled || f.full()))
+		if ready || !c.awaitRecords(deadline, stalled) {
 			break
 		}
+		f.incremental.planDue(c, req)
 	}
 	c.noteFiles()
 	c.measureUnread()
-	f.follower.finish(c, resp)
+	f.follower.finish(c)
+	if mayWait(req) {
+		f.watches.armIdle(c, f.parts)
+	}
+	f.incremental.finish(c, resp)
 	c.Session.ChargeConsume(f.bytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
 	return resp
 }
 
-// planFetch lays out the response and lists the partitions to read.
+// mayWait reports whether a request can rely on watches. One may not have fired yet for a message that is already
+// acknowledged, which a request that does not wait would miss.
+func mayWait(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 && req.MinBytes > 0 }
+
+// planFetch lists the partitions to read. Without a session, it also lays out the response.
 func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f := &c.fetcher
-	if f.watches == nil {
-		f.watches, f.wake = map[partitionKey]*watch{}, make(chan struct{}, 1)
+	if f.sentFiles == nil {
+		f.watches = watchSet{byPartition: map[partitionKey]*watch{}, wake: make(chan struct{}, 1)}
 		f.sentFiles = sentFiles{}
 	}
 	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
-	// A watch may not have fired yet for a message that is already acknowledged. Only a request that waits can rely on it.
-	waits := req.MaxWaitMillis > 0 && req.MinBytes > 0
+	f.minimum = int(req.MinBytes)
+	if s := f.incremental.session; s != nil {
+		f.watches.prune(len(s.partitions))
+		f.incremental.planDue(c, req)
+		return
+	}
+	f.watches.prune(countPartitions(req))
 	resp.Topics = make([]kmsg.FetchResponseTopic, len(req.Topics))
 	for i, asked := range req.Topics {
-		t, code := c.fetchedTopic(req.Version, &req.Topics[i])
+		t, code := c.fetchedTopic(req.Version, topicRef{asked.Topic, asked.TopicID})
 		resp.Topics[i].Topic, resp.Topics[i].TopicID = asked.Topic, asked.TopicID
 		resp.Topics[i].Partitions = make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
-		for k, p := range asked.Partitions {
-			out := &resp.Topics[i].Partitions[k]
-			out.Default()
-			out.Partition, out.HighWatermark, out.RecordBatches = p.Partition, -1, []byte{}
-			out.ErrorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
-			if out.ErrorCode == 0 && (p.FetchOffset < 0 || int64(p.LastFetchedEpoch) > int64(c.LeaderEpoch())) {
-				out.ErrorCode = api.ErrOffsetOutOfRange
-			}
-			if out.ErrorCode != 0 {
-				f.failed = true
-				continue
-			}
-			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
-			part.room, part.lastEpoch = part.maxBytes, p.LastFetchedEpoch
-			part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.Partition), From: part.first, Sink: &f.reads}
-			part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
-			if w := f.watches[part.key()]; waits && w.serves(&part.read) && w.from == part.read.From {
-				part.atEnd = true
-				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
-			}
-			f.parts = append(f.parts, part)
+		for k := range asked.Partitions {
+			c.planPartition(req, t, code, positionOf(&asked.Partitions[k]), &resp.Topics[i].Partitions[k])
 		}
 	}
-	if len(f.watches) > 2*len(f.parts) {
-		maps.DeleteFunc(f.watches, func(_ partitionKey, w *watch) bool { return !w.armed.Load() })
-	}
 }
+
+func countPartitions(req *kmsg.FetchRequest) (n int) {
+	for _, t := range req.Topics {
+		n += len(t.Partitions)
+	}
+	return n
+}
+
+// planPartition continues from the result of fetchedTopic. The partition's outcome goes to out.
+func (c *conn) planPartition(
+	req *kmsg.FetchRequest, t *coord.Topic, code int16, p fetchPosition, out *kmsg.FetchResponseTopicPartition,
+) {
+	f := &c.fetcher
+	f.outcomes = append(f.outcomes, out)
+	out.Default()
+	out.Partition, out.HighWatermark, out.RecordBatches = p.partition, -1, []byte{}
+	out.ErrorCode = c.checkPartition(t, code, p.partition, p.leaderEpoch)
+	if out.ErrorCode == 0 && (p.offset < 0 || int64(p.lastEpoch) > int64(c.LeaderEpoch())) {
+		out.ErrorCode = api.ErrOffsetOutOfRange
+	}
+	if out.ErrorCode != 0 {
+		f.failed = true
+		return
+	}
+	part := fetchPart{out: out, first: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
+	part.room, part.lastEpoch = part.maxBytes, p.lastEpoch
+	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.first, Sink: &f.reads}
+	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
+	if w := f.watches.at(&part); w != nil && mayWait(req) {
+		part.atEnd, part.watch = true, w
+		out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
+	}
+	f.parts = append(f.parts, part)
+}
+
+func (p *fetchPart) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
+
+// idle reports whether p has neither an error nor anything to read.
+func (p *fetchPart) idle() bool { return p.atEnd && p.room > 0 && p.read.From == p.first }
 
 func (p *fetchPart) key() partitionKey { return keyOf(p.read.Topic, p.read.Partition) }
 
@@ -217,20 +239,21 @@ func (c *conn) readAll(parts []*fetchPart) {
 	c.awaitReads(&c.fetcher.reads)
 }
 
-// full reports whether waiting could not add anything.
+// full reports whether the response, or any partition's part of it, can take no more. Batches are sent whole, so it
+// may still be short of the request's minimum. Waiting for other partitions would then only slow down a backlog.
 func (f *fetcher) full() bool {
 	for i := range f.parts {
-		if f.parts[i].room > 0 {
-			return f.bytes >= f.limit
+		if f.parts[i].room == 0 {
+			return true
 		}
 	}
-	return true
+	return f.bytes >= f.limit
 }
 
 // readAvailable reads until every partition is full or at its end. It returns false if the broker has no memory or no time for that now.
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
-	for f.bytes < f.limit {
+	for f.bytes < f.limit && !f.filled {
 		// A wave has as many reads as could fit in the response.
 		var wave []*fetchPart
 		left := f.limit - f.bytes
@@ -271,7 +294,7 @@ func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 		from, allowed := p.read.From, p.read.AllowFile
 		if code := c.takeRecords(p, encoder); code != 0 {
 			p.room = 0
-			if p.batches == nil || p.batches.Len() == 0 { // otherwise the next request gets the error
+			if !p.hasRecords() { // otherwise the next request gets the error
 				p.out.ErrorCode, f.failed = code, true
 			}
 		}
@@ -353,11 +376,12 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	if err != nil {
 		return err
 	}
-	added := p.batches.Len() - before
+	added, cut := p.batches.Len()-before, next < r.Result.Next
+	f.filled = f.filled || (cut && f.limit-f.bytes < p.room)
 	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
-	// Another read for the small remainder would probably return a record that does not fit.
-	p.room -= added
-	if next < r.Result.Next || p.room < added {
+	p.room = max(p.room-added, 0)
+	// In a backlog, another read for the small remainder would probably return a record that does not fit.
+	if cut || (p.room < added && next <= r.Result.Last && f.bytes >= f.minimum) {
 		p.room = 0
 	}
 	return nil
@@ -391,7 +415,7 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	}
 	f.copyBorrowed()
 	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.room > 0 && !c.arm(p) {
+		if p := &f.parts[i]; p.atEnd && p.room > 0 && !f.watches.arm(c, p) {
 			poll = true
 		}
 	}
@@ -402,13 +426,13 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
-	case <-f.wake:
+	case <-f.watches.wake:
 	case <-timer.C:
 	case <-c.Context.Done():
 		return false
 	}
 	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.room > 0 && !f.watches[p.key()].armed.Load() {
+		if p := &f.parts[i]; p.atEnd && p.room > 0 && !p.watch.armed.Load() {
 			// A grant may have been withdrawn during the wait. The next request reports it.
 			if !c.Session.Allowed(access.Need{Action: access.Read, Topic: p.read.Topic.Name}) {
 				return false
@@ -416,27 +440,6 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 			p.atEnd = false
 		}
 	}
-	return true
-}
-
-// arm makes sure that p has a watch. It returns false, once, after the engine has refused one.
-func (c *conn) arm(p *fetchPart) bool {
-	w := c.fetcher.watches[p.key()]
-	switch {
-	case w.serves(&p.read):
-		return true
-	case w == nil || w.armed.Load():
-		w = &watch{wake: c.fetcher.wake}
-		c.fetcher.watches[p.key()] = w
-	case w.refused.Swap(false):
-		return false
-	}
-	w.from, w.uncommitted = p.read.From, p.read.Uncommitted
-	w.highWatermark, w.lastStable, w.logStart = p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset
-	w.read = engine.Read{Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, MaxBytes: 1, Wait: watchFor, Sink: w}
-	w.read.Uncommitted, w.read.Follower = w.uncommitted, p.read.Follower
-	w.armed.Store(true)
-	c.intake().Read(&w.read)
 	return true
 }
 
@@ -461,6 +464,8 @@ func (g *gathering) release() {
 		g.acquired = nil
 	}
 	clear(g.parts)
+	clear(g.outcomes)
 	g.held.release()
-	g.parts, g.bytes, g.failed = g.parts[:0], 0, false
+	g.parts, g.outcomes = g.parts[:0], g.outcomes[:0]
+	g.bytes, g.failed, g.filled = 0, false, false
 }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -82,6 +83,48 @@ func TestFetch_WaitsForMinBytesOnAnyPartition(t *testing.T) {
 	}
 	req.MaxWaitMillis = 50_000
 	consumer.send(req) // shutdown must end it
+}
+
+func TestFetch_ABacklogNeverWaitsForMinBytes(t *testing.T) {
+	c := startBroker(t, Options{}).dial()
+	c.create("t", 2)
+	c.storeBacklog(35, 'a')
+	for _, size := range []struct{ least, partition, response int32 }{
+		{1 << 20, 1 << 20, 50 << 20},
+		{1 << 20, 8 << 20, 1 << 20},
+		{4 << 20, 1 << 20, 50 << 20},
+		{1 << 20, 1000, 50 << 20},
+	} {
+		for next := int64(0); next < 20; {
+			req := fetchRequest("t", next, 0)
+			req.MinBytes, req.MaxBytes = size.least, size.response
+			req.MaxWaitMillis = int32(maxFetchWait.Milliseconds())
+			req.Topics[0].Partitions[0].PartitionMaxBytes = size.partition
+			began := time.Now()
+			got := len(decode(t, c.fetch(req)[0].RecordBatches))
+			if got == 0 || time.Since(began) >= maxFetchWait {
+				t.Fatalf("%+v: %d messages from offset %d after %v", size, got, next, time.Since(began))
+			}
+			next += int64(got)
+		}
+	}
+}
+
+func TestFetch_APartitionThatIsHalfFullWaitsForMinBytes(t *testing.T) {
+	b := startBroker(t, Options{})
+	producer, consumer := b.dial(), b.dial()
+	producer.create("t", 2)
+	producer.storeBacklog(1, 'a')
+	req := fetchRequest("t", 0, 0)
+	req.MinBytes, req.MaxWaitMillis = backlogValueLen+1000, 50_000
+	req.Topics[0].Partitions[0].PartitionMaxBytes = backlogValueLen + 5000
+	consumer.send(req)
+	producer.offset("t", latestOffset) // gives the Fetch time to start waiting
+	producer.store("t", encode("none", []message{{time: 1, value: make([]byte, 1000)}}))
+	p := consumer.receive(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+	if len(p.RecordBatches) < int(req.MinBytes) {
+		t.Errorf("error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
+	}
 }
 
 func TestFetch_Refusals(t *testing.T) {

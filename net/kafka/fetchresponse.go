@@ -14,7 +14,7 @@ const copyBelow = 16 << 10
 
 // encodeFetch returns the pieces of a Fetch response: slices of *buf, and the larger batches, which kmsg would copy.
 // The batches come from parts, which are in the order of resp.
-// It leaves out what is never offered: sessions, aborted transactions and most tagged fields.
+// It leaves out what is never offered: aborted transactions and most tagged fields.
 func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
 	resp.SetVersion(h.version)
 	e := appender{b: *buf, flexible: resp.IsFlexible()}
@@ -49,11 +49,11 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchP
 				e.int32(p.PreferredReadReplica)
 			}
 			var b record.Batches
-			if len(parts) > 0 && parts[0].out == p {
-				if parts[0].batches != nil {
-					b = parts[0].batches.Batches
-				}
+			for len(parts) > 0 && !parts[0].hasRecords() { // a session's response may lack these
 				parts = parts[1:]
+			}
+			if len(parts) > 0 && parts[0].out == p {
+				b, parts = parts[0].batches.Batches, parts[1:]
 			}
 			if e.length(b.Len()); len(b.Borrowed) == 0 && b.Len() < copyBelow {
 				e.b = append(e.b, b.Own...)

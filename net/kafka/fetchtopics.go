@@ -3,8 +3,6 @@ package kafka
 import (
 	"sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -48,11 +46,11 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 }
 
 // fetchedTopic finds a topic of a Fetch, or returns the error code.
-func (c *conn) fetchedTopic(version int16, asked *kmsg.FetchRequestTopic) (*coord.Topic, int16) {
+func (c *conn) fetchedTopic(version int16, asked topicRef) (*coord.Topic, int16) {
 	if version < fetchByTopicID {
-		return c.fetcher.follower.topic(c, asked.Topic)
+		return c.fetcher.follower.topic(c, asked.name)
 	}
-	switch name := c.s.directory.name(&c.Call, asked.TopicID); {
+	switch name := c.s.directory.name(&c.Call, asked.id); {
 	case name != "":
 		return c.fetcher.follower.topic(c, name)
 	case !c.View.Writable, api.Secondary(&c.View):

@@ -66,7 +66,7 @@ func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 }
 
 // finish ends every Fetch. It sends the consumer to the leader for the partitions that this follower could not read.
-func (f *followerFetch) finish(c *conn, resp *kmsg.FetchResponse) {
+func (f *followerFetch) finish(c *conn) {
 	if !f.active {
 		return
 	}
@@ -75,13 +75,11 @@ func (f *followerFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 		c.s.counters.followerBytes.Add(uint64(c.fetcher.bytes))
 		c.s.watchdog.extend(&c.due, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
-	for _, t := range resp.Topics {
-		for i := range t.Partitions {
-			switch out := &t.Partitions[i]; out.ErrorCode {
-			case 0, api.ErrTopicAuthorizationFailed, api.ErrFencedLeaderEpoch: // the leader would say the same
-			default:
-				f.sendToLeader(c, out)
-			}
+	for _, out := range c.fetcher.outcomes {
+		switch out.ErrorCode {
+		case 0, api.ErrTopicAuthorizationFailed, api.ErrFencedLeaderEpoch: // the leader would say the same
+		default:
+			f.sendToLeader(c, out)
 		}
 	}
 }

@@ -40,7 +40,9 @@ func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
 	defer sending.release()
 	written := make(chan error, 1)
 	go func() { written <- out.write() }()
-	c.fetcher.gathering = gathering{parts: next, limit: sending.limit, held: charge{budget: c.s.memory.readAhead}}
+	c.fetcher.gathering = gathering{
+		parts: next, minimum: sending.minimum, limit: sending.limit, held: charge{budget: c.s.memory.readAhead},
+	}
 	c.readAhead()
 	select {
 	case err := <-written:
@@ -61,7 +63,7 @@ func (g *gathering) following() (next []fetchPart) {
 		}
 		// When partitions compete for room, the client decides whose turn is next. An oversized batch is served only if it comes first.
 		room := min(p.maxBytes, g.limit)
-		if total += room; total > g.limit || p.batches == nil || p.batches.Len() > room {
+		if total += room; total > g.limit || !p.hasRecords() || p.batches.Len() > room {
 			return nil
 		}
 		next = append(next, fetchPart{out: new(kmsg.FetchResponseTopicPartition), read: p.read, first: p.read.From, room: room})
@@ -78,7 +80,7 @@ func (c *conn) readAhead() {
 		a.runs = map[partitionKey]batchRun{}
 	}
 	for i := range f.parts {
-		if p := &f.parts[i]; p.batches != nil && p.batches.Len() > 0 {
+		if p := &f.parts[i]; p.hasRecords() {
 			a.runs[p.key()], p.batches = batchRun{p.batches, p.first, p.read.From, p.room == 0, p.read.Uncommitted}, nil
 		}
 	}

@@ -52,14 +52,19 @@ func (r *referrals) record(key partitionKey, from uint64) {
 	r.latest[key] = referral{from: from, pause: last.pause}
 }
 
+// referralTargets returns the followers to which this node may send a consumer of a rack.
+func referralTargets(c *conn, rack string, now time.Time) []int32 {
+	if rack == "" || !c.View.Writable {
+		return nil
+	}
+	return c.s.racks.followersIn(rack, now)
+}
+
 // refer names a follower in the consumer's rack for the partitions of a planned Fetch that one can serve, and takes
 // them out of the plan. The response is then due at once.
 func (r *referrals) refer(c *conn, rack string) {
-	if rack == "" || !c.View.Writable {
-		return
-	}
 	f, now := &c.fetcher, time.Now()
-	followers := c.s.racks.followersIn(rack, now)
+	followers := referralTargets(c, rack, now)
 	if len(followers) == 0 {
 		return
 	}

@@ -50,6 +50,7 @@ type Server struct {
 	times  timeIndexes
 
 	transactionQueues api.TransactionQueues
+	fetchSessions     sessionCache
 
 	directory topicDirectory
 	counters  counters

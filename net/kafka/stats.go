@@ -1,6 +1,9 @@
 package kafka
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Stats counts what the listener has done since it started.
 type Stats struct {
@@ -22,7 +25,18 @@ type Stats struct {
 	ServesRack bool
 	Share      ShareStats
 	// SentToHome counts the requests that the home has served for this secondary.
-	SentToHome uint64
+	SentToHome    uint64
+	FetchSessions FetchSessionStats
+}
+
+// FetchSessionStats describes the incremental fetch sessions.
+type FetchSessionStats struct {
+	// Open sessions occupy Slots of the cache.
+	Open, Slots int64
+	// Evicted sessions were ended for lack of space, and Declined ones were never opened.
+	Opened, Evicted, Declined uint64
+	// Incremental counts the requests that have continued a session.
+	Incremental uint64
 }
 
 // ShareStats sums over all share groups.
@@ -54,7 +68,7 @@ func (s *Server) Stats() Stats {
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
 		FollowerBytes: n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
 		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.serves(new(s.opts.Broker.View())),
-		SentToHome: n.sentToHome.Load(),
+		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.report(time.Now()),
 		Share: ShareStats{
 			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),

@@ -15,7 +15,7 @@ var kafkaGroupTypes = inProduction(func(p *Plan) bool {
 	}
 	return p.killsTheLeaderOfThree() && p.suffers(plannedTransfer.name) &&
 		slices.ContainsFunc(p.groups, mixed) && slices.ContainsFunc(p.groups, assigned)
-}, shareJobs, assignedJobs, keyedJobs).tryFirst(96550)
+}, shareJobs, assignedJobs, keyedJobs, incrementalFetches).tryFirst(96550)
 
 func TestHistory_ShareWorkersAndTheConsumerProtocolSurviveATransferAndAKill(t *testing.T) {
 	kafkaGroupTypes.run(t)

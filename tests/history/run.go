@@ -155,6 +155,7 @@ func (r *run) perform(ctx context.Context) error {
 		return err
 	}
 	r.countWrittenOnce(ctx)
+	r.countIncrementalFetches(ctx)
 	r.provokePipelining(ctx)
 	r.provokeRefusal(ctx)
 	if err := r.within(ctx, r.verifySecurity); err != nil {

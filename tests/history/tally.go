@@ -54,6 +54,8 @@ const (
 	wideJobs  event = "jobs of Run with a wide window"
 	offloaded event = "messages read from a follower"
 
+	incrementalFetches event = "fetches in a session"
+
 	redrivenInAFault  event = "dead letters redriven in a fault"
 	grownInAFault     event = "partitions added in a fault"
 	compactedInAFault event = "compactions in a fault"

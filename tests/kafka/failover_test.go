@@ -228,6 +228,10 @@ func surviveLeaderKills(t *testing.T, kills int) {
 	}))
 	verifyLog(ctx, t, f.client(kgo.ConsumeTopics("orders")), sent)
 
+	await.True(t, "the consumers have fetch sessions on the last leader", func() bool {
+		return cluster.Metrics(cluster.Leader()).Sum(incrementalFetches) > 0
+	})
+
 	// A follower reports the replicated offsets.
 	leader := cluster.Leader()
 	want := fmt.Sprintf("orders\t0\t%d\t%[1]d\t0\t", sent[0])

@@ -287,7 +287,10 @@ func (c *rackCluster) testFollowerDies(t *testing.T) {
 	c.Kill(c.follower)
 	r.followLeader()
 	c.Launch(c.follower)
-	r.follow(c.follower)
+	await.True(t, "the consumer has a new fetch session on the follower", func() bool {
+		r.follow(c.follower)
+		return c.Metrics(c.follower).Sum(incrementalFetches) > 0
+	})
 }
 
 // With its defaults franz-go waits 5 s in a Fetch, and leaves a follower only if that sends it away. On a busy

@@ -53,7 +53,7 @@ func fetch(r *run) {
 	case n < 14:
 		req.Topics[0].Partitions[0].PartitionMaxBytes, situation = pick[int32](r, 0, 1, 300, 1000), smallFetchLimit
 	case n < 17:
-		req.SessionEpoch, situation = 0, newFetchSession
+		req.SessionEpoch, situation = 0, "new session"
 	case n < 19:
 		req.SessionID, req.SessionEpoch, situation = 12345, 1, "unknown session"
 	case n < 25:
@@ -65,7 +65,10 @@ func fetch(r *run) {
 	if situation == smallFetchLimit && (len(req.Topics) > 1 || len(req.Topics[0].Partitions) > 1) {
 		situation = sharedFetchLimit
 	}
-	r.askIn(situation, req)
+	if id := r.askIn(situation, req).(*kmsg.FetchResponse).SessionID; id != 0 {
+		req.SessionID, req.SessionEpoch, req.Topics = id, -1, nil // or a long run would fill Kafka's cache
+		r.askIn("closing a session", req)
+	}
 }
 
 // fetchAtLimits asks for exactly two batches, and for less than a partition has while another waits for its turn. Random

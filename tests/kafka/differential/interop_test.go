@@ -225,6 +225,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.shareGroupLife()
 		r.commitToMissingGroup()
 		r.askAsOperator()
+		r.fetchInSession()
 	}
 }
 

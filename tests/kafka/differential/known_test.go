@@ -12,7 +12,6 @@ const (
 	hugeHeader              = "headers above 64 KiB"
 	missingGroup            = "missing group"
 	moreReplicasThanNodes   = "more replicas than nodes"
-	newFetchSession         = "new session"
 	noKeyOnCompactedTopic   = "no key on a compacted topic"
 	oddDots                 = "odd dots"
 	partitionTwice          = "partition named twice"
@@ -148,18 +147,6 @@ var known = []knownDifference{
 
 	// Fetching.
 	{
-		what:   "Opening a fetch session",
-		kafka:  "opened, while there is space",
-		ours:   "declined",
-		reason: "Java and franz-go then name all partitions in each request, as librdkafka and sarama always do.",
-		patterns: []pattern{
-			{
-				api: "Fetch", situation: newFetchSession, field: "SessionID",
-				kafka: number, ours: number, arbitrary: true,
-			},
-		},
-	},
-	{
 		what:  "The producer id, epoch and sequence of a fetched batch",
 		kafka: "the producer's",
 		ours:  "-1",
@@ -174,7 +161,7 @@ var known = []knownDifference{
 		kafka: "fills it in the order of the partitions",
 		ours:  "may end earlier or read other partitions; OFFSET_OUT_OF_RANGE comes when a partition is read",
 		reason: "A position moves only past returned batches, so the rest, or the error, comes with a later fetch. " +
-			"Clients vary the order of partitions, so each gets its turn.",
+			"A fetch session or the client varies the order of partitions, so each gets its turn.",
 		patterns: []pattern{
 			{
 				api: "Fetch", situation: smallFetchLimit, field: batchesField + `\[[1-9]\d*\]`,

@@ -45,10 +45,12 @@ type side struct {
 	issued          map[string]int
 	// producerIDs are those that the broker has issued, in order.
 	producerIDs []int64
+	// fetchSessions has the ids of its fetch sessions, whose aliases count from 1.
+	fetchSessions []int32
 }
 
 func newSide(b *broker, prefix string) *side {
-	return &side{b, prefix, map[string]*conn{}, map[string]string{}, map[string]string{}, map[string]int{}, nil}
+	return &side{b, prefix, map[string]*conn{}, map[string]string{}, map[string]string{}, map[string]int{}, nil, nil}
 }
 
 func (s *side) hangUp(client string) {
@@ -166,6 +168,8 @@ func (s *side) resolve(name string, v, _ reflect.Value) {
 			v.SetInt(int64(value + s.epoch))
 		} else if isNode(name) && value == thisNode {
 			v.SetInt(int64(s.node))
+		} else if name == "SessionID" && value > 0 && int(value) <= len(s.fetchSessions) {
+			v.SetInt(int64(s.fetchSessions[value-1]))
 		}
 	}
 }
@@ -196,6 +200,11 @@ func (s *side) disguise(name string, v, owner reflect.Value) {
 	case int32:
 		switch {
 		case value < 0:
+		case name == "SessionID" && value > 0:
+			if !slices.Contains(s.fetchSessions, value) {
+				s.fetchSessions = append(s.fetchSessions, value)
+			}
+			v.SetInt(int64(slices.Index(s.fetchSessions, value) + 1))
 		case isEpoch(name) && value >= s.epoch:
 			v.SetInt(int64(value - s.epoch))
 		case isNode(name) && value == s.node:

@@ -36,9 +36,11 @@ const (
 	ErrKafkaStorageError                  int16 = 56
 	ErrSaslAuthenticationFailed           int16 = 58
 	ErrFetchSessionIDNotFound             int16 = 70
+	ErrInvalidFetchSessionEpoch           int16 = 71
 	ErrFencedLeaderEpoch                  int16 = 74
 	ErrUnknownLeaderEpoch                 int16 = 75
 	ErrInvalidRecord                      int16 = 87
 	ErrUnknownTopicID                     int16 = 100
+	ErrFetchSessionTopicIDError           int16 = 106
 	ErrTransactionAbortable               int16 = 120
 )

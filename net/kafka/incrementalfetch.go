@@ -1,0 +1,186 @@
+package kafka
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// A Fetch with one of these session epochs names all its partitions, and closes the session whose id it has.
+const (
+	openingEpoch     = 0
+	sessionlessEpoch = -1
+)
+
+func isFullFetch(req *kmsg.FetchRequest) bool {
+	return req.SessionEpoch == openingEpoch || req.SessionEpoch == sessionlessEpoch
+}
+
+// incrementalFetch is the part of a Fetch that differs in a session. It leaves the partitions with an armed watch out
+// of the plan, and those without a change out of the response.
+type incrementalFetch struct {
+	// session is nil unless the current request has one. planned is parallel to the fetcher's outcomes.
+	session *cachedSession
+	planned []*sessionPartition
+	// id and nextEpoch continue the connection's latest session. conditions are those of its latest Fetch.
+	id, nextEpoch int32
+	conditions    fetchConditions
+}
+
+// fetchConditions is what the outcome for a partition depends on, apart from its position and its log. After any
+// change, all partitions of a session are checked again.
+type fetchConditions struct {
+	view      engine.View
+	login     *access.Session
+	rules     <-chan struct{} // each reload makes a new one
+	follower  followerFetch
+	isolation int8
+}
+
+// begin starts every Fetch. It opens, continues or closes a session, or returns the error code for the request.
+func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
+	cache, before := &c.s.fetchSessions, f.conditions
+	caller := sessionCaller{user: c.Session.User(), topicIDs: req.Version >= fetchByTopicID, now: time.Now()}
+	continues := !isFullFetch(req) && req.SessionID == f.id && req.SessionEpoch == f.nextEpoch
+	if !continues {
+		f.abandon(cache)
+	}
+	if isFullFetch(req) {
+		f.session = replaceSession(cache, caller, req)
+	} else {
+		f.session, code = continueSession(cache, caller, req)
+	}
+	if f.session == nil {
+		return code
+	}
+	f.id, f.nextEpoch = f.session.id, epochAfter(req.SessionEpoch)
+	f.conditions = fetchConditions{
+		view: c.View, login: c.Session, rules: c.s.opts.Access.Reloaded(),
+		follower: c.fetcher.follower, isolation: req.IsolationLevel,
+	}
+	// Watches signal one connection, and any other Fetch on it may have moved them.
+	if !continues || f.conditions != before || !mayWait(req) || len(referralTargets(c, req.Rack, caller.now)) > 0 {
+		f.session.dropWatches()
+	}
+	return 0
+}
+
+// replaceSession serves a full request. It returns nil if no new session is wanted, or none fits.
+func replaceSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) *cachedSession {
+	if req.SessionID != 0 {
+		cache.close(caller.user, req.SessionID)
+	}
+	if req.SessionEpoch == sessionlessEpoch {
+		return nil
+	}
+	s := cache.open(caller, chargedPartitions(req, countPartitions(req)))
+	if s != nil {
+		s.update(req)
+	}
+	return s
+}
+
+// continueSession serves an incremental request. As in Kafka, one that leaves no partition closes the session.
+func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchRequest) (*cachedSession, int16) {
+	s, code := cache.take(caller, req.SessionID, req.SessionEpoch)
+	if code != 0 {
+		return nil, code
+	}
+	s.update(req)
+	switch {
+	case len(s.partitions) == 0:
+		cache.close(s.user, s.id)
+		req.Topics = nil
+		return nil, 0
+	case !cache.grow(s, chargedPartitions(req, s.largest)):
+		return nil, api.ErrFetchSessionIDNotFound
+	}
+	return s, 0
+}
+
+// chargedPartitions returns partitions, or more than any session may have if a topic's name would not fit in a slot.
+func chargedPartitions(req *kmsg.FetchRequest, partitions int) int {
+	for _, t := range req.Topics {
+		if len(t.Topic) > api.MaxTopicLen {
+			return maxSessionPartitions + 1
+		}
+	}
+	return partitions
+}
+
+// abandon gives up the connection's claim to its latest session, which another connection may still continue.
+func (f *incrementalFetch) abandon(cache *sessionCache) {
+	if f.id != 0 {
+		cache.abandon(f.id, f.nextEpoch)
+		*f = incrementalFetch{}
+	}
+}
+
+// planDue adds the session's partitions that may have changed to the plan, at first and after each wait.
+func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
+	if f.session == nil {
+		return
+	}
+	var t *coord.Topic
+	var code int16
+	due := f.session.takeDue()
+	outcomes := make([]kmsg.FetchResponseTopicPartition, len(due))
+	for i, p := range due {
+		if i == 0 || p.topic != due[i-1].topic {
+			t, code = f.topic(c, req, p.topic)
+		}
+		c.planPartition(req, t, code, p.asked, &outcomes[i])
+	}
+	f.planned = append(f.planned, due...)
+}
+
+// topic is fetchedTopic in a session. An id that no topic has makes this response the session's last: a client that
+// tracks topics by name might never remove the id, and its error would keep every later request from waiting.
+func (f *incrementalFetch) topic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
+	t, code := c.fetchedTopic(req.Version, ref)
+	if code != 0 && f.session.topicIDs && !isFullFetch(req) && c.s.directory.name(&c.Call, ref.id) == "" {
+		c.s.fetchSessions.close(f.session.user, f.session.id)
+	}
+	return t, code
+}
+
+// finish lays out the response of a session, and gives the session back.
+func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
+	if f.session == nil {
+		return
+	}
+	parts := c.fetcher.parts
+	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.planned)) // never moves, so parts can point into it
+	for i, p := range f.planned {
+		out, part := c.fetcher.outcomes[i], &fetchPart{} // a partition that was refused or referred has no part
+		if len(parts) > 0 && parts[0].out == out {
+			part, parts = &parts[0], parts[1:]
+		}
+		if part.idle() {
+			p.watch = c.fetcher.watches.at(part)
+		}
+		if f.session.settle(p, out, part.hasRecords()) {
+			included = append(included, *out)
+			part.out = &included[len(included)-1]
+			t := lastTopic(resp, p.topic)
+			t.Partitions = included[len(included)-len(t.Partitions)-1:]
+		}
+	}
+	resp.SessionID = f.session.id
+	c.s.fetchSessions.release(f.session)
+	f.session, f.planned = nil, nil
+}
+
+// lastTopic returns the last topic of a response, after adding one if that is not ref. As in Kafka, the partitions keep
+// their order, so a topic may appear more than once.
+func lastTopic(resp *kmsg.FetchResponse, ref topicRef) *kmsg.FetchResponseTopic {
+	if n := len(resp.Topics); n == 0 || ref != (topicRef{resp.Topics[n-1].Topic, resp.Topics[n-1].TopicID}) {
+		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: ref.name, TopicID: ref.id})
+	}
+	return &resp.Topics[len(resp.Topics)-1]
+}
