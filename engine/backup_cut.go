@@ -45,6 +45,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 		Final:        fenced && cut.Fenced, // a fence set after the wait above may leave publishes in flight
 		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata), LastTopic: cut.LastTopic,
 	}
+	m.ClockSteps = e.clock.Record().Steps
 	for _, t := range cut.Topics {
 		m.Topics = append(m.Topics, backup.Topic{ID: t.ID, Incarnation: t.Incarnation, Name: t.Name})
 	}

@@ -18,7 +18,7 @@ import (
 const (
 	clockFileName = "clock.json"
 	clockTempName = clockFileName + ".tmp"
-	// maxClockFileBytes is several times the size of the largest record.
+	// maxClockFileBytes is about twice the size of the largest record.
 	maxClockFileBytes = 16 << 10
 )
 
@@ -105,6 +105,7 @@ func (f *clockFile) save(r *wallclock.Record) {
 // was last written, or nil for a new directory.
 func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	var last time.Time
+	var steps []wallclock.RecordedStep
 	for _, path := range o.dataFiles("journal/*/*") {
 		if info, err := os.Stat(path); err == nil && info.ModTime().After(last) {
 			last = info.ModTime()
@@ -113,15 +114,16 @@ func (o *Options) estimateLastWriteTime() *wallclock.Record {
 	// A restore writes the layout last. If no broker has written since, the data is as old as the backup.
 	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFile)); err == nil && !last.After(layout.ModTime()) {
 		var receipt struct {
-			Created time.Time `json:"backup_created"`
+			Created time.Time                `json:"backup_created"`
+			Steps   []wallclock.RecordedStep `json:"clock_steps"`
 		}
 		b, _ := os.ReadFile(filepath.Join(o.DataDir, RestoreReceipt)) // missing unless the data was restored
 		if json.Unmarshal(b, &receipt) == nil {
-			last = receipt.Created
+			last, steps = receipt.Created, receipt.Steps
 		}
 	}
 	if last.IsZero() {
 		return nil
 	}
-	return &wallclock.Record{Time: time.Duration(last.UnixNano()), Estimated: true}
+	return &wallclock.Record{Time: time.Duration(last.UnixNano()), Steps: steps, Estimated: true}
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // ClockPeers are Peers that also carry clock reports; *peer.Transport is one. With other Peers, a node keeps its time
-// as a standalone broker does.
+// as if it were isolated.
 type ClockPeers interface {
 	// Clock sends a report, in order with the messages. Any goroutine calls it.
 	Clock(to replica.NodeID, c peerwire.Clock)
@@ -36,7 +37,7 @@ type clusterTime struct {
 
 func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
 	peers, _ := o.Peers.(ClockPeers)
-	k := newTimekeeper(&o.Engine, log)
+	k := newTimekeeper(&o.Engine, log, wallclock.New)
 	k.clustered = !cluster.Alone()
 	return &clusterTime{
 		timekeeper: k, cluster: cluster, peers: peers, loggedRoundTrips: map[uint16]time.Duration{},
@@ -53,6 +54,12 @@ func (n *Node) ClockStatus() ClockStatus {
 
 // WallClock returns the broker's time.
 func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
+
+// ErrClusterTime is the error of AcceptClock on a node that has peers.
+var ErrClusterTime = errors.New("a cluster uses the time on which two of its nodes agree: correct the hosts' clocks")
+
+// AcceptClock is Engine.AcceptClock for a cluster of one. Any other node returns ErrClusterTime.
+func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) { return n.time.accept(dryRun) }
 
 // step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {

@@ -109,7 +109,7 @@ func Open(opts Options) (*Engine, error) {
 			return nil, err
 		}
 		journals = e.layout.Journals
-		e.timekeeper = newTimekeeper(&e.opts, e.log)
+		e.timekeeper = newTimekeeper(&e.opts, e.log, wallclock.NewStandalone)
 		e.clock = e.timekeeper.clock
 	}
 	sleeper, loopSleepers, err := e.openSleepers(journals)
@@ -148,6 +148,7 @@ func Open(opts Options) (*Engine, error) {
 		Latency:                 opts.Latency,
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
+		FollowClockSteps:        opts.cluster == nil,
 	}, log, store, e.shardIndex, journals)
 	e.backgroundIOBudgets = opts.deviceBudgets(journals)
 	cfg := &shard.Config{

@@ -32,61 +32,71 @@ type FutureTopic struct {
 type futureTimestampScanner struct {
 	log *slog.Logger
 
-	mu              sync.Mutex
-	newestMsByShard map[int]map[string]uint64 // the newest timestamp by topic name
+	mu      sync.Mutex
+	byShard map[int]futurePartitions
 }
+
+// futurePartitions has the partitions with future timestamps, by topic name.
+type futurePartitions map[string][]shard.FuturePartition
 
 // scan asks every shard. The results arrive later.
 func (f *futureTimestampScanner) scan(e *Engine) {
 	limitMs := e.wallMs() + uint64(futureTimestampTolerance.Milliseconds())
 	for i, s := range e.shards {
 		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
-			newest := map[string]uint64{}
+			topics := futurePartitions{}
 			for _, p := range found {
 				if t, ok := e.coord.Registry().Topic(p.Topic); ok && !delivery.IsHidden(t.Name) {
-					newest[t.Name] = max(newest[t.Name], p.NewestMs)
+					topics[t.Name] = append(topics[t.Name], p)
 				}
 			}
-			f.replaceShardTimestamps(i, newest)
+			f.replaceShardTimestamps(i, topics)
 		})
 	}
 }
 
-func (f *futureTimestampScanner) replaceShardTimestamps(shard int, newest map[string]uint64) {
+func (f *futureTimestampScanner) replaceShardTimestamps(shard int, topics futurePartitions) {
 	f.mu.Lock()
-	known := f.newestMsByTopic()
-	if f.newestMsByShard == nil {
-		f.newestMsByShard = map[int]map[string]uint64{}
+	known := f.byShard[shard]
+	if f.byShard == nil {
+		f.byShard = map[int]futurePartitions{}
 	}
-	f.newestMsByShard[shard] = newest
+	f.byShard[shard] = topics
 	f.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(newest)) {
-		if known[name] == 0 {
+	for _, name := range slices.Sorted(maps.Keys(topics)) {
+		if known[name] == nil {
+			ids, newest := topics.summarize(name)
 			f.log.Warn("a topic has timestamps in the future, so retention by age cannot remove its new messages; "+
 				"see docs/operating/troubleshooting.md#a-clock-is-wrong", logevent.ClockFutureTimestamps.Attr(),
-				"topic", name, "newest", time.UnixMilli(int64(newest[name])).UTC())
+				"topic", name, "partitions", ids, "newest", newest)
 		}
 	}
 }
 
-// newestMsByTopic returns the newest timestamps over all shards. The caller holds mu.
-func (f *futureTimestampScanner) newestMsByTopic() map[string]uint64 {
-	all := map[string]uint64{}
-	for _, topics := range f.newestMsByShard {
-		for name, ms := range topics {
-			all[name] = max(all[name], ms)
-		}
+// summarize returns a topic's partitions in ascending order, and their latest timestamp.
+func (f futurePartitions) summarize(topic string) (ids []uint16, newest time.Time) {
+	var newestMs uint64
+	for _, p := range f[topic] {
+		ids, newestMs = append(ids, p.Partition), max(newestMs, p.NewestMs)
 	}
-	return all
+	slices.Sort(ids)
+	return ids, time.UnixMilli(int64(newestMs)).UTC()
 }
 
-// list returns the topics, sorted by name.
-func (f *futureTimestampScanner) list() (topics []FutureTopic) {
+// list returns the topics, sorted by name, and their partitions.
+func (f *futureTimestampScanner) list() (topics []FutureTopic, partitions map[string][]uint16) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := f.newestMsByTopic()
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		topics = append(topics, FutureTopic{name, time.UnixMilli(int64(all[name])).UTC()})
+	all := futurePartitions{}
+	for _, found := range f.byShard {
+		for name, list := range found {
+			all[name] = append(all[name], list...)
+		}
 	}
-	return topics
+	partitions = map[string][]uint16{}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		ids, newest := all.summarize(name)
+		topics, partitions[name] = append(topics, FutureTopic{name, newest}), ids
+	}
+	return topics, partitions
 }

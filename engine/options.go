@@ -106,7 +106,7 @@ type Options struct {
 type Clock interface {
 	// Now is a monotonic time since some moment in the past.
 	Now() time.Duration
-	// WallMs is the host's wall clock in Unix milliseconds. The engine does not follow its steps at once; see
+	// WallMs is the host's wall clock in Unix milliseconds. The engine does not follow every step at once; see
 	// docs/operating/troubleshooting.md#a-clock-is-wrong.
 	WallMs() uint64
 }

@@ -24,7 +24,7 @@ func clockAhead(shift time.Duration) Clock { return shiftedClock{time.Now().Add(
 func (c shiftedClock) Now() time.Duration { return time.Since(c.start) }
 func (c shiftedClock) WallMs() uint64     { return uint64(time.Now().Add(c.shift).UnixMilli()) }
 
-// setTrueTime makes a stopped broker believe that its clock is right, however far it is shifted, as an operator can.
+// setTrueTime makes a stopped broker believe that its clock is right, however far it is shifted, and forget its steps.
 func setTrueTime(t *testing.T, o *Options, shift time.Duration) {
 	t.Helper()
 	o.Clock = clockAhead(shift)

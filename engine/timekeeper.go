@@ -24,6 +24,8 @@ type ClockStatus struct {
 	// MaxRoundTrip is the longest round trip between nodes that the lease settings allow; 0 on a standalone broker.
 	MaxRoundTrip time.Duration
 	Future       []FutureTopic
+	// FuturePartitions has the affected partitions of each topic in Future, in ascending order.
+	FuturePartitions map[string][]uint16
 }
 
 // ClockStatus returns the state of a standalone broker's time. Any goroutine may call it.
@@ -36,6 +38,15 @@ func (e *Engine) ClockStatus() ClockStatus {
 
 // WallClock returns the broker's time.
 func (e *Engine) WallClock() *wallclock.Clock { return e.clock }
+
+// AcceptClock makes a standalone broker adopt its host's clock at once, and returns the step, which is 0 if the two
+// agree. Messages do not age by it. A dry run changes nothing. Any goroutine may call it.
+func (e *Engine) AcceptClock(dryRun bool) (step time.Duration, err error) {
+	if e.timekeeper == nil {
+		return 0, ErrClusterTime
+	}
+	return e.timekeeper.accept(dryRun)
+}
 
 // timekeeper maintains the broker's time for the life of a process: it ticks the clock, logs what changes, and stores
 // it. A stepped engine has no goroutine for that, so its owner calls tickIfDue.
@@ -62,12 +73,29 @@ type timekeeper struct {
 	done   chan struct{}
 }
 
-func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
+// clockConstructor is wallclock.New or wallclock.NewStandalone.
+type clockConstructor func(source wallclock.Source, bootID string, last *wallclock.Record) *wallclock.Clock
+
+// bootClock is a Clock whose host can be suspended. The simulator has one.
+type bootClock interface {
+	// BootTime is like Now, but keeps running during a suspend.
+	BootTime() time.Duration
+}
+
+// sourceOf returns the source that reads c.
+func sourceOf(c Clock) wallclock.Source {
+	now := c.Now
+	if b, ok := c.(bootClock); ok {
+		now = b.BootTime
+	}
+	return func() (monotonic, wall time.Duration) { return now(), time.Duration(c.WallMs()) * time.Millisecond }
+}
+
+func newTimekeeper(o *Options, log *slog.Logger, newClock clockConstructor) *timekeeper {
 	k := &timekeeper{log: log, futureTopics: futureTimestampScanner{log: log}, stepped: o.Stepped, wake: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
-	if c := o.Clock; c != nil {
-		bootID = ""
-		source = func() (monotonic, wall time.Duration) { return c.Now(), time.Duration(c.WallMs()) * time.Millisecond }
+	if o.Clock != nil {
+		source, bootID = sourceOf(o.Clock), ""
 	}
 	k.store = &clockFile{dir: o.DataDir, log: log}
 	if o.Stepped {
@@ -86,7 +114,7 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 			k.loggedClockSteps += s.Size // an earlier process has logged these
 		}
 	}
-	k.clock = wallclock.New(source, bootID, last)
+	k.clock = newClock(source, bootID, last)
 	k.latestStatus.Store(new(wallclock.Status))
 	return k
 }
@@ -148,7 +176,16 @@ func (k *timekeeper) stop(ctx context.Context) {
 	}
 }
 
-// tickSoon brings the next tick forward. Only a node's control loop calls it.
+func (k *timekeeper) accept(dryRun bool) (time.Duration, error) {
+	if k.clustered {
+		return 0, ErrClusterTime
+	}
+	step := k.clock.Accept(dryRun)
+	k.tickSoon() // to log and store the step
+	return step, nil
+}
+
+// tickSoon brings the next tick forward. Any goroutine may call it, unless the engine is stepped.
 func (k *timekeeper) tickSoon() {
 	if k.stepped {
 		k.nextTickAt = 0
@@ -171,7 +208,11 @@ func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 // tick updates the clock and logs what has changed. e may be nil.
 func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	st := k.clock.Tick()
-	k.logChanges(k.latestStatus.Swap(&st), &st)
+	was := k.latestStatus.Swap(&st)
+	k.logChanges(was, &st)
+	if !k.clustered && (st.Stepped < was.Stepped || skewChanged(*was, st)) {
+		k.nextFutureTopicScanAt = now // the time may have gone back
+	}
 	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
 		return st // the peers may yet correct the time, and confirm the length of the stop
 	}
@@ -210,5 +251,7 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 }
 
 func (k *timekeeper) status() ClockStatus {
-	return ClockStatus{Status: *k.latestStatus.Load(), Future: k.futureTopics.list()}
+	st := ClockStatus{Status: *k.latestStatus.Load()}
+	st.Future, st.FuturePartitions = k.futureTopics.list()
+	return st
 }

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -15,6 +18,7 @@ import (
 type timekeeper interface {
 	WallClock() *wallclock.Clock
 	ClockStatus() engine.ClockStatus
+	AcceptClock(dryRun bool) (step time.Duration, err error)
 }
 
 // timekeeper returns nil until the data directory is open.
@@ -51,6 +55,13 @@ func (s *source) clockStatus() (st engine.ClockStatus) {
 	return st
 }
 
+func (s *source) acceptClock(dryRun bool) (step time.Duration, err error) {
+	if k := s.timekeeper(); k != nil {
+		return k.AcceptClock(dryRun)
+	}
+	return 0, errors.New("the broker is starting")
+}
+
 // clockRemarks returns the additions to the health text. Every change of that text is logged, so the figures are
 // coarse. With privateNames it counts topics instead of naming them.
 func clockRemarks(st engine.ClockStatus, privateNames bool) (remarks []string) {
@@ -78,10 +89,29 @@ func clockRemarks(st engine.ClockStatus, privateNames bool) (remarks []string) {
 		return append(remarks, fmt.Sprintf("topics with timestamps in the future: %d; see the log", len(st.Future)))
 	}
 	for _, t := range st.Future {
-		remarks = append(remarks,
-			fmt.Sprintf("topic %q has timestamps in the future, up to %s", t.Name, t.Newest.Format(time.RFC3339)))
+		remarks = append(remarks, fmt.Sprintf("topic %q has timestamps in the future, up to %s, in %s",
+			t.Name, t.Newest.Format(time.RFC3339), partitionList(st.FuturePartitions[t.Name])))
 	}
 	return remarks
+}
+
+// maxNamedPartitions is how many partitions of a topic the health text names.
+const maxNamedPartitions = 8
+
+// partitionList returns a phrase such as "partitions 0, 3".
+func partitionList(ids []uint16) string {
+	if len(ids) == 1 {
+		return fmt.Sprint("partition ", ids[0])
+	}
+	var named []string
+	for _, id := range ids[:min(len(ids), maxNamedPartitions)] {
+		named = append(named, strconv.Itoa(int(id)))
+	}
+	text := "partitions " + strings.Join(named, ", ")
+	if more := len(ids) - len(named); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
 }
 
 // aheadOf returns a phrase such as "9h0m0s ahead of".

@@ -88,5 +88,5 @@ Columns: node_id, uptime_s, connections, version.`,
 		}
 		return invocation.PrintRow(inv, row)
 	})
-	return cli.Group("broker", "Inspect a broker", status, brokerGet(inv))
+	return cli.Group("broker", "Inspect a broker, or accept its clock", status, brokerGet(inv), brokerAcceptClock(inv))
 }

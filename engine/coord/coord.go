@@ -80,6 +80,9 @@ type Options struct {
 	// Now is the monotonic time (since New) and WallMs the wall clock in Unix milliseconds (the machine's).
 	Now    func() time.Duration
 	WallMs func() uint64
+	// FollowClockSteps keeps delayed messages due at their time of day when WallMs steps. Without it, those that wait
+	// in memory keep their remaining time.
+	FollowClockSteps bool
 	// Sleeper is what Run's goroutine sleeps on (a channel). Its owner closes it after Run.
 	Sleeper Sleeper
 	// LoopSleepers, one for each journal, have Run give every delivery loop a goroutine. Log and Store must then be
@@ -201,11 +204,14 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	c := &Coordinator{
 		opts: opts, layout: port.Layout{Journals: journals, Place: place}, store: store,
 		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
-		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger},
-		noRoom:  make([]atomic.Bool, journals),
-		status:  &status{standby: opts.Standby, silenced: make([]bool, journals)},
-		meta:    metadata.NewState(),
-		pauser:  &pauser{},
+		clock: &delivery.Clock{
+			Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger,
+			FollowSteps: opts.FollowClockSteps,
+		},
+		noRoom: make([]atomic.Bool, journals),
+		status: &status{standby: opts.Standby, silenced: make([]bool, journals)},
+		meta:   metadata.NewState(),
+		pauser: &pauser{},
 	}
 	c.newParts(log)
 	c.newLoops(log)

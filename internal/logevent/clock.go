@@ -12,7 +12,7 @@ var (
 			"Data does not age by that step for one retention period. Check the clock; if it is right, do nothing.")
 	ClockFutureTimestamps = define("clock.future_timestamps",
 		"A wrong clock has left a topic with timestamps in the future. Its new messages get them too, "+
-			"and retention by age keeps them. Move to a new topic.")
+			"and retention by age keeps them. Wait until that time, or move to a new topic.")
 	ClockFileFailed = define("clock.file_failed",
 		"clock.json in the data directory cannot be read or written. The broker continues without it.")
 	RoundTripTooLong = define("peer.round_trip_too_long",

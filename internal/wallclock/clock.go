@@ -9,6 +9,7 @@
 //  2. Otherwise a node with peers keeps the time that was confirmed last, on any of them. Nothing ages meanwhile.
 //  3. If none has a confirmed time, they choose the earliest clock that is not before the stored time.
 //  4. A broker without peers that report their clocks adopts a step of its host's clock after Grace.
+//  5. A standalone broker does not wait for a forward step of up to MaxCorrection; see NewStandalone.
 //
 // All of these can be wrong together, so a forward step never makes data old at once; see Steps. Nodes share their
 // steps, so that it does not matter which of them leads.
@@ -51,6 +52,8 @@ type Source func() (monotonic, wall time.Duration)
 type Clock struct {
 	source Source
 	bootID string
+	// standalone: the broker is configured without peers.
+	standalone bool
 	// published is what readers need, so that they take no lock.
 	published atomic.Pointer[reading]
 
@@ -66,6 +69,8 @@ type Clock struct {
 	// pending is the step of the host's clock that waits for Grace. Its since is never if there is none.
 	pending struct{ offset, since time.Duration }
 	steps   Steps
+	// corrections are the steps that count toward MaxCorrection.
+	corrections Steps
 	// settled is a copy of steps without the provisional ones. Those were taken before the first confirmation, while no
 	// leader used the time. It is nil once all steps count.
 	settled *Steps
@@ -80,6 +85,8 @@ type Clock struct {
 type reading struct {
 	offset time.Duration
 	steps  Steps
+	// correctionLimit is the largest forward step that the next Tick would follow.
+	correctionLimit time.Duration
 	// confirmed: two nodes have agreed on the time at some point.
 	confirmed bool
 	// While paused, ages count only up to the time agedUntil.
@@ -90,29 +97,30 @@ type reading struct {
 // New returns a clock that continues from last, which is nil if nothing was stored. bootID names the current boot of
 // the host; it is empty if the monotonic clock does not outlive the process.
 func New(source Source, bootID string, last *Record) *Clock {
-	now, wall := source()
-	c := &Clock{source: source, bootID: bootID, offset: wall - now, confirmedAt: never, settled: new(Steps)}
-	c.pending.since, c.rebootedAt = never, never
+	c := &Clock{source: source, bootID: bootID}
+	c.begin(last)
+	return c
+}
+
+func (c *Clock) begin(last *Record) {
+	now, wall := c.source()
+	c.offset, c.settled = wall-now, new(Steps)
+	c.confirmedAt, c.pending.since, c.rebootedAt = never, never, never
 	if last != nil {
 		c.resume(now, last)
 	}
 	c.decide(now, wall-now)
-	return c
 }
 
 // Ms returns the time in Unix milliseconds.
-func (c *Clock) Ms() uint64 {
-	_, t := c.read(c.published.Load())
-	return millis(t)
-}
+func (c *Clock) Ms() uint64 { return millis(c.read()) }
 
 // Now returns the time, without a monotonic reading. A nil Clock returns the host's.
 func (c *Clock) Now() time.Time {
 	if c == nil {
 		return time.Now().Round(0)
 	}
-	_, t := c.read(c.published.Load())
-	return time.Unix(0, int64(t))
+	return time.Unix(0, int64(c.read()))
 }
 
 // Confirmed returns the time if two nodes have confirmed it, and otherwise the host's. It is for checks against another
@@ -129,28 +137,44 @@ func (c *Clock) Confirmed() time.Time {
 func (c *Clock) IsConfirmed() bool { return c.published.Load().confirmed }
 
 // AgingMs returns the time in Unix milliseconds by which data ages that is kept for the given time. It equals Ms unless
-// the time has recently stepped forward, or the nodes disagree about it.
+// the time has recently stepped forward, the nodes disagree about it, or a standalone broker's host clock is behind.
 func (c *Clock) AgingMs(kept time.Duration) uint64 {
 	// The time and its steps come from one reading. A correction cancels a step and the time that it led to together.
 	r := c.published.Load()
-	now, t := c.read(r)
+	now, wall := c.source()
+	t := r.timeAt(now, wall)
 	if r.paused {
 		t = min(t, r.agedUntil)
 	}
-	return millis(t - r.steps.Within(now, kept))
+	t -= r.steps.Within(now, kept)
+	if c.standalone {
+		t = min(t, wall)
+	}
+	return millis(t)
 }
 
-// read returns the monotonic time and the broker's time.
-func (c *Clock) read(r *reading) (now, t time.Duration) {
+// read returns the broker's time.
+func (c *Clock) read() time.Duration {
+	r := c.published.Load()
 	now, wall := c.source()
+	if step := wall - now - r.offset; step > Tolerance && step <= r.correctionLimit {
+		// Waiting for the next tick would stamp the first messages after a correction early, and cut their delays.
+		c.Tick()
+		r = c.published.Load()
+	}
+	return r.timeAt(now, wall)
+}
+
+// timeAt returns the broker's time for a reading of the host's clocks.
+func (r *reading) timeAt(now, wall time.Duration) time.Duration {
 	tolerance := Tolerance
 	if r.confirmed {
 		tolerance = confirmedTolerance
 	}
 	if (wall-now-r.offset).Abs() <= tolerance || mutant.Is("stamp-host-clock") {
-		return now, wall
+		return wall
 	}
-	return now, now + r.offset
+	return now + r.offset
 }
 
 func millis(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }
@@ -205,6 +229,9 @@ func (c *Clock) decide(now, host time.Duration) {
 	if mutant.Is("trust-own-clock") {
 		peers, reporting = nil, false
 	}
+	if c.standalone {
+		c.followCorrection(now, host)
+	}
 	if len(peers) == 0 {
 		c.followHost(now, host)
 	} else {
@@ -216,7 +243,7 @@ func (c *Clock) decide(now, host time.Duration) {
 	c.paused = reporting && now-c.confirmedAt > confirmedFor
 
 	r := &reading{offset: c.offset, steps: c.steps, confirmed: c.confirmedAt != never, paused: c.paused}
-	r.agedUntil = c.stored
+	r.agedUntil, r.correctionLimit = c.stored, c.correctionLimit(now)
 	if r.confirmed {
 		r.agedUntil = c.confirmedAt + c.offset
 	}
@@ -245,6 +272,7 @@ func (c *Clock) followHost(now, host time.Duration) {
 		return
 	case c.confirmedAt == never && step < 0 && -step <= c.steps.Within(now, doubtFor)+Tolerance:
 		// The host takes back a step that the broker adopted. Waiting would stamp more messages in the future.
+		c.corrections = c.corrections.With(now, step)
 	default:
 		return
 	}

@@ -30,12 +30,14 @@ type host struct {
 	clock  *Clock // nil while the broker is stopped
 	stored *Record
 	status Status
+
+	newClock func(Source, string, *Record) *Clock
 }
 
 func newWorld(t *testing.T, hosts int) *world {
 	w := &world{T: t, now: time.Hour}
 	for i := range hosts {
-		h := &host{w: w, id: uint16(i + 1), bootAt: time.Duration(i) * time.Minute, bootID: "boot"}
+		h := &host{w: w, id: uint16(i + 1), bootAt: time.Duration(i) * time.Minute, bootID: "boot", newClock: New}
 		w.hosts = append(w.hosts, h)
 		h.start()
 	}
@@ -47,7 +49,7 @@ func (h *host) read() (monotonic, wall time.Duration) {
 }
 
 func (h *host) start() {
-	h.clock = New(h.read, h.bootID, h.stored)
+	h.clock = h.newClock(h.read, h.bootID, h.stored)
 	h.status = h.clock.Tick()
 }
 
@@ -126,7 +128,7 @@ func (h *host) wantLag(kept, lag time.Duration) {
 	}
 }
 
-func TestStandalone_IgnoresAStepThatIsCorrected(t *testing.T) {
+func TestLoneNode_IgnoresAStepThatIsCorrected(t *testing.T) {
 	for _, shift := range []time.Duration{year, -year, 2 * time.Second} {
 		w := newWorld(t, 1)
 		h := w.hosts[0]
@@ -147,7 +149,7 @@ func TestStandalone_IgnoresAStepThatIsCorrected(t *testing.T) {
 	}
 }
 
-func TestStandalone_FollowsSmallSteps(t *testing.T) {
+func TestLoneNode_FollowsSmallSteps(t *testing.T) {
 	w := newWorld(t, 1)
 	h := w.hosts[0]
 	for range 5 {
@@ -157,7 +159,7 @@ func TestStandalone_FollowsSmallSteps(t *testing.T) {
 	}
 }
 
-func TestStandalone_AdoptsALastingStepWithoutAgingData(t *testing.T) {
+func TestLoneNode_AdoptsALastingStepWithoutAgingData(t *testing.T) {
 	w := newWorld(t, 1)
 	h := w.hosts[0]
 	h.shift = 30 * day
@@ -177,7 +179,7 @@ func TestStandalone_AdoptsALastingStepWithoutAgingData(t *testing.T) {
 	h.wantLag(day, 31*day)
 }
 
-func TestStandalone_ACorrectionDuringAReadAgesNothing(t *testing.T) {
+func TestLoneNode_ACorrectionDuringAReadAgesNothing(t *testing.T) {
 	w := newWorld(t, 1)
 	h := w.hosts[0]
 	h.reboot(0, year)
@@ -192,7 +194,7 @@ func TestStandalone_ACorrectionDuringAReadAgesNothing(t *testing.T) {
 	}
 }
 
-func TestStandalone_RestartWithinOneBootKeepsTheTime(t *testing.T) {
+func TestLoneNode_RestartWithinOneBootKeepsTheTime(t *testing.T) {
 	w := newWorld(t, 1)
 	h := w.hosts[0]
 	h.stop()
@@ -203,7 +205,7 @@ func TestStandalone_RestartWithinOneBootKeepsTheTime(t *testing.T) {
 	h.wantLag(day, 0) // the stop is known to be real
 }
 
-func TestStandalone_AfterAReboot(t *testing.T) {
+func TestLoneNode_AfterAReboot(t *testing.T) {
 	for name, tc := range map[string]struct{ stop, shift, ahead, lag time.Duration }{
 		"a short stop counts":                 {stop: MaxTrustedStop},
 		"a long stop does not":                {stop: 3 * day, lag: 3 * day},

@@ -25,11 +25,13 @@ type Record struct {
 	// InUse: messages may have been stamped with Time although it was not confirmed.
 	InUse bool `json:"in_use,omitempty"`
 	// Estimated: no Clock made the record, and Time is when the data was last written, by whatever clock. It shows
-	// only whether there may have been a long stop.
+	// only whether there may have been a long stop. After a restore, Steps are those of the backup.
 	Estimated bool `json:"-"`
 	// ConfirmedAt is the monotonic time at which two nodes last agreed on the time.
 	ConfirmedAt *time.Duration `json:"confirmed_at_ns,omitempty"`
 	Steps       []RecordedStep `json:"steps,omitempty"`
+	// Corrections are the steps that count toward MaxCorrection. Release 0.5.0 ignores them.
+	Corrections []RecordedStep `json:"corrections,omitempty"`
 }
 
 // RecordedStep is a forward step of the broker's time. It is an alias so that a Report converts to the frame that
@@ -48,29 +50,32 @@ func (c *Clock) Record() *Record {
 	if c.confirmedAt != never {
 		r.ConfirmedAt = new(c.confirmedAt)
 	}
-	r.Steps = c.steps.recorded(now)
+	r.Steps, r.Corrections = c.steps.recorded(now), c.corrections.recorded(now)
 	return r
 }
 
 // resume continues from a stored state. c.offset is the host's.
 func (c *Clock) resume(now time.Duration, r *Record) {
+	stopped := now + c.offset - r.Time
 	if r.Estimated {
-		c.countStop(now, now+c.offset-r.Time)
+		c.steps = importSteps(now, r.Steps)
+		*c.settled = c.steps
+		c.countStop(now, stopped)
 		return
 	}
-	sameBoot := c.bootID != "" && c.bootID == r.BootID && now >= r.Monotonic
+	sameBoot := c.bootID != "" && c.bootID == r.BootID && now >= r.Monotonic &&
+		!c.doubtsBootClock(now-r.Monotonic, stopped)
 	recordedAt := r.Monotonic
 	if !sameBoot {
 		recordedAt = now // a stop of unknown length does not count toward the age of a step
 		c.rebootedAt = now
 	}
-	c.steps = restoreSteps(recordedAt, r.Steps)
+	c.steps, c.corrections = restoreSteps(recordedAt, r.Steps), restoreSteps(recordedAt, r.Corrections)
 	c.stored, *c.settled = r.Time, c.steps
 	if r.InUse {
 		c.settled = nil
 	}
 
-	stopped := now + c.offset - r.Time
 	switch {
 	case sameBoot:
 		// The monotonic clock has kept running, so the host's clock is checked as if the broker had too.

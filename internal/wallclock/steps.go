@@ -91,6 +91,17 @@ func restoreSteps(now time.Duration, list []RecordedStep) (s Steps) {
 	return s
 }
 
+// importSteps is restoreSteps for a list without a checksum. Whatever it contains, the result is ordered and bounded,
+// and makes nothing older.
+func importSteps(now time.Duration, list []RecordedStep) (s Steps) {
+	at := never
+	for _, st := range list {
+		at = max(at, now-max(st.Ago, 0))
+		s = s.With(at, max(st.Size, 0))
+	}
+	return s
+}
+
 // Within returns the sum of the steps of the last period.
 func (s Steps) Within(now, period time.Duration) (sum time.Duration) {
 	for _, st := range slices.Backward(s.list) {

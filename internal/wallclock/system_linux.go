@@ -14,9 +14,23 @@ import (
 // The monotonic time is CLOCK_BOOTTIME, which outlives the process and keeps running while the host is suspended.
 func System() (source Source, bootID string) {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, every start counts as a new boot
+	offsets, _ := os.ReadFile("/proc/self/timens_offsets")  // missing on a kernel without time namespaces
 	s := &system{start: time.Now()}
 	s.calibrate()
-	return s.read, strings.TrimSpace(string(id))
+	return s.read, bootClockID(strings.TrimSpace(string(id)), string(offsets))
+}
+
+// bootClockID adds to a boot id the offset of the boot clock in the process's time namespace, if there is one. Readings
+// under different offsets cannot be compared, so a restart under another one must count as a reboot.
+func bootClockID(bootID, offsets string) string {
+	for line := range strings.Lines(offsets) {
+		var seconds, nanos int64
+		_, err := fmt.Sscanf(line, "boottime %d %d", &seconds, &nanos)
+		if err == nil && bootID != "" && (seconds != 0 || nanos != 0) {
+			return fmt.Sprintf("%s%+d.%09d", bootID, seconds, nanos)
+		}
+	}
+	return bootID
 }
 
 // system derives CLOCK_BOOTTIME from Go's monotonic clock, because reading it directly takes a system call.

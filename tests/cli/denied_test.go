@@ -45,6 +45,7 @@ var denials = []denial{
 	{"backup", "DIR", "owner"},
 	{"backup unfence", "", "owner"},
 	{"bench", "--messages 1", "owner"},
+	{"broker accept-clock", "--yes", "owner"},
 	{"broker get", "/metrics", "owner"},
 	{"broker status", "", "nobody"},
 	{"cluster features", "", "nobody"},

@@ -43,11 +43,15 @@ type clockShift struct {
 	shiftedDown, correctedDown bool
 }
 
-func drawClockShift(d dice) clockShift {
-	return clockShift{
+func drawClockShift(d dice, nodes int) clockShift {
+	c := clockShift{
 		by:       oneOf(d, shifts...) * oneOf[time.Duration](d, 1, 1, -1),
 		follower: oneOf(d, 0, 0, 1, 2), shiftedDown: d.chance(40), correctedDown: d.chance(30),
 	}
+	if nodes == 1 && c.by > 0 && c.by <= day {
+		c.by += day // a standalone broker takes a smaller step for a correction, and follows it
+	}
+	return c
 }
 
 func (c clockShift) String() string {

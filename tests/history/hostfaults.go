@@ -43,7 +43,7 @@ func (p *Plan) addHostFaults() {
 		p.episodes = append(p.episodes, e)
 	}
 	if p.noticesAWrongClock() && d.chance(70) {
-		e := draw(drawClockShift(d))
+		e := draw(drawClockShift(d, p.nodes))
 		// A restored broker has no earlier time to compare its clock with.
 		restores := func(s *step) bool { return s.fault.alone }
 		if !slices.ContainsFunc(p.steps[e.first:e.last+1], restores) {

@@ -16,7 +16,7 @@ var validBodies = map[string]string{
 	"update-topic": `{"settings":{"index":true}}`, "update-group": `{"settings":{"paused":true}}`,
 	"add-partitions": `{"count":2}`, "purge-partition": `{"all":true}`, "publish": `{"messages":[{"value":"x"}]}`,
 	"reset-group": `{"to":"latest","force":true}`, "reset-kafka-group": `{"to":"latest"}`,
-	"retry-now": `{"all":true}`, "dead-letter-now": `{"all":true}`,
+	"retry-now": `{"all":true}`, "dead-letter-now": `{"all":true}`, "accept-clock": `{}`,
 	"acknowledge": `{"receipts":[]}`, "fail": `{"receipts":[]}`, "extend": `{"receipts":[]}`, "purge-topic": `{}`,
 }
 

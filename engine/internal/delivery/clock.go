@@ -27,6 +27,8 @@ type Clock struct {
 	// Aging is coord.Options.AgingMs. If it is nil, data ages by WallMs.
 	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
+	// FollowSteps is coord.Options.FollowClockSteps.
+	FollowSteps bool
 
 	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxRest
 	mu                     sync.Mutex

@@ -71,6 +71,7 @@ type Loop struct {
 	pullTimers          pullTimers
 	piggyback           piggybackQueue
 	deliveryIDIssuer    deliveryIDs
+	clockSteps          stepDetector
 	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That may set a ledger
 	// timer without writing a record, so no commit would wake the loop, and tick must read the timer again.
 	retriesReviewedThisTurn bool
@@ -277,10 +278,13 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 
 func (d *Loop) readClock() {
 	behind := d.monotonicNow - d.leaseNow
-	d.monotonicNow, d.leaseNow, d.wallMs = d.s.cfg.Clock.Read()
+	step := d.clockSteps.read(d.s.cfg.Clock, &d.turnTime)
 	// Delays follow real time, so the ledger has to know how long the lease clock was stopped.
 	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
 		d.ledger.book.LeftOut(missed)
+	}
+	if step != 0 {
+		d.ledger.book.FollowClockStep(step, d.leaseNow, &d.ledger.effects)
 	}
 }
 

@@ -51,6 +51,8 @@ var clusterTypes = map[string]goType{
 		"blocked_groups": doc("Up to 5 groups that are stalled by `stuck_key`, `open_limit`, `dead_letters` or " +
 			"`unreadable`, with the most messages first. Only the leader has them"),
 	}},
+	"httpapi.clockRequest": {about: "Whether to take the step or only report it"},
+	"httpapi.clockResult":  {"The step from the broker's time to its host's clock", fields{"time": timestamp}},
 	"httpapi.Listeners":    {about: "Open connections, by listener. A listener that is off has 0"},
 	"httpapi.KafkaCluster": {about: "Several replica groups that Kafka clients see as one cluster"},
 	"httpapi.blockedGroup": {about: "A stalled consumer group that more consumers would not help"},

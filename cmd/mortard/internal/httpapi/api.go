@@ -50,6 +50,8 @@ type Options struct {
 	Peers Peers
 	// Now returns the broker's time, from which ages in requests count back. nil means the host's.
 	Now func() time.Time
+	// AcceptClock is the broker's engine.Engine.AcceptClock. It requires Now.
+	AcceptClock func(dryRun bool) (step time.Duration, err error)
 	// Latency, if set, adds the publish latency to the history.
 	Latency *stat.Latency
 }
@@ -102,6 +104,8 @@ func (a *API) addRoutes() {
 	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
 		a.getHistory)
 	handle(a, "GET /connections", "list-connections", needs(access.ManageCluster), "List this node's client connections", a.listConnections)
+	handle(a, "POST /clock/accept", "accept-clock", needs(access.ManageCluster),
+		"Make a standalone broker use its host's clock at once, or preview that", a.acceptClock)
 
 	handle(a, "GET /topics", "list-topics", anyGrant, "List topics", a.listTopics)
 	handle(a, "GET "+topic, "get-topic", needs(access.Describe), "Show a topic with its partitions", a.getTopic)

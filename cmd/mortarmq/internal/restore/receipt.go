@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/dirsync"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -21,6 +22,8 @@ type receipt struct {
 	Source  string    `json:"source_cluster_id"`
 	Shards  int       `json:"shards"`
 	Created time.Time `json:"backup_created"`
+	// ClockSteps are the backup's too. The broker reads them at its first start.
+	ClockSteps []wallclock.RecordedStep `json:"clock_steps,omitempty"`
 	// Journal is the fingerprint of journal 0 when the restore finished.
 	Journal uint64 `json:"journal"`
 	// Segments are keyed by topic id, partition and first sequence.
@@ -34,7 +37,10 @@ type segment struct {
 }
 
 func newReceipt(b *backup.Backup) receipt {
-	return receipt{Source: b.ClusterID, Shards: len(b.Shards), Created: b.Created, Segments: map[string]segment{}}
+	return receipt{
+		Source: b.ClusterID, Shards: len(b.Shards), Created: b.Created, ClockSteps: b.ClockSteps,
+		Segments: map[string]segment{},
+	}
 }
 
 func receiptPath(dir engine.RestoreDir) string {
