@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"runtime/debug"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -28,7 +29,7 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 		h := newHost(w, from.id, w.log)
 		h.disk, h.clock, h.victim = from.disk.Clone(), from.clock, from.victim
 		h.old, h.previous = from.old, from.previous
-		h.disk.SetTiming(simdisk.Options{Now: h.Now, Latency: h.latency})
+		h.disk.SetTiming(simdisk.Options{Now: w.trueTime, Latency: h.latency})
 		h.full(0)
 		b.guard(h)
 		h.deletions.destroyed, h.deletions.replaced = maps.Clone(from.deletions.destroyed), maps.Clone(from.deletions.replaced)
@@ -46,4 +47,25 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 		trunk.trace = slices.Concat(trunk.trace, w.trace)
 		trunk.failed = fmt.Sprintf("%s: %s", what, w.failed)
 	}
+}
+
+// beside runs f in an empty world with its own random numbers, and adds what happened there to w.
+func (w *world) beside(what string, f func(*world)) {
+	if w.failed != "" {
+		return
+	}
+	other := &world{seed: w.seed, logs: 1, seen: w.seen, log: w.log, rng: rand.New(rand.NewPCG(w.seed, 3))}
+	defer func() {
+		if p := recover(); p != nil {
+			other.fail("panic: %v\n%s", p, debug.Stack())
+		}
+		for _, h := range other.hosts {
+			h.discard()
+		}
+		w.moments ^= other.moments
+		if other.failed != "" {
+			w.trace, w.failed = other.trace, fmt.Sprintf("%s: %s", what, other.failed)
+		}
+	}()
+	f(other)
 }

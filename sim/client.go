@@ -67,19 +67,23 @@ type sending struct {
 
 // dial connects to a node; nil if it is down.
 func (w *world) dial(h *host) *session {
-	if h.node == nil || h.paused {
+	if h.process() == nil || h.paused {
 		return nil
 	}
 	w.order++
 	s := &session{w: w, id: w.order, serial: serial.Next(), host: h, life: h.life, wait: map[uint64]func([]byte, error){}, ready: map[uint64]func(){}}
-	s.in = h.node.NewIngress()
+	if h.node != nil {
+		s.in = h.node.NewIngress()
+	} else {
+		s.in = h.standalone.NewIngress()
+	}
 	if !h.old {
-		s.features = h.node.Handshake().Features
+		s.features = h.process().Handshake().Features
 	}
 	return s
 }
 
-func (s *session) alive() bool { return !s.ended && s.host.node != nil && s.host.life == s.life }
+func (s *session) alive() bool { return !s.ended && s.host.process() != nil && s.host.life == s.life }
 
 // toNode has f run at the node after the network's delay.
 func (s *session) toNode(f func()) {
@@ -115,11 +119,11 @@ func (s *session) close() {
 		return
 	}
 	s.ended = true
-	if s.host.node != nil && s.host.life == s.life {
+	if s.host.process() != nil && s.host.life == s.life {
 		h, life := s.host, s.life
 		s.w.after(100*time.Microsecond, func() {
-			if h.node != nil && h.life == life {
-				h.node.ClientClosed(s)
+			if h.process() != nil && h.life == life {
+				h.process().ClientClosed(s)
 				h.wake()
 			}
 		})
@@ -227,8 +231,11 @@ func (s *session) CompleteLast(_ uint64, frame []byte) {
 // Push implements coord.Client.
 func (s *session) Push(frames []byte) {
 	frames = bytes.Clone(frames)
-	status := s.host.node.Status()
-	sent, disks := sending{s.w.now, status.Epoch, status.Role != "leader"}, s.w.sends()
+	sent, disks := sending{at: s.w.now}, s.w.sends()
+	if n := s.host.node; n != nil {
+		status := n.Status()
+		sent.epoch, sent.follower = status.Epoch, status.Role != "leader"
+	}
 	s.toClient(func() {
 		s.w.heard = disks
 		defer func() { s.w.heard = nil }()

@@ -44,6 +44,8 @@ type wallClock struct {
 	stored []byte
 	// lacksRecord is set if the host rebooted before its node had ever stored the time.
 	lacksRecord bool
+	// monotonicLag and bootLag are how far the host's other clocks are behind true time; see freeze.go.
+	monotonicLag, bootLag time.Duration
 }
 
 func (c *wallClock) errorAt(now time.Duration) time.Duration {

@@ -67,7 +67,7 @@ func (c *consumer) begin(to replica.NodeID) {
 		return
 	}
 	if to == 0 {
-		to = replica.NodeID(c.w.rng.IntN(3) + 1)
+		to = replica.NodeID(c.w.rng.IntN(len(c.w.hosts)) + 1)
 	}
 	c.timer++
 	mine := c.timer

@@ -35,6 +35,9 @@
 //
 // Nothing is removed, skipped or delivered early by true time, and timestamps are true (clock.go, ages.go).
 //
+// Some seeds also pause and suspend the hosts of a second cluster (freeze.go) or of a standalone broker
+// (standalone.go).
+//
 // Some runs then check that crashed workers and failing messages delay no others (progress.go).
 //
 // Random runs have pauses and disks that hang for a few seconds. Those that outlast the sessions of members, and whatever else

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -26,6 +27,8 @@ type host struct {
 	id   replica.NodeID
 	disk *simdisk.Disk
 	node *engine.Node // nil while the process is down
+	// standalone is the process of a host without peers, whose node is always nil; see standalone.go.
+	standalone *engine.Engine
 	// life numbers the processes; what a dead one had under way is dropped.
 	life   int
 	paused bool
@@ -74,8 +77,23 @@ type host struct {
 	heap *ring.Heap
 }
 
-// Now implements engine.Clock.
-func (h *host) Now() time.Duration { return h.w.now }
+// process is what a cluster node and a standalone broker have in common.
+type process interface {
+	Step() (progress bool, next time.Duration)
+	Handshake() protocol.ConnectResult
+	ClientClosed(coord.Client)
+}
+
+// process returns nil while the process is down.
+func (h *host) process() process {
+	switch {
+	case h.node != nil:
+		return h.node
+	case h.standalone != nil:
+		return h.standalone
+	}
+	return nil
+}
 
 // heaps keeps memory from one run for the next.
 var heaps = sync.Pool{New: func() any { return new(ring.Heap) }}
@@ -106,7 +124,7 @@ func newHost(w *world, id replica.NodeID, log io.Writer) *host {
 func (h *host) newDisk() {
 	h.disks++
 	h.disk = simdisk.New(simdisk.Options{
-		Seed: max(h.w.rng.Uint64(), 1), Now: h.Now, Latency: h.latency, CapacityBytes: h.capacity,
+		Seed: max(h.w.rng.Uint64(), 1), Now: h.w.trueTime, Latency: h.latency, CapacityBytes: h.capacity,
 	})
 }
 
@@ -171,16 +189,10 @@ func (d *device) Backend() string   { return "simulated" }
 func (d *device) Reason() string    { return "" }
 func (d *device) Close() error      { return nil }
 
-// start starts the process.
-func (h *host) start() {
-	if h.node != nil {
-		return
-	}
-	h.w.correctSecondClock()
-	h.life++
-	h.heap.Reclaim() // nothing of the process before is left
+// engineOptions draws the options of a new process.
+func (h *host) engineOptions(dir string) engine.Options {
 	life := h.life
-	o := engine.DefaultOptions("/data")
+	o := engine.DefaultOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes = 512<<10, 4, 64<<10
 	o.SegmentMaxBytes, o.Shards = 64<<10, h.w.logs
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
@@ -204,7 +216,19 @@ func (h *host) start() {
 	o.OpenDevice = func() (engine.Device, error) {
 		return &device{h: h, life: life, q: h.disk.NewQueue()}, nil
 	}
-	o.Logger = slog.New(&observer{h: h, life: life, out: h.log})
+	return o
+}
+
+// start starts the process.
+func (h *host) start() {
+	if h.node != nil {
+		return
+	}
+	h.w.correctSecondClock()
+	h.life++
+	h.heap.Reclaim() // nothing of the process before is left
+	o := h.engineOptions("/data")
+	o.Logger = slog.New(&observer{h: h, life: h.life, out: h.log})
 	random := rand.New(rand.NewPCG(h.w.rng.Uint64(), uint64(h.id)))
 	no := engine.NodeOptions{
 		Engine: o, Self: h.id, Rank: int(h.id) - 1, Peers: link{h.w.net, h}, Random: random.Uint64, HistoryBytes: 64 << 10,
@@ -345,7 +369,7 @@ func (h *host) stop() {
 
 // due is when the host has something to do.
 func (h *host) due() time.Duration {
-	if h.node == nil || h.paused {
+	if h.process() == nil || h.paused {
 		return wal.Never
 	}
 	at := h.next
@@ -358,17 +382,17 @@ func (h *host) due() time.Duration {
 
 // step lets the process do what it can at this moment.
 func (h *host) step() {
-	if h.node == nil || h.paused {
+	if h.process() == nil || h.paused {
 		return
 	}
 	for range maxTurns {
-		progress, next := h.node.Step()
-		if h.node == nil {
+		progress, next := h.process().Step()
+		if h.process() == nil {
 			return
 		}
 		if !progress {
-			h.next = next
-			if h.deletions.due {
+			h.next = h.trueTimeOf(next)
+			if h.deletions != nil && h.deletions.due {
 				h.deletions.audit()
 			}
 			return

@@ -66,5 +66,9 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"detached-ignores-delay":      {17, timerRuns},
 	"trust-own-clock":             {332, plotRuns},
 	"stamp-host-clock":            {15, plotRuns},
+	"correction-ignored":          {6, standaloneRuns},
+	"correction-ages-data":        {16, standaloneRuns},
+	"delay-ignores-step":          {6, standaloneRuns},
+	"boot-clock-trusted":          {46, standaloneRuns},
 	"record-checksum-ignored":     {3, plotRuns},
 }

@@ -101,6 +101,10 @@ var Mutants = []Mutant{
 	{"trust-own-clock", "a node believes its host clock at start, whatever its peers say",
 		"early by true time|of true time, although"},
 	{"stamp-host-clock", "timestamps follow a jump of the host clock", `the timestamp of .* in the future`},
+	{"correction-ignored", "a standalone broker waits an hour before it follows a correction", "is stamped -"},
+	{"correction-ages-data", "messages age by a step that a standalone broker follows", "was removed at the age"},
+	{"delay-ignores-step", "a delayed message in memory does not notice a step or a suspend", "is overdue"},
+	{"boot-clock-trusted", "a restart believes the boot clock, whatever the wall clock says", `is stamped \d`},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|has a corrupt batch|" + otherRecords},
 }
 

@@ -78,6 +78,12 @@ func Run(o Options) Result {
 		}
 		h.discard()
 	}
+	if o.Seed%standaloneRuns == standaloneSeed {
+		w.beside("a standalone broker", runStandalone)
+	}
+	if o.Seed%freezeRuns == freezeSeed {
+		w.beside("a cluster whose hosts freeze", runFreezes)
+	}
 	return Result{Failure: w.failed, Trace: w.report(), Seen: w.seen, Simulated: w.now, Acknowledged: len(s.r.at), Digest: w.digest()}
 }
 
