@@ -16,6 +16,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -156,6 +157,7 @@ func Open(opts Options) (*Engine, error) {
 		Pin: opts.PinShards, SpaceReserve: opts.spaceReserveBytes(), MaxPending: opts.maxStorePendingBytes(), Epoch: &e.epoch,
 		Coordinator: e.coord, Failed: e.recordFailure, Quarantined: e.onDamageFound, Dropped: e.liftQuarantine,
 		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.backgroundIOBudgets,
+		RoundBytes: cmp.Or(opts.MaxRoundBytes, wal.DefaultMaxRoundBytes),
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))

@@ -57,7 +57,7 @@ func (in *Ingress) publish(
 	var i int
 	if code == 0 {
 		i = in.eng.shardIndex(p.TopicID, partition)
-		code, text = in.eng.shards[i].Admit()
+		code, text = in.eng.shards[i].Admit(p.TopicID, len(p.Key)+len(p.Value))
 	}
 	switch named := incarnation != protocol.UnknownIncarnation; {
 	case topic == nil:

@@ -26,7 +26,7 @@ type AppendSink = port.AppendSink
 const KafkaProducerBit = producer.KafkaBit
 
 // Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits
-// while Congested. The partition must exist, and the feature level must allow batches.
+// until Admits. The partition must exist, and the feature level must allow batches.
 func (in *Ingress) Append(a *Append) {
 	if a.Transactional || a.Import.First != 0 {
 		a.Durability = protocol.DurabilityQuorum
@@ -35,7 +35,12 @@ func (in *Ingress) Append(a *Append) {
 	in.eng.shards[i].Append(in.batch(i), a)
 }
 
-// Congested reports whether the queue of a partition's shard is full.
+// Admits reports whether the queue of a's shard has space for it. The topics that have queued the most wait first.
+func (in *Ingress) Admits(a *Append) bool {
+	return !in.eng.shardOf(a.Topic.ID, a.Partition).Congested(a.Topic.ID, len(a.Batch))
+}
+
+// Congested reports whether the queue of a partition's shard is too full for a large batch of that topic.
 func (in *Ingress) Congested(topic, partition uint16) bool {
-	return in.eng.shardOf(topic, partition).Congested()
+	return in.eng.shardOf(topic, partition).Congested(topic, protocol.MaxFrameSize)
 }

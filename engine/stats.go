@@ -48,6 +48,9 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 		st := e.shardStats(i)
 		st.MemoryBytes, st.Searches = e.pools[i].InUse(), e.coord.SearchStats(i)
 		s.Shards = append(s.Shards, st)
+		for k := range c.Topics {
+			c.Topics[k].QueuedBytes += e.shards[i].QueuedBytes(c.Topics[k].ID)
+		}
 	}
 	return s, nil
 }

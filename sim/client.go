@@ -152,6 +152,9 @@ func (s *session) publishRequest(done func(protocol.PubResult, error)) uint64 {
 
 // ask sends any other request; frame is a whole one.
 func (s *session) ask(op protocol.Op, frame []byte, done func(payload []byte, err error)) {
+	if op == protocol.OpTxEnd {
+		s.w.flood.maybeBurst(0.05)
+	}
 	s.toNode(func() { s.in.Request(s, s.request(done), op, frame[5:]) })
 }
 

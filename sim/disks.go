@@ -95,6 +95,7 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 		s.w.count(kafkaPaged)
 		return
 	}
+	s.w.flood.record(c, at, f.Record.Value)
 	if t := s.churned[name]; t != nil {
 		t.record(c, at, f.Record.Value)
 	}

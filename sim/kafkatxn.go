@@ -201,6 +201,7 @@ func (f appendSink) Appended(a *engine.Append) { f(a) }
 
 // appendTo sends a to the partition at, and passes its outcome and the leader's epoch to done.
 func (l *kafkaLoad) appendTo(at place, a engine.Append, done func(protocol.ErrorCode, uint32)) {
+	l.w.flood.maybeBurst(0.05)
 	l.onLeader(func(_ *host, v *engine.View) {
 		a.Topic, _ = v.Registry.Topic(at.topic)
 		a.Partition, a.Sink = at.partition, appendSink(func(a *engine.Append) {

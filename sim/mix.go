@@ -16,6 +16,8 @@ type mix struct {
 	imports bool
 	// operator: an operator retries and dead-letters the failed jobs of a group.
 	operator bool
+	// flood: bursts of other topics saturate the shards.
+	flood bool
 }
 
 // drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
@@ -28,6 +30,7 @@ func (w *world) drawMix() mix {
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
 		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
 		queues: w.seed%queueRuns == queueSeed, workers: w.seed%workerRuns == workerSeed,
+		flood:  w.seed%floodRuns == floodSeed,
 		clocks: w.chance(0.15), imports: imports, operator: w.seed%operatorRuns == operatorSeed,
 	}
 }

@@ -23,6 +23,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"batch-replayed-as-one":       {4, 1},
 	"gap-served-from-tail":        {20, importRuns},
 	"batch-not-deduplicated":      {5, 1},
+	"publish-overtakes-backlog":   {25, floodRuns},
 	"shared-leases-released":      {3, 1},
 	"suspect-not-alone":           {2, 1},
 	"suspects-first":              {66, workerRuns},

@@ -52,6 +52,7 @@ var Mutants = []Mutant{
 	{"gap-served-from-tail", "a FETCH returns the gap records that are in memory",
 		"where the source has no such message"},
 	{"batch-not-deduplicated", "a resent batch is stored again", otherSequence},
+	{"publish-overtakes-backlog", "a small publish passes the backlog of its own topic", "publishes were reordered"},
 	{"shared-leases-released", "a member that leaves a shared group releases the leases of another", "has two live leases"},
 	{"suspect-not-alone", "a last attempt after a lost consumer goes to a busy member", "holds a suspect beside"},
 	{"suspects-first", "suspects occupy every member and go before all other messages", "while suspects were delivered"},

@@ -103,7 +103,7 @@ var damageFound = map[logevent.ID]bool{
 var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
-	duplicateBatch, compressedBatch, rangesAcked, roundHeld, fetchInsideBatch,
+	duplicateBatch, compressedBatch, rangesAcked, roundHeld, fetchInsideBatch, floodAcknowledged,
 	partitionsAdded, purgedInsideBatch, purgeMovedBack, cutAfterGrowth,
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,

@@ -268,6 +268,9 @@ func (s *scenario) beginLoad(m mix) {
 	if w.files {
 		s.beginFiles()
 	}
+	if m.flood && w.topicIDs == 0 && !m.smallDisks {
+		w.flood.begin(s)
+	}
 	if m.steady {
 		s.beginSteady()
 	}

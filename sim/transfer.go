@@ -10,6 +10,7 @@ func (s *scenario) transferLeadership(h *host) bool {
 	}
 	if c := s.w.dial(leader); c != nil {
 		s.w.note("node %d is asked to transfer its leadership to node %d", leader.id, h.id)
+		s.w.flood.maybeBurst(1)
 		request := protocol.Transfer{NodeID: uint16(h.id) - 1}
 		c.ask(protocol.OpTransfer, request.AppendFrame(nil), func([]byte, error) { c.close() })
 	}

@@ -183,6 +183,7 @@ func (s *scenario) finish() {
 	s.checkFetched(c.messages)
 	s.search.check()
 	s.checkChurned(c)
+	w.flood.check(c)
 	s.txs.check(c)
 	s.short.check(w)
 	s.queues.check()

@@ -15,6 +15,7 @@ import (
 type world struct {
 	// topicIDs limits the nodes' topic ids; 0 means all.
 	topicIDs uint16
+	flood    flood
 	seed     uint64
 	logs     int // of each node
 	rng      *rand.Rand

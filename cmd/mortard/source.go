@@ -206,7 +206,7 @@ func networkCounters(n *client.Stats) []admin.Counter {
 		{Name: "mortarmq_network_received_bytes_total", Help: "Bytes received from clients.", Value: float64(n.BytesIn)},
 		{Name: "mortarmq_network_sent_bytes_total", Help: "Bytes sent to clients.", Value: float64(n.BytesOut)},
 		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory held by incomplete frames: at most 512 MiB, plus 32 MiB for unauthenticated connections.", Gauge: true, Value: float64(n.PartialBytes)},
-		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory held by large frames that await the journal: at most 512 MiB.", Gauge: true, Value: float64(n.OwnedBytes)},
+		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory held by large frames that await the journal: at most 512 MiB, plus 16 MiB for small requests.", Gauge: true, Value: float64(n.OwnedBytes)},
 	}...)
 }
 
@@ -222,7 +222,7 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 		{Name: "mortarmq_shard_duplicates_total", Help: "Resent publishes that were deduplicated.", Value: float64(s.Duplicates)},
 		{Name: "mortarmq_shard_producers_evicted_total", Help: "Producer deduplication windows evicted at the 32 MiB limit. A resend by such a producer may be stored twice.", Value: float64(s.Evicted)},
 		{Name: "mortarmq_shard_refused_total", Help: "Publishes refused with an error.", Value: float64(s.Refused)},
-		{Name: "mortarmq_shard_queued_bytes", Help: "Bytes of publishes queued for the shard. Above 64 MiB, publishes fail with 0x4001.", Gauge: true, Value: float64(s.QueuedBytes)},
+		{Name: "mortarmq_shard_queued_bytes", Help: "Bytes of publishes queued for the shard. Above 64 MiB, the topics that hold the most get 0x4001.", Gauge: true, Value: float64(s.QueuedBytes)},
 		{Name: "mortarmq_shard_pending_bytes", Help: "Committed bytes that await segment writeback. Publishers wait above half of memory_bytes.", Gauge: true, Value: float64(s.PendingBytes)},
 		{Name: "mortarmq_shard_memory_bytes", Help: "Off-heap memory in use: at most memory_bytes.", Gauge: true, Value: float64(s.MemoryBytes)},
 	}

@@ -104,6 +104,8 @@ type TopicStats struct {
 	Messages uint64
 	// DiskBytes is the size of this node's copy, including Parcels. It is 0 until Engine.MeasureTopics sets it.
 	DiskBytes uint64
+	// QueuedBytes of its publishes wait for the shards. Engine.Stats sets it.
+	QueuedBytes uint64
 	// Parcels are its parts of the hidden topics in which compaction and the timer store keep messages.
 	Parcels []ParcelShare
 	// Parts has one element per partition, in order.

@@ -52,6 +52,7 @@ var (
 	topicBytes = counter("topic_bytes_total", "Keys and values of committed publishes, in bytes.", "topic")
 
 	topicMessages = gauge("topic_messages", "Stored messages, including aborted ones and import gaps.", "topic")
+	topicQueued   = gauge("topic_queued_bytes", "Bytes of the topic's publishes that wait for a round.", "topic")
 	topicDisk     = gauge("topic_disk_bytes", "Size of the topic's messages and indexes on this node's disk.", "topic")
 
 	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")
@@ -266,6 +267,7 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
 	e.emit(topicMessages, float64(t.Messages), t.Name)
 	e.emit(topicDisk, float64(t.DiskBytes), t.Name)
+	e.emit(topicQueued, float64(t.QueuedBytes), t.Name)
 	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
 	e.emit(timerStored, float64(t.TimerStored), t.Name)
 	e.compaction(t)

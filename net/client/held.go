@@ -20,6 +20,10 @@ const (
 	maxValidatingBatches = 8
 	// heldRequestOverheadBytes is what a held request counts against Options.OwnedBytes besides its payload.
 	heldRequestOverheadBytes = 128
+	// The small requests of a connection with at most maxLightRequests in flight may exceed Options.OwnedBytes by
+	// 1/lightBudgetDivisor, so that they are not refused because of other connections' large frames.
+	maxLightRequests   = 64
+	lightBudgetDivisor = 32
 )
 
 // heldRequestQueue keeps a connection's requests in order while workers validate its batches. Such a batch and the
@@ -78,7 +82,13 @@ func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coo
 	if frame == nil {
 		clone = payloadCopyPool(len(payload)).Get()
 		clone.Set(payload)
-		if payload = clone.B; !c.srv.framePool.engineOwnedBudget.tryReserve(int64(cap(payload)) + heldRequestOverheadBytes) {
+		payload = clone.B
+		budget := &c.srv.framePool.engineOwnedBudget
+		limit := budget.limitBytes
+		if len(payload) < minHandOverFrameBytes && c.requestsInFlight() <= maxLightRequests {
+			limit += limit / lightBudgetDivisor
+		}
+		if !budget.tryReserveWithin(int64(cap(payload))+heldRequestOverheadBytes, limit) {
 			payloadCopyPool(len(payload)).Put(clone)
 			c.refuseWithBackpressure(req, op)
 			return

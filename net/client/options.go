@@ -112,7 +112,7 @@ type Options struct {
 	PartialBytes int64
 	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A publish
 	// that would exceed it gets 0x4001. Requests that wait for the validation of a batch count too, and so do full read
-	// blocks that the engine still refers to.
+	// blocks that the engine still refers to. Small requests of lightly loaded connections may use 1/32 more.
 	OwnedBytes int64
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.

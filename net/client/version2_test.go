@@ -183,3 +183,18 @@ func TestVersion2_BatchesWaitForTheResponseToTheirSub(t *testing.T) {
 	p.expect(ok)
 	p.expect(messages)
 }
+
+func TestVersion2_SmallBatchIsNotRefusedForOthersMemory(t *testing.T) {
+	t.Parallel()
+	e := newFakeEngine(1)
+	s := serve(t, e, func(o *Options) { o.Handler = engineV2{e, t} })
+	p := connectV2(t, s)
+	defer occupy(t, &s.batchValidators, validatorsPerLoop)()
+	budget := &s.framePool.engineOwnedBudget
+	budget.usedBytes.Add(budget.limitBytes)
+	defer budget.usedBytes.Add(-budget.limitBytes)
+	p.send(bytes.Repeat(batchFrame(nil, 1, 1000, batch.Zstd), maxLightRequests+1))
+	awaitStats(t, s, "only the last batch is refused", func(st Stats) bool {
+		return st.Busy == 1 && st.OwnedBytes > budget.limitBytes
+	})
+}

@@ -99,7 +99,8 @@ func (b *testBroker) stop() {
 		}
 	}
 	m := b.kafka.memory
-	if !m.small.TryAcquire(smallBudget) || !m.produce.TryAcquire(produceBudget) || !m.decoded.TryAcquire(decodedBudget) ||
+	if !m.light.TryAcquire(lightBudget) ||
+		!m.small.TryAcquire(smallBudget) || !m.produce.TryAcquire(produceBudget) || !m.decoded.TryAcquire(decodedBudget) ||
 		!m.login.TryAcquire(loginBudget) || !m.fetch.TryAcquire(fetchBudget) || !m.readAhead.TryAcquire(readAheadBudget) {
 		b.t.Error("a memory budget was not given back")
 	}

@@ -15,6 +15,9 @@ const (
 	smallRequestBytes = 16 << 10
 	smallBudget       = 32 << 20
 	produceBudget     = 256 << 20
+	// lightBudget is for the first lightConnectionBytes of each connection's Produce requests. Nobody waits for it.
+	lightBudget          = 32 << 20
+	lightConnectionBytes = 64 << 10
 	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up those of ordinary size.
 	hugeRequestBytes = 2 << 20
 	hugeBudget       = 2 * maxProduceBytes
@@ -30,7 +33,7 @@ const (
 )
 
 type memory struct {
-	small, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
+	small, light, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
 	// inflating has a token for each batch that is being decompressed.
 	inflating chan struct{}
 	// loans counts the reads whose memory responses have borrowed from the engine.
@@ -42,6 +45,7 @@ func newMemory() *memory {
 		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
 		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
 		readAhead: semaphore.NewWeighted(readAheadBudget), inflating: make(chan struct{}, inflateSlots),
+		light: semaphore.NewWeighted(lightBudget),
 	}
 }
 

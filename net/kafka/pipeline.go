@@ -13,6 +13,8 @@ type pipeline struct {
 	// slots has a token for each request, and open counts them.
 	slots chan struct{}
 	open  sync.WaitGroup
+	// heldBytes is the memory that they are charged for.
+	heldBytes atomic.Int64
 	// inline is set while the reading goroutine runs the engine. It writes responses next, so the writer need not be woken.
 	inline     atomic.Bool
 	wake, stop chan struct{}

@@ -81,7 +81,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	c.pipeline.push(r)
 	r.pending.Store(1)
 	defer r.Appended(nil)
-	r.held, err = c.reserve(size, c.s.memory.forProduce(size))
+	r.held, err = c.reserveProduce(size)
 	if err != nil {
 		return err
 	}
@@ -105,6 +105,19 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	r.admitted = time.Now()
 	r.submit()
 	return nil
+}
+
+// reserveProduce waits for the memory of a Produce request. Its topics are not known yet, so a connection that has
+// little in progress counts as light, and does not wait behind the others.
+func (c *conn) reserveProduce(size int) (held charge, err error) {
+	m, inProgress := c.s.memory, &c.pipeline.heldBytes
+	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.light.TryAcquire(int64(size)) {
+		held = charge{m.light, int64(size)}
+	} else {
+		held, err = c.reserve(size, m.forProduce(size))
+	}
+	inProgress.Add(held.bytes)
+	return held, err
 }
 
 // pause stops reading the connection for a while, which is how producers are slowed down.
@@ -194,7 +207,7 @@ func (r *produce) handOver(b *producedBatch) {
 	if r.acks == acksAll {
 		b.Durability = protocol.DurabilityQuorum
 	}
-	for c.intake().Congested(b.Topic.ID, b.Partition) && c.pause(congestionPause) == nil {
+	for !c.intake().Admits(&b.Append) && c.pause(congestionPause) == nil {
 	}
 	b.Sink = r
 	r.pending.Add(1)
@@ -290,7 +303,9 @@ func (r *produce) Appended(a *engine.Append) {
 		return
 	}
 	// The memory does not wait for a client that is slow to read the response.
-	if r.held.release(); r.frame != nil {
+	r.c.pipeline.heldBytes.Add(-r.held.bytes)
+	r.held.release()
+	if r.frame != nil {
 		putBuffer(r.frame)
 		r.frame = nil
 	}

@@ -86,7 +86,7 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 
 	b.kafka.memory.produce.TryAcquire(produceBudget)
 	defer b.kafka.memory.produce.Release(produceBudget)
-	late.send(produceOf(smallRequestBytes))
+	late.send(produceOf(lightConnectionBytes))
 	b.awaitWatched(2)
 	b.tick(followerTicks + 1)
 	late.expectClosed("a later request that gets no memory")

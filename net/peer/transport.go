@@ -410,3 +410,13 @@ func (t *Transport) Stats() (lanes []LaneStats, refused uint64) {
 	}
 	return lanes, t.refusedConns.Load()
 }
+
+// RoundTrip returns the latest round-trip time to a node, or 0 if it is unknown. It is that of the control lane, where
+// no rounds are queued.
+func (t *Transport) RoundTrip(to replica.NodeID) time.Duration {
+	lanes, ok := t.links[to]
+	if !ok {
+		return 0
+	}
+	return time.Duration(lanes[peerwire.Control].stats.roundTripNanos.Load())
+}

@@ -32,8 +32,8 @@ func sharedPrograms(t *testing.T) *Programs {
 	return built.programs
 }
 
-// runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults, an import and
-// a Kafka home take time, so it has them only if an event needs them.
+// runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults, an import, a
+// flood and a Kafka home take time, so it has them only if an event needs them.
 func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	t.Attr("report", "true")
 	programs := sharedPrograms(t)
@@ -42,6 +42,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 		plan.DropHostFaults()
 	}
 	plan.imports = plan.imports && slices.Contains(events, importedMessages)
+	plan.floods = plan.floods && slices.Contains(events, floodedMessages)
 	if !slices.Contains(events, secondaryJobs) {
 		plan.dropKafkaHome()
 	}

@@ -53,6 +53,8 @@ type Plan struct {
 	redriven *groupPlan
 	// imports is set if a second topic is imported during the run; see importer.go.
 	imports bool
+	// floods is set if a second topic saturates the shards; see flood.go.
+	floods bool
 	// racks is set if each node has a rack; see racks.go.
 	racks bool
 	// kafkaHome is set if Kafka clients use a spread topic; see kafkahome.go.
@@ -210,6 +212,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addImport()
 	p.addKafkaHome()
 	p.addRacks()
+	p.addFlood()
 	return p
 }
 
@@ -371,6 +374,9 @@ func (p *Plan) String() string {
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
 	if p.production {
 		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
+	}
+	if p.floods {
+		fmt.Fprintln(&b, "a flood of another topic")
 	}
 	if p.imports {
 		fmt.Fprintln(&b, "an import with gaps")

@@ -29,6 +29,7 @@ const (
 
 // run carries out a Plan.
 type run struct {
+	flood    *flood
 	plan     *Plan
 	patience time.Duration
 
@@ -113,6 +114,16 @@ func (r *run) perform(ctx context.Context) error {
 	if err := r.within(ctx, r.sendBacklogs); err != nil {
 		return err
 	}
+	if r.plan.floods {
+		err := r.within(ctx, func(ctx context.Context) (err error) {
+			r.flood, err = startFlood(ctx, r)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		defer r.flood.stop()
+	}
 	copying := newImportRun(r)
 	defer copying.stop()
 	if err := copying.start(ctx); err != nil {
@@ -140,6 +151,9 @@ func (r *run) perform(ctx context.Context) error {
 		}
 	}
 	r.sendWave(ctx, 2*len(r.plan.steps), 0, burstPause)
+	if err := r.within(ctx, r.flood.complete); err != nil {
+		return err
+	}
 	if r.plan.mayTrim() {
 		if err := r.within(ctx, r.provokeRetention); err != nil {
 			return err
@@ -224,6 +238,7 @@ func (r *run) setUp(ctx context.Context) error {
 }
 
 func (r *run) sendBurst(wave, i int) {
+	r.flood.burst()
 	for _, p := range r.producers {
 		p.send(p.waves[wave][i])
 	}

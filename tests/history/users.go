@@ -31,6 +31,9 @@ func (p *Plan) users() []*user {
 		{Name: operatorUser, Admin: all},
 		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, importedTopic, "$dlq.*"}},
 	}
+	if p.floods {
+		users = append(users, &user{Name: floodUser, Publish: []string{floodTopic}, Groups: []string{}})
+	}
 	if p.imports {
 		copied := []string{importedTopic}
 		users = append(users, &user{Name: importUser, Admin: copied, Publish: copied, Consume: copied})

@@ -69,6 +69,7 @@ var allowed = map[string]string{
 	"engine/replica":              "",
 	"engine/deadletter":           "",
 	"engine/internal/incarnation": "",
+	"engine/internal/fairqueue":   "",
 	"engine/peerwire":             "engine/replica",
 	"engine/metadata":             "engine/internal/incarnation",
 	"engine/dedupsnap":            "engine/internal/incarnation",
@@ -85,7 +86,8 @@ var allowed = map[string]string{
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
 		"engine/internal/compact",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
-		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port",
+		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port " +
+		"engine/internal/fairqueue",
 	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
 		"engine/internal/trim engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
@@ -121,7 +123,7 @@ var allowed = map[string]string{
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
 	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",
-	"net/kafka/internal/reconcile",
+	"net/kafka/internal/reconcile", "engine/internal/fairqueue",
 }
 
 var impure = []string{

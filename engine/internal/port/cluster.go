@@ -1,6 +1,8 @@
 package port
 
 import (
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
@@ -16,6 +18,12 @@ type Peers interface {
 	Reject(to replica.NodeID, r *peerwire.Reject) bool
 	// Bulk sends a borrowed frame on the bulk lane. payload and owner are as in Append.
 	Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool
+}
+
+// RoundTripMeter is implemented by Peers that measure the network.
+type RoundTripMeter interface {
+	// RoundTrip returns the latest round-trip time to a node, or 0 if it is unknown.
+	RoundTrip(to replica.NodeID) time.Duration
 }
 
 // Cluster describes a replica group from one node's point of view. It is immutable.

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -11,8 +12,6 @@ import (
 
 // Limits on the publishes that are queued between the event loops and a shard.
 const (
-	// maxQueuedBytes is how many bytes of publishes may wait for one shard. Further ones get CodeBackpressure.
-	maxQueuedBytes = 64 << 20
 	// A batch that reaches maxBatchBytes or maxBatchRequests goes to the shard without waiting for the end of the read.
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
@@ -99,8 +98,7 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	if b.readAt == 0 {
 		b.readAt = s.cfg.Now()
 	}
-	pubs.requests = append(pubs.requests, *r)
-	pubs.bytes += requestOverheadBytes + int64(size)
+	pubs.add(r, requestOverheadBytes+size, fairqueue.LightBytes(s.cfg.RoundBytes))
 	if pubs.bytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
 		s.Flush(b) // too large to run inline
 	}
@@ -115,7 +113,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 		return false
 	}
 	pubs.readAt = read
-	s.queuedBytes.Add(pubs.bytes)
+	s.queueUsage.addBatch(pubs)
 	small := len(pubs.requests) <= maxInlineRequests && pubs.bytes <= maxInlineBytes
 	ok, inline := s.queueForInlineTurn(message{kind: msgPublish, batch: pubs}, small)
 	if !ok {
@@ -124,13 +122,18 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 	return inline
 }
 
-// Congested reports whether the shard's queue is full.
-func (s *Shard) Congested() bool { return s.queuedBytes.Load() > maxQueuedBytes }
+// Congested reports whether the shard's queue is too full for a topic's publish of size bytes.
+func (s *Shard) Congested(topic uint16, size int) bool { return !s.queueUsage.admits(topic, size) }
 
-// Admit returns why a publish may not be queued now, or 0.
-func (s *Shard) Admit() (protocol.ErrorCode, string) {
+// QueuedBytes returns the bytes of a topic's publishes that wait for the shard.
+func (s *Shard) QueuedBytes(topic uint16) uint64 {
+	return uint64(s.queueUsage.topicBytes[topic].Load())
+}
+
+// Admit returns why a topic's publish of size bytes may not be queued now, or 0.
+func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
 	code, text := s.writeRefusal()
-	if code == 0 && s.Congested() {
+	if code == 0 && s.Congested(topic, size) {
 		s.stats.Refused.Add(1)
 		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
 	}
@@ -194,6 +197,31 @@ type pubBatch struct {
 	zeroCopyPublishes []zeroCopyPublish
 	bytes             int64
 	readAt            time.Duration // see Batch
+	spans             []topicSpan
+	unfinishedSpans   int
+}
+
+// topicSpan is a sequence of requests of one topic in a batch. It is the unit that the backlog schedules.
+type topicSpan struct {
+	batch *pubBatch
+	// The requests from next up to end are not handled yet.
+	next, end int32
+	bytes     int32
+	topic     uint16
+}
+
+// add appends a request that counts for size bytes. A span ends only after it exceeds lightBytes, so that the start of
+// a burst is not taken for light traffic. A larger request is a span of its own, because it may need a whole round.
+func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
+	last := len(b.spans) - 1
+	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].bytes), size) > lightBytes {
+		b.spans = append(b.spans, topicSpan{batch: b, next: int32(len(b.requests)), topic: r.topic})
+		last++
+	}
+	b.requests = append(b.requests, *r)
+	b.bytes += int64(size)
+	b.spans[last].end = int32(len(b.requests))
+	b.spans[last].bytes += int32(size)
 }
 
 var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
@@ -201,6 +229,7 @@ var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
 func (b *pubBatch) recycle() {
 	clear(b.requests) // clients must not be kept alive
 	b.requests = b.requests[:0]
+	b.spans = b.spans[:0]
 	b.data = b.data[:0]
 	clear(b.zeroCopyPublishes)
 	b.zeroCopyPublishes = b.zeroCopyPublishes[:0]

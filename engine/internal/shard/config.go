@@ -30,8 +30,10 @@ type Config struct {
 	Paced bool
 	// SpaceReserve is how many bytes of the disk must stay free when publishes are accepted.
 	SpaceReserve int64
-	// MaxPending is how many committed bytes may wait for writeback before publishes have to wait.
+	// MaxPending is how many committed bytes may wait for writeback before busy topics have to wait.
 	MaxPending int64
+	// RoundBytes is the size of a full round.
+	RoundBytes int
 	// Epoch is the wal.Epoch that snapshots are saved with.
 	Epoch *atomic.Uint32
 	// Budgets limit the background work of each shard.

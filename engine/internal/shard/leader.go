@@ -151,6 +151,30 @@ func (r *replication) throttled() bool {
 	return r.throttleBytesPerSecond > 0 && r.throttleBucket.Fill(r.s.cfg.Now(), r.throttleBytesPerSecond) <= 0
 }
 
+// measureCommit records the latency and the size of a round that has just committed.
+func (r *replication) measureCommit(round *replicaRound) {
+	now := r.s.cfg.Now()
+	r.commitLatency.add(now - round.sealedAt)
+	if !r.commitWindow.Committed(now, round.round.Bytes()) {
+		return
+	}
+	var roundTrip time.Duration
+	if meter, ok := r.peers.(port.RoundTripMeter); ok {
+		roundTrip = meter.RoundTrip(r.quorumPeer)
+	}
+	r.commitWindow.Resize(now, roundTrip)
+}
+
+// commitWindowFull reports whether the sealed rounds that are not committed have reached the window's limit.
+func (r *replication) commitWindowFull() bool {
+	rounds, committed := &r.s.inFlightRounds, r.respondedRoundCount()
+	if committed == rounds.Len() {
+		return false
+	}
+	oldest := &rounds.At(committed).repl
+	return r.sealedBytes-oldest.cumulativeBytes+int64(oldest.round.Bytes()) >= r.commitWindow.Limit()
+}
+
 // submitRound seals the stamped gathering round and tracks it as in flight.
 func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
 	s := r.s

@@ -3,7 +3,6 @@ package shard
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -83,79 +82,6 @@ func (p *proposal) recycle() {
 	if cap(p.value) <= maxPooledProposalBytes {
 		proposalPool.Put(p)
 	}
-}
-
-// appendBacklogs moves proposals and then publishes into the gathering round, until none is left or one has to wait.
-func (s *Shard) appendBacklogs() {
-	s.nowMs = s.cfg.WallMs()
-	if records, _ := s.journal.Gathered(); s.publishMissedRound && records == 0 {
-		s.publishMissedRound = false
-		s.appendPublishBacklog(1) // otherwise rounds that begin with proposals could starve a large message
-	}
-	for s.proposals.Len() > 0 {
-		p := *s.proposals.Front()
-		if !s.appendProposal(p) {
-			if full := s.spaceRefusal(); full != nil {
-				s.appendPublishes(full, math.MaxInt) // the proposal may wait until space is freed
-			}
-			return
-		}
-		p.recycle()
-		s.proposals.Pop()
-	}
-	s.appendPublishBacklog(math.MaxInt)
-}
-
-// appendPublishBacklog appends or refuses queued publishes, unless they have to wait. It appends no more than limit.
-func (s *Shard) appendPublishBacklog(limit int) {
-	if s.publishBacklog.Len() == 0 {
-		return
-	}
-	if f := s.publishRefusal(); f != nil {
-		s.refuseBacklog(f)
-		return
-	}
-	full := s.spaceRefusal()
-	if full == nil && (s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending || (s.repl != nil && s.repl.throttled())) {
-		return // writeback or a follower lags: publishes wait, and are refused once the queue is full
-	}
-	_, before := s.journal.Gathered()
-	s.appendPublishes(full, limit)
-	_, after := s.journal.Gathered()
-	if after > before {
-		s.gatheringHold.notePublish(s.cfg.Now())
-	}
-	if s.repl != nil && s.repl.throttleBytesPerSecond > 0 {
-		s.repl.throttleBucket.Take(after - before)
-	}
-}
-
-// appendPublishes appends queued publishes while they fit the round, up to limit. If full is set, it refuses new
-// messages with that error.
-func (s *Shard) appendPublishes(full *port.Refusal, limit int) {
-	for s.publishBacklog.Len() > 0 {
-		b := *s.publishBacklog.Front()
-		for ; s.nextBacklogRequest < len(b.requests); s.nextBacklogRequest++ {
-			if limit--; limit < 0 {
-				return
-			}
-			if !s.publish(b, &b.requests[s.nextBacklogRequest], full) {
-				return
-			}
-		}
-		s.finishBatch(b)
-	}
-}
-
-// finishBatch removes the first batch, b, once all its requests are handled.
-func (s *Shard) finishBatch(b *pubBatch) {
-	if s.repl != nil {
-		s.repl.progress.hasUnsealedRecords.Store(true) // before queuedBytes drops; see Settled
-	}
-	s.queuedBytes.Add(-b.bytes)
-	b.recycle()
-	s.publishBacklog.Pop()
-	s.nextBacklogRequest = 0
 }
 
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
@@ -346,7 +272,9 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			b.release(r)
 			return true
 		}
-		s.publishMissedRound = errors.Is(err, wal.ErrRoundFull)
+		if errors.Is(err, wal.ErrRoundFull) {
+			s.publishBacklog.MissedRound()
+		}
 		s.handleAppendError(err)
 		return false
 	}
@@ -453,7 +381,10 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 		r.client.Flush()
 		b.release(r)
 	}
-	s.queuedBytes.Add(-b.bytes)
+	for i := range b.spans {
+		s.queueUsage.removeSpan(&b.spans[i])
+	}
+	s.queueUsage.removeBatch(b)
 	b.recycle()
 }
 
@@ -467,16 +398,4 @@ func (s *Shard) publishRefusal() *port.Refusal {
 		return fencedRefusal
 	}
 	return f
-}
-
-// refuseBacklog refuses the backlog of publishes.
-func (s *Shard) refuseBacklog(f *port.Refusal) {
-	for s.publishBacklog.Len() > 0 {
-		b := *s.publishBacklog.Front()
-		for ; s.nextBacklogRequest < len(b.requests); s.nextBacklogRequest++ {
-			s.refuse(&b.requests[s.nextBacklogRequest], f.Code, f.Text)
-			b.release(&b.requests[s.nextBacklogRequest])
-		}
-		s.finishBatch(b)
-	}
 }

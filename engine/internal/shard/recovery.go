@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -145,6 +146,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	r := &replication{
 		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
 		notLeaderRefusal: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
+		commitWindow: fairqueue.NewWindow(s.cfg.RoundBytes),
 	}
 	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -112,6 +113,9 @@ type replication struct {
 	logger      *slog.Logger
 
 	commitLatency commitLatency
+	commitWindow  fairqueue.Window
+	// quorumPeer is the follower whose acknowledgement last advanced the commit index.
+	quorumPeer replica.NodeID
 	// flushLatencies has this node's estimate first and then, while it leads, those of peerIDs.
 	flushLatencies []flushLatency
 	// readOnlyRefusal refuses publishes while nothing can be committed, and quorumFullRefusal while no majority has
@@ -219,6 +223,7 @@ func (r *replication) handleFrame(pf *peerFrame) {
 
 func (r *replication) applyFollowerAck(pf *peerFrame) {
 	if f := &pf.flushed; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
+		r.quorumPeer = pf.peer
 		r.advanceCommit()
 	}
 }
@@ -333,7 +338,7 @@ func (r *replication) advanceCommit() {
 		}
 		e.repl.responded = true
 		if r.leading {
-			r.commitLatency.add(s.cfg.Now() - e.repl.sealedAt)
+			r.measureCommit(&e.repl)
 			if !e.repl.flushed {
 				s.hasAckedUnflushedRound.Store(true)
 			}

@@ -158,7 +158,7 @@ func (set Set) Queued() bool {
 // publish advances: queued, gathering, in the log.
 func (set Set) Settled() bool {
 	for _, s := range set {
-		queued, g := s.queuedBytes.Load() > 0, &s.repl.progress
+		queued, g := s.queueUsage.totalBytes.Load() > 0, &s.repl.progress
 		g.mu.Lock()
 		open := g.hasUnsealedRecords.Load() || g.logProgress.Commit < g.logProgress.Last
 		g.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
@@ -94,7 +95,7 @@ type Shard struct {
 	journalFileBytes, runFileBytes int64
 
 	// Read by other goroutines.
-	queuedBytes  atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
+	queueUsage   *queueUsage
 	journalBytes atomic.Int64 // bytes of the journal in use
 	// deviceJournalBytes is the sum of journalBytes over all shards on the same device.
 	deviceJournalBytes *atomic.Int64
@@ -138,12 +139,11 @@ type Shard struct {
 	bytesSinceWake      int
 	wakeCoordAndStoreAt time.Duration
 
-	publishBacklog     container.Deque[*pubBatch] // backlog
-	nextBacklogRequest int                        // the first batch's next request
-	proposals          container.Deque[*proposal] // backlog; served before publishes
-	journalFullSince   time.Duration              // since when the first proposal has found the journal full, or 0
-	writeBacklog       writeQueue                 // backlog
-	spareMessages      []message
+	publishBacklog   *fairqueue.Queue[*topicSpan]
+	proposals        container.Deque[*proposal] // backlog; served before publishes
+	journalFullSince time.Duration              // since when the first proposal has found the journal full, or 0
+	writeBacklog     writeQueue                 // backlog
+	spareMessages    []message
 
 	gatheringRound         pendingRound                  // the round being filled
 	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
@@ -152,8 +152,7 @@ type Shard struct {
 	heldTxnAppends         heldTxnAppends                // of committed rounds
 	nap                    runloop.Nap                   // of a stepped engine
 	timer                  publishTimer
-	// publishMissedRound is set if the next publish did not fit the round. It goes first in the next one.
-	publishMissedRound bool
+
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
 	pendingOKResponses okResponseBatch     // OKs not yet passed to their client
 	clientsToFlush     []port.Client       // clients with responses to flush
@@ -168,6 +167,7 @@ func New(id int, cfg *Config) *Shard {
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
 		gatheringHold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		queueUsage: new(queueUsage), publishBacklog: fairqueue.New[*topicSpan](cfg.RoundBytes),
 	}
 	s.topicRecycler.s, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
@@ -355,13 +355,13 @@ const pollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
-	return s.closing || s.topicRecycler.phase != announceIdle || s.publishBacklog.Len() > 0 || s.proposals.Len() > 0 ||
+	return s.closing || s.topicRecycler.phase != announceIdle || !s.publishBacklog.Empty() || s.proposals.Len() > 0 ||
 		s.writeBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
 }
 
 func (s *Shard) idle() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishBacklog.Len() == 0 && s.proposals.Len() == 0 && s.writeBacklog.Len() == 0 && records == 0 &&
+	return s.publishBacklog.Empty() && s.proposals.Len() == 0 && s.writeBacklog.Len() == 0 && records == 0 &&
 		s.journal.InFlight() == 0
 }
 
@@ -371,12 +371,15 @@ func (s *Shard) drainInbox() {
 		s.repl.applyHeldFollowerAcks()
 	}
 	s.pulse.Beat()
+	if records, _ := s.journal.Gathered(); records == 0 {
+		s.publishBacklog.BeginRound()
+	}
 	items := s.inbox.Drain(s.spareMessages)
 	for i := range items {
 		m := &items[i]
 		switch m.kind {
 		case msgPublish:
-			s.publishBacklog.Push(m.batch)
+			s.queueBatch(m.batch)
 		case msgPropose:
 			s.proposals.Push(m.proposal)
 		case msgWrite:

@@ -1,0 +1,54 @@
+package shard
+
+import "testing"
+
+func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
+	t.Parallel()
+	const quiet = 60_000
+	for _, c := range []struct{ topics, size int }{
+		{1, 1000}, {1, 16 << 20}, {12, 128 << 10}, {100, 16 << 20}, {10_000, 1000}, {10_000, 1 << 20},
+	} {
+		u := new(queueUsage)
+		b := new(pubBatch)
+		var spans []topicSpan
+		for admitted := true; admitted; {
+			admitted = false
+			for topic := range uint16(c.topics) {
+				if u.admits(topic, c.size) {
+					b.spans, b.bytes = []topicSpan{{topic: topic, bytes: int32(c.size)}}, int64(c.size)
+					u.addBatch(b)
+					spans, admitted = append(spans, b.spans[0]), true
+				}
+			}
+		}
+		if total := u.totalBytes.Load(); total <= maxQueuedBytes || total > maxQueuedBytesLight {
+			t.Errorf("%+v: %d bytes are queued", c, total)
+		}
+		if !u.admits(quiet, lightQueuedBytes) {
+			t.Errorf("%+v: a light publish is refused", c)
+		}
+		if c.size < 1<<20 && !u.admits(quiet, 16<<20) {
+			t.Errorf("%+v: an idle topic's large publish is refused", c)
+		}
+		for i := range spans {
+			u.removeSpan(&spans[i])
+			u.removeBatch(b)
+		}
+		if u.totalBytes.Load() != 0 || u.activeTopics.Load() != 0 {
+			t.Errorf("%+v: %d bytes of %d topics remain", c, u.totalBytes.Load(), u.activeTopics.Load())
+		}
+	}
+}
+
+func TestQueueUsage_BoundsLightTopicsToo(t *testing.T) {
+	t.Parallel()
+	u := new(queueUsage)
+	for topic := range uint16(10_000) {
+		if u.admits(topic, lightQueuedBytes) {
+			u.addBatch(&pubBatch{spans: []topicSpan{{topic: topic, bytes: lightQueuedBytes}}, bytes: lightQueuedBytes})
+		}
+	}
+	if total := u.totalBytes.Load(); total > maxQueuedBytesLight+lightQueuedBytes {
+		t.Errorf("%d bytes are queued", total)
+	}
+}
