@@ -109,6 +109,7 @@ const (
 	// FlagCreateTime says that every producer time in a batch is a real timestamp, even if it is 0.
 	FlagCreateTime = format.FlagCreateTime
 	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
+	// Together with FlagCreateTime, from feature level 6, they get the producer times, marked as LogAppendTime.
 	FlagAppendTime = format.FlagAppendTime
 	// FlagExcessHeaders says that some message of a batch has headers that only Kafka consumers get.
 	FlagExcessHeaders = format.FlagExcessHeaders

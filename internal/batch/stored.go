@@ -24,6 +24,9 @@ type TimeType uint8
 const (
 	CreateTime TimeType = 1 << iota
 	AppendTime
+	// ImportedTime is LogAppendTime by the clock of the broker that the batch was imported from. Each message has it
+	// as its producer time.
+	ImportedTime = CreateTime | AppendTime
 )
 
 // Stored is a message together with what its stored record says about it.

@@ -64,6 +64,8 @@ var (
 
 	Import = Feature{"import", 5, "mortarmq import kafka: topics are copied from Kafka with every offset kept"}
 
+	ImportedTimes = Feature{"imported-times", 6, "imported messages keep Kafka's LogAppendTime, whatever the clocks say"}
+
 	KafkaHome = Feature{"kafka-home", 5, "mortarctl groups set-home: several replica groups form one Kafka cluster"}
 
 	RetryNow = Feature{"retry-now", 5, "groups retry and groups dead-letter: a message's wait for its retry is ended"}
@@ -81,6 +83,7 @@ func All() []Feature {
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
 		SavedLeases,
+		ImportedTimes,
 	}
 }
 

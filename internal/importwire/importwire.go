@@ -1,5 +1,5 @@
 // Package importwire defines how an importer copies a Kafka topic into MortarMQ with every offset kept. It uses Kafka's
-// own requests with one tagged field, [Tag], so it needs their flexible versions. It requires feature level 5.
+// own requests with the tagged field [Tag], so it needs their flexible versions. It requires feature level 5.
 //
 // # Support and state
 //
@@ -35,6 +35,17 @@
 //
 // While a topic is Copying, all other writers get a retriable error.
 //
+// From feature level 6, a batch with LogAppendTime keeps the entry's time exactly, if all its records have that time.
+//
+// # Positions
+//
+// Send OffsetCommit (version 8 or later) with [ClientID] and without leader epochs. While a topic is Copying, the broker
+// gives every other client's commit an epoch, so OffsetFetch shows which positions are copies. With an empty Tag on the
+// request, a position that has an epoch stays as it is, without an error. Release 0.5.0 does neither.
+//
+// Send DescribeConfigs with an empty [GroupsTag] on a topic's resource to learn its native groups and work queues. The
+// response's resource has their names in GroupsTag, each followed by a line feed.
+//
 // # Raising the start
 //
 // Append gaps up to the new start if the partition ends before it, and then send an ordinary DeleteRecords. While the
@@ -57,6 +68,22 @@ import (
 
 // Tag is the number of the tagged field, in all requests and responses.
 const Tag = 0x4d51
+
+// GroupsTag is the number of the tagged field that lists a topic's native groups.
+const GroupsTag = Tag + 1
+
+// ClientID is the importer's client id.
+const ClientID = "mortarmq-import"
+
+// FindTag returns the value of one of a message's tagged fields.
+func FindTag(tags interface{ Each(func(uint32, []byte)) }, tag uint32) (value []byte, found bool) {
+	tags.Each(func(number uint32, field []byte) {
+		if number == tag {
+			value, found = field, true
+		}
+	})
+	return value, found
+}
 
 // Limits.
 const (

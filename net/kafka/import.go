@@ -1,9 +1,12 @@
 package kafka
 
 import (
+	"context"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -15,12 +18,7 @@ import (
 
 // importTag returns the value of that field among tags.
 func importTag(tags *kmsg.Tags) (value []byte, found bool) {
-	tags.Each(func(tag uint32, field []byte) {
-		if tag == importwire.Tag {
-			value, found = field, true
-		}
-	})
-	return value, found
+	return importwire.FindTag(tags, importwire.Tag)
 }
 
 // importEnabled returns nil if the feature level allows imports.
@@ -52,6 +50,9 @@ func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 func describeImport(
 	c *api.Call, asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
 ) {
+	if _, found := importwire.FindTag(&asked.UnknownTags, importwire.GroupsTag); found {
+		describeNativeGroups(c, out)
+	}
 	if _, found := importTag(&asked.UnknownTags); !found {
 		return
 	}
@@ -62,6 +63,32 @@ func describeImport(
 		}
 	}
 	out.UnknownTags.Set(importwire.Tag, status.Append(nil))
+}
+
+// describeNativeGroups adds those of a topic's native groups that the caller may see. Kafka's requests list none.
+func describeNativeGroups(c *api.Call, out *kmsg.DescribeConfigsResponseResource) {
+	if out.ErrorCode != 0 || out.ResourceType != kmsg.ConfigResourceTypeTopic {
+		return
+	}
+	if !c.View.Writable {
+		out.ErrorCode = api.ErrNotController
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	stats, err := c.View.Engine.Stats(ctx, coord.Query{Groups: true, Topic: out.ResourceName})
+	if err != nil {
+		out.ErrorCode, out.ErrorMessage = api.ErrNotController, new(err.Error())
+		return
+	}
+	var names []byte
+	for i := range stats.Coord.Groups {
+		g := &stats.Coord.Groups[i]
+		if c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: g.Name}) {
+			names = append(append(names, g.Name...), '\n')
+		}
+	}
+	out.UnknownTags.Set(importwire.GroupsTag, names)
 }
 
 // finishImport changes the state in s to finished.

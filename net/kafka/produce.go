@@ -278,6 +278,9 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	b.count, b.rawLen = p.Count, p.RawLen
 	if b.imported {
 		b.Batch, b.appendTime, b.Flags = p.Batch, p.AppendTime, p.Flags(p.AppendTime)
+		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
+			b.Flags = p.ImportedFlags(int64(b.Import.TimeMs), scratch)
+		}
 		return nil
 	}
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {

@@ -64,6 +64,7 @@ const (
 	// FlagCreateTime says that every producer time is to be taken literally, even if it is 0.
 	FlagCreateTime uint16 = 1 << 8
 	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
+	// Together with FlagCreateTime, from feature level 6, they get the producer times, marked as LogAppendTime.
 	FlagAppendTime uint16 = 1 << 9
 	// FlagExcessHeaders says that some message has excess headers; see package batch.
 	FlagExcessHeaders uint16 = 1 << 10

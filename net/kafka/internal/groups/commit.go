@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
@@ -62,7 +63,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = withEpoch(c.View.Registry, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
+				commits[p] = storedOffset(c, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
@@ -70,9 +71,10 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	if len(located) == 0 {
 		return resp
 	}
+	_, yields := importwire.FindTag(&req.UnknownTags, importwire.Tag)
 	code := t.commit(req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
-		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View),
+		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View), yields: yields,
 	}, commits)
 	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
 	for _, topic := range reset {
@@ -98,6 +100,9 @@ func tooLong(metadata string) bool {
 func (t *term) commit(group string, from committer, commits map[partition]offset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
+		if from.yields {
+			yieldToConsumers(commits, o.of(group))
+		}
 		var protocolType string
 		protocolType, refused = t.admitCommit(o, group, from, commits)
 		if refused == 0 && o.fits(group, commits) {

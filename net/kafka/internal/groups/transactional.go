@@ -46,7 +46,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = withEpoch(c.View.Registry, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
+				commits[p] = storedOffset(c, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})

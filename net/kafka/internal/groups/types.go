@@ -71,6 +71,8 @@ type committer struct {
 	// classicOnly: the request's version predates the consumer protocol.
 	classicOnly bool
 	topics      topicSource
+	// yields: the sender is an importer that replaces only its own offsets.
+	yields bool
 }
 
 // admitCommit returns 0 if a group accepts offsets from a sender, and the protocol type to store with them.

@@ -36,6 +36,8 @@ func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	m, from := s.Message, origin{epoch: unknownEpoch}
 	switch {
 	case s.TimeType == batch.CreateTime:
+	case s.TimeType == batch.ImportedTime:
+		from.appendedMs = uint64(m.TimeMs)
 	case s.TimeType == batch.AppendTime || e.AppendTime:
 		m.TimeMs, from.appendedMs = s.StoredAtMs, uint64(s.StoredAtMs)
 	case m.TimeMs == 0:

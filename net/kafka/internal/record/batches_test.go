@@ -33,7 +33,7 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 		if source == producerTimeIfSet {
 			h.BaseTimeMs = latest
 		}
-		dst = append(e.flush(dst), wholeBatch(&rec, e.originOf(&rec, source), &h)...)
+		dst = append(e.flush(dst), wholeBatch(&rec, e.originOf(&rec, &h, source), &h)...)
 	}
 	return e.flush(dst), next
 }

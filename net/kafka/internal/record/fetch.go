@@ -48,7 +48,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		if verbatim {
 			source.setTimes(&h, latest)
 			b.Own = e.flush(b.Own)
-			e.appendStored(&b, &rec, e.originOf(&rec, source), &h)
+			e.appendStored(&b, &rec, e.originOf(&rec, &h, source), &h)
 		} else {
 			b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from))
 			if err != nil {
@@ -115,10 +115,11 @@ type origin struct {
 	appendedMs uint64
 }
 
-func (e *Encoder) originOf(rec *wal.Record, source timeSource) origin {
+func (e *Encoder) originOf(rec *wal.Record, h *batch.Header, source timeSource) origin {
 	epoch := rec.LeaderEpoch + wal.Epoch(e.EpochBase)
-	if source == appendTime {
-		return origin{epoch, rec.TimestampMs}
+	if source == appendTime || source == importedTime {
+		timeMs, _ := source.latest(rec, h)
+		return origin{epoch, uint64(timeMs)}
 	}
 	return origin{epoch: epoch}
 }
@@ -147,7 +148,7 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header, position
 	if rec.DelayMs > 0 {
 		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
 	}
-	from := e.originOf(rec, e.sourceOf(rec, h))
+	from := e.originOf(rec, h, e.sourceOf(rec, h))
 	err := e.each(rec, h, func(seq wal.Sequence, m batch.Message) {
 		if rec.Flags&wal.FlagExcessHeaders != 0 {
 			m.Headers = m.Headers.Unfold()

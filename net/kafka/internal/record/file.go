@@ -25,7 +25,7 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 			break
 		}
 		source.setTimes(&h, latest)
-		b.Own = appendHeader(b.Own, rec.Sequence, e.originOf(rec, source), &h, bodyLen)
+		b.Own = appendHeader(b.Own, rec.Sequence, e.originOf(rec, &h, source), &h, bodyLen)
 		deriveChecksum(b.Own, rec.Value[:batch.HeaderLen], bodyLen)
 		b.borrow(Piece{FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, InFile: bodyLen})
 		next = uint64(rec.Last()) + 1

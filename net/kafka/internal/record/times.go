@@ -16,7 +16,12 @@ const (
 	appendTime                     // the record's timestamp, marked as LogAppendTime
 	// producerTimeIfSet is the record's timestamp in place of 0, by which a native producer means no time.
 	producerTimeIfSet
+	// importedTime is the one time that all messages of the batch have, marked as LogAppendTime.
+	importedTime
 )
+
+// importedTimeFlags mark a batch whose timeSource is importedTime.
+const importedTimeFlags = wal.FlagCreateTime | wal.FlagAppendTime
 
 // headerOf returns the header of a batch record, or the equivalent for a single message.
 func headerOf(rec *wal.Record) (batch.Header, error) {
@@ -28,7 +33,7 @@ func headerOf(rec *wal.Record) (batch.Header, error) {
 
 // latest returns the latest timestamp of a record. known is false if only some messages have a producer time.
 func (s timeSource) latest(rec *wal.Record, h *batch.Header) (timeMs int64, known bool) {
-	if s == producerTime {
+	if s == producerTime || s == importedTime {
 		return h.MaxTimeMs, true
 	}
 	return int64(rec.TimestampMs), s == appendTime || h.MaxTimeMs == 0
@@ -51,6 +56,8 @@ type decoder struct {
 
 func (d *decoder) sourceOf(rec *wal.Record, h *batch.Header) timeSource {
 	switch {
+	case rec.Flags&importedTimeFlags == importedTimeFlags:
+		return importedTime
 	case rec.Flags&wal.FlagCreateTime != 0:
 		return producerTime
 	case rec.Flags&wal.FlagAppendTime != 0 || d.AppendTime:
@@ -142,4 +149,26 @@ func (p *Produced) Flags(appendTime bool) uint16 {
 		flags |= wal.FlagExcessHeaders
 	}
 	return flags
+}
+
+// ImportedFlags is Flags for a batch that another broker stored at timeMs. A record's own timestamp never falls and is
+// never in the future, so a LogAppendTime survives exactly only if every message carries it. See batch.Inflate for
+// scratch.
+func (p *Produced) ImportedFlags(timeMs int64, scratch *[]byte) uint16 {
+	flags := p.Flags(p.AppendTime)
+	if !p.AppendTime || timeMs <= 0 || p.MaxTimeMs != timeMs {
+		return flags
+	}
+	body, err := batch.Inflate(p.Batch, scratch)
+	if err != nil {
+		return flags
+	}
+	var m batch.Message
+	for range p.Count {
+		body = body[batch.NextMessage(body, &p.Header, &m):]
+		if m.TimeMs != timeMs {
+			return flags
+		}
+	}
+	return flags | importedTimeFlags
 }
