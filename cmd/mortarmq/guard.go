@@ -23,6 +23,8 @@ var guard = cli.Guard{
 	OwnEmpty: []string{
 		"dlq redrive --key", // selects only the messages without a key
 		"pub --key", "tx prepare --key", "restore --cluster-name",
+		"import kafka --exclude-group", "import kafka finish --exclude-group", // Kafka allows an empty group id
+		"import kafka revert --exclude-group",
 		"groups create --tags", "groups set --tags", "groups update --tags", // refused, with advice
 	},
 }

@@ -38,7 +38,7 @@ var offlineCommands = []string{
 }
 
 // A denial is a command line and the users who lack its grant. In args, DIR is an empty directory, HANDLE a pending
-// transaction, SIDES the flags of an import, and SWITCH the file of a finished one.
+// transaction, SIDES the flags of an import, SWITCH the file of a finished one, and KAFKA the Kafka listener.
 type denial struct{ command, args, users string }
 
 var denials = []denial{
@@ -80,6 +80,7 @@ var denials = []denial{
 	{"groups update", "billing --topic orders --lease 1m", "billing"},
 	{"import kafka", "SIDES --once", "elsewhere"},
 	{"import kafka finish", "SIDES --file DIR/switch.json", "elsewhere"},
+	{"import kafka open", "--to KAFKA --topic orders", "elsewhere"},
 	{"import kafka revert", "SIDES --file SWITCH", "elsewhere"},
 	{"import kafka verify", "SIDES", "elsewhere"},
 	{"leader get", "", "nobody"},
@@ -146,7 +147,8 @@ func TestDenied_EveryCommandNamesTheGrantAndFails(t *testing.T) {
 	namesAGrant := regexp.MustCompile(`needs (an? .*(grant|pattern)|"\*" in)|that your grants cover`)
 	for _, c := range denials {
 		for user := range strings.FieldsSeq(c.users) {
-			args := strings.NewReplacer("DIR", t.TempDir(), "HANDLE", handle, "SIDES", sides, "SWITCH", switchFile)
+			args := strings.NewReplacer("DIR", t.TempDir(), "HANDLE", handle, "SIDES", sides, "SWITCH", switchFile,
+				"KAFKA", d.KafkaAddr)
 			line := c.command + " " + args.Replace(c.args)
 			stdout, stderr, code := runAny(t, d, "", append(as(user, line), noDeadline)...)
 			if code != 4 || !namesAGrant.MatchString(stderr) {

@@ -39,6 +39,8 @@ type importSide struct {
 	addr  string
 	login []kgo.Opt
 	admin *kadm.Client
+	// javaLogin is login as the properties of a Java client.
+	javaLogin string
 }
 
 func newImportSide(t *testing.T, addr string, login ...kgo.Opt) *importSide {
@@ -134,9 +136,11 @@ func newImportPage(t *testing.T, from, to string) *importPage {
 	return p
 }
 
-// command returns the page's block that has a word, with more flags.
+// command returns the page's block that has a word, with more flags. A dry run is not taken for its command.
 func (p *importPage) command(word, flags string) *exec.Cmd {
-	block := p.blocks[slices.IndexFunc(p.blocks, func(b string) bool { return strings.Contains(b, word) })]
+	block := p.blocks[slices.IndexFunc(p.blocks, func(b string) bool {
+		return strings.Contains(b, word) && strings.Contains(b, "--dry-run") == strings.Contains(word, "--dry-run")
+	})]
 	if !strings.Contains(block, "\n") {
 		block = "exec " + block
 	}
@@ -147,7 +151,7 @@ func (p *importPage) command(word, flags string) *exec.Cmd {
 	return cmd
 }
 
-func (p *importPage) expect(code int, word, flags string, wants ...string) {
+func (p *importPage) expect(code int, word, flags string, wants ...string) string {
 	p.t.Helper()
 	cmd := p.command(word, flags)
 	out, _ := cmd.CombinedOutput()
@@ -155,6 +159,7 @@ func (p *importPage) expect(code int, word, flags string, wants ...string) {
 	if got := cmd.ProcessState.ExitCode(); got != code || slices.ContainsFunc(wants, lacks) {
 		p.t.Fatalf("%s %s: exit code %d, want %d and %q\n%s", word, flags, got, code, wants, out)
 	}
+	return string(out)
 }
 
 const copyBlock = `kafka "${sides`
@@ -194,6 +199,7 @@ func startSecureTarget(t *testing.T) (f *site.Fixture, side *importSide, to stri
 	f.Start().AwaitFeatures()
 	side = newImportSide(t, f.KafkaAddrs(), kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool}),
 		kgo.SASL(plain.Auth{User: "test", Pass: token}.AsMechanism()))
+	side.javaLogin = javaLogin(ca, "PLAIN", "plain.PlainLoginModule", "test", token)
 	follower := f.Nodes[(f.Leader()+1)%3]
 	return f, side, fmt.Sprintf("%s --tls-ca %s --token-file %s", follower.KafkaAddr, ca.File, tokenFile)
 }

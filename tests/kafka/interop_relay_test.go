@@ -39,6 +39,10 @@ type relay struct {
 	// holdEndTxn diverts the next EndTxn to held.
 	holdEndTxn atomic.Bool
 	held       chan heldRequest
+	// admit, if set, sees each request first. If it returns false, the connection ends without that request.
+	admit atomic.Pointer[func(kmsg.Key) bool]
+	// rewrite, if set, changes the responses that have addresses, and those to ApiVersions and Fetch.
+	rewrite atomic.Pointer[func(kmsg.Response)]
 
 	mu   sync.Mutex
 	used map[txnProtocol]bool
@@ -116,7 +120,10 @@ func (r *relay) serve(client net.Conn, broker string) {
 		header := kbin.Reader{Src: frame[4:]}
 		key, version, id := kmsg.Key(header.Int16()), header.Int16(), header.Uint32()
 		r.noteProtocol(key, version)
-		if slices.Contains(edited, key) {
+		if admit := r.admit.Load(); admit != nil && !(*admit)(key) {
+			return
+		}
+		if slices.Contains(edited, key) || (key == kmsg.Fetch && r.rewrite.Load() != nil) {
 			resp := key.Response()
 			resp.SetVersion(version)
 			toEdit.Store(id, resp)
@@ -163,6 +170,9 @@ func (r *relay) edit(frame []byte, resp kmsg.Response) []byte {
 		for i := range resp.Coordinators {
 			r.redirect(&resp.Coordinators[i].Host, &resp.Coordinators[i].Port)
 		}
+	}
+	if rewrite := r.rewrite.Load(); rewrite != nil {
+		(*rewrite)(resp)
 	}
 	frame = resp.AppendTo(slices.Clone(frame[:len(frame)-len(body.Src)]))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))

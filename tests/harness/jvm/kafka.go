@@ -28,14 +28,16 @@ type Kafka struct {
 }
 
 // StartKafka starts a broker with its data in the empty directory dir, and waits until it serves. config holds server
-// properties that add to or replace the defaults. The broker runs until Stop is called or ctx ends.
-func StartKafka(ctx context.Context, dir string, config map[string]string) (*Kafka, error) {
+// properties that add to or replace the defaults. The broker runs until Stop is called or ctx ends. It has the
+// given listeners, such as "SSL://host:port", besides the one at Addr.
+func StartKafka(ctx context.Context, dir string, config map[string]string, listeners ...string) (*Kafka, error) {
 	classpath, err := Classpath()
 	if err != nil {
 		return nil, err
 	}
 	k := &Kafka{Addr: harness.LastingAddr(), logPath: filepath.Join(dir, "kafka.log"), exited: make(chan struct{})}
-	properties, err := writeProperties(dir, k.Addr, config)
+	listeners = append([]string{"PLAINTEXT://" + k.Addr}, listeners...)
+	properties, err := writeProperties(dir, strings.Join(listeners, ","), config)
 	if err != nil {
 		return nil, err
 	}
@@ -66,13 +68,13 @@ func StartKafka(ctx context.Context, dir string, config map[string]string) (*Kaf
 	return k, nil
 }
 
-func writeProperties(dir, addr string, config map[string]string) (path string, err error) {
+func writeProperties(dir, listeners string, config map[string]string) (path string, err error) {
 	controller := harness.LastingAddr()
 	properties := map[string]string{
 		"process.roles":             "broker,controller",
 		"node.id":                   "1",
-		"listeners":                 "PLAINTEXT://" + addr + ",CONTROLLER://" + controller,
-		"advertised.listeners":      "PLAINTEXT://" + addr,
+		"listeners":                 listeners + ",CONTROLLER://" + controller,
+		"advertised.listeners":      listeners,
 		"controller.listener.names": "CONTROLLER",
 		"controller.quorum.voters":  "1@" + controller,
 		"log.dirs":                  filepath.Join(dir, "data"),

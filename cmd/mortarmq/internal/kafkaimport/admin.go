@@ -3,6 +3,7 @@ package kafkaimport
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -11,14 +12,31 @@ import (
 	"github.com/mortarmq/mortarmq/internal/importwire"
 )
 
+// A copy is created with this config, which has no effect in MortarMQ, and loses it once its partitions begin where
+// Kafka's do. What Kafka removes until then is not missed, even if another run has created the copy.
+const (
+	unstartedConfig = "file.delete.delay.ms"
+	unstartedValue  = "9223372036854775807"
+)
+
+// topicStatus is the state of a topic's import.
+type topicStatus struct {
+	importwire.Status
+	// unstarted is set while the copy has unstartedConfig.
+	unstarted bool
+	// err is set if the topic may not be described.
+	err error
+}
+
 // statuses asks MortarMQ's leader for the import status of topics, which need not exist.
-func (c *cluster) statuses(ctx context.Context, node int32, names []string) (map[string]importwire.Status, error) {
-	all := map[string]importwire.Status{}
+func (c *cluster) statuses(ctx context.Context, node int32, names []string) (map[string]topicStatus, error) {
+	all := map[string]topicStatus{}
 	for chunk := range slices.Chunk(names, maxResources) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		for _, name := range chunk {
 			r := kmsg.DescribeConfigsRequestResource{
-				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: []string{cleanupPolicy},
+				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name,
+				ConfigNames: []string{unstartedConfig},
 			}
 			r.UnknownTags.Set(importwire.Tag, nil)
 			req.Resources = append(req.Resources, r)
@@ -32,24 +50,24 @@ func (c *cluster) statuses(ctx context.Context, node int32, names []string) (map
 			if err != nil {
 				return nil, err
 			}
+			found := topicStatus{Status: status}
 			if r.ErrorCode != kerr.UnknownTopicOrPartition.Code && r.ErrorCode != kerr.InvalidTopicException.Code {
-				if err := c.check(r.ErrorCode, r.ErrorMessage, "describe topic %s", r.ResourceName); err != nil {
-					return nil, err
-				}
+				found.err = c.check(r.ErrorCode, r.ErrorMessage, "describe topic %s", r.ResourceName)
 			}
-			all[r.ResourceName] = status
+			if found.err != nil && !isPermanent(found.err) {
+				return nil, found.err
+			}
+			for _, e := range r.Configs {
+				found.unstarted = e.Value != nil && *e.Value == unstartedValue
+			}
+			all[r.ResourceName] = found
 		}
 	}
 	return all, nil
 }
 
 func parseStatus(tags *kmsg.Tags) (importwire.Status, error) {
-	var encoded []byte
-	tags.Each(func(key uint32, value []byte) {
-		if key == importwire.Tag {
-			encoded = value
-		}
-	})
+	encoded, _ := importwire.FindTag(tags, importwire.Tag)
 	status, err := importwire.ParseStatus(encoded)
 	switch {
 	case err != nil:
@@ -63,7 +81,7 @@ func parseStatus(tags *kmsg.Tags) (importwire.Status, error) {
 
 // createTopic succeeds also if the topic exists. A source makes it an imported topic.
 func (c *cluster) createTopic(ctx context.Context, name string, partitions int, set configs,
-	source *importwire.Source,
+	source *importwire.Source, mode changeMode,
 ) error {
 	t := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: int32(partitions), ReplicationFactor: -1}
 	for key, value := range set {
@@ -74,6 +92,7 @@ func (c *cluster) createTopic(ctx context.Context, name string, partitions int, 
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics, req.TimeoutMillis = append(req.Topics, t), writeTimeoutMs
+	req.ValidateOnly = mode == validateOnly
 	resp, err := req.RequestWith(ctx, c.client)
 	if err != nil {
 		return c.failed("create topic "+name, err)
@@ -87,10 +106,10 @@ func (c *cluster) createTopic(ctx context.Context, name string, partitions int, 
 }
 
 // growTopic succeeds also if somebody else has just added the partitions.
-func (c *cluster) growTopic(ctx context.Context, name string, partitions int) error {
+func (c *cluster) growTopic(ctx context.Context, name string, partitions int, mode changeMode) error {
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: name, Count: int32(partitions)}}
-	req.TimeoutMillis = writeTimeoutMs
+	req.TimeoutMillis, req.ValidateOnly = writeTimeoutMs, mode == validateOnly
 	resp, err := req.RequestWith(ctx, c.client)
 	if err != nil {
 		return c.failed("add partitions to "+name, err)
@@ -124,10 +143,28 @@ func (c *cluster) raiseStarts(ctx context.Context, node int32, starts map[partit
 			for _, got := range t.Partitions {
 				p := partition{name, got.Partition}
 				if err := c.check(got.ErrorCode, nil, "raise the start of %v", p); err != nil {
-					return err
+					return inTopic(name, err)
 				}
 			}
 		}
 	}
 	return nil
+}
+
+// nativeGroups returns the native groups and work queues of a topic in MortarMQ. Release 0.5.0 reports none.
+func (c *cluster) nativeGroups(ctx context.Context, node int32, name string) (names []string, err error) {
+	r := kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
+	r.UnknownTags.Set(importwire.GroupsTag, nil)
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = append(req.Resources, r)
+	resp, err := send[*kmsg.DescribeConfigsResponse](ctx, c, node, req)
+	if err != nil {
+		return nil, c.failed("list the groups of "+name, err)
+	}
+	for _, got := range resp.Resources {
+		lines, _ := importwire.FindTag(&got.UnknownTags, importwire.GroupsTag)
+		names = strings.FieldsFunc(string(lines), func(r rune) bool { return r == '\n' })
+		err = c.check(got.ErrorCode, got.ErrorMessage, "list the groups of %s", name)
+	}
+	return names, err
 }

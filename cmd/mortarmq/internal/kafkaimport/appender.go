@@ -50,7 +50,8 @@ func (a *appender) add(ctx context.Context, f fetched) error {
 	}
 	for _, b := range f.batches {
 		var err error
-		if b.storable() && b.first() >= next {
+		// Encoding a batch with LogAppendTime again puts that time in each message, where the broker keeps it exactly.
+		if b.storable() && b.first() >= next && b.attributes()&appendTimeFlag == 0 {
 			err = place(b)
 		} else {
 			err = split(f.partition, b, next, batch.MaxCount, place)
@@ -160,7 +161,7 @@ func (a *appender) send(ctx context.Context, entries []entry) (refused []entry, 
 		}
 		refused = append(refused, *e)
 		if first == nil {
-			first = entryError(e, result)
+			first = inTopic(e.topic, entryError(e, result))
 		}
 	}
 	return refused, first

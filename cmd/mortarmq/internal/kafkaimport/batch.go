@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"slices"
 
+	"github.com/pierrec/lz4/v4"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -151,8 +153,12 @@ func (b rawBatch) messages(from int64) ([]message, error) {
 }
 
 func (b rawBatch) legacyMessages(from int64) (list []message, err error) {
+	inflater := decompressor
+	if b[magicAt] == 0 {
+		inflater = format0Decompressor{}
+	}
 	got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from},
-		&kmsg.FetchResponseTopicPartition{RecordBatches: b}, decompressor, nil)
+		&kmsg.FetchResponseTopicPartition{RecordBatches: b}, inflater, nil)
 	for _, r := range got.Records {
 		m := message{offset: r.Offset, timeMs: r.Timestamp.UnixMilli(), key: r.Key, value: r.Value}
 		m.attributes = int16(r.Attrs.CompressionType())
@@ -167,4 +173,23 @@ func (b rawBatch) legacyMessages(from int64) (list []message, err error) {
 		list = append(list, m)
 	}
 	return list, got.Err
+}
+
+// format0Decompressor ignores the checksum of an LZ4 frame's header, as Kafka does in format 0, where it computes that
+// over the wrong bytes. The message's own checksum covers the frame.
+type format0Decompressor struct{}
+
+func (format0Decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+	const headerChecksumAt = 6 // Kafka writes none of the optional fields
+	if codec == kgo.CodecLz4 && len(src) > headerChecksumAt {
+		src = slices.Clone(src)
+		// The library can neither skip the checksum nor compute it for us, but it is only one byte.
+		for range math.MaxUint8 + 1 {
+			if valid, _ := lz4.ValidFrameHeader(src); valid {
+				break
+			}
+			src[headerChecksumAt]++
+		}
+	}
+	return decompressor.Decompress(src, codec)
 }

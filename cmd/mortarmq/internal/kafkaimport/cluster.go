@@ -33,6 +33,10 @@ const (
 type cluster struct {
 	name   string
 	client *kgo.Client
+	// isSource is set for Kafka.
+	isSource bool
+	// ignored has the groups that the cluster is taken not to have.
+	ignored groupFilter
 }
 
 type partition struct {
@@ -62,6 +66,16 @@ type topic struct {
 	err error
 }
 
+// checkAvailable fails if some partition cannot be read at present.
+func (t *topic) checkAvailable() error {
+	for i, l := range t.leaders {
+		if l.node < 0 {
+			return fmt.Errorf("%v has no leader", partition{t.name, int32(i)})
+		}
+	}
+	return t.err
+}
+
 type leader struct{ node, epoch int32 }
 
 func (l *layout) leaderOf(p partition) leader { return l.topics[p.topic].leaders[p.index] }
@@ -72,6 +86,11 @@ func (l *layout) has(p partition) bool {
 }
 
 func (l *layout) names() []string { return slices.Sorted(maps.Keys(l.topics)) }
+
+// existing returns those of parts that the cluster has.
+func (l *layout) existing(parts []partition) []partition {
+	return slices.DeleteFunc(slices.Clone(parts), func(p partition) bool { return !l.has(p) })
+}
 
 func partitionsOf(topics ...*topic) (list []partition) {
 	for _, t := range topics {
@@ -142,6 +161,18 @@ func (c *cluster) locate(ctx context.Context, p partition) (node int32, err erro
 	return l.leaderOf(p).node, nil
 }
 
+// offers reports whether the cluster knows a kind of request.
+func (c *cluster) offers(ctx context.Context, key kmsg.Key) (bool, error) {
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = clientID, "1"
+	resp, err := req.RequestWith(ctx, c.client)
+	if err != nil {
+		return false, c.failed("list request versions", err)
+	}
+	matches := func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key.Int16() }
+	return slices.ContainsFunc(resp.ApiKeys, matches), c.check(resp.ErrorCode, nil, "list request versions")
+}
+
 // send sends a request to one broker, without retries.
 func send[R kmsg.Response](ctx context.Context, c *cluster, node int32, req kmsg.Request) (resp R, err error) {
 	if node < 0 {
@@ -158,12 +189,8 @@ func send[R kmsg.Response](ctx context.Context, c *cluster, node int32, req kmsg
 type extent struct{ start, stable, end int64 }
 
 func (c *cluster) extents(ctx context.Context, parts []partition) (map[partition]extent, error) {
-	// All three only rise, so reading them in this order keeps them in order.
+	// All three only rise. The stable offset is read last, so only a transaction can keep it below the end.
 	starts, err := c.offsets(ctx, parts, earliestOffset, readUncommitted)
-	if err != nil {
-		return nil, err
-	}
-	stable, err := c.offsets(ctx, parts, latestOffset, readCommitted)
 	if err != nil {
 		return nil, err
 	}
@@ -171,14 +198,19 @@ func (c *cluster) extents(ctx context.Context, parts []partition) (map[partition
 	if err != nil {
 		return nil, err
 	}
+	stable, err := c.offsets(ctx, parts, latestOffset, readCommitted)
+	if err != nil {
+		return nil, err
+	}
 	all := make(map[partition]extent, len(parts))
 	for _, p := range parts {
-		all[p] = extent{starts[p], max(starts[p], stable[p]), ends[p]}
+		all[p] = extent{starts[p], max(starts[p], min(stable[p], ends[p])), ends[p]}
 	}
 	return all, nil
 }
 
-// offsets sends ListOffsets. A topic's partitions must be adjacent in parts.
+// offsets sends ListOffsets. A topic's partitions must be adjacent in parts. A search for a time gives -1 if all
+// messages are older.
 func (c *cluster) offsets(ctx context.Context, parts []partition, at int64, isolation int8) (
 	map[partition]int64, error,
 ) {
@@ -209,13 +241,13 @@ func (c *cluster) offsets(ctx context.Context, parts []partition, at int64, isol
 		for _, got := range t.Partitions {
 			p := partition{t.Topic, got.Partition}
 			if err := c.check(got.ErrorCode, nil, "list the offsets of %v", p); err != nil {
-				return nil, err
+				return nil, inTopic(p.topic, err)
 			}
 			found[p] = got.Offset
 		}
 	}
 	for _, p := range parts {
-		if offset, ok := found[p]; !ok || offset < 0 {
+		if offset, ok := found[p]; !ok || (offset < 0 && at < 0) {
 			return nil, fmt.Errorf("%s: no offset was listed for %v", c.name, p)
 		}
 	}

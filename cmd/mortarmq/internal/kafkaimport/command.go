@@ -3,6 +3,7 @@ package kafkaimport
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -27,44 +28,84 @@ const (
 // Command returns the command import.
 func Command(inv *invocation.Invocation) *cobra.Command {
 	kafka := copyCommand(inv)
-	kafka.AddCommand(verifyCommand(inv), finishCommand(inv), revertCommand(inv), aclsCommand(inv))
+	kafka.AddCommand(verifyCommand(inv), finishCommand(inv), revertCommand(inv), openCommand(inv), aclsCommand(inv))
 	return cli.Group("import", "Move from another broker", kafka)
 }
 
-// withMove gives a command the flags for both sides, and an action that gets them connected.
-func withMove(inv *invocation.Invocation, c *cobra.Command, action func(context.Context, *move) error) {
-	var from sourceFlags
-	var to string
-	var topics selection
-	from.add(c)
-	f := c.Flags()
-	f.StringVar(&to, "to", "", "the `addresses` of MortarMQ's Kafka listener, comma-separated")
-	f.StringSliceVar(&topics.include, "topic", nil, "only the topics that match these `patterns`; * matches any text")
-	f.StringSliceVar(&topics.exclude, "exclude", nil, "leave out the topics that match these `patterns`")
+// moveFlags are the flags from which a move is made. Each command offers those that apply to it.
+type moveFlags struct {
+	// from is nil for a command that works without Kafka.
+	from              *sourceFlags
+	to                string
+	topics            selection
+	ignored           groupFilter
+	dryRun, overwrite bool
+}
+
+// withTarget gives a command the flags for MortarMQ, and an action that gets it connected.
+func withTarget(inv *invocation.Invocation, c *cobra.Command, action func(context.Context, *move) error) *moveFlags {
+	flags, f := new(moveFlags), c.Flags()
+	f.StringVar(&flags.to, "to", "", "the `addresses` of MortarMQ's Kafka listener, comma-separated")
+	f.StringSliceVar(&flags.topics.include, "topic", nil,
+		"only the topics that match these `patterns`; * matches any text")
+	f.StringSliceVar(&flags.topics.exclude, "exclude", nil, "leave out the topics that match these `patterns`")
 	_ = c.MarkFlagRequired("to") // it fails only for an unknown flag
 	c.Args = cli.Names(0)
-	c.RunE = cli.Action(func(ctx context.Context, _ []string) (err error) {
-		defer func() { err = orInterrupted(ctx, err) }()
-		if err := topics.validate(); err != nil {
-			return err
-		}
-		target, err := targetLogin(inv, to)
-		if err != nil {
-			return err
-		}
-		m := &move{selection: topics, retry: newRetrier(inv), note: inv.Note}
-		m.kafka, err = from.connect(ctx, inv)
+	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		return orInterrupted(ctx, flags.run(ctx, inv, action))
+	})
+	return flags
+}
+
+// withMove is withTarget for both sides.
+func withMove(inv *invocation.Invocation, c *cobra.Command, action func(context.Context, *move) error) *moveFlags {
+	from := new(sourceFlags)
+	from.add(c)
+	flags := withTarget(inv, c, action)
+	flags.from = from
+	c.Flags().StringArrayVar(&flags.ignored.names, "exclude-group", nil,
+		"leave out the group with this `id`; can be repeated")
+	return flags
+}
+
+func (f *moveFlags) run(ctx context.Context, inv *invocation.Invocation,
+	action func(context.Context, *move) error,
+) error {
+	if err := f.topics.validate(); err != nil {
+		return err
+	}
+	target, err := targetLogin(inv, f.to)
+	if err != nil {
+		return err
+	}
+	m := &move{selection: f.topics, retry: newRetrier(inv), note: inv.Note, dryRun: f.dryRun, overwrite: f.overwrite}
+	if f.from != nil {
+		m.kafka, err = f.from.connect(ctx, inv)
 		if err != nil {
 			return err
 		}
 		defer m.kafka.client.Close()
-		m.mortar, err = target.connect(ctx, inv.Timeout)
-		if err != nil {
-			return err
-		}
-		defer m.mortar.client.Close()
-		return action(ctx, m)
-	})
+		m.kafka.isSource, m.kafka.ignored = true, f.ignored
+	}
+	m.mortar, err = target.connect(ctx, inv.Timeout)
+	if err != nil {
+		return err
+	}
+	defer m.mortar.client.Close()
+	m.mortar.ignored = f.ignored
+	if f.dryRun {
+		defer inv.Note("dry run: nothing was changed")
+	}
+	return action(ctx, m)
+}
+
+func (f *moveFlags) addDryRun(c *cobra.Command) {
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "run the checks and show the warnings without changing anything")
+}
+
+func (f *moveFlags) addOverwrite(c *cobra.Command) {
+	c.Flags().BoolVar(&f.overwrite, "overwrite-positions", false,
+		"also replace the positions that groups have committed on the destination")
 }
 
 func (s *sourceFlags) connect(ctx context.Context, inv *invocation.Invocation) (*cluster, error) {
@@ -105,7 +146,11 @@ func showing(ctx context.Context, inv *invocation.Invocation, status fmt.Stringe
 	return work(ctx)
 }
 
-func switchFlags(c *cobra.Command, path *string, watch *time.Duration, side string) {
+// addSwitch adds the flags of finish and revert. side is the one that the applications leave.
+func (f *moveFlags) addSwitch(c *cobra.Command, path *string, watch *time.Duration, side string) {
+	f.addDryRun(c)
+	f.addOverwrite(c)
+	c.Flags().BoolVar(&f.ignored.shares, "skip-share-groups", false, "neither check nor move share groups")
 	*watch = defaultWatch
 	c.Flags().StringVar(path, "file", "", "the `file` with Kafka's end offsets at the switch")
 	c.Flags().Var(cli.Duration{Value: watch}, "watch", "how long "+side+" must be without new messages")
@@ -119,6 +164,8 @@ func copyCommand(inv *invocation.Invocation) *cobra.Command {
 		Long: `Copy topics and the positions of consumer groups from a running Kafka, with every offset kept. It
 follows Kafka until 'import kafka finish'. Until then the topics refuse other producers, and have no
 retention or compaction. The command waits out failures of either side, and resumes if it is run again.
+A topic that cannot be copied is named, and the others go on; the exit code is then 4. A position that
+was committed in MortarMQ stays.
 
 The token and the TLS flags apply to --to, and need the grants publish, consume and admin.
 
@@ -128,7 +175,7 @@ before they were copied). It exits with 1 if it has missed any.`,
 			"  mortarmq import kafka" + exampleSides + " --topic 'orders.*' --once",
 	}
 	once := c.Flags().Bool("once", false, "stop after catching up")
-	withMove(inv, c, func(ctx context.Context, m *move) error {
+	flags := withMove(inv, c, func(ctx context.Context, m *move) error {
 		copier := newCopier(m)
 		err := showing(ctx, inv, copier.progress, func(ctx context.Context) error {
 			if *once {
@@ -142,8 +189,9 @@ before they were copied). It exits with 1 if it has missed any.`,
 		if err := invocation.PrintRows(inv, copier.progress.rows()); err != nil {
 			return err
 		}
-		return copier.progress.checkComplete()
+		return errors.Join(copier.refused.err(), copier.progress.checkComplete())
 	})
+	flags.addOverwrite(c)
 	return c
 }
 
@@ -171,11 +219,18 @@ partition), detail.`,
 				return err
 			}
 		}
-		if v.differences > 0 {
-			return exit.With(exit.Local, fmt.Errorf("%v, %s", v, cli.Count(v.differences, "difference")))
+		switch {
+		case v.differences > 0:
+			differing := exit.With(exit.Local, fmt.Errorf("%v, %s", v, cli.Count(v.differences, "difference")))
+			return errors.Join(v.refused.err(), differing)
+		case len(v.refused) > 0:
+			inv.Note("%v and equal, but %s could not be compared", v, cli.Count(len(v.refused), "topic"))
+		case v.held > 0:
+			inv.Note("%v and equal, but open transactions hold back %s", v, cli.Count(int(v.held), "offset"))
+		default:
+			inv.Note("%v, no differences", v)
 		}
-		inv.Note("%v, no differences", v)
-		return nil
+		return v.refused.err()
 	})
 	return c
 }
@@ -185,8 +240,11 @@ func finishCommand(inv *invocation.Invocation) *cobra.Command {
 		Use:   "finish --from ADDRESSES --to ADDRESSES --file FILE",
 		Short: "Copy the rest from Kafka, and admit producers",
 		Long: `Complete the move, after the applications have stopped. It refuses while Kafka has new messages, open
-transactions or group members. It copies the rest, saves Kafka's end offsets in FILE, applies the topics'
-configs and admits producers. Keep FILE for 'import kafka revert'.
+transactions or group members. It copies the rest and the share groups, saves Kafka's offsets in FILE,
+applies the topics' configs and admits producers. Keep FILE for 'import kafka revert'.
+
+It switches no topic unless all topics and groups pass its checks. Use --dry-run first: that names every
+obstacle, and whatever would be left behind or expire.
 
 If it finds that Kafka has removed offsets before they were copied, it exits with 1 and admits no
 producers. Run it again to finish without those offsets.
@@ -198,16 +256,20 @@ Columns: topic, partitions, messages, bytes and missed, as for 'import kafka'.`,
 		Example: "  mortarmq import kafka finish" + exampleSides + " --file switch.json",
 	}
 	f := new(finisher)
-	switchFlags(c, &f.path, &f.watch, "Kafka")
-	withMove(inv, c, func(ctx context.Context, m *move) error {
+	flags := withMove(inv, c, func(ctx context.Context, m *move) error {
 		f.copier = newCopier(m)
 		f.finishing = true
 		if err := showing(ctx, inv, f.progress, f.run); err != nil {
 			return err
 		}
-		inv.Note("finished; start the applications with MortarMQ's address, and keep %s", f.path)
+		if m.dryRun {
+			inv.Note("ready to finish, with %s still to copy", cli.Count(int(f.progress.behind()), "offset"))
+		} else {
+			inv.Note("finished; start the applications with MortarMQ's address, and keep %s", f.path)
+		}
 		return invocation.PrintRows(inv, f.progress.rows())
 	})
+	flags.addSwitch(c, &f.path, &f.watch, "Kafka")
 	return c
 }
 
@@ -219,7 +281,10 @@ func revertCommand(inv *invocation.Invocation) *cobra.Command {
 groups there. Stop the applications first. --from is still Kafka, and --to is MortarMQ. Each message gets
 the header mortarmq-offset, from which an interrupted run resumes.
 
-It refuses if others have written to Kafka, or if messages or tombstones may have expired in MortarMQ.
+It refuses a topic if others have written to it in Kafka, if Kafka does not accept a message, or if
+messages or tombstones may have expired in MortarMQ. The other topics still go back, so use --dry-run
+first. Afterwards, delete the state directories of Kafka Streams applications.
+
 Topics that were created after the switch go along only if --topic names them.
 
 Columns: topic, partition, messages that this run appended, same_offsets (false if a message has
@@ -227,15 +292,50 @@ another offset in Kafka, or the partition another end).`,
 		Example: "  mortarmq import kafka revert" + exampleSides + " --file switch.json",
 	}
 	r := new(reverter)
-	switchFlags(c, &r.path, &r.watch, "MortarMQ")
-	c.Flags().BoolVar(&r.acceptLoss, "accept-loss", false, "go back even if messages or tombstones have expired")
-	withMove(inv, c, func(ctx context.Context, m *move) error {
+	c.Flags().BoolVar(&r.acceptLoss, "accept-loss", false,
+		"go back without expired messages and tombstones, and keyless messages of compacted topics")
+	flags := withMove(inv, c, func(ctx context.Context, m *move) error {
 		r.move = m
-		if err := showing(ctx, inv, r, r.run); err != nil {
+		var obstacles []error
+		err := showing(ctx, inv, r, func(ctx context.Context) (err error) {
+			obstacles, err = r.run(ctx)
+			return err
+		})
+		if err != nil {
 			return err
 		}
-		return invocation.PrintRows(inv, r.rows())
+		if len(r.tails) == 0 {
+			return errors.Join(obstacles...)
+		}
+		if len(obstacles) > 0 && !m.dryRun {
+			inv.Note("only the listed topics are back in Kafka; start no application that needs a refused topic or group")
+		}
+		return errors.Join(append(obstacles, invocation.PrintRows(inv, r.rows()))...)
 	})
+	flags.addSwitch(c, &r.path, &r.watch, "MortarMQ")
+	return c
+}
+
+func openCommand(inv *invocation.Invocation) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "open --to ADDRESSES --topic PATTERNS",
+		Short: "Admit producers to the copies when Kafka is gone",
+		Long: `End the import of topics without Kafka, and say what may be missing. It cannot be undone. While Kafka
+still has the topics, use 'import kafka finish' instead.
+
+Columns: topic, partition, end (the first offset that was not copied), last_time (the timestamp of the
+last messages that were).`,
+		Example: "  mortarmq import kafka open --to mq:9092 --topic '*' --dry-run",
+	}
+	flags := withTarget(inv, c, func(ctx context.Context, m *move) error {
+		o := &opener{move: m}
+		if err := o.run(ctx); err != nil {
+			return err
+		}
+		return invocation.PrintRows(inv, o.rows)
+	})
+	flags.addDryRun(c)
+	_ = c.MarkFlagRequired("topic") // it fails only for an unknown flag
 	return c
 }
 

@@ -1,15 +1,17 @@
 package kafkaimport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/importwire"
@@ -20,6 +22,10 @@ const (
 	idlePause = 500 * time.Millisecond
 	// positionsEvery is how often the groups' positions are copied.
 	positionsEvery = 3 * time.Second
+	// refusedEvery is how often a following importer tries the refused topics again.
+	refusedEvery = 5 * time.Second
+	// heldAfter is how long open transactions may keep an importer from catching up before it names them.
+	heldAfter = 2 * time.Second
 )
 
 // copier copies in passes. Each pass reads the state of both sides afresh, so starting, resuming and recovering from
@@ -30,11 +36,11 @@ type copier struct {
 	// finishing is set if producers are admitted next.
 	finishing bool
 
-	// initial has the topics that Kafka had when this run began.
+	// initial has the topics that Kafka had when this run began, or that have had a copy. Any other is new, and should
+	// be copied from offset 0.
 	initial map[string]bool
-	// fresh has the partitions whose import begins with this run, until it has looked at their starts. What Kafka has
-	// removed from any other partition was missed.
-	fresh map[partition]bool
+	// refused has the topics that the passes leave out.
+	refused refusals
 	// compared has the source's leader epoch at which each partition's history was last compared.
 	compared map[partition]int32
 	// highestStart has the highest start that this run has seen in Kafka. A new leader there can report a lower one.
@@ -47,7 +53,7 @@ type copier struct {
 func newCopier(m *move) *copier {
 	return &copier{
 		move: m, progress: newProgress(), highestStart: map[partition]int64{},
-		fresh: map[partition]bool{}, compared: map[partition]int32{}, validated: map[string]bool{},
+		refused: refusals{}, compared: map[partition]int32{}, validated: map[string]bool{},
 	}
 }
 
@@ -58,7 +64,7 @@ const (
 	behind passResult = iota
 	// caughtUp means that everything that was stable when the pass began is copied.
 	caughtUp
-	// allFinished means that there are topics, and none is being imported any more.
+	// allFinished means that there are topics, and each is finished or refused.
 	allFinished
 )
 
@@ -68,26 +74,63 @@ func (c *copier) follow(ctx context.Context) error {
 	if err := patient.do(ctx, func() error { return c.checkSelection(ctx) }); err != nil {
 		return err
 	}
-	for {
+	var first backlog
+	for retried := time.Now(); ; {
 		result, err := c.catchUp(ctx, patient)
 		if err != nil || result == allFinished {
-			return err
+			return cmp.Or(err, c.refused.err())
 		}
-		c.noteOnce(`caught up; following Kafka until "mortarmq import kafka finish"`)
+		c.noteCaughtUp(&first)
+		if time.Since(retried) >= refusedEvery {
+			clear(c.refused)
+			retried = time.Now()
+		}
 		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
 			return err
 		}
 	}
 }
 
-// copyOnce catches up, and leaves the positions current.
+// backlog is what open transactions held back when an importer first reached the stable ends. Later transactions do
+// not count, because a busy application always has one open.
+type backlog struct {
+	since time.Time
+	held  map[partition]extent
+}
+
+func (c *copier) noteCaughtUp(first *backlog) {
+	if first.held == nil {
+		*first = backlog{time.Now(), c.progress.held()}
+	}
+	ends := c.progress.ends()
+	maps.DeleteFunc(first.held, func(p partition, e extent) bool {
+		end, copying := ends[p]
+		return !copying || end >= e.end
+	})
+	for _, problem := range c.refused.list() {
+		c.noteOnce("warning: %v", problem)
+	}
+	switch {
+	case len(first.held) > 0:
+		if time.Since(first.since) >= heldAfter {
+			c.noteHeld(first.held)
+		}
+	case len(c.refused) > 0:
+		c.noteOnce("%s cannot be copied; following the others", cli.Count(len(c.refused), "topic"))
+	default:
+		c.noteOnce(`caught up; following Kafka until "mortarmq import kafka finish"`)
+	}
+}
+
+// copyOnce catches up, and leaves the positions current. The caller reports the refused topics.
 func (c *copier) copyOnce(ctx context.Context) error {
 	if err := c.retry.do(ctx, func() error { return c.checkSelection(ctx) }); err != nil {
 		return err
 	}
 	if result, err := c.catchUp(ctx, c.retry); err != nil || result == allFinished {
-		return err
+		return cmp.Or(err, c.refused.err())
 	}
+	c.noteHeld(c.progress.held())
 	return c.retry.do(ctx, func() error { return c.copyReachedPositions(ctx) })
 }
 
@@ -108,7 +151,7 @@ func (c *copier) checkSelection(ctx context.Context) error {
 	problem := exit.Refusedf("the import of %s is already finished, and copies nothing more. Messages published in "+
 		`MortarMQ since then reach Kafka only through "mortarmq import kafka revert", so run that first. %s`,
 		which, startOver)
-	if len(finished) == len(s.topics) {
+	if len(finished) == len(s.topics) && len(s.refused) == 0 && s.unavailable == nil {
 		return problem
 	}
 	c.note("warning: %v", problem)
@@ -127,7 +170,7 @@ func (c *copier) catchUp(ctx context.Context, retry retrier) (result passResult,
 			if exit.Code(err) == exit.Unreachable && retry.limit == 0 {
 				return errors.New(err.Error())
 			}
-			return err
+			return c.refused.absorb(err)
 		})
 	}
 	return result, err
@@ -138,7 +181,9 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if err != nil {
 		return behind, err
 	}
-	if len(s.topics) > 0 && len(s.in(importwire.Finished)) == len(s.topics) {
+	maps.Copy(c.refused, s.refused)
+	s.topics = c.refused.without(s.topics)
+	if len(s.topics)+len(c.refused) > 0 && len(s.unfinished()) == 0 && s.unavailable == nil {
 		return allFinished, nil
 	}
 	if changed, err := c.createTopics(ctx, s); changed || err != nil {
@@ -147,9 +192,9 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if err := c.checkPartitionCounts(s); err != nil {
 		return behind, err
 	}
-	parts := partitionsOf(s.in(importwire.Copying)...)
+	parts := partitionsOf(s.unfinished()...)
 	// Ours first: another importer may be at work, and the copy must not seem ahead of its source.
-	ours, err := c.mortar.extents(ctx, parts)
+	ours, err := c.mortar.extents(ctx, s.mortar.existing(parts)) // in a dry run, some may be missing
 	if err != nil {
 		return behind, err
 	}
@@ -163,14 +208,26 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if err := c.compareHistories(ctx, s, ours, theirs); err != nil {
 		return behind, c.unlessOutdated(ctx, s, err)
 	}
+	for _, p := range parts {
+		if !s.mortar.has(p) {
+			ours[p] = extent{}
+		}
+	}
 	c.progress.begin(ours, theirs)
+	// The report precedes the gaps, so that a kill between the two cannot hide the loss.
+	if err := c.reportMissed(ctx, s, parts, ours, theirs); err != nil {
+		return behind, err
+	}
+	if c.dryRun {
+		return caughtUp, s.unavailable
+	}
 	if err := c.followStarts(ctx, s, parts, ours, theirs); err != nil {
 		return behind, err
 	}
 	if err := c.copyMessages(ctx, s, parts, theirs); err != nil {
 		return behind, err
 	}
-	if time.Since(c.positionsCopied) >= positionsEvery {
+	if !c.finishing && time.Since(c.positionsCopied) >= positionsEvery {
 		if err := c.copyReachedPositions(ctx); err != nil {
 			return behind, err
 		}
@@ -178,52 +235,56 @@ func (c *copier) pass(ctx context.Context) (passResult, error) {
 	if c.progress.behind() > 0 {
 		return behind, nil
 	}
-	return caughtUp, nil
+	return caughtUp, s.unavailable
 }
 
 // createTopics gives each topic its copy, with as many partitions. It reports whether that outdated the survey.
 func (c *copier) createTopics(ctx context.Context, s *survey) (changed bool, err error) {
 	if c.initial == nil {
 		c.initial = map[string]bool{}
-		for _, t := range s.topics {
-			c.initial[t.name] = true
+		for name := range s.kafka.topics {
+			c.initial[name] = true
 		}
 	}
-	for _, t := range s.topics {
-		had := 0
-		if copied := s.mortar.topics[t.name]; copied != nil {
-			had = len(copied.leaders)
+	for _, t := range s.unfinished() {
+		grown, err := c.createPartitions(ctx, s, t)
+		if err != nil {
+			return false, inTopic(t.name, err)
 		}
-		switch state := s.states[t.name]; {
-		case state == importwire.Finished:
-			continue
-		case state == importwire.NotImported:
-			err = c.mortar.createTopic(ctx, t.name, len(t.leaders), nil, new(s.kafka.sourceOf(t.name)))
-		case had == 0:
-			return false, fmt.Errorf("MortarMQ does not list topic %s yet", t.name)
-		case had < len(t.leaders):
-			err = c.mortar.growTopic(ctx, t.name, len(t.leaders))
-		case !c.validated[t.name]:
-			if _, err := c.acceptedConfigs(ctx, s.mortar.controller, t.name); err != nil {
+		if grown && !c.dryRun {
+			changed = true
+		} else if !c.validated[t.name] {
+			if _, err := c.acceptedConfigs(ctx, s.mortar, t.name); err != nil {
 				return false, err
 			}
 			c.validated[t.name] = true
-			continue
-		default:
-			continue
 		}
-		if errors.Is(err, kerr.InvalidTopicException) || errors.Is(err, kerr.InvalidPartitions) {
-			return false, exit.Refusedf("%w; leave the topic out with --exclude", err)
-		} else if err != nil {
-			return false, err
-		}
-		for _, p := range partitionsOf(t)[had:] {
-			c.fresh[p] = had == 0 && c.initial[t.name]
-			delete(c.highestStart, p)
-		}
-		changed = true
 	}
 	return changed, nil
+}
+
+// createPartitions reports whether the copy of t lacked any.
+func (c *copier) createPartitions(ctx context.Context, s *survey, t *topic) (grown bool, err error) {
+	had := len(s.mortar.existing(partitionsOf(t)))
+	switch {
+	case s.states[t.name] == importwire.NotImported:
+		var mark configs
+		if c.initial[t.name] {
+			mark = configs{unstartedConfig: unstartedValue}
+		}
+		err = c.mortar.createTopic(ctx, t.name, len(t.leaders), mark, new(s.kafka.sourceOf(t.name)), c.mode())
+	case had == 0:
+		return false, fmt.Errorf("MortarMQ does not list topic %s yet", t.name)
+	case had < len(t.leaders):
+		err = c.mortar.growTopic(ctx, t.name, len(t.leaders), c.mode())
+	default:
+		c.initial[t.name] = true
+		return false, nil
+	}
+	for _, p := range partitionsOf(t)[had:] {
+		delete(c.highestStart, p)
+	}
+	return true, err
 }
 
 // checkPartitionCounts reports copies with more partitions than their sources. They can be copied to, but producers
@@ -238,7 +299,7 @@ func (c *copier) checkPartitionCounts(s *survey) error {
 			"keys to other partitions; to accept that, add the partitions in Kafka too. %s",
 			t.name, len(t.leaders)+added, len(t.leaders), startOver)
 		if c.finishing {
-			return problem
+			return inTopic(t.name, problem)
 		}
 		c.noteOnce("warning: %v", problem)
 	}
@@ -251,8 +312,8 @@ func (c *copier) checkStarts(parts []partition, ours, theirs map[partition]exten
 	for _, p := range parts {
 		c.highestStart[p] = max(c.highestStart[p], theirs[p].start)
 		if ours[p].start > c.highestStart[p] {
-			return exit.Refusedf("offsets %d to %d of %v were removed from the copy, and Kafka still has them. %s",
-				theirs[p].start, ours[p].start-1, p, startOver)
+			return inTopic(p.topic, exit.Refusedf("offsets %d to %d of %v were removed from the copy, and Kafka "+
+				"still has them. %s", theirs[p].start, ours[p].start-1, p, startOver))
 		}
 	}
 	return nil
@@ -286,10 +347,10 @@ func (c *copier) compareHistories(ctx context.Context, s *survey, ours, theirs m
 		}
 		group.Go(func() error {
 			if here.end > theirs[p].end {
-				return exit.Refusedf("%v ends at offset %d in Kafka, but %d was already copied, so Kafka has lost "+
-					"messages. %s", p, theirs[p].end, here.end-1, startOver)
+				return inTopic(p.topic, exit.Refusedf("%v ends at offset %d in Kafka, but %d was already copied, so "+
+					"Kafka has lost messages. %s", p, theirs[p].end, here.end-1, startOver))
 			}
-			return c.checkSharedHistory(ctx, p, max(here.start, theirs[p].start), here.end)
+			return inTopic(p.topic, c.checkSharedHistory(ctx, p, max(here.start, theirs[p].start), here.end))
 		})
 	}
 	if err := group.Wait(); err != nil {
@@ -297,6 +358,27 @@ func (c *copier) compareHistories(ctx context.Context, s *survey, ours, theirs m
 	}
 	for p := range ours {
 		c.compared[p] = s.kafka.leaderOf(p).epoch
+	}
+	return nil
+}
+
+// reportMissed reports the offsets that Kafka has removed after a topic's import began, and before they were copied.
+func (c *copier) reportMissed(ctx context.Context, s *survey, parts []partition,
+	ours, theirs map[partition]extent,
+) error {
+	purges := purgeCheck{cluster: c.kafka}
+	for _, p := range parts {
+		start, end := theirs[p].start, ours[p].end
+		if end >= start || s.states[p.topic] == importwire.NotImported || (s.unstarted[p.topic] && end == 0) {
+			continue
+		}
+		purged, err := purges.explains(ctx, p, start)
+		if err != nil {
+			return err
+		}
+		if !purged && c.progress.missed(p, end, start) {
+			c.note("warning: Kafka removed offsets %d to %d of %v before they were copied", end, start-1, p)
+		}
 	}
 	return nil
 }
@@ -311,18 +393,23 @@ func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
 		if ours[p].start < start {
 			starts[p] = start
 		}
-		// The report precedes the gap, so that a kill between the two cannot hide the loss.
-		if end < start && !c.fresh[p] && c.progress.missed(p, end, start) {
-			c.note("warning: Kafka removed offsets %d to %d of %v before they were copied", end, start-1, p)
-		}
 		if err := out.addGap(ctx, p, end, start, 0); err != nil {
-			return err
+			return inTopic(p.topic, err)
 		}
 	}
 	if err := out.flush(ctx); err != nil {
 		return err
 	}
-	clear(c.fresh)
+	for _, t := range s.in(importwire.Copying) {
+		if !s.unstarted[t.name] {
+			continue
+		}
+		mark := configs{unstartedConfig: unstartedValue}
+		err := c.mortar.alterConfigs(ctx, s.mortar.controller, topicResource(t.name), mark, removeConfigs)
+		if err != nil {
+			return inTopic(t.name, err)
+		}
+	}
 	return c.mortar.raiseStarts(ctx, s.mortar.controller, starts)
 }
 
@@ -359,16 +446,29 @@ func (c *copier) copyMessages(ctx context.Context, s *survey, parts []partition,
 
 // copyReachedPositions copies the positions that lie within what has been copied.
 func (c *copier) copyReachedPositions(ctx context.Context) error {
+	if c.positionsCopied.IsZero() {
+		if err := c.noteHiddenGroups(ctx); err != nil {
+			return err
+		}
+	}
 	ends := c.progress.ends()
-	refused, err := c.copyPositions(ctx, func(p partition, offset int64) bool {
-		end, copying := ends[p]
-		return copying && offset <= end
-	})
-	for _, problem := range refused {
+	theirs, err := c.kafka.groups(ctx, groupQuery{keep: among(ends)})
+	if err != nil {
+		return err
+	}
+	for _, g := range theirs {
+		maps.DeleteFunc(g.positions, func(p partition, at position) bool { return at.offset > ends[p] })
+	}
+	out := &transfer{move: c.move, from: c.kafka, to: c.mortar, source: theirs, keeps: committedHere, following: true}
+	if err := out.plan(ctx); err != nil {
+		return err
+	}
+	if err := out.apply(ctx); err != nil {
+		return err
+	}
+	for _, problem := range out.refused {
 		c.noteOnce("warning: %v", problem)
 	}
-	if err == nil {
-		c.positionsCopied = time.Now()
-	}
-	return err
+	c.positionsCopied = time.Now()
+	return nil
 }

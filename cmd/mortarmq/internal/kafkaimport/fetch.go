@@ -17,6 +17,8 @@ const (
 	// maxFetchBytes bounds a response. A broker exceeds it for a first batch that is larger.
 	maxFetchBytes = 4 << 20
 	fetchWaitMs   = 1000
+	// confirmWaitMs is the wait of a fetch that confirms an empty response.
+	confirmWaitMs = 5000
 	// anyEpoch accepts whichever broker leads the partition.
 	anyEpoch = -1
 )
@@ -41,13 +43,67 @@ type fetched struct {
 }
 
 // fetch reads from partitions that one node leads, and that have stable offsets after the cursors. It returns those
-// that advanced. If none did it fails, unless a quota was the cause: an empty response proves nothing about offsets.
+// that advanced. If none did it fails, unless a quota or compaction was the cause.
 func (c *cluster) fetch(ctx context.Context, node int32, cursors []cursor) ([]fetched, error) {
 	resp, err := send[*kmsg.FetchResponse](ctx, c, node, fetchRequest(cursors))
 	if err != nil {
 		return nil, c.failed("fetch", err)
 	}
+	if c.isSource && isEmpty(resp) {
+		return c.skipCompactedTails(ctx, node, cursors, resp)
+	}
 	return c.readFetch(resp, cursors)
+}
+
+// isEmpty reports whether a response has no records, although no error, quota or size limit kept them out.
+func isEmpty(resp *kmsg.FetchResponse) bool {
+	for _, t := range resp.Topics {
+		for _, got := range t.Partitions {
+			if got.ErrorCode != 0 || len(got.RecordBatches) > 0 {
+				return false
+			}
+		}
+	}
+	return resp.ErrorCode == 0 && resp.ThrottleMillis <= 0 && len(resp.Topics) > 0
+}
+
+// skipCompactedTails explains an empty response: compaction has removed everything up to the stable ends. A slow read,
+// as from tiered storage, can look the same, and skipping then would lose messages. So the topic must be compacted, and
+// a second fetch with much more time must be empty too.
+func (c *cluster) skipCompactedTails(ctx context.Context, node int32, cursors []cursor, empty *kmsg.FetchResponse) (
+	gaps []fetched, err error,
+) {
+	req := fetchRequest(cursors)
+	req.MaxWaitMillis = confirmWaitMs
+	again, err := send[*kmsg.FetchResponse](ctx, c, node, req)
+	if err != nil {
+		return nil, c.failed("fetch", err)
+	}
+	if !isEmpty(again) {
+		return c.readFetch(again, cursors)
+	}
+	stable := map[partition]int64{}
+	for _, t := range empty.Topics {
+		set, err := c.configs(ctx, t.Topic)
+		if err != nil {
+			return nil, err
+		}
+		for _, got := range t.Partitions {
+			if set.compacted() {
+				stable[partition{t.Topic, got.Partition}] = got.LastStableOffset
+			}
+		}
+	}
+	for _, at := range cursors {
+		if end := stable[at.partition]; end > at.offset {
+			gaps = append(gaps, fetched{partition: at.partition, from: at.offset, next: end})
+		}
+	}
+	if len(gaps) == 0 {
+		return nil, fmt.Errorf("%s returned nothing for %v at %d (if the topic was once compacted, publish a message "+
+			"to that partition)", c.name, cursors[0].partition, cursors[0].offset)
+	}
+	return gaps, nil
 }
 
 func fetchRequest(cursors []cursor) *kmsg.FetchRequest {
@@ -88,7 +144,7 @@ func (c *cluster) readFetch(resp *kmsg.FetchResponse, cursors []cursor) ([]fetch
 				return nil, c.failed(fmt.Sprintf("fetch %v at %d", p, from), errOutOfRange)
 			}
 			if err := c.check(got.ErrorCode, nil, "fetch %v at %d", p, from); err != nil {
-				return nil, err
+				return nil, inTopic(p.topic, err)
 			}
 			f := fetched{partition: p, from: from, next: from}
 			if err := f.addCommitted(got.RecordBatches, got.AbortedTransactions); err != nil {
@@ -107,7 +163,7 @@ func (c *cluster) readFetch(resp *kmsg.FetchResponse, cursors []cursor) ([]fetch
 }
 
 func (c *cluster) corrupt(p partition, offset int64, err error) error {
-	return exit.Refusedf("%s: the batch of %v at offset %d is corrupt: %w", c.name, p, offset, err)
+	return inTopic(p.topic, exit.Refusedf("%s: the batch of %v at offset %d is corrupt: %w", c.name, p, offset, err))
 }
 
 type abortedTransaction = kmsg.FetchResponseTopicPartitionAbortedTransaction

@@ -44,3 +44,21 @@ func TestBatch_CompressedFormat1HasTheWrappersAppendTime(t *testing.T) {
 		}
 	}
 }
+
+func encodeV0(m kmsg.MessageV0) []byte {
+	m.MessageSize = int32(len(m.AppendTo(nil)) - lengthEnd)
+	m.CRC = int32(crc32.ChecksumIEEE(m.AppendTo(nil)[magicAt:]))
+	return m.AppendTo(nil)
+}
+
+func TestBatch_Format0MayHaveAnyLZ4HeaderChecksum(t *testing.T) {
+	inner := encodeV0(kmsg.MessageV0{Offset: 40, Value: []byte("v")})
+	packed, codec := compressors[kgo.CodecLz4].Compress(new(bytes.Buffer), inner)
+	for checksum := range 256 {
+		packed[6] = byte(checksum)
+		got, err := rawBatch(encodeV0(kmsg.MessageV0{Offset: 40, Attributes: int8(codec), Value: packed})).messages(0)
+		if err != nil || len(got) != 1 || got[0].offset != 40 || string(got[0].value) != "v" {
+			t.Fatalf("checksum %d: got %+v, %v", checksum, got, err)
+		}
+	}
+}

@@ -75,7 +75,7 @@ func (l *lane) advance(got []fetched) {
 func (l *lane) store(ctx context.Context, got []fetched) error {
 	for _, f := range got {
 		if err := l.out.add(ctx, f); err != nil {
-			return err
+			return inTopic(f.topic, err)
 		}
 	}
 	return l.out.flush(ctx)

@@ -23,12 +23,13 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/credfile"
+	"github.com/mortarmq/mortarmq/internal/importwire"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 const (
 	envPassword = "MORTAR_FROM_PASSWORD"
-	clientID    = "mortarmq-import"
+	clientID    = importwire.ClientID
 
 	saslPlain    = "plain"
 	saslScram256 = "scram-sha-256"

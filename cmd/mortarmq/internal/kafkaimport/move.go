@@ -1,6 +1,7 @@
 package kafkaimport
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -26,6 +27,10 @@ type move struct {
 	kafka, mortar *cluster
 	selection
 	retry retrier
+	// dryRun is set if nothing may be changed.
+	dryRun bool
+	// overwrite lets positions replace those that were committed on their destination.
+	overwrite bool
 	// note writes a line for the operator. It is safe for concurrent use.
 	note  func(format string, args ...any)
 	noted sync.Map
@@ -37,6 +42,14 @@ func (m *move) noteOnce(format string, args ...any) {
 	if _, repeated := m.noted.LoadOrStore(line, true); !repeated {
 		m.note("%s", line)
 	}
+}
+
+// mode returns how topics are created and grown.
+func (m *move) mode() changeMode {
+	if m.dryRun {
+		return validateOnly
+	}
+	return applyChange
 }
 
 // selection holds the patterns of --topic and --exclude.
@@ -69,9 +82,6 @@ func (s selection) of(side string, l *layout) (topics []*topic, err error) {
 		if t.internal || !s.selects(name) {
 			continue
 		}
-		if t.err != nil {
-			return nil, t.err
-		}
 		topics = append(topics, t)
 	}
 	for _, pattern := range s.include {
@@ -85,14 +95,28 @@ func (s selection) of(side string, l *layout) (topics []*topic, err error) {
 // survey is the state of the selected topics on both sides.
 type survey struct {
 	kafka, mortar *layout
-	// topics are Kafka's.
+	// topics are Kafka's, without the refused and the unavailable ones.
 	topics []*topic
 	states map[string]importwire.State
+	// unstarted has the copies that do not begin where their sources do yet.
+	unstarted map[string]bool
+	refused   refusals
+	// unavailable is set if some topic cannot be read at present.
+	unavailable error
 }
 
-// survey fails if a topic exists in MortarMQ and is not a copy of the one in Kafka.
+// wholeSurvey is survey for a command that waits for unavailable topics.
+func (m *move) wholeSurvey(ctx context.Context) (*survey, error) {
+	s, err := m.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s, s.unavailable
+}
+
+// survey refuses a topic that exists in MortarMQ and is not a copy of the one in Kafka.
 func (m *move) survey(ctx context.Context) (s *survey, err error) {
-	s = &survey{states: map[string]importwire.State{}}
+	s = &survey{states: map[string]importwire.State{}, unstarted: map[string]bool{}, refused: refusals{}}
 	// Ours first, so that partitions which another importer adds meanwhile do not seem to be missing in Kafka.
 	s.mortar, err = m.mortar.layout(ctx)
 	if err != nil {
@@ -102,29 +126,43 @@ func (m *move) survey(ctx context.Context) (s *survey, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.topics, err = m.of(m.kafka.name, s.kafka)
+	selected, err := m.of(m.kafka.name, s.kafka)
 	if err != nil {
 		return nil, err
 	}
 	if s.kafka.clusterID != "" && s.kafka.clusterID == s.mortar.clusterID {
 		return nil, exit.Usagef("--from and --to are the same cluster")
 	}
-	statuses, err := m.mortar.statuses(ctx, s.mortar.controller, namesOf(s.topics))
+	statuses, err := m.mortar.statuses(ctx, s.mortar.controller, namesOf(selected))
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range s.topics {
+	for _, t := range selected {
 		status := statuses[t.name]
-		s.states[t.name] = status.State
-		switch {
-		case status.State == importwire.NotImported && s.mortar.topics[t.name] != nil:
-			return nil, m.nameTaken(ctx, s.mortar.topics[t.name])
-		case status.State != importwire.NotImported && status.Source != s.kafka.sourceOf(t.name):
-			return nil, exit.Refusedf("topic %s was imported from another cluster, or has been created again in "+
-				"Kafka; leave it out with --exclude. %s", t.name, startOver)
+		if err := m.checkTopic(ctx, s, t, status); err != nil {
+			s.unavailable = cmp.Or(s.unavailable, s.refused.absorb(inTopic(t.name, err)))
+			continue
 		}
+		s.topics = append(s.topics, t)
+		s.states[t.name], s.unstarted[t.name] = status.State, status.unstarted
 	}
 	return s, nil
+}
+
+func (m *move) checkTopic(ctx context.Context, s *survey, t *topic, status topicStatus) error {
+	if err := t.checkAvailable(); err != nil {
+		return m.kafka.failed("read topic "+t.name, err)
+	}
+	switch {
+	case status.err != nil:
+		return status.err
+	case status.State == importwire.NotImported && s.mortar.topics[t.name] != nil:
+		return m.nameTaken(ctx, s.mortar.topics[t.name])
+	case status.State != importwire.NotImported && status.Source != s.kafka.sourceOf(t.name):
+		return exit.Refusedf("topic %s was imported from another cluster, or has been created again in "+
+			"Kafka; leave it out with --exclude. %s", t.name, startOver)
+	}
+	return nil
 }
 
 // nameTaken returns the error for a topic that was listed in MortarMQ and has no import status. It is not permanent
@@ -143,7 +181,7 @@ func (m *move) nameTaken(ctx context.Context, listed *topic) error {
 
 // checkNotEmpty keeps a login that sees no topics from passing for a complete move.
 func (s *survey) checkNotEmpty() error {
-	if len(s.topics) == 0 {
+	if len(s.topics) == 0 && len(s.refused) == 0 && s.unavailable == nil {
 		return exit.Refusedf("this login sees no topics at --from, or --exclude leaves none; %s", checkSides)
 	}
 	return nil
@@ -165,6 +203,11 @@ func (l *layout) sourceOf(name string) importwire.Source {
 // in returns the topics that are in a state.
 func (s *survey) in(state importwire.State) []*topic {
 	return slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return s.states[t.name] != state })
+}
+
+// unfinished returns the topics whose switch is still to come.
+func (s *survey) unfinished() []*topic {
+	return slices.Concat(s.in(importwire.NotImported), s.in(importwire.Copying))
 }
 
 func namesOf(topics []*topic) (names []string) {

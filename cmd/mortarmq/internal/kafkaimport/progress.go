@@ -35,6 +35,8 @@ type partitionProgress struct {
 	// active is set for the partitions of the current pass.
 	active           bool
 	start, end, goal int64
+	// held counts the offsets after goal, which wait for an open transaction.
+	held             int64
 	messages, bytes  int64
 	missed, missedTo int64
 	// lastEntry is the value of progress.entries at the partition's latest entry.
@@ -55,6 +57,7 @@ func (g *progress) begin(ours, theirs map[partition]extent) {
 	for p, here := range ours {
 		state := cmp.Or(g.all[p], new(partitionProgress))
 		state.active, state.start, state.end, state.goal = true, theirs[p].start, here.end, theirs[p].stable
+		state.held = theirs[p].end - theirs[p].stable
 		g.all[p] = state
 	}
 }
@@ -137,12 +140,48 @@ func (g *progress) behind() int64 {
 	return behind
 }
 
+// held returns the partitions of the current pass that have an open transaction.
+func (g *progress) held() map[partition]extent {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	held := map[partition]extent{}
+	for p, state := range g.all {
+		if end := state.goal + state.held; state.active && state.held > 0 && state.end < end {
+			held[p] = extent{state.start, state.goal, end}
+		}
+	}
+	return held
+}
+
+// heldOffsets counts the offsets that wait for open transactions.
+func heldOffsets(extents map[partition]extent) (n int64) {
+	for _, e := range extents {
+		n += e.end - e.stable
+	}
+	return n
+}
+
+// noteHeld names the partitions that have an open transaction.
+func (m *move) noteHeld(extents map[partition]extent) {
+	for _, p := range slices.SortedFunc(maps.Keys(extents), partition.compare) {
+		if e := extents[p]; e.stable < e.end {
+			m.noteOnce("warning: %s of %v cannot be copied until the open transaction at offset %d ends",
+				cli.Count(int(e.end-e.stable), "offset"), p, e.stable)
+		}
+	}
+}
+
 func (g *progress) String() string {
 	behind, offsets, bytes := g.totals()
 	rate := float64(bytes) / max(time.Since(g.began).Seconds(), 1)
-	return fmt.Sprintf("%s %s copied, %s/s, %d offsets behind",
-		cli.ProgressBar(uint64(offsets-behind), uint64(offsets)), cli.Bytes(uint64(bytes)), cli.Bytes(uint64(rate)),
-		behind)
+	held := heldOffsets(g.held())
+	line := fmt.Sprintf("%s %s copied, %s/s, %d offsets behind",
+		cli.ProgressBar(uint64(offsets-behind), uint64(offsets+held)), cli.Bytes(uint64(bytes)),
+		cli.Bytes(uint64(rate)), behind+held)
+	if held > 0 {
+		line += fmt.Sprintf(" (%d wait for open transactions)", held)
+	}
+	return line
 }
 
 func (g *progress) rows() []copyRow {

@@ -27,6 +27,22 @@ func isPermanent(err error) bool {
 	return exit.HasCode(err) || fromBroker && !refusal.Retriable
 }
 
+// isRefusal is isPermanent, except for work that has given up on an outage.
+func isRefusal(err error) bool { return isPermanent(err) && exit.Code(err) != exit.Unreachable }
+
+// withAdvice gives a permanent error its exit code, and names a missing grant.
+func withAdvice(err error) error {
+	switch {
+	case exit.HasCode(err):
+		return err
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return exit.Refusedf("%w; the login on that side needs a grant for this topic", err)
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return exit.Refusedf("%w; the login on that side needs a grant for this group", err)
+	}
+	return exit.With(exit.Refused, err)
+}
+
 // retrier repeats work that fails for a passing reason.
 type retrier struct {
 	// limit is how long failures may last, or 0 for no limit.
@@ -43,12 +59,8 @@ func (r retrier) do(ctx context.Context, work func() error) error {
 			return err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, kerr.TopicAuthorizationFailed):
-			return exit.Refusedf("%w; the login on that side needs a grant for this topic", err)
-		case errors.Is(err, kerr.GroupAuthorizationFailed):
-			return exit.Refusedf("%w; the login on that side needs a grant for this group", err)
 		case isPermanent(err):
-			return exit.With(exit.Refused, err)
+			return withAdvice(err)
 		case since.IsZero():
 			since = time.Now()
 		case r.limit > 0 && time.Since(since) > r.limit:

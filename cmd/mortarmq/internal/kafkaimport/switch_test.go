@@ -1,7 +1,10 @@
 package kafkaimport
 
 import (
+	"maps"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 )
@@ -58,5 +61,28 @@ func TestRevert_ATrailingGapChangesOffsets(t *testing.T) {
 		if got := (&reverter{tails: []*tail{later}}).rows()[0].SameOffsets; got != want {
 			t.Errorf("ends %d and 5: got same_offsets %v", ourEnd, got)
 		}
+	}
+}
+
+func TestConfigs_RetentionSurvivesALimitOnTheirTotalSize(t *testing.T) {
+	m, set := &move{note: t.Logf}, configs{"a": "1", "b": "2", retentionMs: "3"}
+	got, err := m.validSubset(topicResource("t"), set, func(some configs) error {
+		if len(some) > 2 {
+			return kerr.InvalidConfig
+		}
+		return nil
+	})
+	if want := (configs{"a": "1", retentionMs: "3"}); err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+}
+
+// Release 0.5.0 did not record the positions at the switch.
+func TestRevert_WithoutRecordedPositionsTheHigherOneStays(t *testing.T) {
+	p := partition{"t", 0}
+	at := func(offset int64) group { return group{positions: positions{p: {offset: offset}}} }
+	back := &groupReturn{file: newSwitchFile(""), out: &transfer{source: groups{"g": at(10)}}}
+	if back.keepsPosition("g", at(9), p) || !back.keepsPosition("g", at(11), p) {
+		t.Error("Kafka must keep its position exactly if that is higher")
 	}
 }

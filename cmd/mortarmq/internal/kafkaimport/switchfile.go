@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,30 @@ import (
 type switchFile struct {
 	ClusterID string                   `json:"kafka_cluster_id"`
 	Topics    map[string]switchedTopic `json:"topics"`
+	// Positions has the offsets in Kafka that are no newer than MortarMQ's: those at the switch, and those that revert
+	// has stored. Any other was committed in Kafka since. A topic is missing if its offsets at the switch are unknown.
+	Positions map[string]groupOffsets `json:"positions,omitempty"`
+	// Copying has, by topic, the start offsets of share groups that an incomplete finish may have stored in MortarMQ.
+	Copying map[string]groupOffsets `json:"copying,omitempty"`
+}
+
+// groupOffsets has offsets in one topic, by group and partition.
+type groupOffsets map[string]map[int32][]int64
+
+// with returns g, or a new map in place of nil, with the offsets of one partition replaced.
+func (g groupOffsets) with(name string, p partition, offsets ...int64) groupOffsets {
+	if g == nil {
+		g = groupOffsets{}
+	}
+	if g[name] == nil {
+		g[name] = map[int32][]int64{}
+	}
+	g[name][p.index] = offsets
+	return g
+}
+
+func newSwitchFile(clusterID string) *switchFile {
+	return &switchFile{clusterID, map[string]switchedTopic{}, map[string]groupOffsets{}, map[string]groupOffsets{}}
 }
 
 type switchedTopic struct {
@@ -53,7 +78,20 @@ func loadSwitchFile(path, clusterID string) (*switchFile, error) {
 		return nil, exit.Usagef("--file: %s belongs to Kafka cluster %q, and --from is %q",
 			path, f.ClusterID, clusterID)
 	}
-	return f, nil
+	loaded := newSwitchFile(clusterID)
+	loaded.Topics = f.Topics
+	maps.Copy(loaded.Positions, f.Positions)
+	maps.Copy(loaded.Copying, f.Copying)
+	return loaded, nil
+}
+
+// checkWritable fails if save could not create the file.
+func checkWritable(path string) error {
+	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
+	if err != nil {
+		return fmt.Errorf("--file: %w", err)
+	}
+	return errors.Join(temp.Close(), os.Remove(temp.Name()))
 }
 
 // save replaces the file atomically and durably.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,9 @@ type verifier struct {
 	mu          sync.Mutex
 	rows        []differenceRow
 	differences int
+	// held counts the offsets that wait for open transactions in Kafka, and were not compared.
+	held    int64
+	refused refusals
 }
 
 func (v *verifier) String() string { return fmt.Sprintf("%d messages compared", v.messages.Load()) }
@@ -93,17 +97,22 @@ func (v *verifier) run(ctx context.Context) error {
 			v.report(p, -1, otherPartition, "Kafka does not have this partition")
 		}
 	}
-	for _, name := range s.theirGroups.names() {
-		if s.theirGroups[name].hasMembers {
-			v.note("group %q has members in Kafka, so its positions are not compared", name)
-		}
+	if err := v.retry.do(ctx, func() error { return v.noteGroups(ctx, s) }); err != nil {
+		return err
 	}
+	v.refused, v.held = s.refused, heldOffsets(s.theirs)
+	v.noteHeld(s.theirs)
 	s.comparePositions(v.report)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallel)
 	for _, p := range s.parts {
 		s.compareExtents(p, v.report)
-		group.Go(func() error { return v.compareMessages(ctx, s, p) })
+		group.Go(func() error {
+			err := v.compareMessages(ctx, s, p)
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			return v.refused.absorb(inTopic(p.topic, err))
+		})
 	}
 	err = group.Wait()
 	slices.SortStableFunc(v.rows, func(a, b differenceRow) int {
@@ -113,6 +122,29 @@ func (v *verifier) run(ctx context.Context) error {
 	return err
 }
 
+// noteGroups names the groups whose positions are not compared, and what the switch would do to the others.
+func (v *verifier) noteGroups(ctx context.Context, s *snapshot) error {
+	if len(s.unfinished()) == 0 {
+		return nil
+	}
+	for _, name := range s.theirGroups.names() {
+		theirs, ours := s.theirGroups[name], s.ourGroups[name]
+		switch err := cmp.Or(theirs.err, ours.err); {
+		case err != nil:
+			v.noteOnce("warning: %v; its positions are not copied", withAdvice(err))
+		case theirs.hasMembers:
+			v.noteOnce("group %q has members in Kafka, so its positions are not compared", name)
+		case slices.Contains(slices.Collect(maps.Values(ours.hasEpoch)), true):
+			v.noteOnce("group %q has committed in MortarMQ, so those positions are not compared", name)
+		}
+	}
+	all, err := v.kafka.groups(ctx, groupQuery{keep: among(s.theirs), shares: true})
+	if err != nil {
+		return err
+	}
+	return v.noteSwitchEffects(ctx, s.survey, s.theirs, all)
+}
+
 // takeSnapshot reads Kafka's ends, and waits a while for the copy to reach them.
 func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	s = new(snapshot)
@@ -120,8 +152,8 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.parts = slices.DeleteFunc(partitionsOf(s.topics...), func(p partition) bool { return !s.mortar.has(p) })
-	s.theirs, err = v.kafka.extents(ctx, s.parts)
+	s.parts = s.mortar.existing(partitionsOf(s.topics...))
+	s.theirs, err = v.awaitTransactions(ctx, s.parts)
 	if err != nil {
 		return nil, err
 	}
@@ -144,10 +176,26 @@ func (v *verifier) takeSnapshot(ctx context.Context) (s *snapshot, err error) {
 	}
 }
 
+// awaitTransactions returns Kafka's present extents, once the transactions in them have ended or v.wait has passed.
+func (v *verifier) awaitTransactions(ctx context.Context, parts []partition) (map[partition]extent, error) {
+	extents, err := v.kafka.extents(ctx, parts)
+	for began := time.Now(); err == nil && heldOffsets(extents) > 0 && time.Since(began) < v.wait; {
+		if err := ctxtime.Sleep(ctx, idlePause); err != nil {
+			return nil, err
+		}
+		var stable map[partition]int64
+		stable, err = v.kafka.offsets(ctx, parts, latestOffset, readCommitted)
+		for p, e := range extents {
+			extents[p] = extent{e.start, min(max(stable[p], e.stable), e.end), e.end}
+		}
+	}
+	return extents, err
+}
+
 // awaitPartitions surveys both sides until the copy has all of Kafka's partitions, or v.wait has passed.
 func (v *verifier) awaitPartitions(ctx context.Context) (*survey, error) {
 	for began := time.Now(); ; {
-		s, err := v.survey(ctx)
+		s, err := v.wholeSurvey(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -171,13 +219,16 @@ func (v *verifier) refresh(ctx context.Context, s *snapshot) (err error) {
 		return err
 	}
 	// The positions in a finished topic move on with its consumers.
-	copying := func(p partition, _ int64) bool { return s.states[p.topic] == importwire.Copying }
-	s.theirGroups, err = v.kafka.groups(ctx, false, copying)
+	copying := groupQuery{keep: func(p partition) bool { return s.states[p.topic] == importwire.Copying }}
+	s.theirGroups, err = v.kafka.groups(ctx, copying)
 	if err != nil {
 		return err
 	}
-	s.ourGroups, err = v.mortar.groups(ctx, false, copying)
-	return err
+	s.ourGroups = groups{}
+	for name := range s.theirGroups {
+		s.ourGroups[name] = group{}
+	}
+	return v.mortar.readPositions(ctx, s.ourGroups, copying)
 }
 
 type reportFunc func(p partition, offset int64, kind, detail string)
@@ -197,11 +248,12 @@ func (s *snapshot) compareExtents(p partition, report reportFunc) {
 func (s *snapshot) comparePositions(report reportFunc) {
 	for _, name := range s.theirGroups.names() {
 		g := s.theirGroups[name]
-		if g.hasMembers {
+		if g.hasMembers || s.ourGroups[name].err != nil {
 			continue
 		}
 		for p, at := range g.positions {
 			switch here, ok := s.ourGroups[name].positions[p]; {
+			case committedHere(name, s.ourGroups[name], p):
 			case !ok:
 				report(p, at.offset, otherPosition, fmt.Sprintf("group %q has no position in MortarMQ", name))
 			case here.offset != at.offset:
