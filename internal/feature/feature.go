@@ -64,7 +64,7 @@ var (
 
 	Import = Feature{"import", 5, "mortarmq import kafka: topics are copied from Kafka with every offset kept"}
 
-	ImportedTimes = Feature{"imported-times", 6, "imported messages keep Kafka's LogAppendTime, whatever the clocks say"}
+	ImportedTimes = Feature{"imported-times", 6, "imported messages keep Kafka's LogAppendTime exactly"}
 
 	KafkaHome = Feature{"kafka-home", 5, "mortarctl groups set-home: several replica groups form one Kafka cluster"}
 

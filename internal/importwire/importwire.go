@@ -39,7 +39,7 @@
 //
 // # Positions
 //
-// Send OffsetCommit (version 8 or later) with [ClientID] and without leader epochs. While a topic is Copying, the broker
+// Send OffsetCommit (version 8 or later) with [ClientID] and no leader epochs. While a topic is Copying, the broker
 // gives every other client's commit an epoch, so OffsetFetch shows which positions are copies. With an empty Tag on the
 // request, a position that has an epoch stays as it is, without an error. Release 0.5.0 does neither.
 //

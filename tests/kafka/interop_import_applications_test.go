@@ -18,6 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/mortarmq/mortarmq/internal/await"
@@ -78,7 +79,8 @@ func startSecureKafka(t *testing.T) (side *importSide, from string) {
 }
 
 func (s *importSide) allowMover(on *kadm.ACLBuilder, operations ...kadm.ACLOperation) {
-	rules := on.Allow("User:mover").AllowHosts("*").ResourcePatternType(kadm.ACLPatternLiteral).Operations(operations...)
+	rules := on.Allow("User:mover").AllowHosts("*").ResourcePatternType(kadm.ACLPatternLiteral).
+		Operations(operations...)
 	_, err := s.admin.CreateACLs(s.ctx, rules)
 	check(s.t, err)
 	await.True(s.t, "Kafka has the ACLs", func() bool {
@@ -172,17 +174,19 @@ func (a *movingApplications) runOn(s *importSide, beforeStop func()) {
 	streams.Dismiss()
 	streams.EndWith(a.t)
 	awaitImportLog(a.t, streams, "running\n")
-	a.publish(s)
 
+	worker := s.shareWorker("workers", "words")
+	for range 2 { // so that Kafka's start offsets move
+		a.publish(s)
+		a.drain(s, worker, "share group", a.worked)
+		worker.MarkAcks(kgo.AckAccept)
+		check(a.t, worker.FlushAcks(s.ctx))
+	}
+	worker.Close()
 	consumer := s.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("words"), kgo.DisableAutoCommit())
 	a.drain(s, consumer, "consumer group", a.consumed)
 	check(a.t, consumer.CommitUncommittedOffsets(s.ctx))
 	consumer.Close()
-	worker := s.shareWorker("workers", "words")
-	a.drain(s, worker, "share group", a.worked)
-	worker.MarkAcks(kgo.AckAccept)
-	check(a.t, worker.FlushAcks(s.ctx))
-	worker.Close()
 	a.checkCounts(s)
 
 	beforeStop()
@@ -190,6 +194,20 @@ func (a *movingApplications) runOn(s *importSide, beforeStop func()) {
 	<-streams.Exited()
 	s.awaitEmptyGroups()
 	a.publish(s)
+}
+
+// expectRepeats requires the share group to do again exactly the jobs from Kafka's start offsets on. It returns how
+// many of those it had done.
+func (a *movingApplications) expectRepeats(kafka *importSide) int {
+	asked := []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "workers"}}
+	resp, done := kafka.request(&kmsg.DescribeShareGroupOffsetsRequest{Groups: asked}), len(a.worked)
+	for _, p := range resp.(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0].Topics[0].Partitions {
+		a.t.Logf("partition %d has the start offset %d and the lag %d", p.Partition, p.StartOffset, p.Lag)
+		for key := 2*int(p.StartOffset) + int(p.Partition); key < a.sent; key += 2 {
+			delete(a.worked, strconv.Itoa(key))
+		}
+	}
+	return done - len(a.worked)
 }
 
 // checkCounts requires that each word's counts rise by one, from 1 to the number of its messages.
@@ -219,6 +237,7 @@ func (s *importSide) awaitRemoval(topic string, offset int64) {
 }
 
 func TestSoakImport_ApplicationsMoveAndGoBackByTheGuide(t *testing.T) {
+	t.Parallel()
 	program, err := jvm.Compile(t.Context(), "testdata/MovingCount.java")
 	check(t, err)
 	kafka, from := startSecureKafka(t)
@@ -240,7 +259,11 @@ func TestSoakImport_ApplicationsMoveAndGoBackByTheGuide(t *testing.T) {
 		page.expect(0, "verify", "", "no differences")
 		page.expect(4, finishDryRun, "", `group "count" still has members`)
 	})
-	wantAbsent(t, page.expect(0, finishDryRun, "")+page.expect(0, "finish", ""), "warning")
+	var notes []string
+	if n := apps.expectRepeats(kafka); n > 0 {
+		notes = append(notes, fmt.Sprintf(`"workers" will repeat up to %d finished`, n))
+	}
+	wantAbsent(t, page.expect(0, finishDryRun, "", notes...)+page.expect(0, "finish", ""), "warning")
 	<-importer.Exited()
 	wantAbsent(t, importer.Log(), "warning")
 	t.Log("switched")
@@ -266,6 +289,7 @@ func TestSoakImport_ApplicationsMoveAndGoBackByTheGuide(t *testing.T) {
 
 // These are states that a second MortarMQ cannot be in.
 func TestSoakImport_OddStatesOfKafka(t *testing.T) {
+	t.Parallel()
 	kafka, from := startSecureKafka(t)
 	mortar := newImportSide(t, startBroker(t, nil).addr)
 	page := newImportPage(t, from, mortar.addr)

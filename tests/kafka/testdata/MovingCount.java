@@ -18,7 +18,8 @@ public final class MovingCount {
     private MovingCount() {}
 
     public static void main(String[] args) throws Exception {
-        try (KafkaStreams first = start(args[0], args[1] + "/1"); KafkaStreams second = start(args[0], args[1] + "/2")) {
+        try (KafkaStreams first = start(args[0], args[1] + "/1");
+             KafkaStreams second = start(args[0], args[1] + "/2")) {
             while (!hasTasks(first) || !hasTasks(second)) {
                 Thread.sleep(100);
             }

@@ -308,7 +308,7 @@ another offset in Kafka, or the partition another end).`,
 			return errors.Join(obstacles...)
 		}
 		if len(obstacles) > 0 && !m.dryRun {
-			inv.Note("only the listed topics are back in Kafka; start no application that needs a refused topic or group")
+			inv.Note("only the listed topics are back in Kafka; start nothing that needs a refused topic or group")
 		}
 		return errors.Join(append(obstacles, invocation.PrintRows(inv, r.rows()))...)
 	})

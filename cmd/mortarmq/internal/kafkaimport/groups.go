@@ -36,6 +36,8 @@ type group struct {
 	positions  positions
 	// hasEpoch has the positions that were committed with a leader epoch.
 	hasEpoch map[partition]bool
+	// lags counts a share group's unfinished jobs, where the broker reports them.
+	lags map[partition]int64
 	// topics has all that the group reads, selected or not.
 	topics map[string]bool
 	// err says why the group cannot be read or moved. It is permanent.
@@ -97,6 +99,7 @@ func (c *cluster) readPositions(ctx context.Context, all groups, q groupQuery) e
 	for _, name := range all.names() {
 		g := all[name]
 		g.positions, g.hasEpoch, g.topics = positions{}, map[partition]bool{}, map[string]bool{}
+		g.lags = map[partition]int64{}
 		all[name] = g
 		if !g.isShare() {
 			consumers = append(consumers, name)

@@ -407,6 +407,9 @@ func (r *reverter) noteEffects(ctx context.Context, topics []*topic) error {
 				"themselves, and delete the state directories of Streams applications that read it as a table", t.topic)
 		}
 	}
+	for _, name := range r.ours.groups.names() {
+		r.noteRepeatedJobs(name, r.ours.groups[name], r.ours.extents)
+	}
 	mortar, err := r.mortar.layout(ctx)
 	if err != nil {
 		return err

@@ -47,6 +47,9 @@ func (c *cluster) readStartOffsets(ctx context.Context, name string, g group, q 
 			}
 			if got.StartOffset >= 0 {
 				g.positions[p] = position{offset: got.StartOffset}
+				if resp.Version >= 1 && got.Lag >= 0 {
+					g.lags[p] = got.Lag
+				}
 			}
 		}
 	}
@@ -75,6 +78,18 @@ func (c *cluster) completeStartOffsets(ctx context.Context, name string, g group
 	}
 	return exit.Refusedf("%s has no start offset for this share group in %s, so its waiting jobs are unknown; set one "+
 		"there with kafka-share-groups.sh --reset-offsets", c.name, describePartitions(unknown))
+}
+
+// noteRepeatedJobs says how many finished jobs lie after a share group's start offsets. That is common, because the
+// start offset that Kafka reports can lag behind the last acknowledgements.
+func (m *move) noteRepeatedJobs(name string, g group, extents map[partition]extent) {
+	var finished int64
+	for p, lag := range g.lags {
+		finished += max(extents[p].end-g.positions[p].offset-lag, 0)
+	}
+	if finished > 0 && !g.hasMembers {
+		m.noteOnce("share group %q will repeat up to %s", name, cli.Count(int(finished), "finished job"))
+	}
 }
 
 // describePartitions names the first of some partitions, and counts the others.

@@ -45,6 +45,7 @@ func (m *move) noteSwitchEffects(ctx context.Context, s *survey, extents map[par
 		return err
 	}
 	for _, name := range theirs.names() {
+		m.noteRepeatedJobs(name, theirs[name], extents)
 		if theirs[name].kind == streamsGroup {
 			m.noteOnce("warning: the Streams application %q needs group.protocol=classic in MortarMQ", name)
 		}
