@@ -226,6 +226,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
+	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a caller's device may lack the operations
 	e.opts.configureWriteOnce(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxSendfileDescriptors, e.opts.FileLender

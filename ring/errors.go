@@ -56,7 +56,7 @@ var kindNames = [...]string{
 	Read: "read", Write: "write", WriteSync: "write-sync", Sync: "sync", Open: "open", Close: "close",
 	Allocate: "allocate", Truncate: "truncate", Rename: "rename", Remove: "remove", Mkdir: "mkdir",
 	SyncDir: "sync-dir", ReadDir: "read-dir", Stat: "stat", Cached: "cached", Uncache: "uncache", StatFS: "stat-fs",
-	Link: "link",
+	Link: "link", Freeable: "freeable", Shrink: "shrink",
 }
 
 // String returns the kind's name as used in error messages.
@@ -67,7 +67,7 @@ func (k Kind) String() string {
 	return "kind(" + strconv.Itoa(int(k)) + ")"
 }
 
-func (k Kind) valid() bool { return k >= Read && k <= Link }
+func (k Kind) valid() bool { return k >= Read && k <= Shrink }
 
 // isDataOp reports whether k is a data operation, which goes through io_uring if that is in use.
 func (k Kind) isDataOp() bool { return k >= Read && k <= Sync }

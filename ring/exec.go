@@ -136,6 +136,10 @@ func runFileSystemOp(op *Op, refused func(path string)) {
 		err = unix.Link(op.Path, op.Path2)
 	case Remove:
 		err = remove(op.Path)
+	case Freeable:
+		op.Size, err = freeableBytes(op.Path)
+	case Shrink:
+		err = shrink(op.Path, op.Size)
 	case Mkdir:
 		err = mkdir(op.Path, op.Path2)
 	case SyncDir:

@@ -46,6 +46,12 @@ const (
 	StatFS
 	// Link creates Path2, which must not exist, as a hard link to Path.
 	Link
+	// Freeable sets Size to the bytes that removing Path would free: the length of a regular file with one link, and
+	// otherwise 0.
+	Freeable
+	// Shrink durably truncates Path to Size, a multiple of ShrinkAlignment. It fails, and changes nothing, if the file
+	// has another link, is open or mapped in any process, or if the kernel cannot tell.
+	Shrink
 )
 
 // OpenFlags selects how Open opens a file. A file is always opened for reading and writing unless ReadOnly is set.
@@ -79,8 +85,8 @@ type Op struct {
 	FD int
 	// Off is the byte offset in the file.
 	Off int64
-	// Size is a length in bytes. Allocate, Truncate, Cached and Uncache read it. Stat, StatFS and Cached store their
-	// result in it.
+	// Size is a length in bytes. Allocate, Truncate, Shrink, Cached and Uncache read it. Stat, StatFS, Freeable and
+	// Cached store their result in it.
 	Size int64
 	Buf  []byte
 	// Inline runs a data operation as a blocking system call on the owner's thread, inside the next Poll or Wait. For a

@@ -190,7 +190,7 @@ func TestRing_ErrorsNameOperationAndCause(t *testing.T) {
 			"close, bad fd":        {Op{Kind: Close, FD: 1 << 20}, unix.EBADF, "close fd 1048576"},
 			"negative offset":      {Op{Kind: Read, FD: file, Off: -1, Buf: s.Bytes()}, unix.EINVAL, "offset -1"},
 			"no kind":              {Op{}, unix.EINVAL, "kind(0)"},
-			"unknown kind":         {Op{Kind: Link + 1}, unix.EINVAL, ""},
+			"unknown kind":         {Op{Kind: Shrink + 1}, unix.EINVAL, ""},
 			"open, missing":        {Op{Kind: Open, Path: missing}, fs.ErrNotExist, missing},
 			"open, exclusive":      {Op{Kind: Open, Path: existing, Flags: Create | Exclusive}, fs.ErrExist, existing},
 			"remove, missing":      {Op{Kind: Remove, Path: missing}, fs.ErrNotExist, missing},

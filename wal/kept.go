@@ -169,7 +169,8 @@ func (k *keptSegments) step() {
 		case !k.isReplaced(f.id, f.first, max(f.first, f.last)):
 		case f.last != 0:
 			k.files = slices.Delete(k.files, i, i+1)
-			k.remove(f)
+			paths := f.paths()
+			k.remove(paths[:])
 			return
 		case !f.lastSequenceScanBegun:
 			k.findLastSequence(f)
@@ -181,19 +182,18 @@ func (k *keptSegments) step() {
 
 // remove deletes a kept segment and its index. It needs no flush, because a file that a crash brings back is removed
 // again.
-func (k *keptSegments) remove(f *keptFile) {
-	var ops []ring.Op
-	for _, path := range f.paths() {
-		ops = append(ops, ring.Op{Kind: ring.Remove, Path: path})
+func (k *keptSegments) remove(paths []string) {
+	k.busy = len(paths) > 0
+	if !k.busy {
+		return
 	}
-	k.busy = true
-	k.s.submitInOrder(ops, func(op *ring.Op) bool {
+	k.s.trash.remove(paths[0], func(op *ring.Op) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			k.s.log.Warn("cannot remove a replaced segment; retrying at the next start",
 				logevent.FileRemoveFailed.Attr(), "path", op.Path, "err", op.Err)
 		}
-		return false
-	}, func() { k.busy = false })
+		k.remove(paths[1:])
+	})
 }
 
 // findLastSequence finds a file's last sequence. If damage stops the scan, the file is not removed.

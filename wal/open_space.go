@@ -3,8 +3,6 @@ package wal
 import (
 	"fmt"
 	"syscall"
-
-	"github.com/mortarmq/mortarmq/ring"
 )
 
 // replayMemoryDivisor limits the replayed records that wait in memory on a full disk to 1/replayMemoryDivisor of the
@@ -72,7 +70,6 @@ func (o *recoverer) checkBacklogMemory() error {
 // measureFreeSpace measures the free space, so that it is known before the first publish.
 func (o *recoverer) measureFreeSpace() error {
 	s := o.s
-	s.freeSpace.busy = true
-	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.freeSpace.onStatFS)
+	s.freeSpace.lookUp()
 	return o.io.WaitFor(func() bool { return !s.freeSpace.busy })
 }

@@ -24,6 +24,10 @@ func (o *recoverer) readTopics() error {
 			o.s.topicsWithDir[topic] = struct{}{}
 			continue
 		}
+		if name == format.TrashName(o.s.o.Journal) {
+			o.s.trash.resume(o.io)
+			continue
+		}
 		topic, journal, n, ok := format.ParseDeletedName(name)
 		if !ok {
 			continue

@@ -178,7 +178,8 @@ func (rs *partitionResetter) step() {
 	if k := s.kept; len(k.pendingLinks) > 0 && !k.busy && s.err == nil {
 		k.runPendingLinks(k.pendingLinks)
 	}
-	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
+	// A file on its way to the trash still has a name that the new files may reuse.
+	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started && s.trash.moves == 0; i++ {
 		// Wait for any table in progress: it may not cover all rounds with records of the old files.
 		if r := rs.list[i]; r.phase == resetWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.writingInterim {
 			rs.detachOldStream(r)
@@ -309,7 +310,7 @@ func (rs *partitionResetter) removeOld(r *partitionReset) {
 			s.fail("remove a partition's files", op.Path, op.Err)
 			return true
 		}
-		s.submitInOrder(steps, fail, func() { rs.finish(r) })
+		s.trash.removeInOrder(steps, fail, func() { rs.finish(r) })
 	})
 }
 

@@ -269,7 +269,7 @@ func (tr *trimmer) removeNext() {
 	}
 	s.filesSincePause++
 	tr.removing = true
-	s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+	s.trash.remove(path, func(op *ring.Op) {
 		tr.removing = false
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.log.Warn("cannot remove an expired file; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)

@@ -67,7 +67,20 @@ func (w *setAsideWalk) visitMountPoint(dir, topics string) {
 		for _, name := range names {
 			if strings.HasPrefix(name, SetAsidePrefix) {
 				w.visitNumbered(filepath.Join(dir, name, topics), w.visitTopic)
+				w.emptyTrash(filepath.Join(dir, name, topics, format.TrashName(w.s.o.Journal)))
 			}
+		}
+	})
+}
+
+// emptyTrash removes the files that awaited removal when they were set aside.
+func (w *setAsideWalk) emptyTrash(dir string) {
+	if !w.s.o.PaceRemovals {
+		return
+	}
+	w.list(dir, func(names []string) {
+		for _, name := range names {
+			w.s.Discard(filepath.Join(dir, name))
 		}
 	})
 }

@@ -98,6 +98,14 @@ func (w *retryQueue) nextStepAt() time.Duration {
 
 // waitForSpace queues retry until there may be disk space again.
 func (s *Store) waitForSpace(what string, err error, retry func()) {
+	if NoSpace(err) {
+		s.trash.shared.Hurry(s.now)
+		// The disk is not full while emptying the trash may help, or may just have helped.
+		if s.trash.shared.Bytes()+s.freeSpace.trashBytes > 0 && !s.recovering && !s.closing.started {
+			s.spaceWaiters.enqueue(s, retry)
+			return
+		}
+	}
 	s.spaceWaiters.wait(s, what, err, retry)
 }
 
@@ -130,6 +138,8 @@ type freeSpace struct {
 	bytesWrittenSinceLookup int64         // written since the last lookup, and already subtracted
 	nextLookupAt            time.Duration // of the next lookup
 	busy                    bool
+	// trashBytes were in the device's trash when the last lookup began.
+	trashBytes int64
 }
 
 // spend counts bytes that are about to be written to files.
@@ -146,14 +156,17 @@ func (f *freeSpace) step() {
 	if s.closing.started || f.busy || (s.now < f.nextLookupAt && f.bytesWrittenSinceLookup < freeSpaceCheckBytes) {
 		return
 	}
-	f.busy = true
-	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, f.onStatFS)
+	f.lookUp()
 }
 
-func (f *freeSpace) onStatFS(op *ring.Op) {
-	f.busy = false
-	f.nextLookupAt, f.bytesWrittenSinceLookup = f.s.now+freeSpaceCheckInterval, 0
-	if op.Err == nil {
-		f.bytes = op.Size
-	}
+func (f *freeSpace) lookUp() {
+	f.busy = true
+	trashBytes := f.s.trash.shared.Bytes() // first, so that bytes freed meanwhile are not missed
+	f.s.submit(ring.Op{Kind: ring.StatFS, Path: f.s.o.Dir}, func(op *ring.Op) {
+		f.busy = false
+		f.nextLookupAt, f.bytesWrittenSinceLookup, f.trashBytes = f.s.now+freeSpaceCheckInterval, 0, 0
+		if op.Err == nil {
+			f.bytes, f.trashBytes = op.Size, trashBytes
+		}
+	})
 }

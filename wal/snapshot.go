@@ -5,9 +5,6 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/ring"
-	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
@@ -117,7 +114,7 @@ func (s *Store) snapshotPublished(kind SnapshotKind, id format.SnapshotID) {
 	case SnapshotMetadata:
 		n.addMetadata(id)
 		for len(n.metadata) > 2 {
-			s.remove(s.snapshotPath(kind, n.metadata[0]))
+			s.Discard(s.snapshotPath(kind, n.metadata[0]))
 			n.metadata = n.metadata[1:]
 		}
 	case SnapshotCursors:
@@ -171,16 +168,7 @@ func (s *Store) pruneLogs() {
 				s.files.closeFile(seg)
 			}
 			st.segs = st.segs[1:]
-			s.remove(path)
+			s.Discard(path)
 		}
 	}
-}
-
-// remove unlinks a file that isn't needed any more.
-func (s *Store) remove(path string) {
-	s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
-		if op.Err != nil && !diskio.NotExist(op.Err) {
-			s.log.Warn("cannot remove an obsolete file", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
-		}
-	})
 }

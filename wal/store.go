@@ -129,6 +129,9 @@ type StoreOptions struct {
 	// Budgets are shared with the other stores on the device, which must use the same clock. nil gives the store
 	// budgets of its own.
 	Budgets *throttle.Device
+	// PaceRemovals frees the space of large files in steps, while the disk has plenty. The disk must support
+	// ring.Freeable and ring.Shrink.
+	PaceRemovals bool
 	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
 	FindGaps bool
 	// ScrubJournal includes the journal's files in each pass.
@@ -232,6 +235,7 @@ type Store struct {
 	// checkpointedRound is the last that a checkpoint covers, up to which the journal may be trimmed.
 	lastAdded, lastWritten format.JournalPoint
 	checkpointedRound      RoundNumber
+	roundAtLastStep        RoundNumber // of lastAdded
 
 	// filesSincePause counts the files written, flushed or removed since the last pause, which ends at pauseUntil.
 	filesSincePause int
@@ -267,6 +271,7 @@ type Store struct {
 	retentionReads expiryReads
 	trims          trimmer
 	drops          topicDeleter
+	trash          trash
 	purger         purger
 	resets         partitionResetter
 	kept           *keptSegments
@@ -297,6 +302,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
 	s.freeSpace = freeSpace{s: s, bytes: -1}
 	s.links.s = s
+	s.trash = newTrash(s)
 	s.writer = writeback{s: s, passThresholdBytes: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
@@ -356,12 +362,13 @@ func (s *Store) Durable() RoundNumber { return s.checkpointedRound }
 func (s *Store) PendingBytes() int64 { return s.writer.pendingBytes }
 
 // FreeBytes returns the file system's free space as of about a second ago, less what the store has written since, or -1
-// if it is not yet known. It returns 0 while a write waits for space, since the cause may be a quota.
+// if it is not yet known. The trash of all the device's stores counts as free. It returns 0 while a write waits for
+// space, since the cause may be a quota.
 func (s *Store) FreeBytes() int64 {
 	if s.spaceWaiters.diskFull {
 		return 0
 	}
-	return s.freeSpace.bytes
+	return s.freeSpace.bytes + s.freeSpace.trashBytes
 }
 
 // Sweeping reports whether a sweep is under way.
@@ -408,6 +415,10 @@ func (s *Store) fail(op, path string, err error) {
 // which it must be called again, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
+	if s.lastAdded.Round != s.roundAtLastStep {
+		s.roundAtLastStep = s.lastAdded.Round
+		s.o.Budgets.Commits.Note(now)
+	}
 	s.writer.bytesCopiedThisStep = 0
 	s.files.fdWaiters.step(s)
 	if s.err == nil && !s.closing.gaveUpOnFullDisk {
@@ -431,6 +442,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 	} else {
 		s.sideFiles.failLoads()
 	}
+	s.trash.step()
 	s.stepReads()
 	s.sideFiles.keys.step()
 	if s.err == nil {
@@ -470,6 +482,7 @@ func (s *Store) nextStepAt() time.Duration {
 	}
 	at(s.spaceWaiters.nextStepAt())
 	at(s.sideFiles.keys.nextStepAt())
+	at(s.trash.nextStepAt())
 	at(s.scrub.nextStepAt())
 	if !s.freeSpace.busy && !s.closing.started && (s.freeSpace.bytes < ampleFreeBytes || s.writer.pendingBytes > 0) {
 		at(s.freeSpace.nextLookupAt)

@@ -216,7 +216,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 	if n := len(d.files); n > 0 {
 		path := d.files[n-1]
 		d.files = d.files[:n-1]
-		s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+		s.trash.remove(path, func(op *ring.Op) {
 			d.busy = false
 			switch {
 			case errors.Is(op.Err, unix.ENOTEMPTY): // a directory that the broker did not create

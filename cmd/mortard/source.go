@@ -224,6 +224,8 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 		{Name: "mortarmq_shard_refused_total", Help: "Publishes refused with an error.", Value: float64(s.Refused)},
 		{Name: "mortarmq_shard_queued_bytes", Help: "Bytes of publishes queued for the shard. Above 64 MiB, the topics that hold the most get 0x4001.", Gauge: true, Value: float64(s.QueuedBytes)},
 		{Name: "mortarmq_shard_pending_bytes", Help: "Committed bytes that await segment writeback. Publishers wait above half of memory_bytes.", Gauge: true, Value: float64(s.PendingBytes)},
+		{Name: "mortarmq_shard_removal_pending_bytes", Gauge: true, Value: float64(s.TrashBytes),
+			Help: "Bytes of deleted or expired files that are being freed gradually, to keep commits fast."},
 		{Name: "mortarmq_shard_memory_bytes", Help: "Off-heap memory in use: at most memory_bytes.", Gauge: true, Value: float64(s.MemoryBytes)},
 	}
 	list = append(list, []admin.Counter{
@@ -232,7 +234,8 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 		{Name: "mortarmq_scrub_failed_total", Help: "Files that the scrubber could not read.", Value: float64(s.Scrub.Failed)},
 	}...)
 	if s.FreeBytes >= 0 {
-		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Help: "Free bytes of the file system.", Gauge: true, Value: float64(s.FreeBytes)})
+		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Gauge: true, Value: float64(s.FreeBytes),
+			Help: "Free bytes of the file system, including those that await removal."})
 	}
 	list = append(list, searchCounters(s)...)
 	list = append(list, ringCounters("commit", &s.CommitRing)...)

@@ -82,6 +82,10 @@ func (d *Disk) applyPathOp(f *pendingOp) error {
 		return d.link(p, path.Clean(op.Path2))
 	case ring.Remove:
 		return d.remove(p)
+	case ring.Freeable:
+		return d.freeable(op, p)
+	case ring.Shrink:
+		return d.shrink(p, op.Size)
 	case ring.Mkdir:
 		if !d.isDir(path.Clean(op.Path2)) {
 			return syscall.ENOENT
@@ -144,6 +148,31 @@ func (d *Disk) stat(op *ring.Op) error {
 		return fs.ErrNotExist
 	}
 	op.Size = n.size
+	return nil
+}
+
+func (d *Disk) freeable(op *ring.Op, p string) error {
+	if n := d.visibleNames[p]; n != nil && n.linkCount > 1 {
+		op.Size = 0
+		return nil
+	}
+	return d.stat(op)
+}
+
+// shrink leaves the new length pending, so that a power cut can have either result.
+func (d *Disk) shrink(p string, size int64) error {
+	n := d.visibleNames[p]
+	switch {
+	case n == nil:
+		return fs.ErrNotExist
+	case n.isDir || size%ring.ShrinkAlignment != 0:
+		return syscall.EINVAL
+	case n.openCount > 0:
+		return syscall.EAGAIN
+	case n.linkCount > 1:
+		return syscall.EMLINK
+	}
+	d.usedBytes += n.truncate(min(size, n.size), d.opts.SectorBytes)
 	return nil
 }
 

@@ -21,6 +21,8 @@ type ShardStats struct {
 	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes
 	// are left on the file system, -1 before that is known.
 	QueuedBytes, PendingBytes, MemoryBytes, FreeBytes int64
+	// TrashBytes belong to removed files and are still to be freed. FreeBytes includes them.
+	TrashBytes int64
 	// CommitRing and StoreRing count the disk operations of the commit path and of the store.
 	CommitRing, StoreRing ring.Stats
 	// Scrub counts the background reads that check closed segments for corruption.

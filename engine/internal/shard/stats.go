@@ -19,8 +19,9 @@ func (s *Shard) Stats() port.ShardStats {
 		Rounds: c.Rounds.Load(), Records: c.Records.Load(), RoundBytes: c.RoundBytes.Load(), HeldRounds: c.Held.Load(),
 		Duplicates: c.Duplicates.Load(), Refused: c.Refused.Load(), Evicted: c.Evicted.Load(),
 		QueuedBytes: s.queueUsage.totalBytes.Load(), PendingBytes: l.pendingWritebackBytes.Load(),
-		FreeBytes: l.freeBytes.Load(),
-		Scrub:     *l.scrubStats.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
+		FreeBytes:  l.freeBytes.Load(),
+		TrashBytes: l.trashBytes.Load(),
+		Scrub:      *l.scrubStats.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
 		CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),
 	}
 	if s.repl != nil {

@@ -65,6 +65,7 @@ type storeLoop struct {
 	lastWrittenRound      atomic.Uint64 // the newest round that is in the segments
 	pendingWritebackBytes atomic.Int64  // bytes committed and not yet written to segments
 	freeBytes             atomic.Int64  // bytes free on the file system, -1 if unknown
+	trashBytes            atomic.Int64  // bytes of removed files that are still to be freed
 	writtenOnceBytes      atomic.Uint64 // bytes that were written only once
 	scrubStats            atomic.Pointer[wal.ScrubStats]
 	usage                 diskUsage
@@ -166,6 +167,9 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	l.disk = d
 	l.device.Set(d)
 	o.Store.Keys = l.keyIndexOptions()
+	if o.Store.PaceRemovals {
+		o.Journal.Discard = func(path string) { l.post(func() { l.store.Discard(path) }) }
+	}
 	journal, store, recovery, err := wal.Open(o, runloop.Waiter{Device: d}, h)
 	if err != nil {
 		l.closeDevice()
@@ -253,6 +257,7 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	next = l.store.Step(l.cfg.Now())
 	l.pendingWritebackBytes.Store(l.store.PendingBytes())
 	l.freeBytes.Store(l.store.FreeBytes())
+	l.trashBytes.Store(l.store.TrashBytes())
 	l.writtenOnceBytes.Store(l.store.LinkedBytes())
 	l.minSweepBytes.Store(l.store.SweepBytes())
 	if st := l.store.Scrubbed(); st != *l.scrubStats.Load() {

@@ -282,6 +282,10 @@ func DeletedName(topic uint16, journal, n int) string {
 	return fmt.Sprintf("%s%d-%d-%d", DeletedPrefix, topic, journal, n)
 }
 
+// TrashName returns the name, in TopicsDir, of the directory whose files await paced removal. Releases without a trash
+// ignore it.
+func TrashName(journal int) string { return ".trash-" + strconv.Itoa(journal) }
+
 // ParseDeletedName is the reverse of DeletedName.
 func ParseDeletedName(name string) (topic uint16, journal, n int, ok bool) {
 	rest, ok := strings.CutPrefix(name, DeletedPrefix)

@@ -77,6 +77,9 @@ type JournalOptions struct {
 	Stamped bool
 	// Runs configures run files, which the owner must also allow; see AllowRunFiles.
 	Runs RunOptions
+	// Discard, if set, removes the run files that are no longer needed, in place of the journal. It must not block.
+	// The next start finds any that it leaves.
+	Discard func(path string)
 	// Pool provides the rounds' memory.
 	Pool *ring.Pool
 	// Logger receives events for the operator. nil means slog.Default().

@@ -96,6 +96,8 @@ type runFiles struct {
 	// lastTaskFailed is set if the last task failed. The next one then waits until retryAt.
 	lastTaskFailed bool
 	retryAt        time.Duration
+	// closing is set once JournalOptions.Discard may have stopped working.
+	closing bool
 }
 
 // step starts the next task: removing the files of a released window, or bringing the number of spare files to want.
@@ -236,6 +238,12 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 		rf.runInOrder(disk, []ring.Op{{Kind: ring.Close, FD: fd}}, func(*ring.Op) { rf.remove(disk, files) })
 		return
 	}
+	if rf.opts.Discard != nil && !rf.closing {
+		rf.opts.Discard(f.Path)
+		rf.allocatedBytes -= f.allocatedBytes
+		rf.remove(disk, files[1:])
+		return
+	}
 	rf.runInOrder(disk, []ring.Op{{Kind: ring.Remove, Path: f.Path}}, func(op *ring.Op) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			rf.fail(op.Err)
@@ -248,6 +256,7 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 // close removes the spare files and closes the others. All windows must have ended, and no task may be running.
 func (rf *runFiles) close(w diskio.Waiter) error {
 	io := diskio.NewBlocking(w)
+	rf.closing = true
 	rf.remove(w, rf.spareFiles)
 	rf.spareFiles = nil
 	err := io.WaitFor(func() bool { return !rf.opInFlight })

@@ -34,6 +34,7 @@ type cluster struct {
 
 	Listeners     Listeners      `json:"listeners" doc:"The open connections of each of this node's listeners"`
 	DiskFreeBytes *uint64        `json:"disk_free_bytes,omitempty" doc:"Free space on this node's fullest data disk"`
+	RemovalBytes  uint64         `json:"removal_pending_bytes,omitempty" doc:"Deleted data that is still being freed"`
 	Rack          string         `json:"rack,omitempty" doc:"This node's rack, if it is a cluster node that has one"`
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
 	KafkaCluster  *KafkaCluster  `json:"kafka_cluster,omitempty" doc:"Present if several replica groups form one"`
@@ -83,6 +84,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
 	}
 	out.Listeners, out.DiskFreeBytes, out.Rack = a.opts.Listeners(), diskFree(snap), snap.Rack
+	out.RemovalBytes = removalPending(snap)
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if source, ok := a.opts.Source.(KafkaSource); ok {
 		out.KafkaCluster = source.KafkaCluster()
@@ -110,6 +112,16 @@ func diskFree(snap *admin.Snapshot) (least *uint64) {
 		}
 	}
 	return least
+}
+
+// removalPending returns the bytes that await removal in all shards.
+func removalPending(snap *admin.Snapshot) (total uint64) {
+	for _, c := range snap.Storage {
+		if c.Name == "mortarmq_shard_removal_pending_bytes" {
+			total += uint64(c.Value)
+		}
+	}
+	return total
 }
 
 // nodes collects each node's figures from the peer metrics. Of several shards or lanes, the worst counts.

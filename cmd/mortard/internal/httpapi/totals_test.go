@@ -81,3 +81,14 @@ func TestDiskFree_IsThatOfTheFullestDisk(t *testing.T) {
 		t.Errorf("got %v, want 200", got)
 	}
 }
+
+func TestRemovalPending_SumsTheShards(t *testing.T) {
+	snap := &admin.Snapshot{Storage: []admin.Counter{
+		{Name: "mortarmq_shard_removal_pending_bytes", Value: 300},
+		{Name: "mortarmq_shard_pending_bytes", Value: 1},
+		{Name: "mortarmq_shard_removal_pending_bytes", Value: 200},
+	}}
+	if got := removalPending(snap); got != 500 {
+		t.Errorf("%d bytes await removal, want 500", got)
+	}
+}

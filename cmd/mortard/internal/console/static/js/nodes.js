@@ -59,14 +59,16 @@ export class NodeFigures {
   }
 
   /**
-   * Shows the least free space among some nodes.
+   * Shows the least free space among some nodes, and for a single node the deleted data that it is still freeing.
    * @param {NodeState[]} nodes
    */
   freeDisk(nodes) {
     const free = Math.min(...this.#known(nodes).map((c) => c.disk_free_bytes ?? Infinity));
     if (free === Infinity) return muted("–");
     const full = nodes.some((n) => n.reachable && n.disk_full);
-    return h("span", { className: full ? "bad" : free < lowBytes ? "warn" : "" }, bytes(free));
+    const pending = nodes.length === 1 && this.#known(nodes)[0]?.removal_pending_bytes;
+    const text = pending ? `${bytes(free)} (freeing ${bytes(pending)})` : bytes(free);
+    return h("span", { className: full ? "bad" : free < lowBytes ? "warn" : "" }, text);
   }
 
   /**

@@ -18,6 +18,7 @@ export interface Cluster {
   // A leader of release 0.4.0 has none of the optional fields.
   listeners?: Listeners;
   disk_free_bytes?: number;
+  removal_pending_bytes?: number;
   rack?: string;
   blocked_groups?: { topic: string; group: string; stall: Stall }[];
   kafka_cluster?: { replica_group: string; home: string; secondaries: string[]; silent: string[] };
