@@ -31,6 +31,8 @@ type directory struct {
 	// unsynced are the directories with new entries.
 	unsynced map[string]bool
 	buffer   *bufio.Writer
+	// startWriteback is the function of that name, except in tests.
+	startWriteback func(*os.File) error
 }
 
 // openDirectory creates dir, or opens it if it is empty or holds a backup.
@@ -42,7 +44,10 @@ func openDirectory(dir string) (*directory, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the backup directory: %w", err)
 	}
-	d := &directory{Backup: Backup{root: root}, unsynced: map[string]bool{}, buffer: bufio.NewWriterSize(nil, ioBufferBytes)}
+	d := &directory{
+		Backup: Backup{root: root}, unsynced: map[string]bool{},
+		buffer: bufio.NewWriterSize(nil, ioBufferBytes), startWriteback: startWriteback,
+	}
 	if err := d.claim(); err != nil {
 		d.close()
 		return nil, err
@@ -85,6 +90,10 @@ func (d *directory) close() {
 	_ = d.root.Close()
 }
 
+// writebackBytes is how much of a file goes to the disk at a time. The flush of a whole file would make a broker on the
+// same disk wait for it.
+const writebackBytes = 2 * ioBufferBytes
+
 // newFile is a file that is being written under a temporary name. A directory has one at a time.
 type newFile struct {
 	d    *directory
@@ -92,6 +101,8 @@ type newFile struct {
 	file *os.File
 	sum  hash.Hash
 	size int64
+	// sizeAtWriteback is what size was when writeback last started.
+	sizeAtWriteback int64
 }
 
 func (d *directory) create(dir string) (*newFile, error) {
@@ -117,9 +128,18 @@ func (d *directory) writeError(err error) error {
 
 func (f *newFile) write(b []byte) error {
 	f.sum.Write(b)
-	f.size += int64(len(b))
-	_, err := f.d.buffer.Write(b)
-	return f.d.writeError(err)
+	for piece := range slices.Chunk(b, ioBufferBytes) {
+		f.size += int64(len(piece))
+		_, err := f.d.buffer.Write(piece)
+		if err == nil && f.size-f.sizeAtWriteback >= writebackBytes {
+			f.sizeAtWriteback = f.size
+			err = f.d.startWriteback(f.file)
+		}
+		if err != nil {
+			return f.d.writeError(err)
+		}
+	}
+	return nil
 }
 
 func (f *newFile) blob() Blob { return Blob{Size: f.size, SHA256: hex.EncodeToString(f.sum.Sum(nil))} }
