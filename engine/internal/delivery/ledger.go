@@ -35,6 +35,8 @@ const (
 	checkpointIntervalSpanMsgs = 1 << 21
 	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
 	checkpointBytesPerRecord = 256
+	// prepareCheckpointPercent of the interval passes before the next checkpoint's memory is prepared.
+	prepareCheckpointPercent = 90
 )
 
 // ledgerLog connects the ledger state machine of one journal's partitions to that journal: it tracks the proposed
@@ -68,6 +70,7 @@ type ledgerLog struct {
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
 	lastSnapshotBytes      int
+	checkpointBuffer       checkpointBuffer
 }
 
 // proposedRecord is a ledger record that is proposed and not yet committed.
@@ -223,6 +226,9 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	l.lastApplied = rec.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
+	if l.intervalHasPassed(prepareCheckpointPercent) {
+		l.checkpointBuffer.prepare(l.lastSnapshotBytes)
+	}
 	if err := l.book.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
 		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
 		return
@@ -293,10 +299,14 @@ func (d *Loop) applyEffects(l *ledgerLog) {
 
 // checkpointDue reports whether it is time for a checkpoint. It bounds what recovery has to replay: about
 // checkpointIntervalBytes, or the size of the last checkpoint if that is larger.
-func (l *ledgerLog) checkpointDue() bool {
-	return l.bytesSinceCheckpoint >= max(checkpointIntervalBytes, l.lastSnapshotBytes) ||
-		l.recordsSinceCheckpoint >= max(checkpointIntervalRecords, l.lastSnapshotBytes/checkpointBytesPerRecord) ||
-		l.book.ScheduledSinceSnapshot() >= max(checkpointIntervalSpanMsgs, l.lastSnapshotBytes)
+func (l *ledgerLog) checkpointDue() bool { return l.intervalHasPassed(100) }
+
+// intervalHasPassed reports whether a percentage of the interval between checkpoints has passed.
+func (l *ledgerLog) intervalHasPassed(percent int) bool {
+	last := l.lastSnapshotBytes
+	return 100*l.bytesSinceCheckpoint >= percent*max(checkpointIntervalBytes, last) ||
+		100*l.recordsSinceCheckpoint >= percent*max(checkpointIntervalRecords, last/checkpointBytesPerRecord) ||
+		100*l.book.ScheduledSinceSnapshot() >= percent*max(checkpointIntervalSpanMsgs, last)
 }
 
 // checkpoint saves a snapshot of the cursors, so that recovery need not replay the records before it.
@@ -304,7 +314,7 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	if l.err != nil || d.s.state.Quarantined || l.silenced {
 		return
 	}
-	data := l.book.AppendSnapshot(make([]byte, 0, l.lastSnapshotBytes+l.lastSnapshotBytes/8), d.leaseNow, d.wallMs)
+	data := l.book.AppendSnapshot(l.checkpointBuffer.take(l.lastSnapshotBytes), d.leaseNow, d.wallMs)
 	l.lastSnapshotBytes = len(data)
 	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.lastApplied), data)
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0

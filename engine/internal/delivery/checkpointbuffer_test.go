@@ -1,0 +1,21 @@
+package delivery
+
+import "testing"
+
+func TestCheckpointBuffer_HandsOverPreparedMemoryOnce(t *testing.T) {
+	const size = minPreparedBufferBytes
+	var c checkpointBuffer
+	if c.prepare(size - 1); c.prepared != nil {
+		t.Fatal("memory is prepared for a small checkpoint")
+	}
+	c.prepare(size)
+	prepared := <-c.prepared
+	c.prepared <- prepared
+	c.prepare(size)
+	for _, want := range []bool{true, false} {
+		b := c.take(size)
+		if got := &b[:1][0] == &prepared[0]; got != want || len(b) != 0 || cap(b) < size {
+			t.Errorf("%d of %d bytes are in use; prepared: %t, want %t", len(b), cap(b), got, want)
+		}
+	}
+}
