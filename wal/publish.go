@@ -16,6 +16,9 @@ const (
 	// atomicWriteBufferBytes.
 	maxAtomicWrites        = 4
 	atomicWriteBufferBytes = 64 << 10
+	// atomicWriteFlushBytes is how much of a large file is written between flushes, unless there is a hurry. Commits
+	// would wait for one flush of all of it.
+	atomicWriteFlushBytes = 512 << 10
 )
 
 // atomicWrite replaces a whole file: it is written under a temporary name, flushed and renamed.
@@ -201,11 +204,11 @@ func (p *atomicWriter) write(fd int, slab *ring.Slab, parts [][]byte, off int64,
 		done()
 		return
 	}
-	p.s.submit(ring.Op{Kind: ring.Write, FD: fd, Off: off, Buf: buf[:n]}, func(op *ring.Op) {
-		if !fail(op) {
-			p.write(fd, slab, parts, off+int64(n), fail, done)
-		}
-	})
+	steps, end := []ring.Op{{Kind: ring.Write, FD: fd, Off: off, Buf: buf[:n]}}, off+int64(n)
+	if end%atomicWriteFlushBytes == 0 && !p.s.pausesDisabled && !p.s.Hurries() {
+		steps = append(steps, ring.Op{Kind: ring.Sync, FD: fd})
+	}
+	p.s.submitInOrder(steps, fail, func() { p.write(fd, slab, parts, end, fail, done) })
 }
 
 // rename flushes the file and gives it its name.
@@ -216,10 +219,13 @@ func (p *atomicWriter) rename(pub *atomicWrite, slab *ring.Slab, fd int, fail fu
 		{Kind: ring.Sync, FD: fd}, {Kind: ring.Close, FD: fd},
 		{Kind: ring.Rename, Path: pub.path + format.TmpSuffix, Path2: pub.path},
 	}
-	if !pub.bestEffort {
-		steps = append(steps, ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(pub.path)})
+	done := func() { p.end(pub, slab, true) }
+	if pub.bestEffort {
+		p.s.submitInOrder(steps, fail, done)
+		return
 	}
-	p.s.submitInOrder(steps, fail, func() { p.end(pub, slab, true) })
+	steps = append(steps, ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(pub.path)})
+	p.s.trash.replace(pub.path, steps, fail, done)
 }
 
 func (p *atomicWriter) failed(pub *atomicWrite, slab *ring.Slab, err error) {

@@ -5,10 +5,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/throttle"
 )
 
 func TestShortage_OutlastsAPauseOfTheProcess(t *testing.T) {
 	s, retries := &Store{log: slog.New(slog.DiscardHandler)}, 0
+	s.trash.shared = &throttle.Backlog{}
 	s.waitForSpace("write", syscall.ENOSPC, func() { retries++ })
 	s.now += time.Minute
 	if s.spaceWaiters.step(s); retries != 1 || !s.spaceWaiters.diskFull {

@@ -19,8 +19,9 @@ const (
 	// minFreeBytesForTrash is the free space below which removals are not paced. It is far more than can be written
 	// between two lookups of the free space.
 	minFreeBytesForTrash = 2 << 30
-	// trashSuffix follows the serial number in the name of a file in the trash.
-	trashSuffix = ".old"
+	// A file in the trash has a serial number and one of these suffixes, which says how it got there.
+	renamedSuffix = ".old"
+	linkedSuffix  = ".replaced"
 )
 
 // trash frees the space of large files a little at a time, because commits wait while a file system frees or discards
@@ -38,7 +39,7 @@ type trash struct {
 	bytes      int64
 	shared     *throttle.Backlog
 	lastSerial uint64
-	// moves counts the calls of remove in progress. busy is set while the disk works for step.
+	// moves counts the calls of take in progress. busy is set while the disk works for step.
 	moves int
 	busy  bool
 	pace  removalPace
@@ -82,28 +83,15 @@ func (t *trash) isStopped() bool { return t.s.err != nil || t.s.closing.started 
 
 // remove takes the place of a ring.Remove, and calls then when the name is gone or cannot be removed.
 func (t *trash) remove(path string, then func(*ring.Op)) {
-	s, unlink := t.s, ring.Op{Kind: ring.Remove, Path: path}
-	if !t.isPaced() || t.isStopped() {
-		s.submit(unlink, then)
-		return
-	}
-	t.moves++
-	done := func(op *ring.Op) {
-		t.moves--
-		then(op)
-	}
-	s.submit(ring.Op{Kind: ring.Freeable, Path: path}, func(op *ring.Op) {
-		if op.Err != nil || op.Size < minTrashedBytes {
-			s.submit(unlink, done)
+	unlink := ring.Op{Kind: ring.Remove, Path: path}
+	t.take(ring.Rename, path, renamedSuffix, func(f *trashedFile) {
+		if f == nil {
+			t.s.submit(unlink, then)
 			return
 		}
-		t.moveIn(path, op.Size, func(op *ring.Op) {
-			if op.Err != nil {
-				s.submit(unlink, done) // it may be on another file system
-				return
-			}
-			done(op)
-		})
+		f.oldDir = filepath.Dir(path)
+		t.add(*f)
+		then(&unlink)
 	})
 }
 
@@ -135,24 +123,60 @@ func (t *trash) renameFlushes(oldDir string) []ring.Op {
 	}
 }
 
-// moveIn renames a file into the trash.
-func (t *trash) moveIn(path string, bytes int64, then func(*ring.Op)) {
-	t.lastSerial++
-	to := filepath.Join(t.dir, strconv.FormatUint(t.lastSerial, 10)+trashSuffix)
-	// If there is no directory after this, the rename fails.
-	t.s.submit(ring.Op{Kind: ring.Mkdir, Path: t.dir, Path2: filepath.Dir(t.dir)}, func(*ring.Op) {
-		t.dirMade = true
-		t.s.submit(ring.Op{Kind: ring.Rename, Path: path, Path2: to}, func(op *ring.Op) {
-			if op.Err == nil {
-				t.add(trashedFile{path: to, bytes: bytes, oldDir: filepath.Dir(path)})
+// replace is Store.submitInOrder for steps that durably rename another file over path. If the old file is large, it
+// first gets a link in the trash, so that the rename frees nothing.
+func (t *trash) replace(path string, steps []ring.Op, fail func(*ring.Op) bool, done func()) {
+	t.take(ring.Link, path, linkedSuffix, func(f *trashedFile) {
+		if f == nil {
+			t.s.submitInOrder(steps, fail, done)
+			return
+		}
+		t.s.submitInOrder(steps, func(op *ring.Op) bool {
+			failed := fail(op)
+			if failed {
+				t.add(trashedFile{path: f.path}) // still needed; without a size it is only unlinked
 			}
-			then(op)
+			return failed
+		}, func() {
+			t.add(*f)
+			done()
 		})
 	})
 }
 
+// take renames or links a file into the trash directory. It passes nil to then if the file is to be freed at once.
+func (t *trash) take(how ring.Kind, path, suffix string, then func(*trashedFile)) {
+	if !t.isPaced() || t.isStopped() {
+		then(nil)
+		return
+	}
+	t.lastSerial++
+	f := &trashedFile{path: filepath.Join(t.dir, strconv.FormatUint(t.lastSerial, 10)+suffix)}
+	steps := []ring.Op{
+		{Kind: ring.Freeable, Path: path},
+		{Kind: ring.Mkdir, Path: t.dir, Path2: filepath.Dir(t.dir)},
+		{Kind: how, Path: path, Path2: f.path},
+	}
+	t.moves++
+	end := func(f *trashedFile) {
+		t.moves--
+		then(f)
+	}
+	t.s.submitInOrder(steps, func(op *ring.Op) bool {
+		if op.Kind == ring.Freeable {
+			f.bytes = op.Size
+		}
+		t.dirMade = t.dirMade || op.Kind == ring.Mkdir
+		refused := op.Err != nil || f.bytes < minTrashedBytes // it may be on another file system
+		if refused {
+			end(nil)
+		}
+		return refused
+	}, func() { end(f) })
+}
+
 func (t *trash) add(f trashedFile) {
-	t.files = append(t.files, f)
+	t.files, t.dirMade = append(t.files, f), true
 	t.count(f.bytes)
 }
 
@@ -174,7 +198,7 @@ func (t *trash) resume(io *diskio.Blocking) {
 		return
 	}
 	for _, name := range list.Names {
-		if serial, err := strconv.ParseUint(strings.TrimSuffix(name, trashSuffix), 10, 63); err == nil {
+		if serial, err := strconv.ParseUint(strings.TrimSuffix(name, filepath.Ext(name)), 10, 63); err == nil {
 			t.lastSerial = max(t.lastSerial, serial)
 		}
 		f := trashedFile{path: filepath.Join(t.dir, name), oldDir: t.dir}
@@ -182,7 +206,10 @@ func (t *trash) resume(io *diskio.Blocking) {
 			if _, err := io.Run(ring.Op{Kind: ring.Remove, Path: f.path}); err == nil {
 				continue
 			}
-		} else if op, err := io.Run(ring.Op{Kind: ring.Freeable, Path: f.path}); err == nil {
+		}
+		// A linked file gets no size and so is never truncated, because its replacement may not be durable.
+		op, err := io.Run(ring.Op{Kind: ring.Freeable, Path: f.path})
+		if err == nil && filepath.Ext(name) == renamedSuffix {
 			f.bytes = op.Size
 		}
 		t.add(f)

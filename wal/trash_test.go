@@ -140,6 +140,46 @@ func TestTrash_SurvivesAPowerCutAtEveryStep(t *testing.T) {
 	}
 }
 
+func TestSnapshot_ALargeOneIsFlushedAndFreedInPieces(t *testing.T) {
+	r := newTrashRig(t)
+	r.publish(100, le)
+	r.sweep()
+	older, newer := strings.Repeat("a", removalStepBytes), strings.Repeat("b", removalStepBytes)
+	r.s.SaveSnapshot(SnapshotCursors, 1, r.j.Epoch(), []byte(older))
+	r.settle()
+	var cuts []*simdisk.Disk
+	unflushed, mostUnflushed, shrinks := 0, 0, 0
+	r.d.OnStep(func(op *ring.Op) {
+		if op.Kind == ring.Write {
+			unflushed += len(op.Buf)
+			mostUnflushed = max(mostUnflushed, unflushed)
+		}
+		if op.Kind == ring.Sync {
+			unflushed = 0
+		}
+		if op.Kind == ring.Shrink {
+			shrinks++
+		}
+		if op.Path != "" && op.Kind != ring.StatFS {
+			cuts = append(cuts, r.d.Worst(), r.d.Crash(keepAll))
+		}
+	})
+	r.s.SaveSnapshot(SnapshotCursors, 1, r.j.Epoch(), []byte(newer))
+	if r.emptyTrash(); mostUnflushed > atomicWriteFlushBytes || shrinks == 0 {
+		t.Errorf("%d bytes were flushed at once, and the old file was shrunk %d times", mostUnflushed, shrinks)
+	}
+	for i, d := range cuts {
+		for range 2 { // before and after the trash is emptied
+			n := r.reopen(d, r.o)
+			if got := n.h.snapshots[SnapshotCursors]; got != older && got != newer {
+				t.Fatalf("cut %d: the snapshot has changed, and has %d bytes", i, len(got))
+			}
+			n.emptyTrash()
+			n.close()
+		}
+	}
+}
+
 func TestTrash_OnlyUnlinksWhatOthersHave(t *testing.T) {
 	const file, link = testDataDir + "/a", testDataDir + "/b"
 	content := bytes.Repeat([]byte{7}, obsoleteBytes)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
@@ -96,6 +97,8 @@ func (d *dumper) tree(ctx context.Context, dir string) error {
 		switch {
 		case entry != nil && entry.IsDir() && entry.Name() == "lost+found":
 			return fs.SkipDir // it exists at a mount point, and only root may read it
+		case entry != nil && entry.IsDir() && strings.HasPrefix(entry.Name(), ".trash-"):
+			return fs.SkipDir // its files are being truncated
 		case errors.Is(err, fs.ErrNotExist): // a running broker has removed it meanwhile
 		case err != nil:
 			return err

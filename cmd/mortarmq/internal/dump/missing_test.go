@@ -46,3 +46,16 @@ func TestDump_ATopicThatIsBeingDeletedIsNotMissing(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestDump_IgnoresTheTrash(t *testing.T) {
+	dir := dataDir(t)
+	trash := filepath.Join(dir, "topics/.trash-0")
+	if err := os.Mkdir(trash, 0o750); err != nil {
+		t.Fatal(err)
+	}
+	file := logFile("MMQS", 1, 0, wal.Record{Sequence: 1})
+	if err := os.WriteFile(filepath.Join(trash, "1.old"), file[:20], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mortarmq(t, "dump", "--check", dir).want(t, exit.OK, "")
+}
