@@ -33,6 +33,9 @@ var routes = [][]string{1: {
 }, 4: {
 	"/debug/settings", "/debug/stall-trace", "/groups/analytics",
 	"/api/v1/kafka-groups?topic=clicks&sort=lag", "/api/v1/kafka-groups/analytics", "/api/v1/kafka-groups/missing",
+}, 5: {
+	"/metrics?scope=totals", "/metrics?topic=job*", "/metrics?scope=unknown",
+	"/api/v1/topics/jobs/groups/workers/retries",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
@@ -64,6 +67,7 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	defer d.killAll()
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
+	d.awaitPeerClocks()
 	routes := upTo(release, routes)
 	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
 	if top == standalone {
@@ -109,12 +113,12 @@ func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
 			s.addJSON(name, string(body), func(string) bool { return true })
 			maps.DeleteFunc(s, func(fact, _ string) bool { return unstableFact.MatchString(fact) })
 		}
-		if route == "/metrics" {
+		if query, ok := strings.CutPrefix(route, "/metrics"); ok {
 			for _, m := range metricType.FindAllStringSubmatch(string(body), -1) {
-				s[role+" metric "+m[1]] = m[2]
+				s[role+query+" metric "+m[1]] = m[2]
 			}
 			for _, series := range metricSample.FindAllString(string(body), -1) {
-				s[role+" series "+nodeLabel.ReplaceAllString(series, "$1")] = "present"
+				s[role+query+" series "+nodeLabel.ReplaceAllString(series, "$1")] = "present"
 			}
 		}
 	}

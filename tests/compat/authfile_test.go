@@ -29,12 +29,15 @@ import (
 // logins stands for OIDC, SCRAM, certificates and `cluster init`, which need no feature level but came with this one.
 var logins = feature.Feature{Name: "logins", Level: 4}
 
+// providerKeys likewise stands for an issuer's audience_claim and token_file.
+var providerKeys = feature.Feature{Name: "provider-keys", Level: 5}
+
 const scramPassword = "pässword"
 
 // authFileText has every key of an auth file, apart from those that `users add` writes.
 const authFileText = `{"issuers": [
   {"issuer": "$ISSUER", "audience": "mq"},
-  {"issuer": "$ISSUER/url", "audience": "mq", "jwks_url": "$KEYS_URL", "ca_file": "$CA_FILE"},
+  {"issuer": "$ISSUER/url", "audience": "mq", "jwks_url": "$KEYS_URL", "ca_file": "$CA_FILE" $PROVIDER_KEYS},
   {"issuer": "$ISSUER/file", "audience": "mq", "jwks_file": "$KEYS_FILE"}
 ], "users": [
   {"name": "shop", "publish": ["orders.*"], "publish_bytes_per_second": 1000000, "consume_bytes_per_second": 2000000,
@@ -73,6 +76,11 @@ func writeAuthFile(t *testing.T, release *version) *authFile {
 		"KEYS_URL": server.URL + "/keys.json", "KEYS_FILE": filepath.Join(dir, "keys.json"),
 		"SCRAM_512": run(release, scramPassword, "hash-password"),
 		"SCRAM_256": run(current, scramPassword, "hash-password --mechanism SCRAM-SHA-256"),
+	}
+	if release.level >= providerKeys.Level {
+		tokenFile := filepath.Join(dir, "token")
+		check(t, os.WriteFile(tokenFile, []byte("for-the-issuer"), 0o600))
+		values["PROVIDER_KEYS"] = fmt.Sprintf(`, "audience_claim": "client_id", "token_file": %q`, tokenFile)
 	}
 	text := os.Expand(authFileText, func(name string) string { return values[name] })
 	check(t, os.WriteFile(f.path, []byte(text), 0o600))
@@ -115,6 +123,7 @@ func (f *authFile) verifyLogins(n *site.Node, v *version) {
 	}
 	oidc := func(issuer, role string) error {
 		claims := testissuer.Claims{"iss": f.issuer.URL + issuer, "realm": testissuer.Claims{"roles": []string{role}}}
+		claims["client_id"] = "mq"
 		return native(nobody, f.issuer.Sign("shop", claims))
 	}
 	kafka := func(mechanism sasl.Mechanism) error {

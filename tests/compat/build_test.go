@@ -27,6 +27,7 @@ var releases = []*version{
 	{name: "9e03f8e", commit: "9e03f8e1e8b3ed4a62a7fe9659199b67050716d2", level: 2},
 	{name: "29e8dd9", commit: "29e8dd95ec4eee9f5988a72694ec5a1bf99aeb96", level: 3},
 	{name: "022c80a9", commit: "022c80a96d21960534829266135ae9067f8b5539", level: 4},
+	{name: "33fe3a8a", commit: "33fe3a8a023f29d26e28e93d655199b38eb4e367", level: 5},
 }
 
 var (

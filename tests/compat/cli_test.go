@@ -20,8 +20,8 @@ type step struct {
 	volatile []int
 }
 
-// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters and
-// seedKafkaGroup. TEMP is an empty directory.
+// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters,
+// seedKafkaGroup and seedRetries. TEMP is an empty directory.
 var scripts = [][]step{1: {
 	{command: "version", volatile: []int{0, 1, 2}},
 	{command: "hash-token example"},
@@ -142,6 +142,20 @@ var scripts = [][]step{1: {
 	{command: "auth check TEMP/users.json"},
 	{command: "cluster init --hosts 127.0.0.1,127.0.0.2,127.0.0.3 --out TEMP/prod"},
 	{command: "bench --rate 100 --duration 100ms", volatile: []int{2, 3, 4, 6, 7, 8, 9}},
+}, 5: {
+	{command: "groups retries cleaners --topic chores"},
+	{command: "groups retry cleaners --topic chores", code: 2},
+	{command: "groups retry cleaners --topic chores --all --dry-run"},
+	{command: "groups retry cleaners --topic chores --partition 0 --sequence 4", code: 4},
+	{command: "groups retry cleaners --topic chores --partition 0 --sequence 1"},
+	{command: "groups dead-letter cleaners --topic chores --partition 0 --sequence 2"},
+	{command: "sub chores --group cleaners --shared --count 1"},
+	{command: "groups dead-letter cleaners --topic chores --all --yes"},
+	{command: "groups list --topic clicks --total-lag"},
+	{command: "broker get /leader"},
+	{command: "broker get /missing", code: 4},
+	{command: "cluster init --add --name prod2 --hosts 127.0.0.4,127.0.0.5,127.0.0.6 --out TEMP/prod"},
+	{command: "import kafka", code: 2},
 }}
 
 // scriptAfterStop runs once the broker has stopped.
@@ -185,6 +199,7 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 	s, d := surface{}, release.deploy(t, standalone, broker)
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
+	seedRetries(d)
 	steps, temp := upTo(release, scripts), t.TempDir()
 	for i, st := range slices.Concat(steps, scriptAfterStop) {
 		if i == len(steps) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -56,12 +57,14 @@ type state interface {
 	finish(d *deployment)
 }
 
-// stateWriters lists the states by feature level. Run files, spread definitions and aborted ranges on disk need
-// special deployments, so they have their own tests.
+// stateWriters lists the states by feature level, except for writeCompacted, which must run first. Run files, spread
+// definitions, aborted ranges on disk, stamps, the clock and a Kafka cluster of several replica groups need special
+// deployments, so they have their own tests.
 var stateWriters = [][]func(d *deployment, prefix string) state{
 	2: {writeLevel2},
-	3: {writeGrown, writeKeyedQueue, writeTransactions, writeCompacted},
+	3: {writeGrown, writeKeyedQueue, writeTransactions},
 	4: {writeShareGroup, writeConsumerGroup, writeTransactionsV2},
+	5: {writeImported, writeOverriddenQueue},
 }
 
 func writeDataset(d *deployment, topic string) *dataset {
@@ -78,7 +81,11 @@ func writeDataset(d *deployment, topic string) *dataset {
 	}
 	// Deleting a topic causes a checkpoint, and so may the wait for compaction. Both come early, so that a killed
 	// broker leaves the rest in its journal.
-	for _, write := range slices.Backward(upTo(d.release, stateWriters)) {
+	writers := upTo(d.release, stateWriters)
+	if d.release.level >= feature.Compaction.Level {
+		writers = append(writers, writeCompacted)
+	}
+	for _, write := range slices.Backward(writers) {
 		s := write(d, topic)
 		s.verify(d)
 		ds.states = append(ds.states, s)

@@ -50,6 +50,7 @@ type topology struct {
 
 var (
 	standalone = topology{"standalone", 1, 1}
+	twoShards  = topology{"two shards", 1, 2}
 	fourShards = topology{"four shards", 1, 4}
 	threeNodes = topology{"cluster", harness.ClusterSize, 2}
 	topologies = []topology{threeNodes, standalone, fourShards}

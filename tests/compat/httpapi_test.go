@@ -60,6 +60,14 @@ var httpScripts = [][]string{2: {
 	`DELETE /topics/clicks/kafka-groups/reports`,
 	`DELETE /kafka-groups/analytics`,
 	`DELETE /kafka-groups/analytics`,
+}, 5: {
+	`GET /topics/chores/groups/cleaners/retries?limit=2`,
+	`POST /topics/chores/groups/cleaners/retry {"all":true,"dry_run":true}`,
+	`POST /topics/chores/groups/cleaners/retry {"partition":0,"sequence":1}`,
+	`POST /topics/chores/groups/cleaners/retry {"partition":0,"sequence":4}`,
+	`POST /topics/chores/groups/cleaners/dead-letter {"partition":0,"sequence":2,"force":true}`,
+	`POST /topics/clicks/purge {"dry_run":true}`,
+	`POST /topics/clicks/purge {}`,
 }}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
@@ -76,6 +84,7 @@ func httpSurface(d *deployment) surface {
 	s, lastReceipt := surface{}, ""
 	seedDeadLetters(d)
 	seedKafkaGroup(d)
+	seedRetries(d)
 	for i, line := range upTo(d.release, httpScripts) {
 		status, body := d.callAPI(strings.ReplaceAll(line, "RECEIPT", lastReceipt))
 		if status == http.StatusUnprocessableEntity {

@@ -17,6 +17,7 @@ func TestMixedCluster_KeepsEveryKindOfStateWhenTheLeaderChanges(t *testing.T) {
 		order := d.leaderLast()
 		upgraded, released := order[0], order[2]
 		d.restart(upgraded, current)
+		d.awaitPeerClocks()
 		d.lead(released)
 		before := writeDataset(d, "before")
 

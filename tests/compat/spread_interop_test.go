@@ -37,12 +37,7 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 		// Each version finds the messages that the one before it left, and nothing else.
 		verify := func(cli *version) {
 			t.Helper()
-			await.Until(t, "the replica groups are in order", func() error {
-				if r := f.tryCtl(cli, "status"); r.code != 0 {
-					return fmt.Errorf("mortarctl status: %+v", r)
-				}
-				return nil
-			})
+			f.awaitStatus(cli)
 			compare(t, described, f.describe(cli), 30)
 			f.wantMessages(cli, "billing", f.published-fleetBatch)
 			f.publish(cli)
@@ -133,6 +128,17 @@ func (f *fleet) tryCtl(v *version, command string) result {
 func (f *fleet) ctl(v *version, command string) string {
 	f.t.Helper()
 	return f.tryCtl(v, command).output(f.t)
+}
+
+// awaitStatus waits until v's `mortarctl status` reports no problem.
+func (f *fleet) awaitStatus(v *version) {
+	f.t.Helper()
+	await.Until(f.t, "the replica groups are in order", func() error {
+		if r := f.tryCtl(v, "status"); r.code != 0 {
+			return fmt.Errorf("mortarctl status: %+v", r)
+		}
+		return nil
+	})
 }
 
 // describe records the registry and the settings, as v's tools show them.
