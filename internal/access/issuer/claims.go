@@ -31,9 +31,11 @@ func (c Claims) has(name, want string) bool {
 	return equal(value, want)
 }
 
-// lookUp follows dots into nested objects. Names may contain dots themselves, as in "kubernetes.io.namespace".
+// lookUp follows dots into nested objects, and returns the first value that is not itself an object. Names may contain
+// dots too, as in "kubernetes.io.namespace", so it tries each dot in turn. No object is visited twice.
 func (c Claims) lookUp(name string) any {
-	if value, ok := c[name]; ok {
+	value, found := c[name]
+	if _, isObject := value.(map[string]any); found && !isObject {
 		return value
 	}
 	for i := range len(name) {
@@ -41,7 +43,9 @@ func (c Claims) lookUp(name string) any {
 			continue
 		}
 		if nested, ok := c[name[:i]].(map[string]any); ok {
-			return Claims(nested).lookUp(name[i+1:])
+			if value := Claims(nested).lookUp(name[i+1:]); value != nil {
+				return value
+			}
 		}
 	}
 	return nil

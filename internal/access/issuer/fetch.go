@@ -3,6 +3,7 @@ package issuer
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -95,6 +96,10 @@ func (f *fetcher) fetch(ctx context.Context) (keySet, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	text, err := f.download(ctx, web, token)
+	if f.roots != nil && errors.As(err, new(x509.UnknownAuthorityError)) {
+		return keySet{}, fmt.Errorf("%w: ca_file replaces the system's CAs, "+
+			"so add this server's CA to it, or set jwks_url to a server that it covers", err)
+	}
 	if err != nil {
 		return keySet{}, err
 	}

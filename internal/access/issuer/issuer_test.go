@@ -117,6 +117,20 @@ func TestFetch_TrustsOnlyWhatIsConfigured(t *testing.T) {
 	}
 }
 
+func TestClaims_ANameIsNotHiddenByOneThatBeginsAlike(t *testing.T) {
+	roles := func(role string) map[string]any { return map[string]any{"roles": []any{role}} }
+	claims := Claims{"resource_access": map[string]any{
+		"mq": roles("a"), "mq.prod": roles("b"), "mq.prod.eu": roles("c"), "mq.roles": roles("d"),
+	}}
+	for client, own := range map[string]string{"mq": "a", "mq.prod": "b", "mq.prod.eu": "c", "mq.roles": "d", "mq.x": ""} {
+		for _, role := range []string{"a", "b", "c", "d"} {
+			if got := claims.Match(map[string]string{"resource_access." + client + ".roles": role}); got != (role == own) {
+				t.Errorf("client %s has role %s: got %v", client, role, got)
+			}
+		}
+	}
+}
+
 func TestClaims_Match(t *testing.T) {
 	claims := Claims{
 		"sub": "a b", "scope": "read write", "groups": []any{"x", "y"}, "verified": true, "id": json.Number("7"),

@@ -283,6 +283,19 @@ func TestFetch_SendsTheTokenOnlyWhereItIsNeeded(t *testing.T) {
 	}
 }
 
+// On a hosted Kubernetes cluster the issuer is a public server, whose certificate is not from the cluster's CA.
+func TestFetch_TakesAPublicIssuersKeysFromTheAPIServer(t *testing.T) {
+	t.Parallel()
+	clusterCA := testca.New(t)
+	api, public := startGuardedIssuer(t, clusterCA, "t"), startGuardedIssuer(t, testca.New(t), "")
+	token := writeFile(t, filepath.Join(t.TempDir(), "token"), []byte("t"))
+	config := Config{Name: public.URL, Audience: "mq", CAFile: clusterCA.File, TokenFile: token}
+	wantError(t, "by discovery", New(config, nil, quiet).refresh(t.Context()), "or set jwks_url")
+
+	config.KeysURL = api.URL + "/keys"
+	wantError(t, "with jwks_url", New(config, nil, quiet).refresh(t.Context()), "<nil>")
+}
+
 func TestFetch_FollowsItsFiles(t *testing.T) {
 	t.Parallel()
 	old, next := testca.New(t), testca.New(t)
