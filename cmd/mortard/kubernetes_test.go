@@ -436,6 +436,35 @@ func TestKubernetes_ObjectsReferToEachOther(t *testing.T) {
 	}
 }
 
+// Kustomize matches an image by the name that it has after the layers below, where the operator has renamed it.
+func TestKubernetes_ReplicaGroupsTakeTheImageOfTheirOwnKustomization(t *testing.T) {
+	read := func(name string, into any) {
+		text, err := os.ReadFile(filepath.Join(manifestDir+"-groups", name))
+		if err := errors.Join(err, yaml.Unmarshal(text, into)); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+	}
+	var top, group struct {
+		Images  []struct{ Name string }
+		Patches []struct{ Path string }
+	}
+	read("kustomization.yaml", &top)
+	read("group/kustomization.yaml", &group)
+	var image any = "registry.example/mortarmq"
+	for _, patch := range group.Patches {
+		var operations []map[string]any
+		read("group/"+patch.Path, &operations)
+		for _, operation := range operations {
+			if operation["path"] == "/spec/template/spec/containers/0/image" {
+				image = operation["value"]
+			}
+		}
+	}
+	if image != top.Images[0].Name {
+		t.Errorf("the brokers have the image %s, but the tag is set for %s", image, top.Images[0].Name)
+	}
+}
+
 // clientPorts always need a token, so any pod may reach them.
 var clientPorts = []string{"client", "websocket", "kafka", "rocketmq"}
 

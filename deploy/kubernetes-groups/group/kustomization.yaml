@@ -8,3 +8,5 @@ patches:
     target: {kind: StatefulSet, name: mortarmq}
   - path: home-token.yaml
     target: {kind: StatefulSet, name: mortarmq}
+  - path: image.yaml
+    target: {kind: StatefulSet, name: mortarmq}
