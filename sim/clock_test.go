@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 func TestTolerance_IsBoundedAndEndsAfterTheFault(t *testing.T) {
@@ -114,7 +115,10 @@ func TestClockFaults_DoNotMoveTheBrokersTime(t *testing.T) { clockRuns(t, 50) }
 // In this run, a restarted node first measures the time of a peer that was paused.
 func TestClockFaults_ADelayedMeasurementDoesNotReplaceARightClock(t *testing.T) { clockRun(t, 427) }
 
-func TestSoakClockFaults_DoNotMoveTheBrokersTime(t *testing.T) { clockRuns(t, 3000) }
+func TestSoakClockFaults_DoNotMoveTheBrokersTime(t *testing.T) {
+	testsize.Soak(t)
+	clockRuns(t, 3000)
+}
 
 func TestNeeded_ExcusesRetentionOnlyByTrueAgeOrSize(t *testing.T) {
 	m, id := place{topic: 2, seq: 1}, [2]uint64{agingProducer, 1}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -67,6 +68,7 @@ func TestScrape_TotalsAddUpTheTopics(t *testing.T) {
 }
 
 func TestSoakScrape_TotalsTakeUnderATenthOfTheCPUTime(t *testing.T) {
+	testsize.Soak(t)
 	t.Attr("report", "true")
 	const rounds = 5
 	d := startWithTopics(t, 5000)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -21,6 +22,7 @@ func intervention(verb, sequence string) []string {
 
 // Compaction checks only every 10 s. TestGroups_RetryAndDeadLetterFreeStuckKeys has a message that a purge has removed.
 func TestSoakGroups_CompactionKeepsAMessageThatWaitsForItsRetry(t *testing.T) {
+	testsize.Soak(t)
 	t.Parallel()
 	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--compact", "--compact-max-lag", "1s")

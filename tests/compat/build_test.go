@@ -18,6 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 // releases lists every release, oldest first. Add a row after each release. One with a new feature level also needs
@@ -165,6 +166,7 @@ func needRelease(t *testing.T, release *version) {
 // needSource skips the test if the release is unavailable, and otherwise marks it as parallel.
 func needSource(t *testing.T, release *version) {
 	t.Helper()
+	testcache.TrackProduct()
 	release.skipIfMissing(t)
 	t.Parallel()
 }

@@ -11,10 +11,12 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestSoakTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
+	testsize.Soak(t)
 	needRelease(t, oldest)
 	fewIDs := version{mortarmq: current.mortarmq}
 	var err error

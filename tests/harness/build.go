@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 // RepoRoot returns the directory of the module's go.mod, searched upwards from the working directory.
@@ -31,7 +33,7 @@ func findAbove(name string) (string, error) {
 
 // BinariesVariable names a directory with programs that were built from the working tree, those with the race detector in
 // its subdirectory race. The Makefile sets it, so that the packages that need a broker don't link it once each.
-const BinariesVariable = "MORTARMQ_TEST_BINARIES"
+const BinariesVariable = testcache.BinariesVariable
 
 // BuildMortard builds mortard from the working tree into dir and returns its path, or that of the one in the directory that
 // BinariesVariable names. GOFLAGS of the environment chooses the backend (see the Makefile); race adds the race detector.
@@ -40,6 +42,7 @@ func BuildMortard(dir string, race bool) (string, error) {
 }
 
 func build(dir, name string, race bool) (string, error) {
+	testcache.TrackProduct()
 	root, err := findAbove("cmd/mortard") // tests/kafka has a go.mod of its own
 	if err != nil {
 		return "", err

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 const (
@@ -141,6 +143,7 @@ func start(ctx context.Context, o Options) (*Daemon, error) {
 
 // Launch is Start without waiting: the process may not serve yet, or end at once. The data directory must exist.
 func Launch(o Options) (*Daemon, error) {
+	testcache.TrackProduct()
 	var addrs [3]string
 	if err := drawAddrs(&addrs[0], &addrs[1], &addrs[2]); err != nil {
 		return nil, err

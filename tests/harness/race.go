@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 // RaceVariable, if set to 1, makes Main put the race detector in the broker even if the test binary has none.
-const RaceVariable = "MORTARMQ_TEST_RACE"
+const RaceVariable = testcache.RaceVariable
 
 // RaceWanted reports whether the test binary has the race detector or RaceVariable asks for it.
 func RaceWanted() bool { return Race || os.Getenv(RaceVariable) == "1" }

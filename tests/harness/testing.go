@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 // Programs has the variables that receive the paths of the programs that a package's tests need.
@@ -67,6 +69,7 @@ var (
 // Program returns the path of a program of cmd/, without the race detector. It builds the program on first use, unless
 // BinariesVariable provides it. The tests must run under Main.
 func Program(name string) (string, error) {
+	testcache.TrackProduct()
 	if programDir == "" {
 		return "", errors.New("harness.Program needs harness.Main")
 	}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -296,6 +297,7 @@ func (c *rackCluster) testFollowerDies(t *testing.T) {
 // With its defaults franz-go waits 5 s in a Fetch, and leaves a follower only if that sends it away. On a busy
 // machine its next Fetch can come too late for that, so it also asks the leader again, but only after the idle time.
 func TestSoakRack_AnIdleConsumerStaysUntilItsFollowerStops(t *testing.T) {
+	testsize.Soak(t)
 	c := startRackCluster(t)
 	c.create(t, "orders", nil)
 	r := c.read(t, c.follower, "orders", 0, kgo.RecheckPreferredReplicaInterval(time.Minute))
@@ -312,6 +314,7 @@ func TestSoakRack_AnIdleConsumerStaysUntilItsFollowerStops(t *testing.T) {
 // Two consumers get the same messages, one from the leader and one from a follower. The messages are far enough apart
 // that no later round brings the follower their commit.
 func TestSoakRack_DeliveryFromLeaderAndFollower(t *testing.T) {
+	testsize.Soak(t)
 	const turns, messages, pause = 5, 200, 10 * time.Millisecond
 	t.Attr("report", "true")
 	c := startRackCluster(t)

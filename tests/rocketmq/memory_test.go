@@ -22,6 +22,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -41,6 +42,7 @@ func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) { holdLargeMessages(t, 40
 
 // The heap has one user's deliveries and responses, and the leader's output.
 func TestSoakMemory_ConsumersThatAskAtOnceAreAllServed(t *testing.T) {
+	testsize.Soak(t)
 	holdLargeMessages(t, 161, 161, 384, 64+128+512)
 }
 
@@ -246,6 +248,7 @@ func (p *peer) lasting() *peer {
 }
 
 func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
+	testsize.Soak(t)
 	tenants := map[string]grants{}
 	for i := range 8 { // together they get all but 1/256 of each limit
 		tenants[fmt.Sprint("user", i)] = users["root"]

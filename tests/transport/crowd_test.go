@@ -28,6 +28,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
 	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -87,6 +88,7 @@ func TestCrowd_ReconnectsWithoutAnElection(t *testing.T) {
 
 // The test and each broker need an open-file limit of 16,384.
 func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
+	testsize.Soak(t)
 	const clients = 10_000
 	// This covers a TLS session for each client, the waiting handshakes and garbage.
 	const maxGrowth = clients * 64 << 10

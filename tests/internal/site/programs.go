@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/testcache"
 )
 
 var mortard string
@@ -19,7 +20,10 @@ func Main(m *testing.M) { harness.Main(m, harness.Programs{Mortard: &mortard, Ra
 func Race() bool { return harness.RaceWanted() }
 
 // Mortard returns the path of the broker.
-func Mortard() string { return mortard }
+func Mortard() string {
+	testcache.TrackProduct()
+	return mortard
+}
 
 // Program returns the path of "mortarmq", "mortarctl" or "mortard", without the race detector.
 func Program(t testing.TB, name string) string {
