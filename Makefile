@@ -28,7 +28,7 @@ FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-race build-model build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help
+.PHONY: all build build-race build-model build-plain run check test test-long stress lint docs etcd cross dist tidy clean clear-results help
 .PHONY: unit unit-short unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
 .PHONY: smoke process commands crash crash-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
@@ -140,6 +140,9 @@ clear-results:
 
 test-long: sim sim-tests sim-mutants unit-long bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
 
+stress: build $(if $(filter -race,$(ARGS))$(MORTARMQ_TEST_RACE),build-race) ## repeat tests until one fails: make stress PKG=./engine RUN=TestName [COUNT=100] [JOBS=4] [ARGS=-race]
+	@tools/stress '$(PKG)' '$(value RUN)' '$(or $(COUNT),100)' '$(or $(JOBS),4)' $(ARGS)
+
 include .ci/stages.mk
 
 ci: build $(TESTREPORT) ## after make test, run lint and all other tests and print each stage's time (installs packages; needs root or sudo)
@@ -185,7 +188,7 @@ TESTS := unit unit-short unit-long bench-tests race smoke commands crash crash-r
 $(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-interop soak-long soak-frameworks soak-variants docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-interop soak-long soak-frameworks soak-variants stress docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # With Go's default goal, the collector takes half of the unit tests' time. Brokers in process tests keep the default.
 unit unit-short unit-long unit-plain bench-tests race sim sim-tests sim-long sim-mutants: export GOGC = 400
@@ -251,7 +254,7 @@ smoke: build ## run the process tests of tests/smoke.txt
 
 UNLISTED = -count=1 $(call skip,smoke bulk)
 # These packages test commands and fixtures, and put little concurrent load on a broker.
-COMMANDS := cli|deploy|docs|harness|internal/sickdisk|restore|scaleout
+COMMANDS := cli|deploy|docs|harness|internal/sickdisk|internal/testcache|restore|scaleout
 COMMAND_PROCESSES = $$(go list $(PROCESSES) | grep -E '/tests/($(COMMANDS))(/|$$)')
 RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history|$(COMMANDS))(/|$$)')
 

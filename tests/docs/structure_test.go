@@ -58,7 +58,7 @@ func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
 			continue
 		case path.Base(name) == "README.md":
 			index = "README.md"
-		case path.Dir(name) == "docs/internals":
+		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
 			index = "docs/internals/README.md"
 		}
 		if !slices.Contains(localLinks(index, pages[index]), name) {
@@ -77,7 +77,7 @@ func TestManual_PagesAreShort(t *testing.T) {
 		switch {
 		case path.Dir(name) == "docs/reference" || name == "CHANGELOG.md":
 			continue
-		case path.Dir(name) == "docs/internals":
+		case path.Dir(name) == "docs/internals" || name == "CONTRIBUTING.md":
 			limit = 4500
 		default:
 			userPages, userWords = userPages+1, userWords+words
