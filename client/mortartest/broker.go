@@ -57,8 +57,8 @@ func Start(t testing.TB, flags ...string) *Broker {
 		program, err = filepath.Abs(program)
 	}
 	if err != nil {
-		t.Fatalf("mortartest: %v\nOn Linux, install the broker on your PATH, or set %s to its path:\n"+
-			"\tgo install github.com/mortarmq/mortarmq/cmd/mortard@latest\n"+
+		t.Fatalf("mortartest: %v\nOn Linux, install the broker on your PATH, or set %s to its path.\n"+
+			"In a checkout of MortarMQ, run: go install ./cmd/mortard\n"+
 			"Elsewhere, set %s to the address of a running broker.", err, envMortard, envServer)
 	}
 	b, free := &Broker{t: t, dir: t.TempDir()}, freeAddress()

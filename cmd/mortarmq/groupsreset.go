@@ -193,6 +193,7 @@ Columns: result (deleted or not_found; both exit with 0).`,
 	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required without --kafka)")
 	c.Flags().BoolVar(&kafka, "kafka", false, "delete the Kafka group of this name")
 	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
+	cli.AcceptYes(c)
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		switch {

@@ -138,6 +138,7 @@ Columns: result (deleted or not_found; both exit with 0).`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
+	cli.AcceptYes(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			_, err := c.Lookup(ctx, args[0])

@@ -143,6 +143,7 @@ func TestTopics_CreateAndDelete(t *testing.T) {
 	mortarmq(t, "", "topics", "create", "orders", "--json").want(t, exit.OK, `{"result":"existed","topic_id":2}`+"\n")
 	mortarmq(t, "", "topics", "delete", "orders").want(t, exit.OK, "deleted\n")
 	mortarmq(t, "", "topics", "delete", "orders").want(t, exit.OK, "not_found\n")
+	mortarmq(t, "", "topics", "delete", "orders", "--yes").want(t, exit.OK, "not_found\n")
 	mortarmq(t, "", "topics", "delete", "orders", "--json").want(t, exit.OK, `{"result":"not_found"}`+"\n")
 }
 

@@ -6,7 +6,6 @@ version: ${VERSION}
 section: net
 priority: optional
 maintainer: The MortarMQ Authors
-homepage: https://github.com/mortarmq/mortarmq
 license: BSD-3-Clause
 description: |-
   Durable message broker

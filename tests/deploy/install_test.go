@@ -130,7 +130,7 @@ func checkMaintainerScripts(t *testing.T, dir string) {
 	}
 }
 
-// The manual's `go install` line runs against a local git repository with a snapshot of the working tree.
+// The manual's `go install` line runs in a clone of a local git repository with a snapshot of the working tree.
 func TestInteropInstall_FromAGitURL(t *testing.T) {
 	repo, dir := doctest.Root(t), t.TempDir()
 	origin, bin := filepath.Join(dir, "origin.git"), filepath.Join(dir, "bin")
@@ -141,13 +141,9 @@ func TestInteropInstall_FromAGitURL(t *testing.T) {
 		git tag `+testVersion, "ORIGIN="+origin, "GIT_CONFIG_GLOBAL=/dev/null")
 
 	line := mustMatch(t, "install.md", readFile(t, repo, "docs", "operating", "install.md"), `(?m)^go install .*`)
-	// A module cache of its own keeps the made-up version out of the real one, which supplies the dependencies.
-	proxy := strings.TrimSpace(shell(t, dir, `echo "file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"`))
-	shell(t, dir, line, "GOBIN="+bin,
-		"GOMODCACHE="+filepath.Join(dir, "modules"), "GOPROXY="+proxy, "GOSUMDB=off", "GONOPROXY=github.com/mortarmq",
-		"GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
-		"GIT_CONFIG_KEY_0=url.file://"+origin+".insteadOf", "GIT_CONFIG_VALUE_0=https://github.com/mortarmq/mortarmq",
-		"CGO_ENABLED=0", "GOGC=400", "GOFLAGS=-trimpath -modcacherw "+releaseFlags)
+	shell(t, dir, "git clone -q file://"+origin+" checkout")
+	shell(t, filepath.Join(dir, "checkout"), line, "GOBIN="+bin,
+		"CGO_ENABLED=0", "GOGC=400", "GOFLAGS=-trimpath "+releaseFlags)
 	t.Run("main job", func(t *testing.T) { runMainJob(t, bin) })
 	t.Run("restore", func(t *testing.T) {
 		gather := fmt.Sprintf("cp %q/* %q/deploy/{package/mortard.json,systemd/mortarmq.service} .\n", bin, repo)

@@ -148,7 +148,7 @@ func (w guideWorker) survivesAStopAndATransfer(t *testing.T, c secureCluster, p 
 	publish := func(key, jobs string) { c.must(t, fmt.Sprint("mortarmq pub ", w.topic, " --key ", key, " ", jobs)) }
 
 	// The first worker creates the queue, and is told to stop during a long job.
-	c.must(t, "mortarmq topics create --partitions 2 "+w.topic)
+	c.must(t, strings.TrimSpace(blockWith(t, p, "on-a-secure-cluster", "topics create"))+" --partitions 2")
 	publish("alice", "long flaky invalid last")
 	first := w.start(t, c, p)
 	log.await("long.1", first)
