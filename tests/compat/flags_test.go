@@ -88,7 +88,7 @@ func probeSettings(t *testing.T, v *version, defaults surface) surface {
 		switch {
 		case value == "":
 			continue
-		case value == "none" && (strings.HasSuffix(flag, "-file") || strings.HasSuffix(flag, "-addr")):
+		case value == "none" && (strings.HasSuffix(flag, "-file") || strings.HasSuffix(flag, "-addr") || flag == "rack"):
 			value, inFile = "", ""
 		case value == "none":
 			value, inFile = "", []any{}
