@@ -15,6 +15,8 @@ type pipeline struct {
 	open  sync.WaitGroup
 	// heldBytes is the memory that they are charged for.
 	heldBytes atomic.Int64
+	// hadRefusal is set once a batch has been refused, before any later batch of its partition is appended.
+	hadRefusal atomic.Bool
 	// inline is set while the reading goroutine runs the engine. It writes responses next, so the writer need not be woken.
 	inline     atomic.Bool
 	wake, stop chan struct{}
@@ -101,6 +103,7 @@ func (c *conn) writeFinished() {
 		if n++; p.timedOut {
 			continue
 		}
+		hangUp = hangUp || r.mustReconnect.Load()
 		if resp, ok := r.response(); r.acks != 0 {
 			*buf = appendResponse(*buf, r.header, resp)
 		} else if !ok {

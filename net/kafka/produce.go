@@ -50,6 +50,8 @@ type produce struct {
 	// pending counts the batches that the engine has, and one more while they are being submitted.
 	pending  atomic.Int32
 	finished atomic.Bool
+	// mustReconnect closes the connection after the response; see ApproveSkip.
+	mustReconnect atomic.Bool
 	// due starts when the request is submitted. From then on, acks and the names of its partitions do not change.
 	due dueTick
 }
@@ -104,6 +106,11 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	c.s.watchdog.start(&r.due, c.View.Writable)
 	r.admitted = time.Now()
 	r.submit()
+	for i := range r.batches {
+		if r.batches[i].code != 0 {
+			c.pipeline.hadRefusal.Store(true)
+		}
+	}
 	return nil
 }
 
@@ -301,6 +308,9 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 func (r *produce) Appended(a *engine.Append) {
 	if a != nil {
 		a.Batch = nil
+		if a.Code != 0 {
+			r.c.pipeline.hadRefusal.Store(true)
+		}
 	}
 	if r.pending.Add(-1) > 0 {
 		return
@@ -330,6 +340,9 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 			b.code, b.text = r.outsideTransaction(b)
 		} else if b.code == 0 {
 			b.code, b.text = appendError(&b.Append), b.Text
+		}
+		if b.Code == protocol.CodeSeqGap && r.mustReconnect.Load() {
+			b.code, b.text = api.ErrNotEnoughReplicas, resendAfterRestore
 		}
 		if b.code == 0 && b.Resent {
 			b.code = confirmResend(r.engine, b)

@@ -7,6 +7,19 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
+const resendAfterRestore = "the partition was restored and an earlier batch was refused: reconnect and resend"
+
+// ApproveSkip is called by a shard before it lets a producer skip the batches that a restore has lost. After a refusal
+// on the connection, the gap may include the refused batch, and librdkafka would take this batch's OK as confirming
+// that one too. The connection is closed instead, so that the producer begins again with its oldest batch.
+func (r *produce) ApproveSkip() bool {
+	if !r.c.pipeline.hadRefusal.Load() {
+		return true
+	}
+	r.mustReconnect.Store(true)
+	return false
+}
+
 // logResumed reports a batch whose predecessors a restore has lost. That happens at most once for each producer and
 // partition of the backup, so it needs no rate limit.
 func logResumed(log *slog.Logger, b *producedBatch) {

@@ -6,6 +6,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+// skipApprover is a port.AppendSink that can tell a gap that a restore has left from one that a refusal has.
+type skipApprover interface {
+	// ApproveSkip reports whether the batch may be stored although its predecessors are missing.
+	ApproveSkip() bool
+}
+
 // checkKafkaSequence is Dedup.CheckEpoch, except that a producer without transactions may skip the batches that a
 // restore has lost.
 func checkKafkaSequence(
@@ -13,8 +19,11 @@ func checkKafkaSequence(
 ) (w *producer.Window, v producer.Verdict, seq wal.Sequence, pseq uint64) {
 	at := producer.Position{Epoch: a.Producer.Epoch, Sequence: a.Producer.Sequence}
 	w, v, seq, pseq = d.CheckEpoch(hint, key, at, count)
-	if v == producer.Gap && !a.Transactional {
-		if next, ok := d.SkipLost(w, at); ok {
+	if v != producer.Gap || a.Transactional {
+		return w, v, seq, pseq
+	}
+	if sink, ok := a.Sink.(skipApprover); ok {
+		if next, ok := d.SkipLost(w, at); ok && sink.ApproveSkip() {
 			a.SkippedLost = true
 			return w, producer.Accept, 0, next
 		}
