@@ -198,9 +198,12 @@ func (t *trash) resume(io *diskio.Blocking) {
 		return
 	}
 	for _, name := range list.Names {
-		if serial, err := strconv.ParseUint(strings.TrimSuffix(name, filepath.Ext(name)), 10, 63); err == nil {
-			t.lastSerial = max(t.lastSerial, serial)
+		suffix := filepath.Ext(name)
+		serial, err := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
+		if err != nil || (suffix != renamedSuffix && suffix != linkedSuffix) {
+			continue // the broker did not put it there
 		}
+		t.lastSerial = max(t.lastSerial, serial)
 		f := trashedFile{path: filepath.Join(t.dir, name), oldDir: t.dir}
 		if !paced {
 			if _, err := io.Run(ring.Op{Kind: ring.Remove, Path: f.path}); err == nil {
@@ -209,7 +212,7 @@ func (t *trash) resume(io *diskio.Blocking) {
 		}
 		// A linked file gets no size and so is never truncated, because its replacement may not be durable.
 		op, err := io.Run(ring.Op{Kind: ring.Freeable, Path: f.path})
-		if err == nil && filepath.Ext(name) == renamedSuffix {
+		if err == nil && suffix == renamedSuffix {
 			f.bytes = op.Size
 		}
 		t.add(f)

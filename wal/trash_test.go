@@ -354,3 +354,19 @@ func TestRemovalPace_PausesByTheCostOfAStep(t *testing.T) {
 		}
 	}
 }
+
+func TestTrash_LeavesForeignFilesAlone(t *testing.T) {
+	r := newTrashRig(t)
+	r.discard("a")
+	foreign := path.Join(r.s.trash.dir, "notes.old")
+	r.create(foreign, []byte("text"))
+	r.close()
+	r.node = r.reopen(r.d, r.o)
+	for range 20 {
+		r.now += maxRemovalPause
+		r.settle()
+	}
+	if r.s.TrashBytes() != 0 || !slices.Contains(r.d.Paths(), foreign) {
+		t.Errorf("%d bytes are in the trash, and the files are %v", r.s.TrashBytes(), r.d.Paths())
+	}
+}
