@@ -240,8 +240,10 @@ func TestInteropImport_MovesShareGroups(t *testing.T) {
 	p.target.cli("groups", "create", "audit", "--topic", "t")
 	p.expect(4, "finish", noWatch, `--exclude-group "clash"`)
 	p.wantState("t", "copying")
-	const flags = noWatch + "--exclude-group clash --exclude-group other"
-	p.expect(0, "finish", flags, `group "early" has been used on both sides`)
+	p.expect(4, "finish", noWatch+"--exclude-group clash", `share group "early" starts at offset 60`)
+	p.wantState("t", "copying")
+	const flags = noWatch + "--exclude-group clash --exclude-group other --exclude-group early"
+	p.expect(0, "finish", flags)
 	for group, want := range map[string]int64{"workers": 10, "prepared": 10, "early": 60} {
 		p.mortar.wantStartOffset(group, "t", want)
 	}

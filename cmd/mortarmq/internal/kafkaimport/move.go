@@ -19,7 +19,8 @@ const maxParallel = 4
 const (
 	// checkSides precedes all advice to delete something. With the sides swapped, that would destroy the original.
 	checkSides = "check that --from is Kafka and --to is MortarMQ"
-	startOver  = "To start over, " + checkSides + ", then delete the topic in MortarMQ"
+	startOver  = "To start over, " + checkSides + ", then delete the topic in MortarMQ. " +
+		"If producers have written to it there, save their messages first"
 )
 
 // move is what all commands share: the two sides, and the topics to work on.

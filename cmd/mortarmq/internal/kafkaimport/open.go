@@ -59,7 +59,7 @@ func (o *opener) plan(ctx context.Context) error {
 		return err
 	}
 	if !slices.ContainsFunc(l.names(), o.selects) {
-		return exit.Refusedf("--topic matches no topic that your grants cover")
+		return exit.Refusedf("--topic matches no topic that your grants cover and --exclude leaves")
 	}
 	selected, err := o.of(o.mortar.name, l)
 	if err != nil {

@@ -79,6 +79,12 @@ func (t *transfer) planGroup(name string) error {
 		there, exists := present.positions[p]
 		switch {
 		case exists && !t.overwrite && t.keeps(name, present, p):
+			// A worker that has only connected here puts its queue at the end, without finishing anything.
+			if present.isShare() && !t.to.isSource && there.offset > at.offset {
+				return exit.Refusedf("share group %q starts at offset %d of %v in %s but at %d in %s, so it could "+
+					"skip jobs; to take the lower offset, pass --overwrite-positions",
+					name, there.offset, p, t.to.name, at.offset, t.from.name)
+			}
 			if there.offset != at.offset && (t.unmoved == nil || !t.unmoved(name, p)) {
 				conflicts = append(conflicts, p)
 			}
