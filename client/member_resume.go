@@ -56,12 +56,14 @@ func (mb *member) carryOver() {
 		}
 	}
 	mb.acks.flush()
+	for i := range mb.acks.retry {
+		if a := &mb.acks.retry[i]; a.detachesLease() {
+			r.repeatLater(a)
+		}
+	}
 	for i := range mb.acks.inflight.Len() {
 		if a := mb.acks.inflight.At(i); (a.op == protocol.OpAck || a.detachesLease()) && a.endsDelivery() {
-			r.parked = append(r.parked, ackRequest{
-				m: a.m, op: a.op, merged: a.merged, release: a.release, waiter: a.waiter, details: a.details,
-			})
-			a.waiter = nil
+			r.repeatLater(a)
 		}
 	}
 	if len(r.carried)+len(r.parked) == 0 {
@@ -82,6 +84,14 @@ func (mb *member) carryOver() {
 	})
 	r.expiry = timer
 	timer.Reset(resumeTicks * mb.client.cfg.Tick)
+}
+
+// repeatLater takes over a request of the lost connection, with its waiter.
+func (r *resumption) repeatLater(a *ackRequest) {
+	r.parked = append(r.parked, ackRequest{
+		m: a.m, op: a.op, merged: a.merged, release: a.release, waiter: a.waiter, details: a.details,
+	})
+	a.waiter = nil
 }
 
 func (r *resumption) suspended() bool { return r.expiry != nil }

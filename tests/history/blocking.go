@@ -16,7 +16,8 @@ func (p *Plan) combineBlockingJobs() {
 		id := messageID(p.producers[0].name, d.between(1, 20))
 		switch {
 		case g.has(hogs):
-			g.byKey = d.chance(50)
+			// After a clean stop, a remote lease that its worker missed would hold the key for longer than the run.
+			g.byKey = d.chance(50) && !g.leasesRemotely()
 		case !g.native() || g.midway || g.special[id] != succeeds || !d.chance(20):
 		case g.kind == orderedGroup:
 			g.special[id] = crashes
