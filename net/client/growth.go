@@ -42,6 +42,9 @@ func (u *usedTopicSet) addID(id uint16) {
 }
 
 func (u *usedTopicSet) add(key uint64) {
+	if _, known := u.idsAndNameHashes[key]; known { // the loop is the only writer, so it may read without the lock
+		return
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.idsAndNameHashes == nil {

@@ -16,8 +16,9 @@ func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 
 // Extend commits offset 0 for a topic's readers in the partitions that it is about to gain, up to the new total.
 // Producers may find those partitions first, and a consumer without an offset may then start at their end. Extend
-// returns how many offsets it added, and reports whether they are committed. It never replaces an offset.
+// returns how many offsets it added, and reports whether all are committed. It never replaces an offset.
 func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
+	full := false
 	ok = co.eachReader(topic.Name, func(t *term, o *offsets, group string) {
 		starts := map[partition]offset{}
 		for index := api.Partitions(topic); int(index) < total; index++ {
@@ -32,9 +33,10 @@ func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool
 			added += len(starts)
 		default:
 			t.warnFull(group)
+			full = true
 		}
 	})
-	return added, ok
+	return added, ok && !full
 }
 
 // eachReader calls f, within term.withOffsets, for each group that has offsets or subscriptions on a topic.
