@@ -1,6 +1,10 @@
 package sim
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
+)
 
 // runBeside runs f for count seeds, without their main runs.
 func runBeside(t *testing.T, f func(*world), first, stride, count uint64) {
@@ -19,9 +23,11 @@ func TestStandalone_KeepsTimeThroughClockEvents(t *testing.T) { runBeside(t, run
 func TestFreezes_ExpireNothingEarly(t *testing.T) { runBeside(t, runFreezes, 1, 1, 3) }
 
 func TestSoakClockFaults_OfAStandaloneBroker(t *testing.T) {
+	testsize.Soak(t)
 	runBeside(t, runStandalone, standaloneSeed, standaloneRuns, 1000)
 }
 
 func TestSoakClockFaults_OfFrozenHosts(t *testing.T) {
+	testsize.Soak(t)
 	runBeside(t, runFreezes, freezeSeed, freezeRuns, 400)
 }

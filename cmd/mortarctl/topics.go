@@ -290,6 +290,7 @@ Columns: result (deleted or not_found).`,
 	force := c.Flags().Bool("force", false, "free the name without waiting for groups that are down")
 	strayOn := c.Flags().String("stray-on", "", "keep the registered topic, and delete the other spread topic of this name that this `group` holds")
 	c.MarkFlagsMutuallyExclusive("force", "stray-on")
+	cli.AcceptYes(c)
 	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
 		name := args[0]
 		found, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
