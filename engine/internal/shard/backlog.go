@@ -1,74 +1,70 @@
 package shard
 
-import "github.com/mortarmq/mortarmq/engine/internal/port"
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/fairqueue"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+)
 
-// queueBatch moves a batch from the inbox into the backlog.
-func (s *Shard) queueBatch(b *pubBatch) {
+// publishBacklog holds the publishes that have left a shard's inbox, and appends them in the order that its queue
+// chooses.
+type publishBacklog struct {
+	*fairqueue.Queue[*topicSpan]
+	s *Shard
+}
+
+func (q *publishBacklog) addBatch(b *pubBatch) {
 	b.unfinishedSpans = len(b.spans)
 	for i := range b.spans {
 		span := &b.spans[i]
-		s.publishBacklog.Push(b.readAt, span.topic, span, int(span.bytes))
+		q.Push(b.readAt, span.topic, span, int(span.bytes))
 	}
 }
 
-// appendBacklogs moves proposals and then publishes into the gathering round, until none is left or one has to wait.
-func (s *Shard) appendBacklogs() {
-	s.nowMs = s.cfg.WallMs()
-	if records, _ := s.journal.Gathered(); records == 0 {
-		if span := s.publishBacklog.Overdue(); span != nil && s.publishRefusal() == nil {
-			s.appendSpan(*span, s.spaceRefusal())
-			s.notePublishedSince(0)
-		}
+// appendOverdue opens an empty round with the span that would otherwise starve, if there is one.
+func (q *publishBacklog) appendOverdue() {
+	if span := q.Overdue(); span != nil && q.s.publishRefusal() == nil {
+		q.appendSpan(*span, q.s.spaceRefusal())
+		q.noteAppendedSince(0)
 	}
-	for s.proposals.Len() > 0 {
-		p := *s.proposals.Front()
-		if !s.appendProposal(p) {
-			if full := s.spaceRefusal(); full != nil {
-				s.refuseNewMessages(full) // the proposal may wait until space is freed
-			}
-			return
-		}
-		p.recycle()
-		s.proposals.Pop()
-	}
-	s.appendPublishes()
 }
 
-// appendPublishes appends or refuses queued publishes, until the next one has to wait.
-func (s *Shard) appendPublishes() {
-	if s.publishBacklog.Empty() {
+// appendPublishes appends or refuses publishes, until the next one has to wait.
+func (q *publishBacklog) appendPublishes() {
+	if q.Empty() {
 		return
 	}
-	if f := s.publishRefusal(); f != nil {
-		s.refuseBacklog(f)
+	if f := q.s.publishRefusal(); f != nil {
+		q.refuseAll(f)
 		return
 	}
-	if full := s.spaceRefusal(); full != nil {
-		s.refuseNewMessages(full)
+	if full := q.s.spaceRefusal(); full != nil {
+		q.refuseNewMessages(full)
 		return
 	}
-	paused := s.busyTopicsMustWait()
-	_, before := s.journal.Gathered()
+	paused := q.busyTopicsMustWait()
+	_, before := q.s.journal.Gathered()
 	for {
-		_, gathered := s.journal.Gathered()
-		span := s.publishBacklog.Next(gathered, paused)
-		if span == nil || !s.appendSpan(*span, nil) {
+		_, gathered := q.s.journal.Gathered()
+		span := q.Next(gathered, paused)
+		if span == nil || !q.appendSpan(*span, nil) {
 			break
 		}
 	}
-	s.notePublishedSince(before)
+	q.noteAppendedSince(before)
 }
 
 // busyTopicsMustWait reports whether writeback, a follower that catches up, or the quorum lags.
-func (s *Shard) busyTopicsMustWait() bool {
+func (q *publishBacklog) busyTopicsMustWait() bool {
+	s := q.s
 	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
 		return true
 	}
-	return s.repl != nil && (s.repl.throttled() || (s.publishBacklog.Contended() && s.repl.commitWindowFull()))
+	return s.repl != nil && (s.repl.throttled() || (q.Contended() && s.repl.commitWindowFull()))
 }
 
-// notePublishedSince accounts for the publishes that were appended since the round had that many bytes.
-func (s *Shard) notePublishedSince(before int) {
+// noteAppendedSince accounts for the publishes that were appended since the round had that many bytes.
+func (q *publishBacklog) noteAppendedSince(before int) {
+	s := q.s
 	_, after := s.journal.Gathered()
 	if after <= before {
 		return
@@ -79,42 +75,41 @@ func (s *Shard) notePublishedSince(before int) {
 	}
 }
 
-// appendSpan handles the span that the backlog has offered. It returns false if one of its requests has to wait. If
-// full is set, it refuses new messages with that error.
-func (s *Shard) appendSpan(span *topicSpan, full *port.Refusal) bool {
+// appendSpan handles the span that the queue has offered. It returns false if one of its requests has to wait. If full
+// is set, it refuses new messages with that error.
+func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
 	for b := span.batch; span.next < span.end; span.next++ {
-		if !s.publish(b, &b.requests[span.next], full) {
+		if !q.s.publish(b, &b.requests[span.next], full) {
 			return false
 		}
 	}
-	s.finishSpan(span)
+	q.finishSpan(span)
 	return true
 }
 
 // refuseNewMessages empties the backlog on a full disk. Duplicates and probes still succeed.
-func (s *Shard) refuseNewMessages(full *port.Refusal) {
-	for !s.publishBacklog.Empty() {
-		s.appendSpan(*s.publishBacklog.Any(), full)
+func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
+	for !q.Empty() {
+		q.appendSpan(*q.Any(), full)
 	}
 }
 
-// refuseBacklog refuses every queued publish.
-func (s *Shard) refuseBacklog(f *port.Refusal) {
-	for !s.publishBacklog.Empty() {
-		span := *s.publishBacklog.Any()
+func (q *publishBacklog) refuseAll(f *port.Refusal) {
+	for !q.Empty() {
+		span := *q.Any()
 		for b := span.batch; span.next < span.end; span.next++ {
-			s.refuse(&b.requests[span.next], f.Code, f.Text)
+			q.s.refuse(&b.requests[span.next], f.Code, f.Text)
 			b.release(&b.requests[span.next])
 		}
-		s.finishSpan(span)
+		q.finishSpan(span)
 	}
 }
 
 // finishSpan removes the offered span once all its requests are handled, and its batch with the last span.
-func (s *Shard) finishSpan(span *topicSpan) {
-	s.publishBacklog.Pop()
+func (q *publishBacklog) finishSpan(span *topicSpan) {
+	s, b := q.s, span.batch
+	q.Pop()
 	s.queueUsage.removeSpan(span)
-	b := span.batch
 	b.unfinishedSpans--
 	if b.unfinishedSpans > 0 {
 		return

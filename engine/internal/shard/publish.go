@@ -84,6 +84,26 @@ func (p *proposal) recycle() {
 	}
 }
 
+// appendBacklogs moves proposals and then publishes into the gathering round, until none is left or one has to wait.
+func (s *Shard) appendBacklogs() {
+	s.nowMs = s.cfg.WallMs()
+	if records, _ := s.journal.Gathered(); records == 0 {
+		s.publishBacklog.appendOverdue()
+	}
+	for s.proposals.Len() > 0 {
+		p := *s.proposals.Front()
+		if !s.appendProposal(p) {
+			if full := s.spaceRefusal(); full != nil {
+				s.publishBacklog.refuseNewMessages(full) // the proposal may wait until space is freed
+			}
+			return
+		}
+		p.recycle()
+		s.proposals.Pop()
+	}
+	s.publishBacklog.appendPublishes()
+}
+
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
 func (s *Shard) appendProposal(p *proposal) bool {
 	if s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {

@@ -139,7 +139,7 @@ type Shard struct {
 	bytesSinceWake      int
 	wakeCoordAndStoreAt time.Duration
 
-	publishBacklog   *fairqueue.Queue[*topicSpan]
+	publishBacklog   publishBacklog
 	proposals        container.Deque[*proposal] // backlog; served before publishes
 	journalFullSince time.Duration              // since when the first proposal has found the journal full, or 0
 	writeBacklog     writeQueue                 // backlog
@@ -167,8 +167,9 @@ func New(id int, cfg *Config) *Shard {
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
 		gatheringHold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
-		queueUsage: new(queueUsage), publishBacklog: fairqueue.New[*topicSpan](cfg.RoundBytes),
+		queueUsage: new(queueUsage),
 	}
+	s.publishBacklog = publishBacklog{fairqueue.New[*topicSpan](cfg.RoundBytes), s}
 	s.topicRecycler.s, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.device.Wake)
@@ -379,7 +380,7 @@ func (s *Shard) drainInbox() {
 		m := &items[i]
 		switch m.kind {
 		case msgPublish:
-			s.queueBatch(m.batch)
+			s.publishBacklog.addBatch(m.batch)
 		case msgPropose:
 			s.proposals.Push(m.proposal)
 		case msgWrite:
