@@ -60,7 +60,7 @@ func TestReplication_SendsARoundOnceAfterSilence(t *testing.T) {
 	}
 }
 
-// Publishes wait while a follower needs the time; what isn't a publish doesn't, and nothing is lost.
+// A busy topic waits while a follower needs the time. Metadata and light publishes do not, and nothing is lost.
 func TestReplication_PublishesWaitForAFollower(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -69,11 +69,11 @@ func TestReplication_PublishesWaitForAFollower(t *testing.T) {
 	limit := leader.shard(0).Throttle
 	limit(1)
 	p := newNodePeer(t, leader)
-	m := protocol.Pub{TopicID: topic.TopicID, ProducerID: 1, ProducerSeq: 1, Value: []byte("late")}
+	m := protocol.Pub{TopicID: topic.TopicID, ProducerID: 1, ProducerSeq: 1, Value: make([]byte, 64<<10)}
 	req := p.c.request()
 	p.in.Publish(p.c, req, &m)
 	flush(p.in)
-	c.declare("others", 1) // it is in the log
+	c.commit(protocol.Pub{TopicID: c.declare("others", 1).TopicID, Value: []byte("light")})
 	p.c.mu.Lock()
 	early := p.c.answers[req]
 	p.c.mu.Unlock()

@@ -32,7 +32,7 @@ var scriptOps = []protocol.Op{
 	protocol.OpDeclare, protocol.OpSub, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 	protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpPrefetched, protocol.OpFetch,
 	protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList,
-	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace,
+	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace, protocol.OpSettle,
 }
 
 func stepsOf(script []byte) (steps [][]byte) {

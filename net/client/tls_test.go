@@ -104,7 +104,7 @@ func TestTLS_PlainClientGetsAnError(t *testing.T) {
 
 func TestTLS_IncompleteHandshakeIsClosed(t *testing.T) {
 	t.Parallel()
-	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 100 * time.Millisecond })
+	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = time.Second })
 	for name, sent := range map[string]string{"nothing": "", "half a handshake": "\x16\x03\x01", "no handshake": "\x16" + strings.Repeat("x", 100)} {
 		nc, err := net.Dial("tcp", s.Addr().String())
 		if err != nil {

@@ -36,6 +36,7 @@ func TestLayout_FindsThePartitionOfEveryRequestThatNamesOne(t *testing.T) {
 		&protocol.Query{TopicID: topic, Partition: partition},
 		&protocol.TxPrepare{TopicID: topic, Partition: partition},
 		&protocol.TxEnd{TopicID: topic, Partition: partition},
+		&protocol.Settle{TopicID: topic, Partition: partition, Group: "g"},
 	} {
 		op, payload := split(m)
 		checked[op] = true
