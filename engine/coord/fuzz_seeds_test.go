@@ -79,6 +79,9 @@ func deliverySeeds() []seedScript {
 		SubscriptionID: 1, MembershipEpoch: 1, Mode: protocol.CreditAdd, Count: 3, Bytes: 100,
 	})
 	prefetched := requestStep(&protocol.Prefetched{SubscriptionID: 1, TopicID: 1, Referral: 1, Count: 1, MessageBytes: 5})
+	window := requestStep(&protocol.Credit{
+		SubscriptionID: 1, MembershipEpoch: 1, Mode: protocol.CreditSet, Count: 3, Bytes: 1000,
+	})
 	token := protocol.LeaseToken{1}
 	detach := requestStep(&protocol.Nack{
 		SubscriptionID: 1, TopicID: 1, Sequence: 1, DeliveryID: 1<<40 + 4, OwnershipEpoch: 1,
@@ -91,7 +94,7 @@ func deliverySeeds() []seedScript {
 	}
 	return []seedScript{
 		seedOf("detached lease", frameStep(declareGroup("t", "g", `{"shared":true,"ordered":true}`, 0)),
-			joinSteps(batches|protocol.SubFlagShared|protocol.SubFlagLeases), detach,
+			joinSteps(batches|protocol.SubFlagShared|protocol.SubFlagLeases), window, detach,
 			settle(protocol.SettleExtend), settle(protocol.SettleAck)),
 		seedOf("leave", subscribe, frameStep(heartbeat(1, firstMember, 1, 0, protocol.MemberLeave)), subscribe),
 		seedOf("stream", stream, withOptions(stepPipelined, ack), nackStep(2, protocol.NackRetryLater), credit),
