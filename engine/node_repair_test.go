@@ -91,7 +91,8 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 				c.start(id + 1)
 			}
 			c.eventually("the source stops at its damage", func() bool {
-				return said.has("catchup.source_damaged") && said.has("storage.segments_kept")
+				// If all nodes repair at once, the elections decide whether a source reaches its damage.
+				return (d.allKnow || said.has("catchup.source_damaged")) && said.has("storage.segments_kept")
 			})
 			if d.restart {
 				c.stop(first)
