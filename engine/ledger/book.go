@@ -25,7 +25,7 @@ type Book struct {
 	freeEventQueues       []*eventQueue
 	defaultOpts           Options
 	spanTotals            spanTotals
-	tables                [MaxTableID]Table
+	tables                [lastTableID]Table
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
 	snapshotSectionSizeHint int
 

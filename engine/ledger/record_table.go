@@ -29,7 +29,7 @@ type RowChange struct {
 // is empty. Its methods panic if a table id or a key length is out of range.
 type Changes struct {
 	buf            []byte
-	reservedGrowth [MaxTableID]tableGrowth
+	reservedGrowth [lastTableID]tableGrowth
 }
 
 // Put sets the value of a key, and copies both. Afterwards the value is at the very end of Bytes.
@@ -57,7 +57,7 @@ func (c *Changes) Bytes() []byte { return c.buf }
 func (c *Changes) Reset() { c.buf = c.buf[:0] }
 
 func (c *Changes) beginItem(kind Kind, table TableID) {
-	if table == 0 || table > MaxTableID {
+	if !table.Valid() {
 		panic(fmt.Sprintf("ledger: table id %d is out of range", table))
 	}
 	if len(c.buf) == 0 {
@@ -78,7 +78,7 @@ func (c *Changes) beginKeyedItem(kind Kind, table TableID, key []byte) {
 func (d *Decoder) readRowChange(it *Item) bool {
 	*it = Item{Kind: Kind(d.rest[0])}
 	b, r := d.rest[1:], &it.Row
-	ok := len(b) > 0 && b[0] != 0 && b[0] <= MaxTableID
+	ok := len(b) > 0 && TableID(b[0]).Valid()
 	if ok {
 		r.Table, b = TableID(b[0]), b[1:]
 		switch it.Kind {

@@ -80,7 +80,7 @@ func (b *Book) loadTables(data []byte) error {
 			return errors.New("a table's header is truncated")
 		}
 		id, rows := TableID(data[0]), binary.BigEndian.Uint32(data[1:])
-		if id <= previous || id > MaxTableID || rows == 0 {
+		if id <= previous || id > lastTableID || rows == 0 {
 			return fmt.Errorf("table %d is empty, out of order or out of range", id)
 		}
 		previous, data = id, data[5:]

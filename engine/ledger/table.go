@@ -7,12 +7,19 @@ import (
 	"iter"
 )
 
-// TableID names one of a book's keyed tables, from 1 to MaxTableID. The feature that owns a table declares its id.
+// TableID names one of a book's keyed tables, from 1 on. The feature that owns a table declares its id.
 type TableID uint8
+
+// lastTableID rises when a feature level adds a table.
+const lastTableID = 16
+
+// Valid reports whether a book has a table with this id.
+func (id TableID) Valid() bool { return id >= 1 && id <= lastTableID }
 
 // Bounds of the keyed tables. Rows and bytes are counted per table and book; bytes are those of keys and values.
 const (
-	MaxTableID    = 16
+	// MaxTableID is the highest id up to feature level 5. TableID.Valid also knows the later ones.
+	MaxTableID    = 15
 	MaxRowKey     = 1024
 	MaxTableRows  = 1 << 20
 	MaxTableBytes = 128 << 20

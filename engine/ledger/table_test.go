@@ -14,7 +14,7 @@ func everyRowChange() *Changes {
 	c.Put(1, []byte("a"), []byte("1"))
 	c.Put(1, []byte("b"), nil)
 	c.Put(1, []byte("c"), []byte("3"))
-	c.Put(MaxTableID, []byte("a"), []byte("other"))
+	c.Put(lastTableID, []byte("a"), []byte("other"))
 	c.Delete(1, []byte("missing"))
 	c.Trim(1, 2)
 	return &c

@@ -51,7 +51,7 @@ func startSecureKafka(t *testing.T) (side *importSide, from string) {
 	store, passwordFile := filepath.Join(dir, "store.pem"), filepath.Join(dir, "password")
 	check(t, errors.Join(certErr, keyErr, os.WriteFile(store, append(key, cert...), 0o600),
 		os.WriteFile(passwordFile, []byte(password), 0o600)))
-	apache, err := jvm.StartKafka(t.Context(), t.TempDir(), map[string]string{
+	apache, err := jvm.StartKafkaWithListeners(t.Context(), t.TempDir(), map[string]string{
 		"ssl.keystore.type": "PEM", "ssl.keystore.location": store, "sasl.enabled.mechanisms": "SCRAM-SHA-512",
 		"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram." +
 			"ScramLoginModule required;",

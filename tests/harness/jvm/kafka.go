@@ -28,9 +28,15 @@ type Kafka struct {
 }
 
 // StartKafka starts a broker with its data in the empty directory dir, and waits until it serves. config holds server
-// properties that add to or replace the defaults. The broker runs until Stop is called or ctx ends. It has the
-// given listeners, such as "SSL://host:port", besides the one at Addr.
-func StartKafka(ctx context.Context, dir string, config map[string]string, listeners ...string) (*Kafka, error) {
+// properties that add to or replace the defaults. The broker runs until Stop is called or ctx ends.
+func StartKafka(ctx context.Context, dir string, config map[string]string) (*Kafka, error) {
+	return StartKafkaWithListeners(ctx, dir, config)
+}
+
+// StartKafkaWithListeners is StartKafka with further listeners, such as "SSL://host:port", besides the one at Addr.
+func StartKafkaWithListeners(
+	ctx context.Context, dir string, config map[string]string, listeners ...string,
+) (*Kafka, error) {
 	classpath, err := Classpath()
 	if err != nil {
 		return nil, err

@@ -302,7 +302,7 @@ func (d *dumper) cursors(data []byte) error {
 			return err
 		}
 	}
-	for id := ledger.TableID(1); id <= ledger.MaxTableID; id++ {
+	for id := ledger.TableID(1); id.Valid(); id++ {
 		if t := book.Table(id); t.Len() > 0 {
 			fields := fieldList{}.with("table", id, "rows", t.Len(), "bytes", t.Bytes())
 			if err := d.print(0, "table", fields); err != nil {
