@@ -384,7 +384,7 @@ soak-variants: build build-race cross interop-deps $(NFPM) ## repeat tests witho
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
 # Only rows that are chosen by name can need the model.
-bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency in about 3 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS=--help]
+bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency within 4 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS=--help]
 	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
 		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) $(if $(PROFILE),--profile) $(ARGS)
 
