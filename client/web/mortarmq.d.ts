@@ -76,6 +76,8 @@ export interface Topic {
 export interface PublishOptions {
   /** Messages with the same key go to the same partition. At most 255 bytes. */
   key?: Data | undefined;
+  /** Hashes the key as Kafka's Java client does, for topics that Kafka producers also write. */
+  murmur2?: boolean | undefined;
   /** The partition, counted from 0. By default the key decides, and messages without one are spread. */
   partition?: number | undefined;
   /** Milliseconds until the message is delivered, at most 40 days. */
@@ -133,6 +135,11 @@ export interface SubscribeOptions {
    * With a broker that predates this, the default is 3,000.
    */
   lease?: number | undefined;
+  /**
+   * The milliseconds after which a running handler is abandoned: its message's signal is aborted, its attempt fails
+   * with a TimeoutError, and the next message starts. From 1 to 2,147,483,647. By default there is no limit.
+   */
+  maxProcessing?: number | undefined;
   /** The subscription from a lost connection. Its partitions resume at once, without waiting for the old member to expire. */
   rejoin?: Subscription | undefined;
 }
@@ -183,7 +190,7 @@ export interface Message {
   time: Date | undefined;
   /** The broker's time. A broker of the first release does not send it. */
   storedAt: Date | undefined;
-  /** Aborted when the `timeout` of `close` passes. Another worker may then get the message and its key. */
+  /** Aborted after `maxProcessing` or the `timeout` of `close`. Another worker may then get the message and its key. */
   readonly signal: AbortSignal;
   /** Returns the last header of that name decoded as UTF-8, or undefined if there is none. */
   header(name: string): string | null | undefined;

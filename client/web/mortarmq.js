@@ -58,6 +58,7 @@ var MAX_NACK_ERROR = 1024;
 var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
+var LEASE_LOST = /* @__PURE__ */ new Set([33, 34, 35, UNKNOWN_MEMBER]);
 var SHARED_GROUP = 88;
 var GROUP_MISMATCH = 8194;
 var INVALID_SETTINGS_TEXT = "group settings: ";
@@ -434,6 +435,30 @@ function readMsgBatch(r) {
   return deliveries;
 }
 
+// src/hashes.js
+var MURMUR_FACTOR = 1540483477;
+var KAFKA_SEED = 2538058380;
+function fnv1a(key) {
+  return key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
+}
+function murmur2(key) {
+  let hash = KAFKA_SEED ^ key.length;
+  for (let at = 0; at < key.length; at += 4) {
+    const word = key.subarray(at, at + 4).reduceRight((w, b) => w << 8 | b, 0);
+    if (at + 4 <= key.length) {
+      const mixed = scramble(word);
+      hash = scramble(hash) ^ scramble(mixed ^ mixed >>> 24);
+    } else {
+      hash = scramble(hash ^ word);
+    }
+  }
+  hash = scramble(hash ^ hash >>> 13);
+  return (hash ^ hash >>> 15) & 2147483647;
+}
+function scramble(n) {
+  return Math.imul(n, MURMUR_FACTOR);
+}
+
 // src/outgoing.js
 var Outgoing = class {
   /**
@@ -445,6 +470,7 @@ var Outgoing = class {
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);
     this.partition = within("partition", partition, 0, ANY_PARTITION);
+    this.hash = options.murmur2 ? murmur2 : fnv1a;
     this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
     this.batch = encodeBatch(options.key === void 0 ? null : this.key, value === null ? null : v, options);
     this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
@@ -453,18 +479,18 @@ var Outgoing = class {
     this.producerSeq = 0;
   }
   /**
-   * Fixes the partition. A key is hashed as by protocol.Route.
+   * Fixes the partition.
    * @param {Topic} topic
    */
   route({ partitions }) {
     if (this.partition === ANY_PARTITION) {
-      const hash = this.key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
-      this.partition = this.key.length > 0 ? hash % partitions : Math.floor(Math.random() * partitions);
+      this.partition = this.key.length > 0 ? this.hash(this.key) % partitions : Math.floor(Math.random() * partitions);
     }
     return this.partition;
   }
   /** @param {Topic} topic */
   frame(topic) {
+    if (this.hash !== fnv1a) this.route(topic);
     const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
     const delay = [4, this.delay];
     if (this.batch) return frame(this.op, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, this.route(topic)], ...common, delay, this.payload);
@@ -536,11 +562,65 @@ var runtime = (
   globalThis
 );
 
+// src/timers.js
+var BEAT = 3e3;
+var GIVE_UP = 4e3;
+var FIND = 1e4;
+var SILENCE = 3e4;
+var RETRY = 200;
+function every(ms, f) {
+  let worker;
+  let timer = 0, url = "", ended = false;
+  const begin = () => {
+    if (!ended) timer = setInterval(f, ms);
+  };
+  try {
+    url = URL.createObjectURL(new Blob([`setInterval(() => postMessage(0), ${ms})`], { type: "text/javascript" }));
+    worker = new Worker(url);
+    worker.onmessage = f;
+    worker.onerror = begin;
+  } catch {
+    begin();
+  }
+  return () => {
+    ended = true;
+    worker?.terminate();
+    clearInterval(timer);
+    if (url) URL.revokeObjectURL(url);
+  };
+}
+function soon(promise) {
+  let timer = 0;
+  return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
+}
+function sleep(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+function timeoutError(message) {
+  return Object.assign(new Error(message), { name: "TimeoutError" });
+}
+
 // src/handlers.js
 var hooks = runtime.process?.getBuiltinModule?.("node:async_hooks");
 var currentJob = hooks && new hooks.AsyncLocalStorage();
 function insideHandler() {
   return currentJob && (currentJob.getStore()?.running ?? false);
+}
+async function callWithin(limit, call, message) {
+  let timer = 0;
+  const overdue = new Promise((_, reject) => {
+    timer = setTimeout(() => {
+      const reason = timeoutError(`the handler exceeded maxProcessing of ${limit} ms`);
+      reject(reason);
+      controllerOf(message).abort(reason);
+    }, limit);
+    Object(timer).unref?.();
+  });
+  try {
+    await Promise.race([overdue, call()]);
+  } finally {
+    clearTimeout(timer);
+  }
 }
 var Handlers = class {
   constructor() {
@@ -552,17 +632,21 @@ var Handlers = class {
    * @param {() => unknown} handle
    * @param {Message} message
    * @param {Lease} lease
+   * @param {number} [limit] the option maxProcessing
    */
-  async run(handle, message, lease) {
+  async run(handle, message, lease, limit) {
     const { partition, sequence, attempt } = message;
+    const report = (what) => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, what);
     const job = { lease, message, running: true };
     this.jobs.add(job);
     lease.resumable = true;
+    lease.onlost = (cause) => report(`the lease was lost, so the message may be delivered again: ${cause}`);
+    const call = () => currentJob ? currentJob.run(job, handle) : handle();
     try {
-      await (currentJob ? currentJob.run(job, handle) : handle());
+      await (limit === void 0 ? call() : callWithin(limit, call, message));
       this.end(job, Op.ACK, [[2, 0]]);
     } catch (err) {
-      queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
+      queueMicrotask(() => report(err));
       this.fail(job, err);
     }
   }
@@ -613,7 +697,20 @@ var Lease = class {
     this.renewed = performance.now();
     this.resumable = false;
     this.outcome = void 0;
+    this.onlost = void 0;
     open2.add(this);
+  }
+  /**
+   * Reports the loss of the lease, once.
+   * @param {unknown} cause
+   */
+  lose(cause) {
+    this.onlost?.(cause);
+    this.onlost = void 0;
+  }
+  /** @param {unknown} err why a request about the lease failed */
+  refused(err) {
+    if (LEASE_LOST.has(codeOf(err))) this.lose(err);
   }
   /** @param {number} now */
   renew(now, flags = 0) {
@@ -631,7 +728,7 @@ var Lease = class {
     this.outcome = { op, fields };
     if (connection.over || !open2.has(this)) return;
     if (op === Op.NACK) this.resumable = false;
-    await connection.tell(op, frame(op, [2, id], ...this.ids, ...fields));
+    await connection.tell(op, frame(op, [2, id], ...this.ids, ...fields), (err) => this.refused(err));
     if (!connection.over) open2.delete(this);
   }
   /**
@@ -644,45 +741,40 @@ var Lease = class {
     this.holder = { connection, id, open: open2.add(this) };
     const response = this.renew(performance.now(), RESUME_LEASE);
     if (this.outcome) this.finish(this.outcome.op, this.outcome.fields);
-    await response.catch(() => {
+    await response.catch((err) => {
+      this.refused(err);
       if (!connection.over) open2.delete(this);
     });
   }
 };
 
-// src/timers.js
-var BEAT = 3e3;
-var GIVE_UP = 4e3;
-var FIND = 1e4;
-var SILENCE = 3e4;
-var RETRY = 200;
-function every(ms, f) {
-  let worker;
-  let timer = 0, url = "", ended = false;
-  const begin = () => {
-    if (!ended) timer = setInterval(f, ms);
-  };
-  try {
-    url = URL.createObjectURL(new Blob([`setInterval(() => postMessage(0), ${ms})`], { type: "text/javascript" }));
-    worker = new Worker(url);
-    worker.onmessage = f;
-    worker.onerror = begin;
-  } catch {
-    begin();
+// src/turns.js
+var TURN_LENGTH = 5;
+var setImmediate = runtime.process?.getBuiltinModule?.("node:timers").setImmediate;
+var channel;
+var lastTurn = Promise.resolve();
+var current = { lane: void 0, end: 0 };
+function takeTurn(lane) {
+  if (lane && lane === current.lane && performance.now() < current.end) return;
+  lastTurn = lastTurn.then(async () => {
+    await new Promise(schedule);
+    current = { lane, end: performance.now() + TURN_LENGTH };
+  });
+  return lastTurn;
+}
+function schedule(task) {
+  if (setImmediate) {
+    setImmediate(task);
+  } else if (typeof MessageChannel === "function") {
+    const { port1, port2 } = channel ??= new MessageChannel();
+    port1.onmessage = () => {
+      port1.onmessage = null;
+      task();
+    };
+    port2.postMessage(0);
+  } else {
+    setTimeout(task);
   }
-  return () => {
-    ended = true;
-    worker?.terminate();
-    clearInterval(timer);
-    if (url) URL.revokeObjectURL(url);
-  };
-}
-function soon(promise) {
-  let timer = 0;
-  return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
-}
-function sleep(ms) {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 // src/subscription.js
@@ -697,7 +789,7 @@ var Subscription = class _Subscription {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
-    const { credit = 64, latest = false, lease } = options;
+    const { credit = 64, latest = false, lease, maxProcessing } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     if (options.ordered && !options.shared) {
       throw new TypeError("the option ordered is for work queues: add shared, or use createGroup for an ordered group");
@@ -709,6 +801,8 @@ var Subscription = class _Subscription {
     this.shared = Boolean(options.shared);
     this.sharedCredit = options.credit ?? 1;
     this.leaseOption = lease === void 0 ? void 0 : within("lease in ms", lease, 1e3, 4294967295);
+    if (maxProcessing !== void 0) within("maxProcessing in ms", maxProcessing, 1, 2 ** 31 - 1);
+    this.maxProcessing = maxProcessing;
     this.lease = Infinity;
     this.negotiated = false;
     this.predecessor = options.rejoin instanceof _Subscription ? options.rejoin.partitions : void 0;
@@ -744,6 +838,7 @@ var Subscription = class _Subscription {
    * @param {Lease[]} carried the leases to resume
    */
   joined(connection, r, carried) {
+    if (carried.length === 0) this.resumable().forEach((lease) => lease.lose(lease.holder.connection.cause));
     [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
     this.negotiated = (connection.features & TELLS_LEASES) !== 0;
@@ -828,8 +923,7 @@ var Subscription = class _Subscription {
   expire(timeout) {
     this.expired = true;
     if (this.handlers.jobs.size === 0) return;
-    this.abandoned = new Error(`a handler was still running ${timeout} ms after close`);
-    this.abandoned.name = "TimeoutError";
+    this.abandoned = timeoutError(`a handler was still running ${timeout} ms after close`);
     this.handlers.abandon(this.abandoned);
   }
   /** Ends the membership, so that others take over at once. */
@@ -851,7 +945,9 @@ var Subscription = class _Subscription {
    */
   renew(now) {
     for (const o of this.open) {
-      if (now - o.renewed >= this.lease / 4) o.renew(now).catch(() => {
+      if (now - o.renewed < this.lease / 4) continue;
+      o.renew(now).catch((err) => {
+        if (!o.outcome) o.refused(err);
       });
     }
   }
@@ -868,10 +964,12 @@ var Subscription = class _Subscription {
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
+      if (!mq.over && !this.leaving) await takeTurn(this.shared ? void 0 : `${this.member}/${partition}`);
       const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
       if (!gone && !this.leaving) {
-        await this.handlers.run(() => this.handler(m), m, o);
-      } else if (this.shared && this.negotiated) {
+        await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
+        this.connection.catchUp();
+      } else if (this.shared && this.negotiated && !this.left) {
         o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
       } else if (gone) {
@@ -936,7 +1034,7 @@ var Connection = class {
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
-    this.heard = this.looked = this.beaten = this.counted = performance.now();
+    this.heard = this.looked = this.kept = this.beaten = this.counted = performance.now();
     this.lookEvery(BEAT);
   }
   /**
@@ -1147,14 +1245,15 @@ var Connection = class {
    * tell is request without anybody who needs the answer. What the broker has no room for is sent again. It settles when that is over.
    * @param {number} op
    * @param {Uint8Array} f
+   * @param {(err: unknown) => void} [failed] gets the error that ended the attempts
    */
-  async tell(op, f) {
+  async tell(op, f, failed) {
     for (; ; ) {
       try {
         await this.request(op, f);
         return;
       } catch (err) {
-        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return;
+        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return failed?.(err);
       }
       await sleep(RETRY);
     }
@@ -1175,6 +1274,19 @@ var Connection = class {
       this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1e3} s`));
       return;
     }
+    this.keepAlive(now);
+  }
+  /** Stands in for the timer, which handlers that block the thread can hold up. */
+  catchUp() {
+    const now = performance.now();
+    if (!this.over && now - this.kept >= this.pace) this.keepAlive(now);
+  }
+  /**
+   * Sends the renewals and heartbeats that are due.
+   * @param {number} now
+   */
+  keepAlive(now) {
+    this.kept = now;
     for (const s of this.subscriptions.values()) s.renew(now);
     if (now - this.counted >= RECOUNT) {
       this.counted = now;

@@ -71,7 +71,7 @@ export class Connection {
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
-    this.heard = this.looked = this.beaten = this.counted = performance.now();
+    this.heard = this.looked = this.kept = this.beaten = this.counted = performance.now();
     this.lookEvery(BEAT);
   }
 
@@ -289,15 +289,16 @@ export class Connection {
    * tell is request without anybody who needs the answer. What the broker has no room for is sent again. It settles when that is over.
    * @param {number} op
    * @param {Uint8Array} f
+   * @param {(err: unknown) => void} [failed] gets the error that ended the attempts
    */
-  async tell(op, f) {
+  async tell(op, f, failed) {
     for (;;) {
       try {
         await this.request(op, f);
         return;
       } catch (err) {
         // A leader that calls off its transfer keeps the connection. Otherwise that ends soon.
-        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return;
+        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return failed?.(err);
       }
       await sleep(RETRY);
     }
@@ -320,6 +321,21 @@ export class Connection {
       this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1000} s`));
       return;
     }
+    this.keepAlive(now);
+  }
+
+  /** Stands in for the timer, which handlers that block the thread can hold up. */
+  catchUp() {
+    const now = performance.now();
+    if (!this.over && now - this.kept >= this.pace) this.keepAlive(now);
+  }
+
+  /**
+   * Sends the renewals and heartbeats that are due.
+   * @param {number} now
+   */
+  keepAlive(now) {
+    this.kept = now;
     for (const s of this.subscriptions.values()) s.renew(now);
     if (now - this.counted >= RECOUNT) {
       this.counted = now;

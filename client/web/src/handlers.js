@@ -3,6 +3,7 @@
 import { nackFields } from "./failure.js";
 import { controllerOf } from "./incoming.js";
 import { runtime } from "./runtime.js";
+import { timeoutError } from "./timers.js";
 import { NACK_DETAILS, Op } from "./wire.js";
 /** @import { Message } from "../mortarmq.js" */
 /** @import { Lease } from "./lease.js" */
@@ -17,6 +18,29 @@ const currentJob = hooks && new hooks.AsyncLocalStorage();
 /** Reports whether the caller was started by a handler that is still running. A browser cannot tell: undefined. */
 export function insideHandler() { return currentJob && (currentJob.getStore()?.running ?? false); }
 
+/**
+ * Waits for a handler. When the limit passes, it rejects and aborts the message's signal.
+ * @param {number} limit in ms
+ * @param {() => unknown} call
+ * @param {Message} message
+ */
+async function callWithin(limit, call, message) {
+  let timer = 0;
+  const overdue = new Promise((_, reject) => {
+    timer = setTimeout(() => {
+      const reason = timeoutError(`the handler exceeded maxProcessing of ${limit} ms`);
+      reject(reason);
+      controllerOf(message).abort(reason);
+    }, limit);
+    Object(timer).unref?.(); // Node.js may exit once the connection is closed
+  });
+  try {
+    await Promise.race([overdue, call()]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 export class Handlers {
   constructor() {
     /** @type {Set<Job>} */
@@ -30,18 +54,23 @@ export class Handlers {
    * @param {() => unknown} handle
    * @param {Message} message
    * @param {Lease} lease
+   * @param {number} [limit] the option maxProcessing
    */
-  async run(handle, message, lease) {
+  async run(handle, message, lease, limit) {
     const { partition, sequence, attempt } = message; // the handler may change the message
+    /** @param {unknown} what */
+    const report = (what) => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, what);
     const job = { lease, message, running: true };
     this.jobs.add(job);
     lease.resumable = true;
+    lease.onlost = (cause) => report(`the lease was lost, so the message may be delivered again: ${cause}`);
+    const call = () => (currentJob ? currentJob.run(job, handle) : handle());
     try {
-      await (currentJob ? currentJob.run(job, handle) : handle());
+      await (limit === undefined ? call() : callWithin(limit, call, message));
       this.end(job, Op.ACK, [[2, 0]]);
     } catch (err) {
       // Printing the error may throw, too.
-      queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
+      queueMicrotask(() => report(err));
       this.fail(job, err);
     }
   }

@@ -1,6 +1,6 @@
 // A delivery whose end the broker does not know yet.
 
-import { Op, PROGRESS, RESUME_LEASE, frame } from "./wire.js";
+import { LEASE_LOST, Op, PROGRESS, RESUME_LEASE, codeOf, frame } from "./wire.js";
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
 /** @import { Field } from "./wire.js" */
@@ -21,7 +21,23 @@ export class Lease {
     this.resumable = false; // whether the next leader is asked for it
     /** @type {{ op: number, fields: Field[] } | undefined} the ACK or NACK */
     this.outcome = undefined;
+    /** @type {((cause: unknown) => void) | undefined} set when its handler starts */
+    this.onlost = undefined;
     open.add(this);
+  }
+
+  /**
+   * Reports the loss of the lease, once.
+   * @param {unknown} cause
+   */
+  lose(cause) {
+    this.onlost?.(cause);
+    this.onlost = undefined;
+  }
+
+  /** @param {unknown} err why a request about the lease failed */
+  refused(err) {
+    if (LEASE_LOST.has(codeOf(err))) this.lose(err);
   }
 
   /** @param {number} now */
@@ -41,7 +57,7 @@ export class Lease {
     this.outcome = { op, fields };
     if (connection.over || !open.has(this)) return;
     if (op === Op.NACK) this.resumable = false; // repeating it could use a second attempt
-    await connection.tell(op, frame(op, [2, id], ...this.ids, ...fields));
+    await connection.tell(op, frame(op, [2, id], ...this.ids, ...fields), (err) => this.refused(err));
     if (!connection.over) open.delete(this);
   }
 
@@ -55,7 +71,8 @@ export class Lease {
     this.holder = { connection, id, open: open.add(this) };
     const response = this.renew(performance.now(), RESUME_LEASE);
     if (this.outcome) this.finish(this.outcome.op, this.outcome.fields);
-    await response.catch(() => {
+    await response.catch((err) => {
+      this.refused(err);
       if (!connection.over) open.delete(this);
     });
   }

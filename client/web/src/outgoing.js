@@ -1,6 +1,7 @@
 // Validates, routes and encodes a message to publish.
 
 import { encodeBatch } from "./batch.js";
+import { fnv1a, murmur2 } from "./hashes.js";
 import { ANY_PARTITION, DELAY, MAX_DELAY, MAX_KEY, MAX_VALUE, Op, UNKNOWN_INCARNATION, bytes, frame, within } from "./wire.js";
 /** @import { Data, PublishOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
@@ -15,6 +16,7 @@ export class Outgoing {
     this.key = bytes("key", key, MAX_KEY);
     const v = bytes("value", value === null ? "" : value, MAX_VALUE);
     this.partition = within("partition", partition, 0, ANY_PARTITION);
+    this.hash = options.murmur2 ? murmur2 : fnv1a;
     this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
     this.batch = encodeBatch(options.key === undefined ? null : this.key, value === null ? null : v, options);
     this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
@@ -24,19 +26,19 @@ export class Outgoing {
   }
 
   /**
-   * Fixes the partition. A key is hashed as by protocol.Route.
+   * Fixes the partition.
    * @param {Topic} topic
    */
   route({ partitions }) {
     if (this.partition === ANY_PARTITION) {
-      const hash = this.key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
-      this.partition = this.key.length > 0 ? hash % partitions : Math.floor(Math.random() * partitions);
+      this.partition = this.key.length > 0 ? this.hash(this.key) % partitions : Math.floor(Math.random() * partitions);
     }
     return this.partition;
   }
 
   /** @param {Topic} topic */
   frame(topic) {
+    if (this.hash !== fnv1a) this.route(topic); // the broker knows no other hash
     /** @type {Field[]} */
     const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
     /** @type {Field} */

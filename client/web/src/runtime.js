@@ -8,6 +8,7 @@
 /**
  * @typedef {{
  *   "node:os": { hostname(): string },
+ *   "node:timers": { setImmediate(task: () => void): unknown },
  *   "node:async_hooks": { AsyncLocalStorage: new <T>() => AsyncStorage<T> },
  * }} Modules
  */

@@ -2,7 +2,8 @@
 
 import { Handlers, insideHandler } from "./handlers.js";
 import { Lease } from "./lease.js";
-import { FIND, sleep, soon } from "./timers.js";
+import { FIND, sleep, soon, timeoutError } from "./timers.js";
+import { takeTurn } from "./turns.js";
 import { BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, RELEASE, TELLS_LEASES, bytes, frame, within } from "./wire.js";
 /** @import { CloseOptions, Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -21,7 +22,7 @@ export class Subscription {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
-    const { credit = 64, latest = false, lease } = options;
+    const { credit = 64, latest = false, lease, maxProcessing } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     if (options.ordered && !options.shared) {
       throw new TypeError("the option ordered is for work queues: add shared, or use createGroup for an ordered group");
@@ -34,6 +35,8 @@ export class Subscription {
     this.shared = Boolean(options.shared);
     this.sharedCredit = options.credit ?? 1;
     this.leaseOption = lease === undefined ? undefined : within("lease in ms", lease, 1000, 0xffffffff);
+    if (maxProcessing !== undefined) within("maxProcessing in ms", maxProcessing, 1, 2 ** 31 - 1);
+    this.maxProcessing = maxProcessing;
     this.lease = Infinity; // until it has joined
     this.negotiated = false; // whether the connection has TELLS_LEASES
     this.predecessor = options.rejoin instanceof Subscription ? options.rejoin.partitions : undefined;
@@ -75,6 +78,7 @@ export class Subscription {
    * @param {Lease[]} carried the leases to resume
    */
   joined(connection, r, carried) {
+    if (carried.length === 0) this.resumable().forEach((lease) => lease.lose(lease.holder.connection.cause));
     [this.connection, this.lost, this.open] = [connection, new Map(), new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
     this.negotiated = (connection.features & TELLS_LEASES) !== 0;
@@ -169,8 +173,7 @@ export class Subscription {
   expire(timeout) {
     this.expired = true;
     if (this.handlers.jobs.size === 0) return;
-    this.abandoned = new Error(`a handler was still running ${timeout} ms after close`);
-    this.abandoned.name = "TimeoutError";
+    this.abandoned = timeoutError(`a handler was still running ${timeout} ms after close`);
     this.handlers.abandon(this.abandoned);
   }
 
@@ -196,7 +199,10 @@ export class Subscription {
    */
   renew(now) {
     for (const o of this.open) {
-      if (now - o.renewed >= this.lease / 4) o.renew(now).catch(() => {}); // the next one comes anyway
+      if (now - o.renewed < this.lease / 4) continue;
+      o.renew(now).catch((err) => {
+        if (!o.outcome) o.refused(err); // otherwise its own ACK or NACK may have ended the lease
+      });
     }
   }
 
@@ -214,11 +220,13 @@ export class Subscription {
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
+      if (!mq.over && !this.leaving) await takeTurn(this.shared ? undefined : `${this.member}/${partition}`);
       // What is skipped comes to another member, or to whoever connects next.
       const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
       if (!gone && !this.leaving) {
-        await this.handlers.run(() => this.handler(m), m, o);
-      } else if (this.shared && this.negotiated) {
+        await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
+        this.connection.catchUp();
+      } else if (this.shared && this.negotiated && !this.left) {
         o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
       } else if (gone) { // otherwise it is renewed until the member leaves, since an expired lease uses an attempt

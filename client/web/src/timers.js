@@ -45,3 +45,6 @@ export function soon(promise) {
 
 /** @param {number} ms */
 export function sleep(ms) { return new Promise((resolve) => setTimeout(resolve, ms)); }
+
+/** @param {string} message */
+export function timeoutError(message) { return Object.assign(new Error(message), { name: "TimeoutError" }); }
