@@ -94,6 +94,8 @@ func (r *run) fetchAtLimits() {
 		req := since(r, zstdFetch, r.fetchRequest())
 		addFetch(req, first, int64(i)).PartitionMaxBytes = sizes[i] + sizes[i+1]
 		r.askIn(smallFetchLimit, req)
+		addFetch(req, second, 0)
+		r.askIn(sharedFetchLimit, req)
 	}
 	req := since(r, zstdFetch, r.fetchRequest())
 	req.MaxBytes = 1000
