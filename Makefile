@@ -205,6 +205,8 @@ interop-go: PARALLEL := -parallel 3 -p 6
 # Brokers with the race detector fill two cores. More packages at once only make their tests miss deadlines.
 crash-race: PARALLEL := -parallel 3 -p 2
 commands: PARALLEL := -parallel 4 -p 3
+# Each history runs a cluster with a short lease. With more at once, a slow machine spends its time on elections.
+crash: PARALLEL := -parallel 4 -p 2
 bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
