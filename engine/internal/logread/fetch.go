@@ -184,7 +184,10 @@ func (x *Fetcher) serve(f *fetch) {
 	switch {
 	case !f.due() && x.now < f.deadline:
 		x.sleep(f, f.deadline)
-	case r.From > end, f.watched != nil:
+	case r.From > end:
+		x.finish(f, r.From)
+	case f.watched != nil:
+		x.noteDelivered(f, end+1) // the watcher reads them in a later turn, which is not timed
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
@@ -327,12 +330,16 @@ func (x *Fetcher) count(sent int) {
 	}
 }
 
+func (x *Fetcher) noteDelivered(f *fetch, next wal.Sequence) {
+	if p, from := f.part, f.read.From; x.Delivered != nil && next > from && from > p.LastGap {
+		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
+	}
+}
+
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
 	p := f.part
-	if from := f.read.From; x.Delivered != nil && next > from && from > p.LastGap {
-		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
-	}
+	x.noteDelivered(f, next)
 	bounds := f.bounds()
 	f.sink.Finish(f.req, Result{
 		protocol.FetchResult{
