@@ -100,7 +100,7 @@ func TestMessage_ArrivesWholeThroughBothProtocols(t *testing.T) {
 	}
 	for name, n := range map[string]int{
 		"sent_messages_total": 2, "delivered_messages_total": 1, "acked_messages_total": 1, "receipts": 0,
-		"connections": 1, "sessions": 2,
+		"connections": 1, "sessions": 3, // the third has asked the leader about the used receipt
 	} {
 		if got := b.metric(name); got != n {
 			t.Errorf("%s is %d, want %d", name, got, n)
