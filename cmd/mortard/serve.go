@@ -321,11 +321,10 @@ func (b *broker) notify(state string) {
 // stop ends what start has begun, clients first, and gives the data directory free last.
 func (b *broker) stop() error {
 	began := time.Now()
+	b.source.stopping.Store(true)
 	var errs []error
 	b.stopShareWorkers() // first, so that the other listeners keep serving while it waits
 	recallTook := time.Since(began)
-	// Health fails only now, because no other node accepts this one's receipts until its gateway has closed.
-	b.source.stopping.Store(true)
 	if b.admin != nil {
 		b.admin.api.Close() // its receivers leave their groups through the client port
 	}
