@@ -9,6 +9,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+type approvingSink struct{ port.AppendSink }
+
+func (approvingSink) ApproveSkip() bool { return true }
+
 func TestKafkaSequence_ATransactionNeverSkipsWhatARestoreLost(t *testing.T) {
 	key := producer.Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1}, Producer: producer.KafkaBit}
 	original, restored := producer.NewDedup(producer.MaxBytes), producer.NewDedup(producer.MaxBytes)
@@ -18,7 +22,7 @@ func TestKafkaSequence_ATransactionNeverSkipsWhatARestoreLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	for transactional, want := range map[bool]producer.Verdict{false: producer.Accept, true: producer.Gap} {
-		a := port.Append{Producer: port.EpochProducer{Sequence: 9}, Transactional: transactional}
+		a := port.Append{Sink: approvingSink{}, Producer: port.EpochProducer{Sequence: 9}, Transactional: transactional}
 		if _, v, _, _ := checkKafkaSequence(restored, nil, key, &a, 1); v != want || a.SkippedLost == transactional {
 			t.Errorf("transactional=%t: verdict %d, skipped=%t", transactional, v, a.SkippedLost)
 		}
