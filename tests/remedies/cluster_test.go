@@ -1,6 +1,7 @@
 package remedies
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -23,6 +24,10 @@ func TestCluster_RemediesKeepFreshAndDelayedMessages(t *testing.T) {
 		b.verify()
 	}
 
+	restoreCluster(b)
+	b.Transfer(0)
+	b.verify()
+
 	// Two nodes are lost.
 	b.Kill()
 	b.Nodes = b.Nodes[:1]
@@ -37,6 +42,15 @@ func TestCluster_RemediesKeepFreshAndDelayedMessages(t *testing.T) {
 func (b *broker) rejoin() {
 	b.Start()
 	b.cli("", "cluster status --wait")
+}
+
+func restoreCluster(b *broker) {
+	b.cli("", "backup "+b.path("../backup"))
+	b.Kill()
+	for id, node := range b.Nodes {
+		b.shell(fmt.Sprintf("rm -r %s/*; mortarmq restore ../backup --data-dir %[1]s --node-id %d", node.DataDir, id))
+	}
+	b.rejoin()
 }
 
 func replaceNode(b *broker) { b.remove("*") }

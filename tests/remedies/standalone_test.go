@@ -60,7 +60,9 @@ func TestStandalone_RemediesKeepFreshAndDelayedMessages(t *testing.T) {
 		"restore a closed segment":  restoreClosedSegment,
 		"restore a missing segment": restoreMissingSegment,
 		"copy a damaged range":      copyDamagedRange,
-		"cut a damaged end":         cutDamagedEnd,
+		"cut a damaged end":         func(b *broker) { cutDamagedEnd(b, 0) },
+		"cut an earlier segment":    func(b *broker) { cutDamagedEnd(b, 1) },
+		"replace the credentials":   replaceCredentials,
 		"cut the ledger":            cutLedger,
 		"restore the metadata":      restoreMetadata,
 		"start without the journal": func(b *broker) { b.remove("journal") },
@@ -119,9 +121,13 @@ func copyDamagedRange(b *broker) {
 	b.shell(fmt.Sprintf("dd if=../copy/%s of=%[1]s bs=1 skip=%d seek=%[2]d count=1 conv=notrunc", newest, offset))
 }
 
-func cutDamagedEnd(b *broker) {
+// cutDamagedEnd cuts a segment that has the given number of newer ones.
+func cutDamagedEnd(b *broker, newer int) {
 	segments := b.glob(spareDir + "/*.mqs")
-	b.damage(segments[len(segments)-1])
+	b.damage(segments[len(segments)-1-newer])
+	if newer > 0 {
+		b.remove(spareDir + "/checkpoint.mqc") // as after a crash, so that the start reads every segment
+	}
 	b.remove("shard-1/journal")
 	name := b.quarantine("spare", spareDir)
 	var report struct {
@@ -129,6 +135,9 @@ func cutDamagedEnd(b *broker) {
 		Offset int64
 	}
 	harness.Check(b.t, json.Unmarshal(b.read(name), &report))
+	for _, segment := range segments[len(segments)-newer:] {
+		b.remove(strings.TrimSuffix(segment, "mqs") + "mq?")
+	}
 	harness.Check(b.t, os.Truncate(report.Path, report.Offset))
 	b.remove(name)
 	b.shell("rm -f " + spareDir + "/checkpoint.mqc")
