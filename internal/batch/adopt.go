@@ -105,7 +105,7 @@ func (h *Header) derive(body []byte, limits Limits) (tags tagWriter, excess bool
 	var m Message
 	maxKey := limits.KeyLen
 	h.PayloadLen = 0
-	for i := range h.Count {
+	for i := 0; i < h.Count; {
 		n, index := decodeMessage(body, h, &m)
 		if n == 0 || index != int64(i) {
 			return tags, false, invalid("message %d of %d, at byte %d of the body, is missing or malformed",
@@ -134,7 +134,10 @@ func (h *Header) derive(body []byte, limits Limits) (tags tagWriter, excess bool
 			h.MaxTimeMs = m.TimeMs
 		}
 		h.PayloadLen += len(m.Key) + len(m.Value)
-		body = body[n:]
+		body, i = body[n:], i+1
+		if tags.index == nil && len(m.Headers) == 0 { // the next messages probably have no headers either
+			body, i = h.skimMessages(body, i, min(maxKey, MaxKeyLen))
+		}
 	}
 	if len(body) != 0 {
 		return tags, false, invalid("count is %d, but %d bytes follow that many messages", h.Count, len(body))
