@@ -40,6 +40,8 @@ const (
 
 	CodeMessageInFlight    ErrorCode = 0x0038
 	CodeMessageNotRetrying ErrorCode = 0x0039
+	CodeUnknownMessage     ErrorCode = 0x003A
+	CodeMessageFinished    ErrorCode = 0x003B
 
 	CodeTxLimit        ErrorCode = 0x0048
 	CodeTxUnknown      ErrorCode = 0x0049

@@ -52,6 +52,10 @@ var codeTable = map[ErrorCode]codeInfo{
 		text: "a consumer has the message, and nothing was changed: wait for its outcome, or dead-letter it by force"},
 	CodeMessageNotRetrying: {name: "MESSAGE_NOT_RETRYING",
 		text: "the message does not wait for a retry, and nothing was changed: see 'mortarmq trace'"},
+	CodeUnknownMessage: {name: "UNKNOWN_MESSAGE",
+		text: "there is no such message, or its id is not held: look for it with 'mortarmq find'"},
+	CodeMessageFinished: {name: "MESSAGE_FINISHED",
+		text: "every group has finished the message, and nothing was changed: see 'mortarmq trace'"},
 
 	CodeTxLimit:        {name: "TX_LIMIT", text: "too many transactions are pending: commit or roll back some; see 'mortarmq tx list'"},
 	CodeTxUnknown:      {name: "TX_UNKNOWN", text: "the transaction is not pending and its outcome is not remembered, so it ended long ago or never existed: check the handle"},

@@ -25,21 +25,33 @@ func (m *GrowResult) Decode(result []byte) error {
 // never refused. It also tells the broker that the connection's client expects counts to rise; a client that only wants
 // to say that sends the zero value.
 //
-//	topic_id u32 | incarnation u64
+//	topic_id u32 | incarnation u64 | with ForIDs, a byte of 1
 type PartitionsQuery struct {
 	TopicID     uint32
 	Incarnation uint64
+	// ForIDs asks instead for the number of partitions over which PUB_ONCE spreads the ids of messages without a key.
+	// That number does not rise when partitions are added. It needs FeatureJobs.
+	ForIDs bool
 }
 
 // AppendFrame appends the whole frame.
 func (m *PartitionsQuery) AppendFrame(dst []byte) []byte {
-	return be.AppendUint64(be.AppendUint32(appendHeader(dst, OpPartitions, 4+8), m.TopicID), m.Incarnation)
+	var forIDs []byte
+	if m.ForIDs {
+		forIDs = []byte{1}
+	}
+	dst = appendHeader(dst, OpPartitions, 4+8+len(forIDs))
+	return append(be.AppendUint64(be.AppendUint32(dst, m.TopicID), m.Incarnation), forIDs...)
 }
 
 // Decode reads a PARTITIONS payload.
 func (m *PartitionsQuery) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpPartitions}
 	m.TopicID, m.Incarnation = r.u32("topic_id"), r.u64("incarnation")
+	m.ForIDs = r.err == nil && r.off == len(payload)-1 && payload[r.off] == 1
+	if m.ForIDs {
+		r.rest()
+	}
 	return r.end()
 }
 

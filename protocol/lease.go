@@ -1,5 +1,13 @@
 package protocol
 
+// SubFlagSilent, with BATCHES, says that a job may keep a member of a work queue from sending anything. The member and
+// its connection may then stay silent for the group's lease, at most MaxSilenceMs. It gets no new messages once it has
+// been silent for 10 s. The flag needs FeatureJobs, and has no effect in other groups.
+const SubFlagSilent uint16 = 1 << 15
+
+// MaxSilenceMs bounds the silence of a member with SubFlagSilent.
+const MaxSilenceMs = 5 * 60 * 1000
+
 // Lease is LEASE, which tells a subscription with SubFlagLeases its group's lease. It follows the response to SUB and
 // every change of the setting, and precedes the deliveries that it applies to. It has no response.
 type Lease struct {

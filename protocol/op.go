@@ -45,6 +45,8 @@ var opNames = [...]string{
 	OpRetries:    "RETRIES",
 	OpKafkaLink:  "KAFKA_LINK",
 	OpSettle:     "SETTLE",
+	OpPubOnce:    "PUB_ONCE",
+	OpCancel:     "CANCEL",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

@@ -212,11 +212,11 @@ func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurab
 
 const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs |
 	SubFlagShared | SubFlagConsumerID | SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven |
-	SubFlagHosted | SubFlagResume
+	SubFlagHosted | SubFlagResume | SubFlagSilent
 
 // subFlagsOfBatches are the flags that need SubFlagBatches.
 const subFlagsOfBatches = SubFlagFollower | SubFlagRefs | SubFlagShared | SubFlagConsumerID |
-	SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven | SubFlagHosted | SubFlagResume
+	SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven | SubFlagHosted | SubFlagResume | SubFlagSilent
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.

@@ -15,7 +15,7 @@ func TestResize_PayloadsKeepTheirBytes(t *testing.T) {
 	for text, m := range map[string]decoder{
 		"0001 74 0009 0300":            &Declare{Topic: []byte("t"), Partitions: 9, Flags: 0x0300},
 		"0000000000000004" + boundsHex: &BoundedPurgeResult{4, bounds},
-		"00000007 0000000000000102":    &PartitionsQuery{7, 0x102},
+		"00000007 0000000000000102":    &PartitionsQuery{TopicID: 7, Incarnation: 0x102},
 		"0009":                         &PartitionsResult{9},
 		"0001 74 0000 1400" + boundsHex: &Declare{
 			Topic: []byte("t"), Flags: DeclareFlagPurge | DeclareFlagBounds, Bounds: bounds,

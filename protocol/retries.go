@@ -11,11 +11,13 @@ const MaxListedRetries = 1000
 // RetriesAction is what a RETRIES request does with the messages that wait for a retry.
 type RetriesAction uint8
 
-// The actions. All but RetriesList need feature level 5.
+// The actions. RetriesRetry and RetriesDeadLetter need feature level 5.
 const (
 	RetriesList       RetriesAction = iota // report them
 	RetriesRetry                           // make them due
 	RetriesDeadLetter                      // give them up
+	// RetriesRunning lists the messages in flight instead, as a RunningResult. It needs FeatureJobs.
+	RetriesRunning
 )
 
 // Flags of Retries.
@@ -54,7 +56,10 @@ type Retries struct {
 func (m *Retries) Has(flag uint8) bool { return m.Flags&flag != 0 }
 
 // Changes reports whether the request is neither a list nor a dry run.
-func (m *Retries) Changes() bool { return m.Action != RetriesList && !m.Has(RetriesDryRun) }
+func (m *Retries) Changes() bool { return !m.Lists() && !m.Has(RetriesDryRun) }
+
+// Lists reports whether the request asks for a list.
+func (m *Retries) Lists() bool { return m.Action == RetriesList || m.Action == RetriesRunning }
 
 // AppendFrame appends the whole RETRIES frame. Group has 1 to MaxGroupLen bytes.
 func (m *Retries) AppendFrame(dst []byte) []byte {
@@ -71,7 +76,7 @@ func (m *Retries) AppendFrame(dst []byte) []byte {
 func (m *Retries) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpRetries}
 	m.TopicID, m.Incarnation = r.u32("topic_id"), r.u64("incarnation")
-	m.Action = RetriesAction(r.atMost("action", uint8(RetriesDeadLetter)))
+	m.Action = RetriesAction(r.atMost("action", uint8(RetriesRunning)))
 	m.Partition, m.Sequence, m.Limit = r.u16("partition"), r.u64("sequence"), r.u16("limit")
 	if m.Limit > MaxListedRetries {
 		r.fail("limit", r.off-2, fmt.Sprintf("is %d, outside 0..%d", m.Limit, MaxListedRetries))
@@ -88,6 +93,8 @@ func (m *Retries) allowedFlags() uint8 {
 	switch {
 	case m.Action == RetriesList:
 		return RetriesAllPartitions | RetriesErrors
+	case m.Action == RetriesRunning:
+		return RetriesAllPartitions
 	case m.Has(RetriesAllMessages):
 		return RetriesAllMessages | RetriesAllPartitions | RetriesDryRun
 	case m.Action == RetriesDeadLetter:
@@ -181,3 +188,10 @@ func (m *RetriesResult) Decode(result []byte) error {
 	}
 	return r.end()
 }
+
+// GivenUpHeader is on a dead letter that RetriesDeadLetter has caused, from feature level 6 on. Its value is
+// GivenUpByOperator. The letter's reason is "rejected", as if its consumer had rejected it.
+const (
+	GivenUpHeader     = "mortarmq-given-up-by"
+	GivenUpByOperator = "operator"
+)

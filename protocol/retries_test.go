@@ -50,7 +50,7 @@ func TestRetries_RejectsFlagsThatDoNotApply(t *testing.T) {
 		"a retry by force":              {Action: RetriesRetry, Flags: RetriesForce},
 		"one message of all partitions": {Action: RetriesRetry, Flags: RetriesAllPartitions},
 		"a reserved flag":               {Flags: 1 << 7},
-		"an unknown action":             {Action: RetriesDeadLetter + 1},
+		"an unknown action":             {Action: RetriesRunning + 1},
 		"a limit that is too high":      {Limit: MaxListedRetries + 1},
 	} {
 		m.Group = []byte("g")

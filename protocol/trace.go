@@ -81,11 +81,12 @@ const (
 	TraceFinished                        // it will not be delivered again, but the broker can no longer tell why
 	TraceCompacted                       // a later message with its key has replaced it
 	TraceAborted                         // its transaction was aborted
+	TraceCancelled                       // a CANCEL has withdrawn it
 )
 
 var traceStateNames = [...]string{
 	"waiting", "delayed", "in-flight", "retrying", "dead-lettering", "acknowledged", "dead-lettered", "dropped", "filtered", "skipped", "finished",
-	"compacted", "aborted",
+	"compacted", "aborted", "cancelled",
 }
 
 // String returns the name that the command line prints.

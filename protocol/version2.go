@@ -32,8 +32,10 @@ const (
 	OpRetries
 	OpKafkaLink
 	OpSettle
+	OpPubOnce
+	OpCancel
 
-	lastOpV2 = OpSettle
+	lastOpV2 = OpCancel
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

@@ -72,6 +72,7 @@ func (f *features) checkGroup(s *metadata.GroupSettings) error {
 		{s.Paused, feature.GroupPause},
 		{s.ByKey(), feature.KeyOrder},
 		{s.MaxAge != 0, feature.MaxAge},
+		{s.Limited(), feature.QueueLimits},
 	} {
 		if !need.used {
 			continue

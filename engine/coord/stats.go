@@ -175,6 +175,10 @@ type GroupStats struct {
 	// Stall says why the group is not moving. It is nil if the group moves or has no work, and on a follower. Most
 	// reasons show only once two queries at least 2 s apart have seen no progress.
 	Stall *stat.Stall
+	// OldestDue is the job of a work queue that has been due longest. It is nil if none is due, and on a follower.
+	OldestDue *stat.OldestDue
+	// LimitedBy names the setting that holds back the jobs of a work queue, if one does.
+	LimitedBy string
 }
 
 // MemberStats describes one member of a group.
@@ -213,6 +217,8 @@ type GroupSettings struct {
 	Handover, IdleExpiry time.Duration
 	// MaxAge is the age beyond which messages are skipped, or 0.
 	MaxAge time.Duration
+	// MaxInFlight and MaxRatePerMinute are the limits of a work queue, or 0.
+	MaxInFlight, MaxRatePerMinute int
 	// A shared group has no Strategy. MaxMembers is 0 where it is not set, and Tags empty without a filter.
 	Shared, Paused bool
 	MaxMembers     int

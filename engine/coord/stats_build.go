@@ -275,6 +275,7 @@ func (b *statsBuilder) groupSettings(g *metadata.Group) GroupSettings {
 		MaxAttempts: s.Attempts(b.opts.DeliveryMaxAttempts), Lease: b.opts.DeliveryLease, Retry: s.Retry.String(),
 		StartLatest: g.Policy == protocol.StartLatest, Handover: s.Handover, IdleExpiry: s.IdleExpiry,
 		MaxMembers: int(s.MaxMembers), Tags: s.Tags, MaxAge: s.MaxAge,
+		MaxInFlight: int(s.MaxInFlight), MaxRatePerMinute: int(s.MaxRatePerMinute),
 	}
 	if s.Shared {
 		v.Strategy = ""

@@ -76,6 +76,9 @@ const (
 	// MinMaxAge and MaxMaxAge bound a group's maximum message age.
 	MinMaxAge = time.Second
 	MaxMaxAge = 10 * 365 * 24 * time.Hour
+	// MaxInFlightLimit and MaxRateLimit bound the limits of a work queue. The latter is per minute.
+	MaxInFlightLimit = math.MaxUint16
+	MaxRateLimit     = 6_000_000
 )
 
 // rocketMQDelays are those of RocketMQ's concurrent consumption.
@@ -117,7 +120,14 @@ type GroupSettings struct {
 	Paused bool
 	// MaxAge has messages skipped that were stored, or became due, longer ago; 0: none are ("max_age_ms").
 	MaxAge time.Duration
+	// MaxInFlight limits the messages that the members of a work queue have together; 0: no limit ("max_in_flight").
+	MaxInFlight uint16
+	// MaxRatePerMinute limits a work queue's deliveries, including retries; 0: no limit ("max_rate_per_minute").
+	MaxRatePerMinute uint32
 }
+
+// Limited reports whether the group has a limit on its deliveries.
+func (s *GroupSettings) Limited() bool { return s.MaxInFlight != 0 || s.MaxRatePerMinute != 0 }
 
 // ByKey reports whether the group has order per key.
 func (s *GroupSettings) ByKey() bool { return s.Ordered && s.Shared }
@@ -161,7 +171,7 @@ func (s *GroupSettings) Equal(o *GroupSettings) bool {
 	return s.Strategy == o.Strategy && s.Broadcast == o.Broadcast && s.Ordered == o.Ordered && s.MaxAttempts == o.MaxAttempts &&
 		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays) && s.Handover == o.Handover && s.IdleExpiry == o.IdleExpiry &&
 		s.Shared == o.Shared && s.MaxMembers == o.MaxMembers && slices.Equal(s.Tags, o.Tags) && s.Paused == o.Paused &&
-		s.MaxAge == o.MaxAge
+		s.MaxAge == o.MaxAge && s.MaxInFlight == o.MaxInFlight && s.MaxRatePerMinute == o.MaxRatePerMinute
 }
 
 type groupSettingsJSON struct {
@@ -172,6 +182,8 @@ type groupSettingsJSON struct {
 	MaxAgeMs     int64           `json:"max_age_ms"`
 	MaxAttempts  *uint16         `json:"max_attempts"`
 	MaxMembers   int64           `json:"max_members"`
+	MaxInFlight  int64           `json:"max_in_flight"`
+	MaxRate      int64           `json:"max_rate_per_minute"`
 	Ordered      bool            `json:"ordered"`
 	Paused       bool            `json:"paused"`
 	Retry        json.RawMessage `json:"retry"`
@@ -181,8 +193,8 @@ type groupSettingsJSON struct {
 }
 
 var groupKeys = []string{
-	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_age_ms", "max_attempts", "max_members", "ordered",
-	"paused", "retry", "shared", "strategy", "tags",
+	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_age_ms", "max_attempts", "max_in_flight",
+	"max_members", "max_rate_per_minute", "ordered", "paused", "retry", "shared", "strategy", "tags",
 }
 
 // ParseGroupSettings reads the JSON form of group settings. Unknown keys, values out of their bounds and combinations
@@ -207,6 +219,9 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 		return fmt.Errorf("max_members is %d: use 1 to %d, or 0 for the default", j.MaxMembers, math.MaxUint16)
 	}
 	s.MaxMembers = uint16(j.MaxMembers)
+	if err := s.fillLimits(j); err != nil {
+		return err
+	}
 	if j.Strategy != nil {
 		at := slices.Index(strategyNames[:], *j.Strategy)
 		if at < 0 {
@@ -249,6 +264,17 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 	return s.combine()
 }
 
+func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
+	if j.MaxInFlight < 0 || j.MaxInFlight > MaxInFlightLimit {
+		return fmt.Errorf("max_in_flight is %d: use 1 to %d, or 0 for no limit", j.MaxInFlight, MaxInFlightLimit)
+	}
+	if j.MaxRate < 0 || j.MaxRate > MaxRateLimit {
+		return fmt.Errorf("max_rate_per_minute is %d: use 1 to %d, or 0 for no limit", j.MaxRate, MaxRateLimit)
+	}
+	s.MaxInFlight, s.MaxRatePerMinute = uint16(j.MaxInFlight), uint32(j.MaxRate)
+	return nil
+}
+
 // optionalDuration converts a setting that is either 0 or between lo and hi.
 func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
 	if ms != 0 && (ms < lo.Milliseconds() || ms > hi.Milliseconds()) {
@@ -261,6 +287,9 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 func (s *GroupSettings) combine() error {
 	if s.Shared && (s.Broadcast || s.Strategy != StrategySticky || s.Handover != 0) {
 		return errors.New("a shared group assigns no partitions: omit broadcast, strategy and handover_ms")
+	}
+	if s.Limited() && !s.Shared {
+		return errors.New("only a shared group (a work queue) has limits: omit max_in_flight and max_rate_per_minute")
 	}
 	if s.Broadcast && s.Handover != 0 {
 		return errors.New("a broadcast group never hands partitions over: omit handover_ms")
@@ -351,9 +380,17 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 		key("max_attempts")
 		dst = strconv.AppendUint(dst, uint64(s.MaxAttempts), 10)
 	}
+	if s.MaxInFlight != 0 {
+		key("max_in_flight")
+		dst = strconv.AppendUint(dst, uint64(s.MaxInFlight), 10)
+	}
 	if s.MaxMembers != 0 {
 		key("max_members")
 		dst = strconv.AppendUint(dst, uint64(s.MaxMembers), 10)
+	}
+	if s.MaxRatePerMinute != 0 {
+		key("max_rate_per_minute")
+		dst = strconv.AppendUint(dst, uint64(s.MaxRatePerMinute), 10)
 	}
 	flag("ordered", s.Ordered)
 	flag("paused", s.Paused)

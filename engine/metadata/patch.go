@@ -78,6 +78,12 @@ func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettin
 	if named["max_age_ms"] == nil {
 		out.MaxAge = current.MaxAge
 	}
+	if named["max_in_flight"] == nil {
+		out.MaxInFlight = current.MaxInFlight
+	}
+	if named["max_rate_per_minute"] == nil {
+		out.MaxRatePerMinute = current.MaxRatePerMinute
+	}
 	if named["max_members"] == nil {
 		out.MaxMembers = current.MaxMembers
 	}

@@ -71,6 +71,15 @@ var (
 	RetryNow = Feature{"retry-now", 5, "groups retry and groups dead-letter: a message's wait for its retry is ended"}
 
 	SavedLeases = Feature{"saved-leases", 6, "with order per key, running jobs keep their keys through a restart"}
+
+	SparseBatches = Feature{"sparse-batches", 6, "compacted and imported messages stay compressed together"}
+	TimeIndex     = Feature{"time-index", 6, "producers' timestamps have a stored index"}
+
+	PublishOnce = Feature{"publish-once", 6, "pub --dedup: a repeated message id is stored once"}
+	Cancel      = Feature{"cancel", 6, "mortarmq cancel: no consumer group starts the message"}
+	QueueLimits = Feature{"queue-limits", 6, "group settings max_in_flight and max_rate_per_minute"}
+
+	OperatorMarks = Feature{"operator-marks", 6, "a dead letter says if an operator gave its message up"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -82,8 +91,7 @@ func All() []Feature {
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 		Import, KafkaHome, RetryNow,
-		SavedLeases,
-		ImportedTimes,
+		SavedLeases, ImportedTimes, SparseBatches, TimeIndex, PublishOnce, Cancel, QueueLimits, OperatorMarks,
 	}
 }
 

@@ -105,6 +105,9 @@ type Group struct {
 	Type  string `json:"type,omitempty"`
 	Stall *Stall `json:"stall,omitempty" doc:"Present while it has work and is not moving. Only the leader has it"`
 
+	OldestDue *OldestDue `json:"oldest_due,omitempty" doc:"In a work queue: the job that has been due longest"`
+	LimitedBy string     `json:"limited_by,omitempty" doc:"The setting that holds jobs back now, which is not a stall"`
+
 	Settings   *GroupSettings   `json:"settings,omitempty"`
 	Members    []Member         `json:"members,omitempty"`
 	Partitions []GroupPartition `json:"partitions,omitempty"`
@@ -135,6 +138,9 @@ type GroupSettings struct {
 	Tags       []string `json:"tags,omitempty"`
 	Paused     bool     `json:"paused,omitempty"`
 	MaxAgeMs   int64    `json:"max_age_ms,omitempty"`
+
+	MaxInFlight      int `json:"max_in_flight,omitempty"`
+	MaxRatePerMinute int `json:"max_rate_per_minute,omitempty"`
 }
 
 // Member is a member of a Group, and an element of /groups/NAME.

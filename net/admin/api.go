@@ -83,7 +83,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		Published: g.Published, Acknowledged: g.Acknowledged, Dropped: g.Dropped, DLQ: g.DLQ, Retries: g.Retries,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
-		Type: stat.TypeNative, Stall: g.Stall,
+		Type: stat.TypeNative, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
 	}
 	for i := range g.Parts {
 		v.TotalLag += g.Parts[i].Lag
@@ -118,6 +118,7 @@ func settingsOf(s *coord.GroupSettings) *GroupSettings {
 		Broadcast: s.Broadcast, LeaseMs: s.Lease.Milliseconds(), MaxAttempts: s.MaxAttempts, Ordered: s.Ordered, Retry: s.Retry,
 		Start: "earliest", Strategy: s.Strategy, HandoverMs: s.Handover.Milliseconds(), IdleExpiryMs: s.IdleExpiry.Milliseconds(),
 		Shared: s.Shared, MaxMembers: s.MaxMembers, Tags: s.Tags, Paused: s.Paused, MaxAgeMs: s.MaxAge.Milliseconds(),
+		MaxInFlight: s.MaxInFlight, MaxRatePerMinute: s.MaxRatePerMinute,
 	}
 	if s.StartLatest {
 		v.Start = "latest"

@@ -38,6 +38,10 @@ func (s *Service) Retries(r *Request, payload []byte) {
 	readers, refusal := q.selectReaders()
 	switch {
 	case refusal != nil:
+	case q.Action == protocol.RetriesRunning:
+		running := listRunning(&q.Retries, readers)
+		s.loops[0].Reply(r.Client, r.Req, running.AppendOK(nil))
+		return
 	case q.Action == protocol.RetriesList:
 		q.list(readers)
 	case q.Has(protocol.RetriesAllMessages):
@@ -80,7 +84,7 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 	if !q.Has(protocol.RetriesAllPartitions) {
 		readers = readers[partition : partition+1]
 	}
-	if q.Action == protocol.RetriesList {
+	if q.Lists() {
 		return readers, nil
 	}
 	return readers, q.checkChange(readers)

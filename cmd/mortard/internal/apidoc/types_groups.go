@@ -22,6 +22,7 @@ var groupTypes = map[string]goType{
 	"stat.Stall": {"Why a consumer group, or one of its partitions, is not moving", fields{
 		"reason": doc("The most serious reason that any partition has").enum(stallReasons()...),
 	}},
+	"stat.OldestDue": {about: "The unfinished job of a work queue that has been due longest"},
 	"httpapi.groupList": {"A page of consumer groups", fields{
 		"groups": doc("The groups in the order of `sort`, without `members` and `partitions`"),
 		"total":  total,

@@ -1,0 +1,66 @@
+package ledger
+
+import (
+	"iter"
+	"time"
+)
+
+// Inspector reports on the open messages of a cursor in a restored book. It changes no message's state.
+type Inspector struct {
+	openSet  *openSet
+	keyOrder *keyChains // may be nil
+}
+
+// Inspect returns an inspector of c, which is valid until c changes.
+func Inspect(c *Cursor) Inspector { return Inspector{&c.openSet, c.keyOrder} }
+
+// LeaseCount returns the number of messages under a lease. Unlike Cursor.InFlight it leaves out acknowledged ones.
+func (x Inspector) LeaseCount() int { return int(x.openSet.countByState[leased]) }
+
+// Leased yields the messages under a lease, in order.
+func (x Inspector) Leased() iter.Seq[Sequence] {
+	return func(yield func(Sequence) bool) {
+		l := x.openSet.iterAllLeases()
+		for pos, ok := l.next(); ok && yield(x.openSet.seqAt(pos)); {
+			pos, ok = l.next()
+		}
+	}
+}
+
+// NextDue returns the first open message from a sequence on that is running, or waits for a consumer or for its key.
+// It leaves out those whose deferral or backoff has not ended. It examines at most limit messages: if ok is false, seq
+// is where to continue.
+func (x Inspector) NextDue(from Sequence, now time.Duration, limit int) (seq Sequence, ok bool) {
+	w := x.openSet
+	for pos, _ := w.find(from); pos < w.tail; pos++ {
+		e := w.at(pos)
+		if e.state == done {
+			continue
+		}
+		if limit--; limit < 0 {
+			return e.seq, false
+		}
+		if e.state == leased || (e.state.awaitsDelivery() && w.clock.dueTime(e) <= now) {
+			return e.seq, true
+		}
+	}
+	return w.nextFresh, false
+}
+
+// FailedKeyHead returns the oldest failed message for which later ones of its key wait, and how many do. It returns 0
+// if there is none.
+func (x Inspector) FailedKeyHead() (head Sequence, blocked uint64) {
+	w := x.openSet
+	if w.countByState[keyBlocked] == 0 {
+		return 0, 0
+	}
+	for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
+		if e := w.ringEntry(pos); e.state != done && e.failedAttempts > 0 && x.keyOrder.blocksOthers(e.seq) {
+			for seq := x.keyOrder.links[e.seq].next; seq != 0; seq = x.keyOrder.links[seq].next {
+				blocked++
+			}
+			return e.seq, blocked
+		}
+	}
+	return 0, 0
+}
