@@ -83,7 +83,7 @@ type Chunk struct {
 
 	slab *ring.Slab // nil if data is on the heap
 	data []byte
-	// hasControl is set if some record has FlagControl.
+	// hasControl is set if some record has FlagControl or is a sparse batch.
 	hasControl bool
 
 	// The records end at the offset endOffset in seg. rest holds the bytes from there to the end of a block, if slab
@@ -96,7 +96,7 @@ type Chunk struct {
 // Last returns the last sequence of the last record.
 func (c *Chunk) Last() Sequence { return c.First + Sequence(c.Count) - 1 }
 
-// HasControl reports whether some record has FlagControl.
+// HasControl reports whether some record has FlagControl or is a sparse batch. Clients must not get those.
 func (c *Chunk) HasControl() bool { return c.hasControl }
 
 // String names the chunk without its contents.

@@ -4,11 +4,17 @@ import "errors"
 
 var errEmbeddedOrder = errors.New("embedded records are out of order")
 
-// ChunkOf returns a chunk that wraps one verified record on the heap. The record is not copied.
-func ChunkOf(stream StreamID, record []byte) *Chunk {
+// ChunkOf returns a chunk that wraps one or more verified records on the heap. They are not copied. Their sequences
+// ascend but may have gaps, which Count includes.
+func ChunkOf(stream StreamID, records []byte) *Chunk {
 	var r Record
-	PeekRecord(record, &r)
-	return &Chunk{Stream: stream, First: r.Sequence, Count: int(r.Last()-r.Sequence) + 1, data: record}
+	PeekRecord(records, &r)
+	c := &Chunk{Stream: stream, First: r.Sequence, data: records}
+	for it := Records(records); it.Next(&r); {
+		c.hasControl = c.hasControl || r.Flags&FlagControl != 0 || r.IsSparse()
+	}
+	c.Count = int(r.Last()-c.First) + 1
+	return c
 }
 
 // Embedded returns the records that are encoded back to back in the value of the chunk's first record, from the first
@@ -29,6 +35,7 @@ func (c *Chunk) Embedded(from Sequence) (*Chunk, error) {
 		if last = r.Last(); inner.data == nil && last >= from {
 			inner.data, inner.First = data, r.Sequence
 		}
+		inner.hasControl = inner.hasControl || inner.data != nil && r.IsSparse()
 		data = data[n:]
 	}
 	if inner.data == nil {

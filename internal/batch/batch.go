@@ -12,7 +12,7 @@
 //	length | attributes u8 (=0) | time - base_time | index in the batch | key_len | key | value_len | value
 //	| header_count | header_count * (name_len | name | value_len | value)
 //
-// A stored message from a Kafka producer may end with excess headers; see excess.go.
+// A stored message from a Kafka producer may end with excess headers; see excess.go. sparse.go describes version 2.
 //
 // tags repeats the messages' tags so that they can be read without decompressing. It is empty if no message has one. Otherwise it holds
 // one byte per message (0 for no tag, n for the nth entry), then entries of tag_len u8 | tag in order of first use.
@@ -56,6 +56,8 @@ var (
 type Header struct {
 	Codec Codec
 	Count int
+	// Holes is how many of a sparse batch's sequences have no message. It is 0 for any other batch.
+	Holes int
 	// RawLen is the length of the decompressed body, and PayloadLen that of all keys and values.
 	RawLen, PayloadLen int
 	// BaseTimeMs and MaxTimeMs are producer times in Unix milliseconds: the origin of the messages' deltas, and the latest one.
@@ -95,17 +97,23 @@ func ParsePrefix(value []byte, size int) (Header, error) {
 	}
 	u32 := func(off int) int64 { return int64(be.Uint32(value[off:])) }
 	codec, count, raw, payload, tags := Codec(value[1]), u32(2), u32(6), u32(10), u32(30)
+	span, sparse := count, value[0] == SparseVersion
+	if sparse {
+		count, tags = tags, 0
+	}
 	body := int64(size) - HeaderLen - tags
 	var err error
 	switch {
-	case value[0] != Version:
+	case value[0] != Version && !sparse:
 		err = invalid("version %d is not supported", value[0])
 	case !codec.Readable():
 		err = unsupported(codec)
 	case size > MaxLen:
 		err = overLimit("the batch's size in bytes", size, MaxLen)
-	case count > MaxCount:
-		err = overLimit("the batch's message count", count, MaxCount)
+	case span > MaxCount:
+		err = overLimit("the batch's message count", span, MaxCount)
+	case sparse && (count == 0 || count >= span):
+		err = invalid("version %d is not supported for %d messages in %d sequences", value[0], count, span)
 	case body < 0:
 		err = invalid("tags_len %d exceeds the batch", tags)
 	case raw+tags > MaxRawLen:
@@ -120,11 +128,11 @@ func ParsePrefix(value []byte, size int) (Header, error) {
 	}
 	return Header{
 		Codec: codec, Count: int(count), RawLen: int(raw), PayloadLen: int(payload), TagsLen: int(tags),
-		BaseTimeMs: int64(be.Uint64(value[14:])), MaxTimeMs: int64(be.Uint64(value[22:])),
+		BaseTimeMs: int64(be.Uint64(value[14:])), MaxTimeMs: int64(be.Uint64(value[22:])), Holes: int(span - count),
 	}, nil
 }
 
-// Count returns the message count of a batch that has already been checked.
+// Count returns the number of sequences of a batch that has already been checked.
 func Count(value []byte) int { return int(be.Uint32(value[2:])) }
 
 // seal writes h and the checksum into the first HeaderLen bytes of value.
@@ -143,12 +151,16 @@ func (h *Header) sealWith(value []byte, bodySum uint32) {
 // put writes the header, except for the checksum.
 func (h *Header) put(value []byte) {
 	value[0], value[1] = Version, byte(h.Codec)
-	be.PutUint32(value[2:], uint32(h.Count))
+	be.PutUint32(value[2:], uint32(h.Span()))
 	be.PutUint32(value[6:], uint32(h.RawLen))
 	be.PutUint32(value[10:], uint32(h.PayloadLen))
 	be.PutUint64(value[14:], uint64(h.BaseTimeMs))
 	be.PutUint64(value[22:], uint64(h.MaxTimeMs))
 	be.PutUint32(value[30:], uint32(h.TagsLen))
+	if h.Holes > 0 {
+		value[0] = SparseVersion
+		be.PutUint32(value[30:], uint32(h.Count))
+	}
 }
 
 func checksum(value []byte) uint32 {
@@ -195,10 +207,13 @@ func Validate(value []byte, scratch *[]byte) (Header, error) {
 	if len(value) >= HeaderLen && value[0] == Version && !Codec(value[1]).Valid() {
 		return Header{}, unsupported(Codec(value[1]))
 	}
+	if err := refuseSparse(value); err != nil {
+		return Header{}, err
+	}
 	return validate(value, protocol.MaxKeyLen, boundedHeaders, scratch)
 }
 
-// ValidateStored is Validate for a batch that a Kafka producer may have written.
+// ValidateStored is Validate for a batch that a Kafka producer or the broker may have written.
 func ValidateStored(value []byte, scratch *[]byte) (Header, error) {
 	return validate(value, MaxKeyLen, foldedHeaders, scratch)
 }
@@ -207,6 +222,9 @@ func validate(value []byte, maxKey int, form headerForm, scratch *[]byte) (Heade
 	h, body, err := open(value, scratch)
 	if err != nil {
 		return h, err
+	}
+	if h.Holes > 0 {
+		return h, h.validateSparse(body)
 	}
 	var (
 		m       Message

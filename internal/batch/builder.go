@@ -26,22 +26,27 @@ func (b *Builder) Len() int { return HeaderLen + b.tags.len() + len(b.body) }
 // Add copies m into the batch and sets m.Size. It returns false, adding nothing, if the batch would exceed MaxCount, MaxLen or MaxTags.
 // The caller has checked m (Message.Check); such a message always fits in an empty batch.
 func (b *Builder) Add(m *Message) bool {
-	h := &b.header
 	if start := len(b.body); len(m.Headers) == 0 && m.TimeMs == 0 && b.addShort(m.Key, m.Value) {
 		m.Size = len(b.body) - start
 		return true
 	}
+	return b.addAny(m)
+}
+
+// addAny adds a message of any form at the next index.
+func (b *Builder) addAny(m *Message) bool {
+	h := &b.header
 	if h.Count == 0 {
 		h.BaseTimeMs, h.MaxTimeMs = m.TimeMs, m.TimeMs
 	}
-	delta, index := m.TimeMs-h.BaseTimeMs, int64(h.Count)
+	delta, index := m.TimeMs-h.BaseTimeMs, int64(h.Span())
 	length := 1 + varintLen(delta) + varintLen(index) + bytesLen(m.Key) + bytesLen(m.Value) + max(len(m.Headers), 1)
 	size := varintLen(int64(length)) + length
 	var tag []byte
 	if len(m.Headers) > 0 {
 		tag = m.Headers.Get(TagHeader)
 	}
-	if h.Count == MaxCount || !b.tags.add(tag, MaxRawLen-len(b.body)-size) {
+	if index >= MaxCount || !b.tags.add(tag, MaxRawLen-len(b.body)-size) {
 		return false
 	}
 	body := append(binary.AppendVarint(b.body, int64(length)), 0)
@@ -86,6 +91,9 @@ func (b *Builder) Messages() iter.Seq2[int, Message] {
 func (b *Builder) Finish(dst []byte, codec Codec) []byte {
 	h, start := b.header, len(dst)
 	h.Codec, h.RawLen, h.TagsLen = codec, len(b.body), b.tags.len()
+	if h.Holes > 0 {
+		h.TagsLen = 0
+	}
 	var blank [HeaderLen]byte
 	dst = append(dst, blank[:]...)
 	if h.TagsLen > 0 {

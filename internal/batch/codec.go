@@ -12,7 +12,8 @@ import (
 // Codec is a compression format, numbered as in Kafka.
 type Codec uint8
 
-// The codecs. Snappy is the block format. Only Kafka producers write Gzip, LZ4 (frames), and Snappy with xerial's framing.
+// The codecs. Snappy is the block format. Gzip, LZ4 (frames) and Snappy with xerial's framing occur only in the
+// messages of Kafka producers.
 const (
 	None   Codec = 0
 	Gzip   Codec = 1
@@ -79,7 +80,10 @@ func (c Codec) compress(dst, raw []byte) []byte {
 		return dst[:len(dst)+len(s2.EncodeSnappy(dst[len(dst):cap(dst)], raw))]
 	case Zstd:
 		return zstdEncoder().EncodeAll(raw, dst)
-	case Gzip, LZ4:
+	case Gzip:
+		return appendStream(dst, raw, &gzipWriters)
+	case LZ4:
+		return appendStream(dst, raw, &lz4Writers)
 	}
 	panic("batch: unsupported " + c.String())
 }

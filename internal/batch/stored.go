@@ -111,6 +111,9 @@ func (s *Scanner) nextRecord() (err error) {
 func verifyInRecord(record []byte, at int) error {
 	const minDerived = 8 << 10 // below this, reading the body is faster than the arithmetic
 	value := record[at:]
+	if err := refuseSparse(value); err != nil {
+		return err
+	}
 	h, err := ParseHeader(value)
 	if err != nil {
 		return err

@@ -185,16 +185,15 @@ func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
 }
 
 // MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp,
-// the latest due time, and whether there is a gap record.
+// the latest due time, and whether there is a gap record or a sparse batch.
 func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64, hasGap bool) {
 	var r Record
-	var flags uint16
 	for it := Records(data); it.Next(&r); {
 		b.Mark(&r, off+int64(it.Offset()), len(it.Bytes()))
 		dueMs = max(dueMs, DueTime(&r))
-		flags |= r.Flags
+		hasGap = hasGap || r.IsGap() || r.IsSparse()
 	}
-	return r.TimestampMs, dueMs, flags&FlagGap != 0
+	return r.TimestampMs, dueMs, hasGap
 }
 
 // IndexSize returns the length in bytes of the index file.

@@ -122,13 +122,14 @@ func (t *KeyTable) addBatch(r *Record, scratch *[]byte) (inflated int, err error
 		inflated = len(body)
 	}
 	var m batch.Message
-	before := len(t.entries)
-	for seq := r.Sequence; seq < r.Sequence+Sequence(h.Count); seq++ {
-		n := batch.NextMessage(body, &h, &m)
-		if n == 0 {
+	var n int
+	before, index := len(t.entries), -1
+	for range h.Count {
+		if n, index = batch.NextAt(body, &h, &m, index); n == 0 {
 			t.entries = t.entries[:before]
 			return 0, errors.New("the batch has a malformed message")
 		}
+		seq := r.Sequence + Sequence(index)
 		if body = body[n:]; len(m.Key) > 0 {
 			t.add(HashKey(m.Key), seq)
 		}

@@ -4,12 +4,13 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // A record with FlagBatch holds several messages of one partition. It has no key, and covers consecutive sequences and
 // producer sequences from those in its header on, with one timestamp and one delay. It is stored, read and trimmed
-// whole. Package internal/batch defines its value, of which storage reads only the count:
+// whole. Package internal/batch defines its value, of which storage reads only the version and the count:
 //
 //	version u8 | codec u8 | count u32 | ...
 const (
@@ -22,13 +23,16 @@ const (
 
 var ErrRecordBatch = errors.New("the batch record has a key or an invalid message count")
 
-// Count returns how many sequences the record covers: the messages of a batch, the length of a gap, otherwise 1.
+// Count returns how many sequences the record covers: 1, unless it is a batch or a gap.
 func (r *Record) Count() int {
 	if r.Flags&(FlagBatch|FlagGap) == 0 {
 		return 1
 	}
 	return int(binary.BigEndian.Uint32(r.Value[batchCountOffset:]))
 }
+
+// IsSparse reports whether r is a batch that has no message at some of its sequences, from feature level 6.
+func (r *Record) IsSparse() bool { return r.Flags&FlagBatch != 0 && r.Value[0] == batch.SparseVersion }
 
 // Last returns the last sequence that the record covers.
 func (r *Record) Last() Sequence { return r.Sequence + Sequence(r.Count()) - 1 }
