@@ -34,6 +34,8 @@ type segment struct {
 	openingDirect     bool // for a read
 	// directReadBits has a bit for each directReadBytesPerBit read with direct I/O since the file was opened.
 	directReadBits []uint64
+	// fingerprints has one for each block, or 0, since the file was opened; see fingerprint.go.
+	fingerprints []uint32
 	// verifiedSpans holds the spans of records that were written or checked since the file was opened; see FileRange.
 	// writingSpan is the span that is still being written, which it does not include yet.
 	verifiedSpans verifiedSpans
