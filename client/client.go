@@ -16,9 +16,10 @@ type Client struct {
 	ctx     context.Context // the link's; ends with Close
 	options config          // without the defaults that depend on the number of nodes
 
-	routes routeCache
-	groups replicaGroups
-	owned  bool // by the Client whose ShareClient returned it
+	routes    routeCache
+	groups    replicaGroups
+	jobTopics jobTopics
+	owned     bool // by the Client whose ShareClient returned it
 }
 
 // Topic describes a topic.

@@ -47,6 +47,7 @@ const (
 	TraceFinished      = protocol.TraceFinished      // it will not be delivered again; the broker no longer knows why
 	TraceCompacted     = protocol.TraceCompacted     // a later message with its key has replaced it
 	TraceAborted       = protocol.TraceAborted       // its transaction was aborted
+	TraceCancelled     = protocol.TraceCancelled     // Cancel has withdrawn it
 )
 
 // The limits of a Record.

@@ -32,6 +32,9 @@
 // the broker drops duplicates. [Record.Properties] adds headers, a tag, an id and a time to a message. A [TxProducer]
 // ties a message to a database transaction.
 //
+// [Client.PublishOnce] also drops the repeats of other processes, by the message's id. [Client.Cancel] withdraws a
+// message that no consumer has.
+//
 // # Consume
 //
 // A [Consumer] is a member of a consumer group. The members share the topic's partitions, and each group has its own
@@ -71,7 +74,7 @@
 // # Connections and failover
 //
 // Each Producer, Consumer and Reader has its own connection. The Client has one more for requests such as Declare,
-// which it closes when idle.
+// and up to eight for PublishOnce and Cancel. It closes those when idle.
 //
 // When a connection breaks, the client tries each node once, starting with the last known leader. A follower redirects
 // it to the leader. Between rounds it backs off from 500 ms to 30 s, or from 200 ms to 1 s during an election; see

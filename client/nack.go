@@ -43,6 +43,8 @@ func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 // RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.
 // The error wraps err, which may be nil. A delay above MaxNackDelay counts as that, and one of 0 or less retries at
 // once. A broker that is too old for this uses the group's delay.
+//
+// Each retry uses an attempt. To stay within a service's rate, set the work queue's max_rate_per_minute instead.
 func RetryAfter(delay time.Duration, err error) error {
 	return &retryAfter{min(delay, MaxNackDelay), err}
 }

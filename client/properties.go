@@ -29,7 +29,8 @@ type Properties struct {
 	Headers []Header
 	// Tag classifies the message, in at most 255 bytes of UTF-8. It is unrelated to Record.Tag, which is not sent.
 	Tag string
-	// ID is the application's name for the message, in at most 255 bytes of UTF-8. The broker does not deduplicate by it.
+	// ID is the application's name for the message, in at most 255 bytes of UTF-8. Only Client.PublishOnce
+	// deduplicates by it.
 	ID string
 	// Time is when the event happened, to the millisecond and after the Unix epoch. It is zero unless the producer sets it. Retention and
 	// delays use the broker's time instead.

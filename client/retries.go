@@ -25,12 +25,26 @@ const (
 func (c *Client) Retries(
 	ctx context.Context, topic, group string, m protocol.Retries,
 ) (r protocol.RetriesResult, err error) {
+	if m.Action == protocol.RetriesRunning {
+		return r, errors.New("client: use Running to list the messages in flight")
+	}
+	route, results, err := askRetries(ctx, c, topic, group, m, localRetries)
+	return mergeRetries(route, results, int(m.Limit)), err
+}
+
+// retriesFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
+type retriesFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
+
+// askRetries returns the result of each share of a spread topic, or a nil route and the result of a plain topic.
+func askRetries[R any](
+	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesFunc[R],
+) (*Route, []R, error) {
 	if err := validateGroup(topic, group); err != nil {
-		return r, err
+		return nil, nil, err
 	}
 	m.Group, m.Incarnation = []byte(group), protocol.UnknownIncarnation
 	if err := new(protocol.Retries).Decode(m.AppendFrame(nil)[protocol.HeaderSize:]); err != nil {
-		return r, err // the broker would close the connection
+		return nil, nil, err // the broker would close the connection
 	}
 	var t Topic
 	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
@@ -39,15 +53,24 @@ func (c *Client) Retries(
 	})
 	switch {
 	case err != nil:
-		return r, err
+		return nil, nil, err
 	case route != nil:
-		return spreadRetries(ctx, c, route, m)
+		results, err := spreadRetries(ctx, c, route, m, ask)
+		return route, results, err
 	}
-	r, err = localRetries(ctx, c, t, m)
+	r, err := ask(ctx, c, t, m)
 	if errors.Is(err, protocol.CodeUnknownPartition) {
 		err = noSuchPartition(topic, m.Partition, int(t.Partitions))
 	}
-	return r, err
+	return nil, []R{r}, err
+}
+
+// firstPartition returns the global number of a share's first partition. route is nil for a plain topic.
+func firstPartition(route *Route, share int) uint16 {
+	if route == nil {
+		return 0
+	}
+	return uint16(route.FirstPartition(share))
 }
 
 func noSuchPartition(topic string, partition uint16, partitions int) error {
@@ -67,14 +90,16 @@ func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (
 	return r, err
 }
 
-// spreadRetries is Client.Retries on a spread topic. A share that does not have the group yet has no retries.
-func spreadRetries(ctx context.Context, c *Client, route *Route, m protocol.Retries) (protocol.RetriesResult, error) {
+// spreadRetries is askRetries on a spread topic. A share that does not have the group yet has no retries.
+func spreadRetries[R any](
+	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesFunc[R],
+) ([]R, error) {
 	home, local, inside := route.Locate(int(m.Partition))
 	onePartition := !m.Has(protocol.RetriesAllPartitions)
 	if onePartition && !inside {
-		return protocol.RetriesResult{}, noSuchPartition(route.Topic, m.Partition, route.Partitions())
+		return nil, noSuchPartition(route.Topic, m.Partition, route.Partitions())
 	}
-	results, unknown := make([]protocol.RetriesResult, len(route.Shares)), make([]error, len(route.Shares))
+	results, unknown := make([]R, len(route.Shares)), make([]error, len(route.Shares))
 	err := c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
 		request := m
 		switch {
@@ -89,7 +114,7 @@ func spreadRetries(ctx context.Context, c *Client, route *Route, m protocol.Retr
 		}
 		t, err := share.lookUpLocal(ctx, route.Topic)
 		if err == nil {
-			results[i], err = localRetries(ctx, share, t, request)
+			results[i], err = ask(ctx, share, t, request)
 		}
 		if errors.Is(err, ErrUnknownGroup) && !onePartition {
 			unknown[i], err = err, nil
@@ -99,7 +124,7 @@ func spreadRetries(ctx context.Context, c *Client, route *Route, m protocol.Retr
 	if !slices.Contains(unknown, nil) {
 		err = unknown[0]
 	}
-	return mergeRetries(route, results, int(m.Limit)), err
+	return results, err
 }
 
 // mergeRetries adds up the results of a route's shares, and numbers their partitions as the topic does.
@@ -109,7 +134,7 @@ func mergeRetries(route *Route, results []protocol.RetriesResult, limit int) (al
 		all.InFlight += r.InFlight
 		all.Taken, all.More = all.Taken || r.Taken, all.More || r.More
 		for _, w := range r.List {
-			w.Partition += uint16(route.FirstPartition(i))
+			w.Partition += firstPartition(route, i)
 			all.List = append(all.List, w)
 		}
 	}

@@ -46,6 +46,10 @@ type GroupSettings struct {
 	IdleExpiry *time.Duration
 	// Paused stops deliveries.
 	Paused *bool
+	// MaxInFlight limits the messages that all members have together, up to 65,535. MaxRatePerMinute limits their
+	// deliveries, including retries, up to 6,000,000. The default, 0, is no limit. Waiting for a limit uses no attempt.
+	// Both need Shared and feature level 6, and are refused on a spread topic.
+	MaxInFlight, MaxRatePerMinute *int
 }
 
 // The settings of a consumer group, for UpdateGroup to reset.
@@ -61,6 +65,9 @@ const (
 	GroupMaxAge      Setting = "max_age_ms"
 	GroupIdleExpiry  Setting = "idle_expiry_ms"
 	GroupPaused      Setting = "paused"
+
+	GroupMaxInFlight      Setting = "max_in_flight"
+	GroupMaxRatePerMinute Setting = "max_rate_per_minute"
 )
 
 // Retry is a built-in schedule of delays between attempts.
@@ -96,6 +103,8 @@ type groupJSON struct {
 	MaxAge      *millis   `json:"max_age_ms,omitzero"`
 	IdleExpiry  *millis   `json:"idle_expiry_ms,omitzero"`
 	Paused      *bool     `json:"paused,omitzero"`
+	MaxInFlight *int      `json:"max_in_flight,omitzero"`
+	MaxRate     *int      `json:"max_rate_per_minute,omitzero"`
 }
 
 // MarshalJSON returns the settings that are set, in the form that package client and the HTTP API take.
@@ -107,7 +116,7 @@ func (s GroupSettings) MarshalJSON() ([]byte, error) {
 		MaxAttempts: s.MaxAttempts, Retry: retryJSON{s.Retry, s.RetryDelays}, Lease: (*millis)(s.Lease),
 		Ordered: s.Ordered, Shared: s.Shared, Broadcast: s.Broadcast, Strategy: s.Strategy,
 		Handover: (*millis)(s.Handover), MaxMembers: s.MaxMembers, Tags: s.Tags, MaxAge: (*millis)(s.MaxAge),
-		IdleExpiry: (*millis)(s.IdleExpiry), Paused: s.Paused,
+		IdleExpiry: (*millis)(s.IdleExpiry), Paused: s.Paused, MaxInFlight: s.MaxInFlight, MaxRate: s.MaxRatePerMinute,
 	})
 }
 
@@ -122,6 +131,7 @@ func (s *GroupSettings) UnmarshalJSON(text []byte) error {
 		Ordered: j.Ordered, Shared: j.Shared, Broadcast: j.Broadcast, Strategy: j.Strategy,
 		Handover: (*time.Duration)(j.Handover), MaxMembers: j.MaxMembers, Tags: j.Tags,
 		MaxAge: (*time.Duration)(j.MaxAge), IdleExpiry: (*time.Duration)(j.IdleExpiry), Paused: j.Paused,
+		MaxInFlight: j.MaxInFlight, MaxRatePerMinute: j.MaxRate,
 	}
 	return nil
 }

@@ -36,6 +36,17 @@ type RetriesOptions struct {
 	Limit int
 }
 
+func (o RetriesOptions) request() (m protocol.Retries, err error) {
+	if o.Limit < 0 || o.Limit > protocol.MaxListedRetries {
+		return m, fmt.Errorf("the limit %d is outside 0..%d", o.Limit, protocol.MaxListedRetries)
+	}
+	m.Partition, m.Sequence, m.Limit = o.FromPartition, o.From, uint16(cmp.Or(o.Limit, protocol.MaxListedRetries))
+	if !o.OnePartition {
+		m.Flags = protocol.RetriesAllPartitions
+	}
+	return m, nil
+}
+
 // RetryPage is a part of the messages that wait for a retry.
 type RetryPage struct {
 	// Retries is ordered by partition and sequence.
@@ -50,16 +61,11 @@ type RetryPage struct {
 // Retries lists the messages of a consumer group that wait for a retry. Broadcast groups are refused. With a spread
 // topic, the page is valid even with an error, which has a *client.ShareError for each replica group that is missing.
 func (a *Client) Retries(ctx context.Context, topic, group string, opts RetriesOptions) (page RetryPage, err error) {
-	if opts.Limit < 0 || opts.Limit > protocol.MaxListedRetries {
-		return page, fmt.Errorf("list retries: the limit %d is outside 0..%d", opts.Limit, protocol.MaxListedRetries)
+	m, err := opts.request()
+	if err != nil {
+		return page, fmt.Errorf("list retries: %w", err)
 	}
-	m := protocol.Retries{
-		Partition: opts.FromPartition, Sequence: opts.From,
-		Limit: uint16(cmp.Or(opts.Limit, protocol.MaxListedRetries)), Flags: protocol.RetriesErrors,
-	}
-	if !opts.OnePartition {
-		m.Flags |= protocol.RetriesAllPartitions
-	}
+	m.Flags |= protocol.RetriesErrors
 	r, err := a.c.Retries(ctx, topic, group, m)
 	if err != nil {
 		err = fmt.Errorf("list the retries of group %q of topic %q: %w", group, topic, err)

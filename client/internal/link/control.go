@@ -41,16 +41,31 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 
 // CallFor is Call for a request that depends on the features of the broker that gets it.
 func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
-	return ln.call(ctx, request, true)
+	frame := func(conn *Conn) ([]byte, error) { return request(conn.Broker.Features), nil }
+	return ln.call(ctx, &ln.control, Request{Frame: frame}, true)
 }
 
 // CallOnce is Call for a request that is not idempotent. It sends it again only after a refusal, and fails if a
 // connection breaks before the response.
 func (ln *Link) CallOnce(ctx context.Context, frame []byte) ([]byte, error) {
-	return ln.call(ctx, func(protocol.Features) []byte { return frame }, false)
+	return ln.call(ctx, &ln.control, Request{Frame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
 }
 
-func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte, idempotent bool) ([]byte, error) {
+// Request is a request that may change from one attempt to the next.
+type Request struct {
+	// Frame returns what to send on conn, on which it may first make round trips. Its error fails the attempt.
+	Frame func(conn *Conn) ([]byte, error)
+	// Retry, unless nil, gets the error of each attempt. Returning false ends the call with that error.
+	Retry func(error) bool
+}
+
+// CallPooled is Call for requests that are frequent and wait for a commit. They have connections of their own, so
+// that several can share a disk flush and none delays a Call.
+func (ln *Link) CallPooled(ctx context.Context, request Request) ([]byte, error) {
+	return ln.call(ctx, &ln.pooled, request, true)
+}
+
+func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idempotent bool) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx) // also ends with the Link, because Stop waits for the connection
 	defer cancel()
 	defer context.AfterFunc(ln.ctx, cancel)()
@@ -58,7 +73,7 @@ func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte
 	walk := ln.newSearch()
 	var failures callFailures
 	for {
-		conn, err := ln.takeControl(ctx)
+		conn, err := pool.take(ctx)
 		switch {
 		case errors.Is(err, ErrClosed):
 			return nil, err
@@ -66,13 +81,13 @@ func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte
 			return nil, WithLastError(err, failures.last)
 		}
 		reused, sent := conn != nil, false
-		result, addr, err := ln.tryCall(ctx, &conn, walk, func(f protocol.Features) []byte {
+		result, addr, err := ln.tryCall(ctx, &conn, walk, func(conn *Conn) ([]byte, error) {
 			sent = true
-			return request(f)
+			return request.Frame(conn)
 		})
 		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
 		closed := conn == nil
-		ln.giveControl(conn)
+		pool.give(conn)
 		if err == nil {
 			return result, nil
 		}
@@ -85,6 +100,8 @@ func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte
 		code, refused := protocol.CodeOf(err)
 		failures.add(addr, err)
 		switch {
+		case request.Retry != nil && !request.Retry(err):
+			return nil, err
 		case !refused && sent && !idempotent:
 			return nil, err
 		case !refused && reused:
@@ -117,7 +134,7 @@ func (ln *Link) call(ctx context.Context, request func(protocol.Features) []byte
 // tryCall makes one attempt and returns the address that it tried. It opens *conn if that is nil, and closes and clears
 // it if it is of no further use.
 func (ln *Link) tryCall(
-	ctx context.Context, conn **Conn, walk *search, request func(protocol.Features) []byte,
+	ctx context.Context, conn **Conn, walk *search, request func(*Conn) ([]byte, error),
 ) (result []byte, addr string, err error) {
 	if *conn == nil {
 		addr = walk.begin()
@@ -127,27 +144,12 @@ func (ln *Link) tryCall(
 		}
 		*conn = opened
 	}
-	used, frame := *conn, request((*conn).Broker.Features)
-	op := protocol.Op(frame[protocol.LengthSize])
-	if !used.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute) { // the broker would close the connection
-		return nil, used.Addr, errNoRoutes
-	}
-	if op == protocol.OpDefinition && !used.Broker.Features.Has(protocol.FeatureDefinitions) {
-		return nil, used.Addr, errNoDefinitions
-	}
-	if op == protocol.OpKafkaLink && !used.Broker.Features.Has(protocol.FeatureKafkaLink) {
-		return nil, used.Addr, errNoKafkaLink
-	}
-	if op == protocol.OpSettle && !used.Broker.Features.Has(protocol.FeatureSettle) {
-		return nil, used.Addr, errNoSettle
-	}
+	used := *conn
 	stop := context.AfterFunc(ctx, used.Close)
-	stopWatching := ln.Watch(used)
-	_, err = used.nc.Write(frame)
+	frame, err := request(used)
 	if err == nil {
-		result, err = used.Await(op)
+		result, err = ln.exchange(used, frame)
 	}
-	stopWatching()
 	if !stop() {
 		*conn = nil // ctx has ended, the connection is closed
 	}
@@ -162,44 +164,33 @@ func (ln *Link) tryCall(
 	return nil, used.Addr, err
 }
 
+// exchange sends a request and awaits its result, unless the broker would close the connection because it lacks the op.
+func (ln *Link) exchange(conn *Conn, frame []byte) ([]byte, error) {
+	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.Broker.Features
+	switch {
+	case !conn.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
+		return nil, errNoRoutes
+	case op == protocol.OpDefinition && !offered.Has(protocol.FeatureDefinitions):
+		return nil, errNoDefinitions
+	case op == protocol.OpKafkaLink && !offered.Has(protocol.FeatureKafkaLink):
+		return nil, errNoKafkaLink
+	case op == protocol.OpSettle && !offered.Has(protocol.FeatureSettle):
+		return nil, errNoSettle
+	}
+	defer ln.Watch(conn)()
+	return conn.RoundTrip(op, frame)
+}
+
 // ShouldLeave reports whether a refused request must be retried on a new connection, to another node if there is one.
 func (ln *Link) ShouldLeave(refusal *protocol.Error) bool {
 	return refusal.Code.Closes() || IsFatal(refusal) || IsRedirect(refusal) ||
 		(IsNoQuorum(refusal.Code) && len(ln.Nodes.Known()) > 1)
 }
 
-// takeControl waits for its turn on the control connection, which is nil if none is open.
-func (ln *Link) takeControl(ctx context.Context) (*Conn, error) {
-	select {
-	case conn := <-ln.control:
-		if ln.ctx.Err() == nil {
-			return conn, nil
-		}
-		ln.control <- conn
-	case <-ctx.Done():
-	}
-	if ln.ctx.Err() != nil {
-		return nil, ErrClosed
-	}
-	return nil, ctx.Err()
-}
-
-// giveControl ends a turn. conn is nil if the connection was closed.
-func (ln *Link) giveControl(conn *Conn) {
-	ln.idle.Reset(IdleTimeout)
-	ln.control <- conn
-}
-
-// dropControl closes the control connection unless it is in use.
+// dropControl closes the connections for calls, except those in use.
 func (ln *Link) dropControl() {
-	select {
-	case conn := <-ln.control:
-		if conn != nil {
-			conn.Close()
-		}
-		ln.control <- nil
-	default: // in use
-	}
+	ln.control.closeIdle()
+	ln.pooled.closeIdle()
 }
 
 // callFailures keeps the most informative failure of a call's attempts.

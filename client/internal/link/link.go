@@ -9,7 +9,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 )
 
 // Link is a client's access to one replica group. It is safe for concurrent use.
@@ -25,19 +24,19 @@ type Link struct {
 	closed bool
 	wg     sync.WaitGroup
 
-	control chan *Conn // holds the control connection, or nil if none is open; empty while a call is using it
-	idle    *time.Timer
+	control connPool // of one connection
+	pooled  connPool // for CallPooled
 }
 
 // New returns a Link to the nodes at addrs that ends with ctx. It connects on first use.
 func New(ctx context.Context, cfg Config, addrs []string) *Link {
-	ln := &Link{cfg: cfg, control: make(chan *Conn, 1)}
+	ln := &Link{cfg: cfg}
 	ln.cfg.complete(len(addrs))
 	ln.Nodes.addrs = addrs
 	ln.Nodes.Pin(cfg.ClusterID)
 	ln.ctx, ln.cancel = context.WithCancel(ctx)
-	ln.control <- nil
-	ln.idle = time.AfterFunc(IdleTimeout, ln.dropControl)
+	ln.control = connPool{ctx: ln.ctx, turns: make(chan struct{}, 1)}
+	ln.pooled = connPool{ctx: ln.ctx, turns: make(chan struct{}, poolSize)}
 	return ln
 }
 
@@ -49,9 +48,11 @@ func (ln *Link) Context() context.Context { return ln.ctx }
 
 // Connect opens the control connection of a new Link, before any other use. It tries each node once.
 func (ln *Link) Connect(ctx context.Context) error {
-	<-ln.control
+	if _, err := ln.control.take(ln.ctx); err != nil {
+		return err
+	}
 	conn, err := ln.dialAny(ctx)
-	ln.giveControl(conn)
+	ln.control.give(conn)
 	return err
 }
 
@@ -94,17 +95,14 @@ func (ln *Link) Disconnect(cause error) {
 	ln.dropControl()
 }
 
-// Stop ends all sessions and calls, and closes the control connection.
+// Stop ends all sessions and calls, and closes the connections of the latter.
 func (ln *Link) Stop() {
 	ln.mu.Lock()
 	ln.closed = true
 	ln.mu.Unlock()
 	ln.cancel()
-	ln.idle.Stop()
-	if conn := <-ln.control; conn != nil {
-		conn.Close()
-	}
-	ln.control <- nil
+	ln.control.close()
+	ln.pooled.close()
 }
 
 // Wait waits, after Stop, for the goroutines of the Link and its sessions.

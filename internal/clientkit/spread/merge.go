@@ -149,6 +149,11 @@ func (m *merger) group(r stat.Route, name string) stat.Group {
 		if g.Stall != nil {
 			stall.Add(*globalStall(g.Stall, s))
 		}
+		if g.OldestDue != nil {
+			oldest := *g.OldestDue
+			oldest.Partition += s.FirstPartition
+			sum.OldestDue = stat.Older(sum.OldestDue, &oldest)
+		}
 		for _, member := range g.Members {
 			member.ReplicaGroup = s.ReplicaGroup
 			sum.Members = append(sum.Members, member)
@@ -195,6 +200,7 @@ func addGroup(sum, g *stat.Group) {
 		sum.State = g.State
 	}
 	sum.Type = cmp.Or(sum.Type, g.Type)
+	sum.LimitedBy = cmp.Or(sum.LimitedBy, g.LimitedBy)
 	sum.Lag = max(sum.Lag, g.Lag)
 	sum.MembershipEpoch, sum.AssignmentEpoch = max(sum.MembershipEpoch, g.MembershipEpoch), max(sum.AssignmentEpoch, g.AssignmentEpoch)
 	sum.InFlight += g.InFlight

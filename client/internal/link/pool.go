@@ -1,0 +1,82 @@
+package link
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// poolSize is how many calls of CallPooled may be in flight, each on a connection of its own.
+const poolSize = 8
+
+// connPool lends connections to calls, one call at a time for each. It closes them after IdleTimeout without use.
+type connPool struct {
+	ctx     context.Context // the Link's
+	turns   chan struct{}   // has an element for each call in flight
+	closing sync.Once
+
+	mu   sync.Mutex
+	idle []idleConn // the most recently used is last
+}
+
+type idleConn struct {
+	conn   *Conn
+	expiry *time.Timer // closes conn
+}
+
+// take waits for a turn. The connection is nil if none is open.
+func (p *connPool) take(ctx context.Context) (*Conn, error) {
+	if p.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	select {
+	case p.turns <- struct{}{}:
+		return p.popIdle(), nil
+	case <-ctx.Done():
+	}
+	if p.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	return nil, ctx.Err()
+}
+
+// popIdle returns an open connection, or nil.
+func (p *connPool) popIdle() *Conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.idle) > 0 {
+		last := p.idle[len(p.idle)-1]
+		p.idle = p.idle[:len(p.idle)-1]
+		if last.expiry.Stop() {
+			return last.conn
+		}
+	}
+	return nil
+}
+
+// give ends a turn. conn is nil if the connection was closed.
+func (p *connPool) give(conn *Conn) {
+	if conn != nil {
+		p.mu.Lock()
+		p.idle = append(p.idle, idleConn{conn, time.AfterFunc(IdleTimeout, conn.Close)})
+		p.mu.Unlock()
+	}
+	<-p.turns
+}
+
+// closeIdle closes the connections that are not in use.
+func (p *connPool) closeIdle() {
+	for conn := p.popIdle(); conn != nil; conn = p.popIdle() {
+		conn.Close()
+	}
+}
+
+// close waits for the calls in flight, which end with the Link, and closes all connections.
+func (p *connPool) close() {
+	p.closing.Do(func() {
+		for range cap(p.turns) {
+			p.turns <- struct{}{}
+		}
+		p.closeIdle()
+	})
+}

@@ -1,0 +1,37 @@
+package client
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Running is Retries for the action protocol.RetriesRunning, which it sets. Applications use the typed call of package
+// client/admin instead.
+func (c *Client) Running(
+	ctx context.Context, topic, group string, m protocol.Retries,
+) (all protocol.RunningResult, err error) {
+	m.Action = protocol.RetriesRunning
+	route, results, err := askRetries(ctx, c, topic, group, m, localRunning)
+	for i, r := range results {
+		all.Messages += r.Messages
+		all.More = all.More || r.More
+		for _, running := range r.List {
+			running.Partition += firstPartition(route, i)
+			all.List = append(all.List, running)
+		}
+	}
+	if len(all.List) > int(m.Limit) {
+		all.List, all.More = all.List[:m.Limit], true
+	}
+	return all, err
+}
+
+func localRunning(ctx context.Context, c *Client, t Topic, m protocol.Retries) (r protocol.RunningResult, err error) {
+	m.TopicID = uint32(t.ID)
+	result, err := c.link.CallPooled(ctx, jobsRequest(m.AppendFrame(nil)))
+	if err == nil {
+		err = r.Decode(result)
+	}
+	return r, err
+}
