@@ -138,7 +138,7 @@ func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) erro
 	if w.settings != nil {
 		m.Settings = *w.settings
 	}
-	if err := c.features.checkGroup(&m.Settings); err != nil {
+	if err := cmp.Or(c.features.checkGroup(&m.Settings), c.checkLimits(topic, &m.Settings)); err != nil {
 		return err
 	}
 	cursors := int(c.meta.Topic(topic).Partitions)
@@ -168,6 +168,14 @@ func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) erro
 		c.reused[id], c.lastReused = true, id
 	}
 	c.members.reservedCursors += cursors
+	return nil
+}
+
+// checkLimits refuses limits on a spread topic, whose replica groups would each allow the whole amount.
+func (c *groupCatalog) checkLimits(topic uint16, s *metadata.GroupSettings) error {
+	if s.Limited() && c.meta.Routes().Find(c.meta.Topic(topic).Name) != nil {
+		return metadata.ErrLimitedShare
+	}
 	return nil
 }
 
@@ -206,7 +214,7 @@ func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Gro
 }
 
 func (c *groupCatalog) change(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
-	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroup(s)); err != nil {
+	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroup(s), c.checkLimits(g.Topic, s)); err != nil {
 		return err
 	}
 	return c.propose(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {

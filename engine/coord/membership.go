@@ -327,7 +327,8 @@ func (m *membership) tick() (next time.Duration, due bool) {
 		}
 		for _, s := range h.subs {
 			if s.Member != 0 {
-				h.m.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: s.LastOp()}, nil)
+				at := s.LastOp() + s.ExtraSilence() // the session timeout counts from here
+				h.m.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
 			}
 		}
 		m.step(h, &group.Event{Kind: group.Tick})

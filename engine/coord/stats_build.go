@@ -252,7 +252,7 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 		g.State = "paused"
 	}
 	if g.State != "deleting" {
-		g.Stall = n.Stall.Explained()
+		g.Stall, g.OldestDue, g.LimitedBy = n.Stall.Explained(), n.OldestDue, n.LimitedBy
 	}
 	for i, from := range n.Parts {
 		p := &g.Parts[i]

@@ -99,6 +99,7 @@ func (b *subscriber) newSub(from caller, m *protocol.Sub) *subscription {
 			Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
 			Leases: m.Flags&protocol.SubFlagLeases != 0, Proxy: m.Flags&protocol.SubFlagProxy != 0,
 			Hosted: m.Flags&protocol.SubFlagHosted != 0, Resume: m.Flags&protocol.SubFlagResume != 0,
+			Silent:           m.Flags&protocol.SubFlagSilent != 0,
 			RefsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
 			WindowCount:      cmp.Or(uint32(m.CreditCount), uint32(credit)),
 			WindowBytes:      min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*bytesPerMessage), maxWindowBytes),

@@ -1,9 +1,11 @@
 package ledger
 
+import "bytes"
+
 // A consumer may attach an error text to a NACK. The latest text of each open message is a row of ErrorTable:
 //
 //	key    group u16 | topic u16 | partition u16 | seq u64
-//	value  the text
+//	value  the text; from feature level 6 on, after operatorMark if an operator has given the message up
 //
 // Its PUT is in the same record as the FAIL. There is no DELETE item: Apply removes the row when the message is
 // finished, its cursor is reset or removed, or newer rows fill the table.
@@ -34,9 +36,22 @@ func (c *Cursor) Explain(text string) {
 
 // LastError returns the last committed text of an open message, or nil. The caller may keep it.
 func (c *Cursor) LastError(seq Sequence) []byte {
-	key := messageKeyOf(c.key, seq)
-	text, _ := c.book.Table(ErrorTable).Get(key[:])
+	text, _ := FailureDetails(c, seq)
 	return text
+}
+
+// operatorMark is not valid UTF-8, so no consumer's text begins with it.
+const operatorMark = "\xff"
+
+// MarkGivenUp notes that the rejection of seq, which Overrides.Reject has just queued, is an operator's. It keeps the
+// message's last text.
+func MarkGivenUp(c *Cursor, seq Sequence) { c.Explain(operatorMark + string(c.LastError(seq))) }
+
+// FailureDetails returns Cursor.LastError, and whether MarkGivenUp applies to the message.
+func FailureDetails(c *Cursor, seq Sequence) (text []byte, givenUp bool) {
+	key := messageKeyOf(c.key, seq)
+	text, _ = c.book.Table(ErrorTable).Get(key[:])
+	return bytes.CutPrefix(text, []byte(operatorMark))
 }
 
 // putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.

@@ -47,20 +47,16 @@ func (x Inspector) NextDue(from Sequence, now time.Duration, limit int) (seq Seq
 	return w.nextFresh, false
 }
 
-// FailedKeyHead returns the oldest failed message for which later ones of its key wait, and how many do. It returns 0
-// if there is none.
-func (x Inspector) FailedKeyHead() (head Sequence, blocked uint64) {
+// FailedKeyHead returns the oldest failed message for which later ones of its key wait, or 0.
+func (x Inspector) FailedKeyHead() Sequence {
 	w := x.openSet
 	if w.countByState[keyBlocked] == 0 {
-		return 0, 0
+		return 0
 	}
 	for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
 		if e := w.ringEntry(pos); e.state != done && e.failedAttempts > 0 && x.keyOrder.blocksOthers(e.seq) {
-			for seq := x.keyOrder.links[e.seq].next; seq != 0; seq = x.keyOrder.links[seq].next {
-				blocked++
-			}
-			return e.seq, blocked
+			return e.seq
 		}
 	}
-	return 0, 0
+	return 0
 }

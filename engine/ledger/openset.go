@@ -1,6 +1,9 @@
 package ledger
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // openSet is a cursor's window with its bookkeeping. Changes of an entry's state go through it, which keeps the counts,
 // the shared Room and the list of ended leases consistent.
@@ -18,6 +21,7 @@ type openSet struct {
 	clock       *clock
 	capacity    *Room
 	endedLeases *[]EndedLeases
+	leaseTotal  *atomic.Int64 // may be nil; see CountLeasesIn
 }
 
 // add opens a message after all others.
@@ -46,6 +50,9 @@ func (w *openSet) remove(pos uint64) {
 func (w *openSet) adjustStateCount(s entryState, n int) {
 	w.capacity.quotaFor(s).openCount += n
 	w.countByState[s] += int32(n)
+	if w.leaseTotal != nil && s == leased {
+		w.leaseTotal.Add(int64(n))
+	}
 	if w.countByState[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
 	}

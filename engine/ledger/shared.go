@@ -1,6 +1,9 @@
 package ledger
 
-import "iter"
+import (
+	"iter"
+	"sync/atomic"
+)
 
 // A shared cursor, that of a work queue, has no fixed owner. Each lease belongs to the member that was selected when it
 // was taken. Like leases, their holders are kept only in memory, so a shared cursor has the same records and snapshots
@@ -9,6 +12,16 @@ import "iter"
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
 // ends no lease.
 func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, false }
+
+// CountLeasesIn adds the leases of c to total, and keeps it current from now on. The cursors of several books may share
+// a total. With nil, the counting ends.
+func CountLeasesIn(c *Cursor, total *atomic.Int64) {
+	w := &c.openSet
+	if total != nil && total != w.leaseTotal {
+		total.Add(int64(w.countByState[leased]))
+	}
+	w.leaseTotal = total
+}
 
 // heldByOwner reports whether the lease at pos belongs to the current owner.
 func (w *openSet) heldByOwner(pos uint64) bool { return w.leaseHolder(pos) == w.owner.Member }

@@ -52,6 +52,9 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 		if err != nil {
 			return nil, err
 		}
+		if settings.Limited() {
+			return nil, ErrLimitedShare
+		}
 		w.byName[g.Name] = len(w.groups)
 		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, id: g.ID, latest: g.Latest})
 	}

@@ -126,6 +126,10 @@ type GroupSettings struct {
 	MaxRatePerMinute uint32
 }
 
+// ErrLimitedShare refuses limits for a work queue on a spread topic.
+var ErrLimitedShare = fmt.Errorf("a work queue on a topic that is spread over replica groups cannot have limits: "+
+	"omit max_in_flight and max_rate_per_minute: %w", protocol.CodeGroupExistsMismatch)
+
 // Limited reports whether the group has a limit on its deliveries.
 func (s *GroupSettings) Limited() bool { return s.MaxInFlight != 0 || s.MaxRatePerMinute != 0 }
 

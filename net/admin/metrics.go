@@ -139,6 +139,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	e.coord(snap.Coord)
 	e.stalls(snap)
+	e.workQueues(snap)
 	e.kafkaGroups(snap.Kafka)
 }
 

@@ -83,6 +83,7 @@ type conn struct {
 	socketWritable      atomic.Bool   // set by the poller
 	nextRequestToAnswer atomic.Uint64 // copy of responses.nextRequestToAnswer, for the loop
 	queuedOutputBytes   atomic.Int64  // bytes of queued output, see queuedBytes
+	allowedSilence      atomic.Int64  // see AllowSilence
 	waitingPulls        atomic.Int32
 	hasPublishedOrRead  atomic.Bool // see Mixed
 	statsInProgress     atomic.Bool // a STATS request is in progress

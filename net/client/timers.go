@@ -15,6 +15,14 @@ const maxShutdownWait = time.Hour
 // progressSamplesPerTimeout is how often a full socket's progress is measured within Options.SlowConsumer.
 const progressSamplesPerTimeout = 8
 
+// AllowSilence lengthens the timeouts that a worker with a blocked thread would run into. Only the coordinator calls it.
+func (c *conn) AllowSilence(d time.Duration) { c.allowedSilence.Store(int64(c.timeout(d))) }
+
+// timeout returns a configured timeout, or the allowed silence if that is longer.
+func (c *conn) timeout(configured time.Duration) time.Duration {
+	return max(configured, time.Duration(c.allowedSilence.Load()))
+}
+
 // nextDeadline returns the earliest time at which handleDeadlines may have work to do.
 func (c *conn) nextDeadline() time.Duration {
 	o := &c.srv.opts
@@ -23,7 +31,7 @@ func (c *conn) nextDeadline() time.Duration {
 	case phaseConnecting:
 		due = c.openedAt + o.AuthTimeout
 	case phaseOpen:
-		due = c.lastFrameAt + o.Keepalive
+		due = c.lastFrameAt + c.timeout(o.Keepalive)
 		if c.grants != nil {
 			due = min(due, c.grants.expiry.deadline)
 		}
@@ -31,7 +39,7 @@ func (c *conn) nextDeadline() time.Duration {
 		due = c.phaseDeadline
 	}
 	if c.partialFrame.inProgress() {
-		due = min(due, c.partialFrameSince+o.HalfFrame)
+		due = min(due, c.partialFrameSince+c.timeout(o.HalfFrame))
 	}
 	if c.socketFull && c.phase < phaseClosing {
 		due = min(due, c.kernelUnsentSampledAt+o.SlowConsumer/progressSamplesPerTimeout)
@@ -79,7 +87,7 @@ func (c *conn) handleDeadlines() bool {
 	if c.socketFull && now >= c.nextBorrowedCopyAt {
 		c.copyBorrowedOutput()
 	}
-	if stuck && now-c.lastOutputProgressAt >= o.SlowConsumer {
+	if stuck && now-c.lastOutputProgressAt >= c.timeout(o.SlowConsumer) {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowConsumersClosed.Add(1)
 		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastOutputProgressAt))
@@ -87,7 +95,7 @@ func (c *conn) handleDeadlines() bool {
 		c.beginClosing(now + o.Linger)
 		return true
 	}
-	if c.partialFrame.inProgress() && now-c.partialFrameSince >= o.HalfFrame {
+	if c.partialFrame.inProgress() && now-c.partialFrameSince >= c.timeout(o.HalfFrame) {
 		c.srv.debug(c, "closed: a frame stayed incomplete")
 		return false
 	}
@@ -102,7 +110,7 @@ func (c *conn) handleDeadlines() bool {
 			c.refuseLogin()
 		}
 	case phaseOpen:
-		if now-c.lastFrameAt >= o.Keepalive {
+		if now-c.lastFrameAt >= c.timeout(o.Keepalive) {
 			c.srv.debug(c, "closed: silent for longer than the keepalive")
 			return false
 		}

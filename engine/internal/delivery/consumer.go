@@ -55,6 +55,7 @@ type consumer struct {
 	congested                          bool                   // too much unsent data; cleared by Writable, or to end a PULL
 	holdsSuspect                       bool                   // it gets no other message meanwhile; see updateSuspectIsolation
 	lastMessageWasSuspect              bool                   // its latest message was a suspect
+	hasSilenceTimer                    bool                   // it is in Loop.queueTimers
 	loopWithSuspect                    *Loop                  // if set, the loop that has a suspect for it
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -78,7 +79,8 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		e.Flags |= deadletter.FlagTombstone
 	}
 	if x.topics.FeatureLevel() >= feature.ErrorTexts.Level {
-		m.Headers = deadLetterHeaders(&m.Message, l.rd.cur.LastError(l.seq))
+		text, givenUp := ledger.FailureDetails(l.rd.cur, l.seq)
+		m.Headers = deadLetterHeaders(&m.Message, text, givenUp)
 	}
 	x.envelope = e.AppendHeader(x.envelope[:0])
 	x.lastProposalID += uint64(x.journalCount)

@@ -143,6 +143,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 	if m.Settings.Shared {
 		g.workQueue = &workQueue{readyByJournal: make([]readyList, len(s.loops))}
+		g.configureLimits(&m.Settings, s.loops[0].monotonicNow)
 	}
 	g.disconnected.startWaiting(m, s.cfg.Replica, s.loops[0].monotonicNow)
 	s.groups[m.ID] = g
@@ -195,6 +196,11 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
 	rd.loop.ageSweeps.watch(rd)
+	if g.workQueue != nil {
+		g.workQueue.limiter.countLeasesOf(rd.cur)
+		rd.dueSample = new(dueSample)
+		rd.loop.dueSamples.watch(rd)
+	}
 	return rd
 }
 
@@ -239,6 +245,13 @@ func (s *Service) GroupConfigured(group uint16) {
 		rd.cur.Configure(g.opts)
 		rd.loop.ageSweeps.watch(rd)
 		rd.loop.wakeReader(rd)
+	}
+	if g.workQueue != nil {
+		for _, con := range g.members {
+			con.sub.allowSilence(g)
+		}
+		g.configureLimits(&m.Settings, s.loops[0].monotonicNow)
+		s.loops[0].wakeNextMember(g.workQueue)
 	}
 }
 

@@ -45,6 +45,7 @@ type Loop struct {
 	leases        leaseKeeper
 	delays        delayScheduler
 	ageSweeps     ageSweeper
+	dueSamples    dueSampler
 	timerStore    timerStore
 	txns          *txn.Manager
 	latency       latencyWindow
@@ -68,6 +69,7 @@ type Loop struct {
 	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
 	creditReserveTimers timerHeap[*consumer]         // when to stop reserving credit for a starved reader
 	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
+	queueTimers         timerHeap[queueTimer]
 	pullTimers          pullTimers
 	piggyback           piggybackQueue
 	deliveryIDIssuer    deliveryIDs
@@ -165,6 +167,7 @@ func newLoop(s *Service, journal int) *Loop {
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.ageSweeps = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
+	d.dueSamples.loop = d
 	d.timerStore = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
 		journalOf: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
@@ -302,9 +305,13 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.releaseIdleFiles()
 	d.expireReservations()
 	d.expireDrains()
+	for t, ok := d.queueTimers.popDue(d.monotonicNow); ok; t, ok = d.queueTimers.popDue(d.monotonicNow) {
+		t.onTimer(d)
+	}
 	d.expirePulls()
 	d.serveConsumers()
 	d.ageSweeps.tick()
+	d.dueSamples.tick()
 	if at, ok := l.book.NextTimer(); ok && d.retriesReviewedThisTurn {
 		next = earliest(next, max(at, now, 1))
 	}
@@ -347,6 +354,7 @@ func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
 	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeps.visits.nextDeadline()))
+	pull = earliest(pull, earliest(d.queueTimers.nextDeadline(), d.dueSamples.nextDeadline()))
 	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
 		earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {

@@ -27,13 +27,16 @@ func (rd *groupReader) applyNack(m *protocol.Nack, level feature.Level, now time
 }
 
 // deadLetterHeaders returns the headers for a message's dead letter. It removes the headers that an earlier
-// dead-lettering or redrive has left, and adds the error text unless the message would then exceed its limits.
-func deadLetterHeaders(m *batch.Message, text []byte) batch.Headers {
-	own := m.Headers.Without(batch.ErrorHeader).Without(batch.GroupHeader)
-	if len(text) == 0 {
-		return own
+// dead-lettering or redrive has left, and adds the failure's details unless the message would then exceed its limits.
+func deadLetterHeaders(m *batch.Message, text []byte, givenUp bool) batch.Headers {
+	own := m.Headers.Without(batch.ErrorHeader).Without(batch.GroupHeader).Without(protocol.GivenUpHeader)
+	with := own
+	if len(text) > 0 {
+		with = with.With(nil, batch.ErrorHeader, text)
 	}
-	with := own.With(nil, batch.ErrorHeader, text)
+	if givenUp {
+		with = with.With(nil, protocol.GivenUpHeader, []byte(protocol.GivenUpByOperator))
+	}
 	// The tag counts twice, and a long key becomes a header; see batch.Message.Check.
 	if !with.WithinLimits() || len(m.Key)+len(m.Value)+len(with)+batch.MaxTagLen > protocol.MaxValueLen {
 		return own

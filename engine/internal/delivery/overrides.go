@@ -234,6 +234,9 @@ func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
 		return
 	}
 	ledger.OverridesOf(rd.cur).Reject(seq)
+	if q.s.cfg.Topics.FeatureLevel() >= feature.OperatorMarks.Level {
+		ledger.MarkGivenUp(rd.cur, seq)
+	}
 	if len(q.awaitedLetters) < maxAwaitedDeadLetters {
 		q.awaitedLetters = append(q.awaitedLetters, pendingResponse{nackedReader: rd, nackedSeq: seq})
 	}

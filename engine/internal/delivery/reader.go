@@ -77,7 +77,8 @@ type groupReader struct {
 	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
 	stallWatch    stallWatch
-	hasAgeSweep   bool // ageSweeper visits it
+	dueSample     *dueSample // nil unless the group is a work queue
+	hasAgeSweep   bool       // ageSweeper visits it
 	// lastSeqOfEarlierLeader is the last message that an earlier leader can have delivered.
 	lastSeqOfEarlierLeader ledger.Sequence
 }

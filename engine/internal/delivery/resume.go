@@ -49,8 +49,8 @@ func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now
 		return
 	}
 	switch {
-	case node == nil: // a standalone broker delivers at once whatever has no saved lease
-	case node.TakingOver.Load():
+	case node == nil && g.Settings.MaxInFlight == 0: // a standalone broker delivers at once whatever has no saved lease
+	case node == nil || node.TakingOver.Load():
 		a.resumeDeadline = now + resumeWaitAfterTransfer
 	default:
 		a.resumeDeadline = now + resumeWaitAfterFailure
@@ -98,8 +98,8 @@ func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// waitForHandover reports whether a change of leader holds back a partition with order per key. If so, it schedules a
-// wake-up to check again.
+// waitForHandover reports whether a change of leader holds back a partition with order per key or a limit on the jobs in
+// flight. If so, it schedules a wake-up to check again.
 func (rd *groupReader) waitForHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
 	if !a.mayResume(d.monotonicNow) && !d.s.isLeaving() {

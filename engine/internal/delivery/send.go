@@ -65,6 +65,7 @@ const (
 	stopOtherLoop                   // the next partition belongs to another loop
 	stopCongested                   // the connection has too much unsent data
 	stopSuspectNeedsIdle            // the next message is a suspect, and the consumer holds other messages
+	stopLimited                     // a limit of the work queue allows no delivery now
 )
 
 // serveConsumers serves each queued consumer at most once, until the loop has sent loopTurnBytes.
@@ -107,7 +108,8 @@ func (d *Loop) serveConsumer(con *consumer) int {
 			con.congested = true
 		case stopTurnEnded, stopOtherLoop:
 			d.enqueueConsumer(con)
-		case stopNone, stopEmpty, stopAwaitsDiskRead, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle:
+		case stopNone, stopEmpty, stopAwaitsDiskRead, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle,
+			stopLimited:
 		}
 		break
 	}
@@ -164,7 +166,7 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 		if !p.interrupted && !late {
 			return false
 		}
-	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle:
+	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle, stopLimited:
 		return false
 	}
 	d.finishPull(p, 0, "")
@@ -215,7 +217,7 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		case stopNoCredit, stopPullLimit, stopTurnEnded:
 			con.pushReady(rd)
 			return why, nil
-		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle:
+		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle, stopLimited:
 			con.pushReady(rd)
 		}
 	}

@@ -12,6 +12,10 @@ import (
 // successive statistics, so deliveries and ACKs pay nothing for this.
 const stallAfter = 2 * time.Second
 
+// stuckKeyAfter is how long one failed job must have held back its key, if other keys are moving. A job that succeeds
+// after one or two of the default retry delays does not count.
+const stuckKeyAfter = 5 * time.Second
+
 // stallWatch holds what earlier statistics have observed of a reader.
 type stallWatch struct {
 	// unfinishedDueMessages counts its unfinished messages that are due, and finishedMessages the acknowledged and
@@ -21,13 +25,23 @@ type stallWatch struct {
 	movingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
 	stuckKeySeq ledger.Sequence
+	failedKey   failedKeyWatch
+}
+
+// failedKeyWatch follows the oldest failed job that holds back later ones of its key.
+type failedKeyWatch struct {
+	seq     ledger.Sequence // 0 if there is none
+	stuckAt time.Duration
 }
 
 // observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.stallWatch, rd.loop.leaseNow+stallAfter
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
-		*w = stallWatch{finishedMessages: finished, movingUntil: later}
+		*w = stallWatch{finishedMessages: finished, movingUntil: later, failedKey: w.failedKey}
+	}
+	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.failedKey.seq {
+		w.failedKey = failedKeyWatch{seq, rd.loop.leaseNow + stuckKeyAfter}
 	}
 	if w.unfinishedDueMessages == 0 {
 		w.earliestStallAt = later
@@ -46,6 +60,8 @@ type stallFinder struct {
 	ownersWithRecentAck map[*consumer]bool
 	// workQueueCanTake is set if some member of a work queue can take a message.
 	workQueueCanTake bool
+	// limited is set if a limit of the work queue holds jobs back, which is no stall.
+	limited bool
 }
 
 // findStalls sets the stalls of g, whose readers have just been observed.
@@ -54,6 +70,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 		return
 	}
 	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
+	f.limited = g.LimitedBy != ""
 	for rd := range gd.readers() {
 		if rd.loop.leaseNow < rd.stallWatch.movingUntil {
 			f.ownersWithRecentAck[rd.con] = true
@@ -97,6 +114,10 @@ func (con *consumer) canTakeMore() bool {
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	reason, seq := f.reasonOf(rd)
+	hidesKey := reason == "" || reason == stat.StallNoCredit || reason == stat.StallInFlight
+	if key := rd.stallWatch.failedKey; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
+		reason, seq = stat.StallStuckKey, key.seq
+	}
 	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.unfinishedDueMessages, Sequence: uint64(seq)}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
@@ -142,6 +163,8 @@ func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Se
 		return stat.StallDelayed, seq
 	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countHeldByOpenTxn() > 0:
 		return stat.StallTransaction, 0
+	case f.limited:
+		return "", 0
 	case f.ownersWithRecentAck[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
 		return "", 0 // nothing is blocked, and its consumers are at work in other partitions
 	case obstacle == ledger.ObstacleRetry:

@@ -24,6 +24,8 @@ type (
 		Members                                        []MemberStats
 		Parts                                          []GroupPartitionStats
 		Stall                                          stat.Stall
+		OldestDue                                      *stat.OldestDue
+		LimitedBy                                      string
 	}
 	MemberStats         struct{ ID, Lag, InFlight uint64 }
 	GroupPartitionStats struct {
@@ -130,8 +132,14 @@ func (s *Service) GroupStats(g *GroupStats) {
 			if gd.workQueue != nil {
 				g.countLeases(rd.cur)
 			}
+			if gd.workQueue != nil && due > 0 {
+				g.OldestDue = stat.Older(g.OldestDue, rd.oldestDue())
+			}
 		}
 		g.setMemberLag(set.member, lag)
+	}
+	if gd.workQueue != nil && !gd.paused && len(gd.members) > 0 && g.Due > g.InFlight {
+		g.LimitedBy = gd.workQueue.activeLimit(s.loops[0].monotonicNow)
 	}
 	s.findStalls(g, gd)
 }

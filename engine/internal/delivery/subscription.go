@@ -24,6 +24,8 @@ type Subscription struct {
 	// Leases, Proxy, Hosted and Resume are the SUB flags of those names. A proxy passes messages on to workers that
 	// fail independently, so it is never isolated for a suspect.
 	Leases, Proxy, Hosted, Resume bool
+	// Silent is protocol.SubFlagSilent.
+	Silent bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64
@@ -35,6 +37,7 @@ type Subscription struct {
 	EndedText string
 
 	lastRequestAt atomic.Int64
+	extraSilence  time.Duration
 	consumer      *consumer
 }
 
@@ -84,6 +87,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	}
 	sub.consumer.readerSet = g.readerSetOf(sub.Member)
 	if g.workQueue != nil {
+		sub.allowSilence(g)
 		s.joinWorkQueue(sub.consumer)
 	}
 }

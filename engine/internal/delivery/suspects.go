@@ -244,12 +244,15 @@ func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 }
 
 // countEndedLeases subtracts the leases that have ended from their holders, and queues those that waited to become
-// idle. The caller holds no consumer's lock.
+// idle or for a limit. The caller holds no consumer's lock.
 func (d *Loop) countEndedLeases() {
 	for _, ended := range d.ledger.book.TakeEnded() {
 		g := d.s.groups[ended.Group]
 		if g == nil {
 			continue
+		}
+		if q := g.workQueue; q != nil && q.limiter != nil {
+			d.wakeNextMember(q)
 		}
 		con := g.members[ended.Member]
 		if con == nil || con.heldLeases.Add(-ended.Count) > 0 {
@@ -305,7 +308,7 @@ func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
 			con.waitForCredit(rd, uint64(d.message.Size))
 		case why == stopTooFewBytes:
 			return stopNoCredit
-		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded:
+		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded || why == stopLimited:
 			return why
 		case why == stopAwaitsDiskRead && con.workQueue != nil:
 			d.reportFaultOnce(con, rd)
@@ -323,7 +326,7 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int)
 	}
 	before, owner := con.credit.availableCount, rd.cur.Owner()
 	rd.cur.SelectForSuspects(owner)
-	why := d.sendFrom(con, rd, p, 1, budget)
+	why := sendWithinLimits(con, rd, p, 1, budget)
 	rd.cur.Select(owner)
 	if con.credit.availableCount < before {
 		con.suspects.onStarted(con, rd, d.monotonicNow)

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -17,6 +18,8 @@ import (
 type workQueue struct {
 	// suspects.memberCount counts the open subscriptions. It changes only during a pause.
 	suspects suspectScheduler
+	// limiter is nil unless the queue has a limit. It is replaced only during a pause.
+	limiter *queueLimiter
 
 	// mu follows consumer.mu in the lock order.
 	mu sync.Mutex
@@ -76,6 +79,11 @@ func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
 	return 0, false
 }
 
+// hasReadyReader reports whether there may be something to deliver. It needs p.mu or a pause.
+func (p *workQueue) hasReadyReader() bool {
+	return slices.ContainsFunc(p.readyByJournal, func(l readyList) bool { return l.n > 0 })
+}
+
 // loopFor returns the loop that has messages for a member, or d if none does.
 func (p *workQueue) loopFor(d *Loop, con *consumer) *Loop {
 	p.mu.Lock()
@@ -95,9 +103,9 @@ func (p *workQueue) stopWaitingAndCheckReady(con *consumer) bool {
 	return ok
 }
 
-// addDrainingWaiter puts a member that is being drained on the wait list, so that it is woken if the drain is
-// cancelled.
-func (p *workQueue) addDrainingWaiter(con *consumer) {
+// addBlockedWaiter puts a member on the wait list although there may be messages, because it is being drained or has
+// met a limit. It is woken when that ends.
+func (p *workQueue) addBlockedWaiter(con *consumer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addWaiter(con)
@@ -145,6 +153,11 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 	if why == stopTooFewBytes {
 		p.readyByJournal[journal].pushFirst(rd)
 		return false
+	}
+	if why == stopLimited { // the reader has not had its turn
+		p.readyByJournal[journal].pushFirst(rd)
+		p.addWaiter(con)
+		return true
 	}
 	if why != stopEmpty && why != stopAwaitsDiskRead {
 		p.readyByJournal[journal].push(rd)
@@ -197,6 +210,9 @@ func (p *workQueue) popWaiter() *consumer {
 // consumer's lock. A member that is passed over is queued again by its next CREDIT or PULL, or when its connection
 // drains.
 func (d *Loop) wakeNextMember(p *workQueue) {
+	if p.limiter != nil && !p.limiter.allowsOrSetsTimer(d, p) {
+		return
+	}
 	for con := p.popWaiter(); con != nil; con = p.popWaiter() {
 		con.mu.Lock()
 		able := con.acceptsMessages() && con.credit.availableCount > 0
@@ -210,16 +226,24 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 	}
 }
 
+// queueTimer is a work queue that waits for its rate limit, or a member that is silent.
+type queueTimer interface{ onTimer(d *Loop) }
+
+func (p *workQueue) onTimer(d *Loop) { d.wakeNextMember(p) }
+
 // sendFromWorkQueue is sendAvailable for a member of a work queue. While others wait, the member gets one fair share at
 // a time.
 func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason {
+	if con.skipIfSilent(d) {
+		return stopEmpty
+	}
 	for {
 		if d.checkCongested(con) {
 			return stopCongested
 		}
 		if con.credit.availableCount > 0 && (con.holdsSuspect || con.suspects.hasReadySuspects.Load()) {
-			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
-				con.workQueue.addDrainingWaiter(con)
+			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle || why == stopLimited {
+				con.workQueue.addBlockedWaiter(con)
 				return stopEmpty
 			} else if why != stopNone {
 				return why
@@ -234,7 +258,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return why
 		}
 		rd.selectMember(con)
-		if why = d.sendFrom(con, rd, p, math.MaxUint32, budget); why == stopAwaitsDiskRead {
+		if why = sendWithinLimits(con, rd, p, math.MaxUint32, budget); why == stopAwaitsDiskRead {
 			d.reportFaultOnce(con, rd)
 		} else if why == stopTooFewBytes && d.setAsideOversize(con, rd) {
 			why = stopNone

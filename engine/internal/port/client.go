@@ -3,6 +3,7 @@ package port
 import (
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -68,6 +69,13 @@ type RouteFollower interface {
 type NamedClient interface {
 	// Names returns what the client calls itself and the user that it has authenticated as. Either may be empty.
 	Names() (client, user string)
+}
+
+// SilentClient is an optional interface of a Client whose connection times out.
+type SilentClient interface {
+	// AllowSilence keeps the connection open while the client neither sends nor reads for up to d. It never shortens a
+	// timeout.
+	AllowSilence(d time.Duration)
 }
 
 // ErrorText returns err's text without that of the code it wraps, because an ERR frame carries the code separately.
