@@ -181,7 +181,7 @@ func (l *localTrims) remove(t *metadata.Topic, partition uint16, s trim.State) {
 		first = s.Start
 	}
 	if first > 1 {
-		l.store.Trim(t.ID, partition, first)
+		segmentDeletion{l, t, partition, first}.applyCommitted(s)
 	}
 }
 

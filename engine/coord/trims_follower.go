@@ -110,9 +110,9 @@ func (r followerTrim) take(list []Beginning) {
 			hidden = append(hidden, v)
 		case v.From == 1:
 			starts[v.Key] = v.To
-			r.store.Trim(t.ID, v.Partition, v.To)
+			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
 		case !r.metadataAhead && v.From <= r.first(t, v.Partition, r.state(t, v.Partition)):
-			r.store.Trim(t.ID, v.Partition, v.To)
+			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
 		}
 	}
 	for _, v := range hidden {
@@ -133,6 +133,6 @@ func (r followerTrim) trimHidden(v removedRange, starts map[trim.Key]wal.Sequenc
 		}
 	}
 	if first > 1 {
-		r.store.Trim(v.Topic, v.Partition, first)
+		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.applyReportedHidden(starts)
 	}
 }

@@ -1,0 +1,119 @@
+package coord
+
+import (
+	"encoding/binary"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/trim"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/invariant/invarianttest"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// newCompactedFollower returns a follower whose topic 1 is compacted up to sequence 40. The parcel with its messages 1
+// to 39 is record 5 of partition 1 of topic 2. The store's list of trims starts empty.
+func newCompactedFollower(t *testing.T) (*localTrims, *stubStore) {
+	h := trimHistory{state: trim.State{Trim: 1}}
+	h.mutate(&metadata.FeatureLevel{Level: uint16(feature.LogStart.Level)})
+	h.mutate(&metadata.TopicCreated{Topic: 1, Partitions: 1, Name: "t"})
+	h.mutate(&metadata.TopicChanged{Topic: 1, Settings: metadata.TopicSettings{Compaction: metadata.Compacting}})
+	h.mutate(&metadata.TopicCreated{Topic: 2, Partitions: 2, Name: compact.Topic})
+	h.move(trim.Move{First: 40})
+	h.put(1, func(c *ledger.Changes, _ trim.Key) {
+		const parcelTable, lastAt, weightAt, recordAt = 7, 8, 24, 52
+		be, value := binary.BigEndian, make([]byte, recordAt+8)
+		be.PutUint64(value[lastAt:], 39)
+		be.PutUint32(value[weightAt:], 1)
+		be.PutUint64(value[recordAt:], 5)
+		c.Put(parcelTable, be.AppendUint64([]byte{0, 1, 0, 0}, 1), value)
+	})
+	c, store := h.follow(t, ring.NewPool(16<<20), ^uint(0)<<len(h.rounds[0]))
+	t.Cleanup(c.End)
+	store.trimmed = nil
+	return c.trims, store
+}
+
+func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
+	type change func(d *segmentDeletion, s *trim.State)
+	leadAlone := func(l *localTrims) { l.status.standby, l.opts.Alone = false, true }
+	for _, tc := range []struct {
+		name       string
+		breakState change
+	}{
+		{"coord.trim_is_committed", func(d *segmentDeletion, _ *trim.State) { d.first++ }},
+		{"coord.trim_has_receipt", func(_ *segmentDeletion, s *trim.State) { s.Receipt = trim.Receipt{Prepared: 40} }},
+		{"coord.trim_has_receipt", func(d *segmentDeletion, s *trim.State) {
+			leadAlone(d.trims)
+			s.Receipt = trim.Receipt{}
+		}},
+		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAhead = true }},
+		{"coord.follower_holds_parcels", func(d *segmentDeletion, _ *trim.State) {
+			d.trims.journals[1].unfinished = true
+		}},
+		{"coord.trim_matches_incarnation", func(d *segmentDeletion, _ *trim.State) {
+			d.trims.ids.adopted[1] = d.trims.ids.adopted[1].With(map[uint16]uint64{1: 9})
+		}},
+		{"coord.trim_spares_salvage", func(d *segmentDeletion, _ *trim.State) {
+			leadAlone(d.trims)
+			d.trims.salvage.holds[trim.Key{Topic: 1}] = 40
+		}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			l, store := newCompactedFollower(t)
+			d, s := segmentDeletion{l, l.meta.Topic(1), 0, 40}, l.state(l.meta.Topic(1), 0)
+			d.applyCommitted(s)
+			tc.breakState(&d, &s)
+			invarianttest.Want(t, tc.name, func() { d.applyCommitted(s) })
+			l.status.standby = true
+			if len(store.trimmed) != 1 {
+				t.Errorf("the store got the trims %q, want only the safe one", store.trimmed)
+			}
+		})
+	}
+}
+
+func TestInvariants_AnUnsafeFollowerTrimStopsTheNode(t *testing.T) {
+	l, store := newCompactedFollower(t)
+	messages, parcels := segmentDeletion{l, l.meta.Topic(1), 0, 60}, segmentDeletion{l, l.meta.Topic(2), 1, 6}
+	invarianttest.Want(t, "coord.trim_is_committed", func() { messages.applyReported(41) })
+	invarianttest.Want(t, "coord.trim_spares_parcels", func() {
+		parcels.applyReportedHidden(map[trim.Key]wal.Sequence{{Topic: 1}: 39})
+	})
+	l.status.standby = false
+	invarianttest.Want(t, "coord.only_follower_trims_early", func() { messages.applyReported(1) })
+	l.status.standby = true
+
+	messages.applyReported(40)
+	parcels.applyReportedHidden(map[trim.Key]wal.Sequence{{Topic: 1}: 40})
+	if len(store.trimmed) != 2 {
+		t.Errorf("the store got the trims %q, want only the two safe ones", store.trimmed)
+	}
+}
+
+// Lost journals, restores and earlier releases can leave any combination of rows.
+func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
+	l, store := newCompactedFollower(t)
+	const fields, flags, fieldBits = 7, 5, 2
+	deletions := 0
+	for combination := range 1 << (fields*fieldBits + flags) {
+		var s trim.State
+		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Floor, &s.Start, &s.Applied, &s.Prepared} {
+			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
+			combination >>= fieldBits
+		}
+		j := &l.journals[1]
+		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAhead, &j.complete, &j.unfinished} {
+			*flag = combination>>i&1 == 1
+		}
+		store.trimmed = store.trimmed[:0]
+		l.remove(l.meta.Topic(1), 0, s)
+		deletions += len(store.trimmed)
+	}
+	if deletions == 0 {
+		t.Error("no state has reached the assertions")
+	}
+}
