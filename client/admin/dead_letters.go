@@ -39,6 +39,8 @@ type DeadLetter struct {
 	Attempts int
 	// Error is the text of the last error that a consumer reported, if any.
 	Error string
+	// ByOperator reports that DeadLetterNow has given the message up, from feature level 6 on.
+	ByOperator bool
 	// Redriven reports that the message has been republished.
 	Redriven bool
 }
@@ -63,6 +65,7 @@ func deadLetterOf(l *dlq.Letter) DeadLetter {
 		Key: l.Key, Value: l.Value, Properties: l.Properties,
 		StoredAt: time.UnixMilli(int64(e.PublishedMs)), DeadLetteredAt: time.UnixMilli(int64(e.EndedMs)),
 		Reason: Reason(e.Reason.String()), Attempts: int(e.Attempts), Error: l.Error, Redriven: l.Redriven,
+		ByOperator: l.ByOperator,
 	}
 }
 

@@ -39,6 +39,7 @@ type letterRow struct {
 	State     string      `json:"state"`
 
 	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
+	ByOperator   bool   `json:"by_operator,omitempty" column:"-"`
 	spread       bool   `column:"-"`
 }
 
@@ -59,7 +60,7 @@ func rowOfLetter(l *dlq.Letter) letterRow {
 		Sequence: l.Sequence, Topic: string(l.Envelope.Topic), Partition: l.Partition(), Source: l.Envelope.Sequence,
 		Reason: l.Envelope.Reason.String(), Attempts: l.Envelope.Attempts, Ended: msgjson.UnixMilli(l.Envelope.EndedMs),
 		Key: cli.Payload{Bytes: l.Key}, Bytes: len(l.Value),
-		State: l.State(), ReplicaGroup: l.ReplicaGroup, spread: l.Spread,
+		State: l.State(), ReplicaGroup: l.ReplicaGroup, ByOperator: l.ByOperator, spread: l.Spread,
 	}
 }
 
@@ -301,6 +302,9 @@ func showLetter(inv *invocation.Invocation, l *dlq.Letter) error {
 	}
 	if writeProperties(&b, l.Properties); l.Error != "" {
 		fmt.Fprintf(&b, "error\t%q\n", l.Error)
+	}
+	if l.ByOperator {
+		b.WriteString("by_operator\ttrue\n")
 	}
 	return inv.WritePairs(b.Bytes())
 }

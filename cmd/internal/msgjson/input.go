@@ -39,7 +39,8 @@ var (
 	inputFields = strings.Fields("key key_base64 value value_base64 headers tag id produced_at delay_ms null_value empty_key")
 	// outputFields describe a stored message or a dead letter where MortarMQ prints one.
 	outputFields = strings.Fields(`topic topic_id partition sequence source_sequence attempt attempts time stored_at published ended
-		producer_id producer_id_str producer_seq redriven reason state replica_group receipt error dead_letter`)
+		producer_id producer_id_str producer_seq redriven reason state replica_group receipt error dead_letter
+		by_operator`)
 )
 
 // Message is a decoded NewMessage.

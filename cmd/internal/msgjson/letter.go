@@ -18,6 +18,7 @@ type DeadLetter struct {
 	State        string `json:"state"`
 	ReplicaGroup string `json:"replica_group,omitempty" doc:"With spread topics: where the dead letter is"`
 	Error        string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
+	ByOperator   bool   `json:"by_operator,omitempty" doc:"An operator gave it up; the reason is then rejected"`
 	Content
 }
 
@@ -29,6 +30,6 @@ func DeadLetterOf(l *dlq.Letter) DeadLetter {
 		ReplicaGroup: l.ReplicaGroup, Reason: e.Reason.String(), Attempts: e.Attempts,
 		Published: UnixMilli(e.PublishedMs), Ended: UnixMilli(e.EndedMs),
 		ProducerID: e.ProducerID, ProducerSeq: e.ProducerSeq, State: l.State(),
-		Content: ContentOf(l.Key, l.Value, l.Properties), Error: l.Error,
+		Content: ContentOf(l.Key, l.Value, l.Properties), Error: l.Error, ByOperator: l.ByOperator,
 	}
 }

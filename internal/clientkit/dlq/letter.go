@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/deadletter"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // The states of a Letter.
@@ -31,6 +32,8 @@ type Letter struct {
 	Properties  client.Properties
 	// Error is the last reason that a consumer gave for a failure, if any.
 	Error string
+	// ByOperator reports that an operator gave the message up, and not its consumer.
+	ByOperator bool
 	// Redriven is set by the reader of the dead letter, from the progress of RedriveGroup.
 	Redriven bool
 	// ReplicaGroup holds the dead letter; it is empty unless some topic is spread. Spread says that the letter comes
@@ -55,6 +58,9 @@ func Decode(topic string, m client.StoredMessage) (*Letter, error) {
 	l.Properties.NullValue = l.Envelope.Flags&deadletter.FlagTombstone != 0 && len(l.Value) == 0
 	if text, ok := m.Properties.Header(batch.ErrorHeader); ok && l.Envelope.Reason != deadletter.ReasonUndecided {
 		l.Error, l.Properties.Headers = string(text), without(m.Properties.Headers, batch.ErrorHeader)
+	}
+	if _, ok := l.Properties.Header(protocol.GivenUpHeader); ok && l.Envelope.Reason == deadletter.ReasonRejected {
+		l.ByOperator, l.Properties.Headers = true, without(l.Properties.Headers, protocol.GivenUpHeader)
 	}
 	return l, nil
 }
