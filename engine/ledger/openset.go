@@ -1,9 +1,6 @@
 package ledger
 
-import (
-	"sync/atomic"
-	"time"
-)
+import "time"
 
 // openSet is a cursor's window with its bookkeeping. Changes of an entry's state go through it, which keeps the counts,
 // the shared Room and the list of ended leases consistent.
@@ -21,7 +18,7 @@ type openSet struct {
 	clock       *clock
 	capacity    *Room
 	endedLeases *[]EndedLeases
-	leaseTotal  *atomic.Int64 // may be nil; see CountLeasesIn
+	leaseTotal  Counter // may be nil; see CountLeasesIn
 }
 
 // add opens a message after all others.

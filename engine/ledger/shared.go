@@ -1,9 +1,6 @@
 package ledger
 
-import (
-	"iter"
-	"sync/atomic"
-)
+import "iter"
 
 // A shared cursor, that of a work queue, has no fixed owner. Each lease belongs to the member that was selected when it
 // was taken. Like leases, their holders are kept only in memory, so a shared cursor has the same records and snapshots
@@ -13,9 +10,12 @@ import (
 // ends no lease.
 func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly = o, false }
 
+// Counter is a number that the host keeps, such as an *atomic.Int64.
+type Counter interface{ Add(delta int64) int64 }
+
 // CountLeasesIn adds the leases of c to total, and keeps it current from now on. The cursors of several books may share
 // a total. With nil, the counting ends.
-func CountLeasesIn(c *Cursor, total *atomic.Int64) {
+func CountLeasesIn(c *Cursor, total Counter) {
 	w := &c.openSet
 	if total != nil && total != w.leaseTotal {
 		total.Add(int64(w.countByState[leased]))
