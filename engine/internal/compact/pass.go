@@ -327,6 +327,7 @@ func (ps *pass) copySurvivors() {
 	}, func() {
 		ps.writeDrafts(0, func() {
 			if ps.end > ps.first {
+				ps.assertSurvivorsCommitted()
 				ps.stage = copied
 			}
 			ps.finish(nil)

@@ -30,6 +30,7 @@ func (s *Store) Tidy() wal.Beginning {
 		s.moving = true
 		s.run((&mover{store: s, suspectBefore: suspectBefore}).begin)
 	}
+	s.assertUnusedBefore(found.First)
 	return found
 }
 
