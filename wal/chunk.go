@@ -40,6 +40,8 @@ type ReadRequest struct {
 	// Heads, with AllowFile, asks for FileRange.Heads. The range then has the bounds of a chunk that is not in the page
 	// cache, and begins with the record that holds From.
 	Heads bool
+	// Verifiable, with Heads, asks for a range on which the caller will use FileRange.Verify.
+	Verifiable bool
 	// Keys, if set, asks the key index instead of the segments, and receives the result.
 	Keys *KeyLookup
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.

@@ -159,7 +159,7 @@ func (fc *fileCache) closeExcessFiles() {
 // closeFile closes the file of a segment that nobody uses and that isn't in the idle list.
 func (fc *fileCache) closeFile(seg *segment) {
 	fd := seg.fd
-	seg.fd, seg.directReadBits, seg.verifiedSpans = -1, nil, nil
+	seg.fd, seg.directReadBits, seg.verifiedSpans, seg.fingerprints = -1, nil, nil, nil
 	fc.openCount--
 	fc.dirtyBytes -= seg.dirtyBytes() // nonzero only if the stream was dropped
 	seg.writtenBytes, seg.flushedBytes, seg.writtenBytesAtSweep = 0, 0, 0

@@ -146,7 +146,7 @@ func (t *readTask) tryFileRange(x *format.SegIndex) bool {
 	maxBytes := int64(max(t.maxBytes, min(req.DiskBytes, MaxRangeBytes)))
 	if req.Heads {
 		part, whole, ok = seg.verifiedSpans.searchSpanFor(t.from, maxBytes, x)
-		ok = ok && t.from == req.From
+		ok = ok && t.from == req.From && (!req.Verifiable || t.mayBeVerifiable(part, x))
 	} else {
 		part, ok = seg.verifiedSpans.spanFrom(t.from, int64(t.maxBytes), x)
 		ok = ok && part.end-part.off >= s.o.Lender.MinRange()
@@ -163,7 +163,11 @@ func (t *readTask) tryFileRange(x *format.SegIndex) bool {
 		case op.Err != nil || op.Size < part.end-start || t.st.quarantineErr != nil:
 		case req.Heads:
 			r := headReader{lender: s.o.Lender, fd: seg.fd, cachedPart: part, verifiedSpan: whole}
-			if heads := r.read(t.from, maxBytes); len(heads) > 0 {
+			heads := r.read(t.from, maxBytes)
+			if req.Verifiable {
+				heads = t.verifiableHeads(heads)
+			}
+			if len(heads) > 0 {
 				first, last := &heads[0], &heads[len(heads)-1]
 				t.returnFileRange(recordSpan{first.Offset, last.Offset + int64(last.Size), first.Sequence, last.Last() + 1}, heads)
 			}

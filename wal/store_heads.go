@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"encoding/binary"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -18,7 +19,8 @@ type RecordHead struct {
 	Offset int64
 	Size   int
 
-	buf [format.HeadLen]byte
+	mark uint64 // see recordMarkLen
+	buf  [format.HeadLen]byte
 }
 
 // PayloadLen returns the length in bytes of the record's key and value.
@@ -85,7 +87,7 @@ func (r *headReader) at(off int64, h *RecordHead) bool {
 	if err != nil || n < len(b) {
 		return false
 	}
-	h.Offset = off
+	h.Offset, h.mark = off, binary.BigEndian.Uint64(h.buf[:])
 	h.Size, err = format.DecodeHead(b, &h.Record)
 	return err == nil
 }

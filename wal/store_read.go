@@ -51,6 +51,8 @@ type readTask struct {
 	// prefix holds the bytes from off to the end of a block, if ReadRequest.After or the previous window supplied them.
 	prefix []byte
 	slab   *ring.Slab
+	// intact is the part of the current window that fingerprints and CRCs have verified.
+	intact offsetRange
 	// singleBlock limits windows to one block after a media error. rereadAttempted is set after rereadFromDisk.
 	singleBlock, rereadAttempted bool
 	// fromPreviousEntry makes the read begin one index entry earlier.
@@ -438,7 +440,7 @@ func (t *readTask) fetchWindow(seg *segment, fd int, limit int64) {
 				t.finish(ErrNoMemory) // the index was just evicted, and a salvage needs its checksums
 				return
 			}
-			if off, err := t.verifySums(buf[:to-from], from); err != nil {
+			if off, err := t.verifyWindow(lead[:int64(len(t.prefix))+to-from], from); err != nil {
 				ok, more := t.rereadAttempted, false
 				if ok {
 					ok, more = t.correctSingleBitErrors(lead[:int64(len(t.prefix))+to-from], from, off, limit)
@@ -520,13 +522,15 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 	t.buf = buf
 	to := from + int64(len(buf))
 	var r Record
+	aligned := false // with the records of t.intact; damage before them could lead into the middle of one
 	for t.off < to {
 		b := buf[t.off-from:]
+		aligned = aligned || t.off == t.intact.off
 		if len(b) >= 4 && binary.BigEndian.Uint32(b) == 0 {
 			t.off = format.NextBlock(t.off)
 			continue
 		}
-		n, err := DecodeRecord(b, &r)
+		n, err := decodeOnce(b, &r, aligned && t.off < t.intact.end)
 		if err != nil && t.repairSkippedRecord(b, err, to == limit) {
 			continue
 		}
@@ -566,6 +570,14 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 		t.prefix = bytes.Clone(buf[t.off-from:]) // keeps any corrected bits
 	}
 	t.readWindow()
+}
+
+// decodeOnce is DecodeRecord, but does not check a verified record again.
+func decodeOnce(b []byte, r *Record, verified bool) (int, error) {
+	if verified {
+		return PeekRecord(b, r), nil
+	}
+	return DecodeRecord(b, r)
 }
 
 // repairSkippedRecord lets a salvage pass a record with one flipped bit, and reports whether it did. The record must
@@ -660,7 +672,7 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		return false
 	}
 	t.sequenceCount += r.Count()
-	if r.Flags&FlagControl != 0 {
+	if r.Flags&FlagControl != 0 || r.IsSparse() {
 		t.hasControl = true // not added to verified, because file ranges are sent without filtering
 	} else if !t.req.Salvage {
 		t.verified.extend(t.seg, recordSpan{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
@@ -681,8 +693,24 @@ func (t *readTask) index() *format.SegIndex {
 	return t.seg.index
 }
 
-// verifySums checks the sums of the blocks in buf, which begins at a block boundary. It returns the offset of a block
-// that fails.
+// verifyWindow verifies each byte that was read, by fingerprints where it can and otherwise by verifySums. buf holds
+// the prefix and then the blocks from the offset from.
+func (t *readTask) verifyWindow(buf []byte, from int64) (int64, error) {
+	blocks := buf[len(t.prefix):]
+	if t.req.Salvage {
+		return t.verifySums(blocks, from)
+	}
+	w := segmentWindow{seg: t.seg, data: buf, start: from - int64(len(t.prefix))}
+	t.intact = w.verifyByFingerprints(t.index(), t.off)
+	off, err := t.verifySums(blocks, from)
+	if err == nil {
+		w.learnFingerprints(t.index(), from)
+	}
+	return off, err
+}
+
+// verifySums checks the sums of the blocks in buf, which begins at a block boundary, except for those within t.intact.
+// It returns the offset of a block that fails.
 func (t *readTask) verifySums(buf []byte, from int64) (int64, error) {
 	x := t.index()
 	if x == nil {
@@ -690,7 +718,7 @@ func (t *readTask) verifySums(buf []byte, from int64) (int64, error) {
 	}
 	for len(buf) > 0 {
 		n := min(len(buf), format.IndexBlock)
-		if want := x.Sum(from, from+int64(n)); want != 0 {
+		if want := x.Sum(from, from+int64(n)); want != 0 && !t.intact.covers(from, n) {
 			if got := format.BlockSum(&t.s.reads.digest, t.st.id, t.seg.base, from, buf[:n]); got != want {
 				return from, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &format.ChecksumError{Want: want, Got: got})
 			}

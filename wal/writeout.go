@@ -431,6 +431,7 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 func (wb *writeback) beginRun(st *stream, r *recordRun) {
 	lastMs, dueMs, hasGap := st.index.MarkRun(r.data, st.writeOffset)
 	st.lastTimestampMs, st.active.latestDueMs = max(st.lastTimestampMs, lastMs), max(st.active.latestDueMs, dueMs)
+	st.active.fingerprintRun(r.data, st.writeOffset)
 	if !hasGap { // file ranges are sent without filtering
 		written := recordSpan{st.writeOffset, st.writeOffset + int64(len(r.data)), r.first, r.last + 1}
 		st.active.writingSpan.extend(st.active, written)
