@@ -26,6 +26,8 @@ type Read struct {
 	Watch *ReadBounds
 	// AllowFile lets the engine respond with File instead of Records.
 	AllowFile bool
+	// VerifyFile says that the caller will use File.Verify before it sends the bytes.
+	VerifyFile bool
 	// Uncommitted shows the messages of open and aborted transactions.
 	Uncommitted bool
 	// Follower lets a node that does not lead serve the read. The partition may then end earlier than on the leader.
@@ -120,6 +122,7 @@ func (r *readSinkAdapter) SendFile(_ wal.StreamID, f *wal.FileRange) {
 }
 
 func (r *readSinkAdapter) SendsFiles() bool       { return r.AllowFile }
+func (r *readSinkAdapter) VerifiesFiles() bool    { return r.VerifyFile }
 func (r *readSinkAdapter) ReadsUncommitted() bool { return r.Uncommitted }
 func (r *readSinkAdapter) Watches() *ReadBounds   { return r.Watch }
 func (*readSinkAdapter) NeedsHeads() bool         { return true }

@@ -28,7 +28,8 @@ func (b *broker) startKafka(secure *config.TLS) error {
 	o := kafka.Options{
 		Addr: c.ListenKafka, Broker: b.engine, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure.Server(), TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
-		Sendfile: c.KafkaSendfile, Queues: sharequeue.New(b.dialForShareGroup),
+		Sendfile: c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
+		Queues:       sharequeue.New(b.dialForShareGroup),
 		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	o.DialMember = memberDialer{secure, b.homeTokens}.dial
@@ -110,6 +111,11 @@ func kafkaCounters(srv *kafka.Server) []admin.Counter {
 		{
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
+		},
+		{
+			Name: "mortarmq_kafka_sendfile_fallbacks_total", Value: float64(n.SendfileFallbacks),
+			Help: "Fetch responses that fell back from sendfile to a copy: the consumer was slow, " +
+				"or the batches were damaged or no longer cached.",
 		},
 	}, slices.Concat(
 		fetchSessionCounters(n.FetchSessions), rackCounters(n), shareCounters(n.Share),

@@ -3,6 +3,7 @@ package kafka
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -33,10 +34,13 @@ var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
 type fetcher struct {
 	watches     watchSet
 	sentFiles   sentFiles
+	verifier    fileVerifier
 	reads       readGroup
 	referrals   referrals
 	follower    followerFetch
 	incremental incrementalFetch
+	// usedFiles is set once a response has had bodies in files.
+	usedFiles atomic.Bool
 	gathering
 }
 
@@ -115,7 +119,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		}
 		f.incremental.planDue(c, req)
 	}
-	c.noteFiles()
+	c.finishFiles()
 	c.measureUnread()
 	f.follower.finish(c)
 	if mayWait(req) {

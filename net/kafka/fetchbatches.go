@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // minLoanBytes is the smallest read that is worth holding on to the engine's memory for.
@@ -20,7 +21,7 @@ type batchList struct {
 	kept  []coord.Releaser
 	loans *atomic.Int32
 	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
-	files   []coord.Releaser
+	files   []*wal.FileRange
 	fileEnd uint64
 }
 
@@ -84,10 +85,16 @@ func (b *batchList) endLoans() {
 	b.kept = nil
 }
 
-func (b *batchList) release() {
-	b.endLoans()
+// releaseFiles is endLoans for the bodies that lie in files.
+func (b *batchList) releaseFiles() {
 	for _, f := range b.files {
 		f.Release()
 	}
+	b.files = nil
+}
+
+func (b *batchList) release() {
+	b.endLoans()
+	b.releaseFiles()
 	putBuffer(b.buf)
 }

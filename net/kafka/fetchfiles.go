@@ -1,12 +1,14 @@
 package kafka
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
 // sentFiles has, by partition, the batches that a connection sent from files and whose successors the consumer has not
-// asked for yet.
+// asked for yet. It is used with Options.Sendfile.
 //
 // Only the consumer verifies them. If it finds a wrong checksum, it asks for them again or disconnects. In both cases
 // the broker reads them in the ordinary way, which verifies the file and reports the damage.
@@ -24,27 +26,55 @@ const maxSentFiles = 4096
 // allowFiles lets the reads of a planned response return file ranges, where the connection can send them.
 func (c *conn) allowFiles() {
 	f := &c.fetcher
-	if !c.s.sendfile.Load() || !c.bareSocket() || f.follower.serving { // verifySentFiles needs the leader
+	switch {
+	case !c.s.sendfile.Load() || !c.bareSocket():
+	case !c.s.opts.Sendfile:
+		f.verifier.allow(f.parts)
+	case !f.follower.serving: // verifySentFiles needs the leader
+		f.sentFiles.allow(f.parts)
+	}
+}
+
+// finishFiles verifies what a complete response has in files, or records it if that is left to the consumer.
+func (c *conn) finishFiles() {
+	f := &c.fetcher
+	if !slices.ContainsFunc(f.parts, func(p fetchPart) bool { return p.hasFiles() }) {
 		return
 	}
-	for i := range f.parts {
-		p := &f.parts[i]
-		p.read.AllowFile = p.first >= f.sentFiles[p.key()].end
+	f.usedFiles.Store(true)
+	if c.s.opts.Sendfile {
+		f.sentFiles.note(f.parts)
+		return
+	}
+	c.reading.start() // some file systems cannot refuse a read that would wait
+	intact := f.verifier.verify(&f.gathering)
+	c.reading.stop()
+	if !intact {
+		c.s.counters.sendfileFallbacks.Add(1)
+		c.readAvailable()
+	}
+}
+
+func (p *fetchPart) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
+
+// allow lets reads return file ranges, unless they ask for batches again.
+func (s sentFiles) allow(parts []fetchPart) {
+	for i := range parts {
+		p := &parts[i]
+		p.read.AllowFile = p.first >= s[p.key()].end
 		if p.read.AllowFile {
-			delete(f.sentFiles, p.key())
+			delete(s, p.key())
 		}
 	}
 }
 
-// noteFiles records what a finished response has in files.
-func (c *conn) noteFiles() {
-	f := &c.fetcher
-	for i := range f.parts {
-		if p := &f.parts[i]; p.batches != nil && len(p.batches.files) > 0 {
-			if len(f.sentFiles) >= maxSentFiles {
-				clear(f.sentFiles)
+func (s sentFiles) note(parts []fetchPart) {
+	for i := range parts {
+		if p := &parts[i]; p.hasFiles() {
+			if len(s) >= maxSentFiles {
+				clear(s)
 			}
-			f.sentFiles[p.key()] = sentRange{p.read.Topic, p.first, p.batches.fileEnd}
+			s[p.key()] = sentRange{p.read.Topic, p.first, p.batches.fileEnd}
 		}
 	}
 }

@@ -29,10 +29,23 @@ type fetchWriter struct {
 	nc       net.Conn
 	response *gathering
 	frame    []record.Piece // what is left to send
+	// fileSent is how much of frame[0] has been sent, if that is in a file.
+	fileSent int
+	// verifier is nil if the consumer has to verify what is sent from files.
+	verifier *fileVerifier
 }
 
 func (w *fetchWriter) write() error {
 	began := time.Now()
+	if w.verifier != nil && slices.ContainsFunc(w.frame, inFile) {
+		err := w.writeUntil(w.verifier.expiry)
+		if !errors.Is(err, os.ErrDeadlineExceeded) && !sendfileRefused(err) {
+			return err
+		}
+		if err := w.copyFiles(); err != nil {
+			return w.fail(err) // the consumer's next attempt makes the store report any damage
+		}
+	}
 	if w.hasLoans() {
 		if err := w.writeUntil(began.Add(loanTimeout)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
@@ -40,6 +53,28 @@ func (w *fetchWriter) write() error {
 		w.endLoans()
 	}
 	return w.writeUntil(began.Add(transferTimeout))
+}
+
+// copyFiles replaces the bodies that are still in files with verified copies. The response's budget covers them.
+func (w *fetchWriter) copyFiles() error {
+	w.verifier.pause = slowConsumerFetches
+	defer w.s.counters.sendfileFallbacks.Add(1)
+	for i := range w.frame {
+		if !inFile(w.frame[i]) {
+			continue
+		}
+		body, err := copyVerified(&w.frame[i])
+		if err != nil {
+			return err
+		}
+		w.frame[i], w.fileSent = record.Piece{Data: body[w.fileSent:]}, 0
+	}
+	for i := range w.response.parts {
+		if b := w.response.parts[i].batches; b != nil {
+			b.releaseFiles()
+		}
+	}
+	return nil
 }
 
 func (w *fetchWriter) hasLoans() bool {
@@ -115,7 +150,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	var n int
 	var err error
 	if err := socket.Write(func(fd uintptr) bool {
-		n, err = unix.Sendfile(int(fd), p.FD, &p.Offset, p.InFile)
+		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileSent)), p.InFile-w.fileSent)
 		return !errors.Is(err, unix.EAGAIN)
 	}); err != nil {
 		return err
@@ -123,19 +158,31 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	switch {
 	case n > 0:
 		w.s.counters.sendfileBytes.Add(uint64(n))
-		p.InFile -= n
-		if p.InFile == 0 {
-			w.frame = w.frame[1:]
+		w.fileSent += n
+		if w.fileSent == p.InFile {
+			w.frame, w.fileSent = w.frame[1:], 0
 		}
 		return nil
 	case errors.Is(err, unix.EINTR):
 		return nil
 	case errors.Is(err, unix.EPIPE), errors.Is(err, unix.ECONNRESET):
 		return err
-	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EPERM):
-		w.s.sendfile.Store(false) // the file system or a sandbox rules it out; the client's retry is served from memory
+	case sendfileRefused(err):
+		w.s.sendfile.Store(false)
+		if w.verifier != nil {
+			return err // the rest is copied
+		}
 	}
-	err = cmp.Or(err, io.ErrUnexpectedEOF)
+	return w.fail(cmp.Or(err, io.ErrUnexpectedEOF))
+}
+
+// sendfileRefused reports whether the file system or a sandbox rules sendfile out.
+func sendfileRefused(err error) bool {
+	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM)
+}
+
+// fail logs and returns an error that concerns a file.
+func (w *fetchWriter) fail(err error) error {
 	w.s.warn(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
 		slog.String("remote", w.nc.RemoteAddr().String()), slog.Any("error", err))
 	return err

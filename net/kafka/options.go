@@ -67,6 +67,8 @@ type Options struct {
 	// Sendfile sends cached backlogs from their files, except over TLS. Only consumers that verify CRCs then
 	// notice damage that a file suffers after the broker has verified it.
 	Sendfile bool
+	// VerifiedSendfile is like Sendfile, but the broker verifies the files for each response. Sendfile overrides it.
+	VerifiedSendfile bool
 	// DefaultPartitions is for topics that are created without a count. The default is 4.
 	DefaultPartitions int
 	// Queues serves share groups, which are not offered without it. The server closes it.

@@ -34,6 +34,9 @@ func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
 	defer putBuffer(buf)
 	sending, next := c.fetcher.gathering, c.fetcher.following()
 	out := fetchWriter{s: c.s, nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
+	if !c.s.opts.Sendfile {
+		out.verifier = &c.fetcher.verifier
+	}
 	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
 		return out.write()
 	}

@@ -57,7 +57,7 @@ type Server struct {
 	// altering serializes changes of topic configs, which read the current ones first.
 	altering sync.Mutex
 	lastWarn atomic.Int64
-	// sendfile is Options.Sendfile until the system refuses the call.
+	// sendfile is set if the options allow it, until the system refuses the call.
 	sendfile atomic.Bool
 }
 
@@ -77,7 +77,7 @@ func Listen(o Options) (*Server, error) {
 	}
 	s.handshakes = o.Handshakes.NewQueue()
 	s.racks = newRacks(&o)
-	s.sendfile.Store(o.Sendfile)
+	s.sendfile.Store(o.Sendfile || o.VerifiedSendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)

@@ -17,6 +17,8 @@ type Stats struct {
 	RefusedBatches                  uint64
 	// SendfileBytes are those of FetchedBytes that left by sendfile.
 	FetchedBytes, SendfileBytes uint64
+	// SendfileFallbacks counts the times that a response was to be sent from verified files, and was copied instead.
+	SendfileFallbacks uint64
 	// FollowerBytes are those of FetchedBytes that this node sent as a follower.
 	FollowerBytes uint64
 	// SentToFollower and SentToLeader count the partitions of Fetch responses that named another node to read from.
@@ -53,6 +55,7 @@ type counters struct {
 	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
 	sentToHome                                                           atomic.Uint64
+	sendfileFallbacks                                                    atomic.Uint64
 	sendfileBytes, followerBytes, sentToFollower, sentToLeader           atomic.Uint64
 }
 
@@ -66,7 +69,8 @@ func (s *Server) Stats() Stats {
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
-		FollowerBytes: n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
+		SendfileFallbacks: n.sendfileFallbacks.Load(),
+		FollowerBytes:     n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
 		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.serves(new(s.opts.Broker.View())),
 		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.report(time.Now()),
 		Share: ShareStats{

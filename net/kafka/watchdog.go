@@ -111,7 +111,7 @@ func (s *Server) probeIfReadsHang() {
 // closeAbandoned ends the requests that are left: to a client, their outcome is unknown. The connection's goroutine
 // keeps its memory and its place until the engine lets go of them.
 func (c *conn) closeAbandoned() {
-	if c.s.opts.Sendfile {
+	if c.fetcher.usedFiles.Load() {
 		_ = c.tcp.CloseWrite() // closing waits for a sendfile that hangs
 	}
 	c.reset()

@@ -41,6 +41,9 @@ type Sink interface {
 	ReadsUncommitted() bool
 }
 
+// fileVerifier is a Sink that may verify its file ranges. That slows it down as copying does, so no FileBudget applies.
+type fileVerifier interface{ VerifiesFiles() bool }
+
 // Result is the outcome of a FETCH, whose Last is the end that its reader sees.
 type Result struct {
 	protocol.FetchResult
@@ -122,6 +125,9 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	}
 	if w, ok := sink.(Watcher); ok {
 		f.watched = w.Watches()
+	}
+	if v, ok := sink.(fileVerifier); ok {
+		f.read.Verifiable = v.VerifiesFiles()
 	}
 	f.asked = f.read.From
 	x.open++
@@ -252,7 +258,9 @@ func (x *Fetcher) loaded(f *fetch, o *Outcome) {
 	case file != nil:
 		file.Retain()
 		f.file = file
-		if wait := x.Store.Budget.Spend(x.now, file.Length); wait > 0 {
+		if r.Verifiable {
+			x.sendFile(f)
+		} else if wait := x.Store.Budget.Spend(x.now, file.Length); wait > 0 {
 			x.sleep(f, x.now+wait)
 		} else {
 			x.sendFile(f)

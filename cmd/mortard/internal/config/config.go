@@ -44,7 +44,7 @@ type Config struct {
 	ListenKafkaExternal string
 	KafkaExternalAddr   string
 	KafkaAutoCreate     bool
-	KafkaSendfile       bool
+	KafkaSendfile       AutoBool
 
 	ListenRocketMQ string
 
@@ -155,6 +155,7 @@ func Default() Config {
 		FollowerOffloadBytes:    engine.DefaultOffloadBytes,
 		IOBackend:               e.IOBackend,
 		EventLoops:              thisHost.eventLoops(false),
+		KafkaSendfile:           Auto,
 		Sendfile:                true,
 		CPULatencyUs:            SystemLatency,
 		JournalFileBytes:        e.JournalFileBytes,

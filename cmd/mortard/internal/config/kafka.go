@@ -22,7 +22,7 @@ func (c *Config) checkKafka() (errs []error) {
 	if c.ListenKafka == Off {
 		return errs
 	}
-	if c.KafkaSendfile && !c.Sendfile {
+	if c.KafkaSendfile == True && !c.Sendfile {
 		fail("kafka_sendfile is true, but sendfile is false: turn on both, or turn off kafka_sendfile")
 	}
 	if c.ListenKafka == Auto {

@@ -40,7 +40,7 @@ func TestCheckKafka(t *testing.T) {
 
 func TestCheckKafka_SendfileNeedsTheGeneralSetting(t *testing.T) {
 	c := Default()
-	c.ListenKafka, c.KafkaSendfile = Auto, true
+	c.ListenKafka, c.KafkaSendfile = Auto, True
 	for _, c.Sendfile = range []bool{true, false} {
 		if errs := c.checkKafka(); (len(errs) == 0) != c.Sendfile {
 			t.Errorf("with sendfile %v: %v", c.Sendfile, errs)

@@ -56,9 +56,10 @@ func Parse(args, environ []string, help io.Writer) (*Invocation, error) {
 			fromFlags = append(fromFlags, override{s, text, "--" + s.flag()})
 			return nil
 		}
-		if _, isBool := s.field(&inv.Config).(*bool); isBool {
+		switch s.field(&inv.Config).(type) {
+		case *bool, *AutoBool:
 			flags.BoolFunc(s.flag(), s.help, note)
-		} else {
+		default:
 			flags.Func(s.flag(), s.help, note)
 		}
 	}
@@ -251,6 +252,8 @@ func display(field any) string {
 		return *f
 	case *bool:
 		return fmt.Sprint(*f)
+	case *AutoBool:
+		return string(*f)
 	case *int:
 		return fmt.Sprint(*f)
 	case *int64:

@@ -29,7 +29,7 @@ func (c *Config) SafeSettings() map[string]any {
 
 func (s *setting) safe(c *Config) bool {
 	switch s.field(c).(type) {
-	case *bool, *int, *int64, *[]int:
+	case *bool, *AutoBool, *int, *int64, *[]int:
 		return true
 	}
 	return slices.Contains(safeText, s.key)

@@ -69,9 +69,10 @@ var settings = []setting{
 		"kafka_addr for the clients of listen_kafka_external. A cluster has it in each element of peers"},
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
-	{"kafka_sendfile", "true or false", func(c *Config) any { return &c.KafkaSendfile },
-		"send cached backlogs to Kafka consumers straight from their files; not used on TLS connections, " +
-			"and safe only if every consumer verifies CRCs, which librdkafka and kafka-go do not by default"},
+	{"kafka_sendfile", "auto, true or false", func(c *Config) any { return &c.KafkaSendfile },
+		"send cached backlogs to Kafka consumers straight from their files, except over TLS; " +
+			"auto verifies them for each fetch; " +
+			"true is safe only if every consumer verifies CRCs, which librdkafka and kafka-go do not by default"},
 	{"listen_rocketmq", "host:port, auto or off", func(c *Config) any { return &c.ListenRocketMQ },
 		"address for RocketMQ 5 gRPC clients, with the TLS and tokens of listen_client; " +
 			"auto uses 127.0.0.1:8081 if that port is free"},

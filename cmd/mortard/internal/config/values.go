@@ -98,6 +98,10 @@ func (s *setting) set(c *Config, text string) error {
 			return wrong()
 		}
 		*f = v
+	case *AutoBool:
+		if f.parse(text) != nil {
+			return wrong()
+		}
 	case *int:
 		v, err := strconv.Atoi(text)
 		if err != nil {
@@ -156,6 +160,8 @@ func (s *setting) wants(c *Config) string {
 	switch s.field(c).(type) {
 	case *bool:
 		return "use true or false"
+	case *AutoBool:
+		return `use "auto", true or false`
 	case *int64:
 		return s.unit().hint
 	case *int:

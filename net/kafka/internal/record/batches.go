@@ -29,6 +29,8 @@ type Piece struct {
 
 	InFile, FD int
 	Offset     int64
+	// Checksum is the CRC-32C that the bytes in the file should have.
+	Checksum uint32
 }
 
 // Len returns the length in bytes.

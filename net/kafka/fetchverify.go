@@ -1,0 +1,96 @@
+package kafka
+
+import (
+	"errors"
+	"hash/crc32"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// verifiedFor is how long after its verification a response may be sent from files. The rest is copied and
+	// verified again.
+	verifiedFor = 100 * time.Millisecond
+	// slowConsumerFetches is how many fetches use ordinary reads after that, so that a slow consumer's batches are
+	// seldom read twice.
+	slowConsumerFetches = 32
+)
+
+var (
+	bodyCRCTable   = crc32.MakeTable(crc32.Castagnoli)
+	errFileChanged = errors.New("a batch has changed in its segment since it was verified")
+)
+
+// fileVerifier is a connection's state for Options.VerifiedSendfile. While a response is written, it belongs to the
+// writer.
+type fileVerifier struct {
+	// expiry is when the verification of the latest response with files ends.
+	expiry time.Time
+	// pause counts the fetches that have yet to use ordinary reads.
+	pause int
+}
+
+// allow lets the reads of a planned response return file ranges.
+func (v *fileVerifier) allow(parts []fetchPart) {
+	if v.pause > 0 {
+		v.pause--
+		return
+	}
+	for i := range parts {
+		parts[i].read.AllowFile, parts[i].read.VerifyFile = true, true
+	}
+}
+
+// verify checks the files of a complete response, including those that were read ahead. If it returns false, some
+// partitions have lost their batches and have to be read again, which reports any damage.
+func (v *fileVerifier) verify(g *gathering) (intact bool) {
+	v.expiry, intact = time.Now().Add(verifiedFor), true
+	for i := range g.parts {
+		p := &g.parts[i]
+		if p.hasFiles() && slices.ContainsFunc(p.batches.files, func(f *wal.FileRange) bool { return !f.Verify() }) {
+			g.rewind(p)
+			intact = false
+		}
+	}
+	if !intact {
+		for i := range g.parts {
+			g.parts[i].read.AllowFile = false // no file may join the response unverified
+		}
+	}
+	return intact
+}
+
+// rewind takes p's batches out of the response.
+func (g *gathering) rewind(p *fetchPart) {
+	g.bytes -= p.batches.Len()
+	g.filled = false
+	p.batches.release()
+	p.batches, p.read.From, p.room = nil, p.first, p.maxBytes
+	p.atEnd, p.gapReads = false, 0
+}
+
+// copyVerified reads a body from its file, and checks it.
+func copyVerified(p *record.Piece) ([]byte, error) {
+	body := make([]byte, p.InFile)
+	for done := 0; done < len(body); {
+		switch n, err := unix.Pread(p.FD, body[done:], p.Offset+int64(done)); {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return nil, err
+		case n == 0:
+			return nil, io.ErrUnexpectedEOF
+		default:
+			done += n
+		}
+	}
+	if crc32.Checksum(body, bodyCRCTable) != p.Checksum {
+		return nil, errFileChanged
+	}
+	return body, nil
+}
