@@ -36,6 +36,7 @@ type fetcher struct {
 	sentFiles   sentFiles
 	verifier    fileVerifier
 	reads       readGroup
+	oversized   oversizedBatches
 	referrals   referrals
 	follower    followerFetch
 	incremental incrementalFetch
@@ -140,7 +141,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f := &c.fetcher
 	if f.sentFiles == nil {
 		f.watches = watchSet{byPartition: map[partitionKey]*watch{}, wake: make(chan struct{}, 1)}
-		f.sentFiles = sentFiles{}
+		f.sentFiles, f.oversized = sentFiles{}, oversizedBatches{}
 	}
 	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
 	f.minimum = int(req.MinBytes)
@@ -258,15 +259,7 @@ func (f *fetcher) full() bool {
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
 	for f.bytes < f.limit && !f.filled {
-		// A wave has as many reads as could fit in the response.
-		var wave []*fetchPart
-		left := f.limit - f.bytes
-		for i := 0; i < len(f.parts) && left > 0; i++ {
-			if p := &f.parts[i]; p.room > 0 && !p.atEnd {
-				p.read.MaxBytes = min(p.room, left, maxReadBytes)
-				wave, left = append(wave, p), left-p.read.MaxBytes
-			}
-		}
+		wave, left := f.planWave()
 		if len(wave) == 0 {
 			break
 		}
@@ -275,6 +268,28 @@ func (c *conn) readAvailable() bool {
 		}
 	}
 	return true
+}
+
+// planWave returns as many reads as could fit in the response, and the bytes that they would leave.
+func (f *fetcher) planWave() (wave []*fetchPart, left int) {
+	left = f.limit - f.bytes
+	for i := 0; i < len(f.parts) && left > 0; i++ {
+		p := &f.parts[i]
+		if p.room == 0 || p.atEnd {
+			continue
+		}
+		tooLittle, oversized := f.oversized.at(p)
+		switch {
+		case oversized && f.bytes > 0 && min(p.room, f.limit-f.bytes) <= tooLittle:
+			p.room = 0
+		case oversized && len(wave) > 0:
+			return wave, left // the reads before it decide whether it can be sent
+		default:
+			p.read.MaxBytes = min(p.room, left, maxReadBytes)
+			wave, left = append(wave, p), left-p.read.MaxBytes
+		}
+	}
+	return wave, left
 }
 
 // hold adjusts the request's share of the budget to n bytes, and reports whether it could.
@@ -381,6 +396,10 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 		return err
 	}
 	added, cut := p.batches.Len()-before, next < r.Result.Next
+	if cut && !p.hasRecords() {
+		f.oversized.note(p, limit)
+		c.s.counters.droppedReads.Add(1)
+	}
 	f.filled = f.filled || (cut && f.limit-f.bytes < p.room)
 	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
 	p.room = max(p.room-added, 0)

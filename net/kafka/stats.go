@@ -52,6 +52,9 @@ type ShareStats struct {
 }
 
 type counters struct {
+	// droppedReads counts the reads of which nothing fitted in a Fetch response.
+	droppedReads atomic.Uint64
+
 	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
 	sentToHome                                                           atomic.Uint64
