@@ -35,7 +35,7 @@ type Read struct {
 	Sink     ReadSink
 
 	// Records holds whole stored records, valid until Release. Their sequences may have gaps, and so may the range from
-	// From up to Result.Next, even if there are no records.
+	// From up to Result.Next, even if there are no records. So may a single batch; see wal.Record.IsSparse.
 	Records []byte
 	// File, if set, is a file range whose Heads describe each record, valid until Release. Whoever receives its bytes
 	// must verify them.
@@ -127,3 +127,6 @@ func (r *readSinkAdapter) ReadsUncommitted() bool { return r.Uncommitted }
 func (r *readSinkAdapter) Watches() *ReadBounds   { return r.Watch }
 func (*readSinkAdapter) NeedsHeads() bool         { return true }
 func (*readSinkAdapter) Congested() bool          { return false }
+
+// TakesSparse implements logread.SparseSink.
+func (*readSinkAdapter) TakesSparse() {}

@@ -27,9 +27,11 @@ type tagFilter struct {
 // tagMatches records which tags of one batch match, by tag number. It is cached because a batch with mixed tags is
 // examined once for each series of matching or unmatched messages.
 type tagMatches struct {
-	part    *partition
-	first   wal.Sequence
-	matches [batch.MaxTags + 1]bool
+	part  *partition
+	first wal.Sequence
+	// entriesLen tells apart the shorter and longer parts of a sparse batch that begin at first.
+	entriesLen int
+	matches    [batch.MaxTags + 1]bool
 }
 
 // newTagFilter returns nil for no tags.
@@ -46,8 +48,8 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 
 func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) *tagMatches {
 	v := &f.lastMatchesByJournal[p.journal]
-	if v.part != p || v.first != first {
-		*v = tagMatches{part: p, first: first}
+	if v.part != p || v.first != first || v.entriesLen != len(entries) {
+		*v = tagMatches{part: p, first: first, entriesLen: len(entries)}
 		for number := 1; len(entries) > 0 && number < len(v.matches); number++ {
 			var tag []byte
 			tag, entries = batch.NextTag(entries)

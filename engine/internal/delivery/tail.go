@@ -90,6 +90,9 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 		if rec.IsGap() && !mutant.Is("gap-served-from-tail") {
 			p.LastGap = rec.Last()
 		}
+		if rec.IsSparse() {
+			p.LastGap, p.LastSparse = rec.Last(), rec.Last()
+		}
 		if !fresh || rec.Flags&wal.FlagControl != 0 {
 			continue
 		}

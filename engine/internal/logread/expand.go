@@ -1,6 +1,7 @@
 package logread
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"github.com/valyala/bytebufferpool"
@@ -44,8 +45,17 @@ func (x *Expander) TakeWork() (bytes int) {
 type batchKey struct {
 	part  *Partition
 	first wal.Sequence
-	// last tells a batch from the shorter one that compaction has made of it.
-	last wal.Sequence
+	// last and checksum tell a batch from another one that compaction or splitting has made of the same messages.
+	last     wal.Sequence
+	checksum uint32
+}
+
+func keyOf(p *Partition, rec *wal.Record) batchKey {
+	key := batchKey{part: p, first: rec.Sequence, last: rec.Last()}
+	if len(rec.Value) >= batch.HeaderLen {
+		key.checksum = binary.BigEndian.Uint32(rec.Value[batch.HeaderLen-4:]) // the header's last field
+	}
+	return key
 }
 
 type expanded struct {
@@ -64,21 +74,27 @@ func (e *expanded) size() int {
 	return 4*cap(e.offsets) + cap(e.body.B)
 }
 
-// Read sets m to message seq of rec, a record of p. An error matches wal.ErrCorrupt.
+// bodyOf returns the decompressed body of rec, the record that e was made of.
+func (e *expanded) bodyOf(rec *wal.Record) []byte {
+	if e.body != nil {
+		return e.body.B
+	}
+	return rec.Value[batch.HeaderLen+e.header.TagsLen:]
+}
+
+// Read sets m to message seq of rec, a record of p that is not sparse. An error matches wal.ErrCorrupt.
 func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Message) error {
 	m.ProducerSeq, m.InRecord = rec.ProducerSeq, true
 	if rec.Flags&wal.FlagBatch == 0 {
 		m.Message = batch.Message{Key: rec.Key, Value: rec.Value, Size: len(rec.Key) + len(rec.Value)}
 		return nil
 	}
-	e, err := x.expand(batchKey{p, rec.Sequence, rec.Last()}, rec.Value)
+	e, err := x.expand(p, rec)
 	if err != nil {
 		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
 	}
-	body, index := rec.Value[batch.HeaderLen+e.header.TagsLen:], seq-rec.Sequence
-	if e.body != nil {
-		body, m.InRecord = e.body.B, false
-	}
+	body, index := e.bodyOf(rec), seq-rec.Sequence
+	m.InRecord = e.body == nil
 	if rec.ProducerID != 0 {
 		m.ProducerSeq += uint64(index)
 	}
@@ -86,7 +102,8 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 	return nil
 }
 
-func (x *Expander) expand(key batchKey, value []byte) (*expanded, error) {
+func (x *Expander) expand(p *Partition, rec *wal.Record) (*expanded, error) {
+	key := keyOf(p, rec)
 	if x.recent == nil || x.recent.key != key {
 		x.recent = x.cache[key]
 	}
@@ -101,7 +118,7 @@ func (x *Expander) expand(key batchKey, value []byte) (*expanded, error) {
 	if e == nil {
 		e = new(expanded)
 	}
-	if err := e.load(value); err != nil {
+	if err := e.load(rec.Value); err != nil {
 		return nil, err
 	}
 	if x.cache == nil {
@@ -139,13 +156,17 @@ func (e *expanded) load(value []byte) (err error) {
 		e.body.B = body
 	}
 	var m batch.Message
+	last := -1
 	for off := 0; len(e.offsets) < e.header.Count; {
-		n := batch.NextMessage(body[off:], &e.header, &m)
+		n, index := batch.NextAt(body[off:], &e.header, &m, last)
 		if n == 0 {
 			return fmt.Errorf("message %d is malformed", len(e.offsets))
 		}
 		e.offsets = append(e.offsets, uint32(off))
-		off += n
+		off, last = off+n, index
+	}
+	if last != e.header.Span()-1 {
+		return fmt.Errorf("no message follows index %d", last)
 	}
 	return nil
 }

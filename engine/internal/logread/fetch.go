@@ -113,7 +113,9 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		return
 	}
 	v := view{part: p, uncommitted: sink.ReadsUncommitted(), gaps: m.Gaps}
-	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, it: x.Store.Iterator(p, Options{})}
+	_, sparse := sink.(SparseSink)
+	opts := Options{Sparse: sparse, untilHole: !m.Gaps}
+	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, it: x.Store.Iterator(p, opts)}
 	f.read.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	switch m.Start {
 	case protocol.FetchFromSequence:

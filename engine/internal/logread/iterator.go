@@ -33,6 +33,11 @@ type Options struct {
 	OnlyDelayed bool
 	// Pin retains the round that the iterator is in, so that Hits stay valid across turns for as long as Holds is true.
 	Pin bool
+	// Sparse returns sparse batches as they are stored. A Record may then have no message at the sequence asked for.
+	Sparse bool
+
+	// untilHole says that the reader has no use for what follows a hole in a sparse batch.
+	untilHole bool
 }
 
 // Iterator reads a partition, wherever its records are. It never blocks: after Pending, the caller calls Load and
@@ -167,7 +172,7 @@ func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 // loadRecords replaces the iterator's records with the result of req.
 func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	it.buf.release()
-	it.await(it.store.start(it.part, req, it.opts.OnlyDelayed, func(o Outcome) {
+	it.await(it.store.start(it.part, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
 		it.pending = nil
 		if o.Chunk != nil {
 			it.buf.hold(&o)

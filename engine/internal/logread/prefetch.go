@@ -153,7 +153,7 @@ func (x *Prefetcher) read(seq wal.Sequence, into *buffer, size int) {
 	if x.done == nil {
 		x.done = x.loaded
 	}
-	x.it.await(s.start(x.it.part, req, true, x.done))
+	x.it.await(s.start(x.it.part, req, x.it.opts, true, x.done))
 	x.into, x.it.pending.reserved = into, reserved
 	s.prefetched += reserved
 	x.release(into)

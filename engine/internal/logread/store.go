@@ -29,6 +29,7 @@ type Store struct {
 	prefetched, kept int64 // kept is the part of prefetched that Prefetcher.Keep has added
 	pending          map[*wal.ReadRequest]*read
 	spare            []*read
+	splitter         splitter
 }
 
 // NewStore returns a store. submit is wal.Store.Read. post runs a function on the loop in a later turn, and reports
@@ -48,6 +49,7 @@ type read struct {
 	req  wal.ReadRequest
 	then func(Outcome) // nil once the read is canceled
 	part *Partition
+	opts Options
 	// from is what was asked for, and first was Partition.First at that time.
 	from, first wal.Sequence
 	// delayed includes the parcels of delayed messages. If parcel is set, req reads that.
@@ -78,7 +80,7 @@ type Outcome struct {
 
 	moved  bool // Partition.First has changed during the read
 	empty  bool // the segments have nothing from From on
-	parcel bool // Chunk is the rest of a parcel
+	parcel bool // Chunk comes from a parcel
 	sparse bool // and compaction has removed what lies between From and Next
 }
 
@@ -92,7 +94,7 @@ func (o *Outcome) Head(p *Partition) *wal.Chunk {
 
 // Get is Read for the records from seq on, except that it calls then before it returns if they are in the tail.
 func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outcome)) {
-	if !p.InTail(seq) {
+	if seq <= p.LastSparse || !p.InTail(seq) {
 		s.Read(p, wal.ReadRequest{From: seq, MaxBytes: maxBytes}, then)
 		return
 	}
@@ -104,13 +106,13 @@ func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outc
 // Read reads from p's segments or parcels, and calls then in a later turn. It applies no isolation, so it is for
 // callers that know what they are looking for. Others use an Iterator. req.Done, if set, replaces Store.Done.
 func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
-	s.start(p, req, !req.ByTime, then)
+	s.start(p, req, Options{}, !req.ByTime, then)
 }
 
 // start chooses the source of a read and submits it.
-func (s *Store) start(p *Partition, req wal.ReadRequest, delayed bool, then func(Outcome)) *read {
+func (s *Store) start(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *read {
 	r := s.newRead()
-	*r = read{req: req, then: then, part: p, from: req.From, first: p.First, delayed: delayed}
+	*r = read{req: req, then: then, part: p, opts: opts, from: req.From, first: p.First, delayed: delayed}
 	r.req.Stream, r.req.Nested = p.Stream, p.Nested
 	if pc, ok := p.delayedFrom(req.From); ok && delayed {
 		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.Timers, From: pc.At, MaxBytes: 1, Nested: true, Done: req.Done}
@@ -125,6 +127,9 @@ func (s *Store) start(p *Partition, req wal.ReadRequest, delayed bool, then func
 		r.req.Done = s.Done
 	}
 	switch s.pending[&r.req] = r; {
+	case p.readsTail(&req):
+		r.req.Chunk = p.copyTail(&req)
+		r.req.Done(&r.req)
 	case p.Survivors == nil:
 		s.submit(&r.req)
 	case max(req.From, p.Start, 1) < p.Lost:
@@ -168,7 +173,7 @@ func (s *Store) Finish(req *wal.ReadRequest) {
 		s.Budget.Observe(now - r.began)
 	}
 	if r.then != nil {
-		r.then(r.outcome())
+		r.then(r.outcome(&s.splitter))
 	}
 	Discard(req)
 	*r = read{}
@@ -176,11 +181,14 @@ func (s *Store) Finish(req *wal.ReadRequest) {
 }
 
 // outcome compares a finished read with what has become of its partition meanwhile.
-func (r *read) outcome() Outcome {
+func (r *read) outcome(x *splitter) Outcome {
 	p, req, chunk := r.part, &r.req, r.req.Chunk
 	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err, moved: p.First != r.first}
 	if o.Err == nil && r.delayed {
 		chunk, o.Err = r.unpack()
+	}
+	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparse(chunk) {
+		chunk, o.Err = x.split(r, chunk)
 	}
 	switch bySequence := !req.ByTime && req.Keys == nil; {
 	case o.Err != nil:

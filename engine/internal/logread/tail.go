@@ -19,8 +19,10 @@ type Partition struct {
 	Earliest wal.Sequence
 	// Lost is the sequence before which a compacted partition has lost messages. Reads there fail.
 	Lost wal.Sequence
-	// LastGap is the last sequence of the newest gap record that has entered the tail, or 0.
+	// LastGap is the last sequence of the newest gap record or sparse batch that has entered the tail, or 0.
 	LastGap wal.Sequence
+	// LastSparse is the same for sparse batches alone. Up to there, the tail is read through the Store.
+	LastSparse wal.Sequence
 	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
@@ -45,8 +47,10 @@ func (p *Partition) InTail(seq wal.Sequence) bool {
 	return p.runs.Len() > 0 && p.runs.Front().first <= seq && seq <= p.Last
 }
 
-// servesFromTail reports whether a message is in memory and has not been trimmed.
-func (p *Partition) servesFromTail(seq wal.Sequence) bool { return seq >= p.First && p.InTail(seq) }
+// servesFromTail reports whether a message has not been trimmed, and can be used where it is in memory.
+func (p *Partition) servesFromTail(seq wal.Sequence) bool {
+	return seq >= p.First && seq > p.LastSparse && p.InTail(seq)
+}
 
 // position speeds up a reader's next lookup in the tail. The zero value is valid.
 type position struct {

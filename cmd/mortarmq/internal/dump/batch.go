@@ -27,15 +27,21 @@ func (d *dumper) batch(f *wal.RecordFound, fields fieldList) error {
 	if err != nil {
 		return d.bad(f.Offset, fmt.Errorf("sequence %d: %w", f.Record.Sequence, err))
 	}
+	if h.Holes > 0 {
+		fields = fields.with("holes", h.Holes)
+	}
 	err = d.print(f.Offset, "batch", fields.with("count", h.Count, "codec", h.Codec.String(),
 		"stored_bytes", len(value), "raw_bytes", h.RawLen))
-	for r := *f.Record; err == nil && len(body) > 0; r.Sequence++ {
+	for previous := -1; err == nil && len(body) > 0; {
 		var m batch.Message
-		body = body[batch.NextMessage(body, &h, &m):]
-		err = d.print(f.Offset, "record", d.withMessage(recordFields(f.Stream, &r), &m))
+		n, index := batch.NextAt(body, &h, &m, previous)
+		body, previous = body[n:], index
+		r := *f.Record
+		r.Sequence += wal.Sequence(index)
 		if r.ProducerSeq != 0 {
-			r.ProducerSeq++
+			r.ProducerSeq += uint64(index)
 		}
+		err = d.print(f.Offset, "record", d.withMessage(recordFields(f.Stream, &r), &m))
 	}
 	return err
 }
@@ -46,7 +52,8 @@ func isOneWholeMessage(value []byte, h *batch.Header) bool {
 		return false
 	}
 	body, err := batch.Inflate(value, nil)
-	return err == nil && batch.NextMessage(body, h, new(batch.Message)) == len(body)
+	n, _ := batch.NextAt(body, h, new(batch.Message), -1)
+	return err == nil && n == len(body)
 }
 
 func (d *dumper) withMessage(fields fieldList, m *batch.Message) fieldList {

@@ -57,3 +57,16 @@ func TestDump_ADeadLetterMayExceedThePublishLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestDump_ShowsTheSequencesOfASparseBatch(t *testing.T) {
+	var b batch.Builder
+	b.AddAt(&batch.Message{Key: []byte("a")}, 1)
+	b.AddAt(&batch.Message{Key: []byte("b")}, 4)
+	record := wal.Record{Sequence: 5, Flags: wal.FlagBatch, Value: b.Finish(nil, batch.None)}
+	segment := writeFile(t, "segment", string(logFile("MMQS", 1, 0, record)))
+	const want = `sequence=5 .* holes=3 count=2 .*\n.* sequence=6 .* key="a" .*\n.* sequence=9 .* key="b" `
+	if r := mortarmq(t, "dump", segment); r.code != exit.OK || !regexp.MustCompile(want).MatchString(r.stdout) {
+		t.Errorf("%+v", r)
+	}
+	mortarmq(t, "dump", "--check", segment).want(t, exit.OK, "")
+}

@@ -130,7 +130,8 @@ func sizeOf(rec *wal.Record, h *batch.Header, verbatim bool) int {
 		return headerLen + len(rec.Value) - batch.HeaderLen - h.TagsLen
 	}
 	const perMessage = batch.MaxMessageOverhead + len(batch.DueHeader) + 24
-	return headerLen + h.RawLen + h.Count*perMessage
+	batches := 1 + min(h.Holes, h.Count)
+	return batches*headerLen + h.RawLen + h.Count*perMessage
 }
 
 func (e *Encoder) pending() int {
@@ -193,7 +194,7 @@ func appendHeader(dst []byte, first wal.Sequence, from origin, h *batch.Header, 
 	dst = be.AppendUint64(dst, uint64(first)-1)
 	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+bodyLen))
 	dst = append(be.AppendUint32(dst, uint32(from.epoch)), magic, 0, 0, 0, 0)
-	dst = be.AppendUint32(be.AppendUint16(dst, attributes), uint32(h.Count-1))
+	dst = be.AppendUint32(be.AppendUint16(dst, attributes), uint32(h.Span()-1))
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
 	dst = be.AppendUint32(be.AppendUint16(be.AppendUint64(dst, math.MaxUint64), math.MaxUint16), math.MaxUint32) // no producer
 	return be.AppendUint32(dst, uint32(h.Count))

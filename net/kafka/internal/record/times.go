@@ -83,15 +83,16 @@ func (d *decoder) each(rec *wal.Record, h *batch.Header, visit func(wal.Sequence
 		return nil
 	}
 	body, err := batch.Inflate(rec.Value, &d.inflated)
-	for seq := rec.Sequence; err == nil && seq <= rec.Last(); seq++ {
-		n := batch.NextMessage(body, h, &m)
+	for i, previous := 0, -1; err == nil && i < h.Count; i++ {
+		n, index := batch.NextAt(body, h, &m, previous)
 		if n == 0 {
-			return fmt.Errorf("%w: the message at sequence %d is malformed", ErrCorrupt, seq)
+			return fmt.Errorf("%w: the batch at sequence %d has a malformed message", ErrCorrupt, rec.Sequence)
 		}
+		previous = index
 		if body = body[n:]; source == appendTime || source == producerTimeIfSet && m.TimeMs == 0 {
 			m.TimeMs = int64(rec.TimestampMs)
 		}
-		visit(seq, m)
+		visit(rec.Sequence+wal.Sequence(index), m)
 	}
 	return err
 }
