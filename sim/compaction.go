@@ -26,6 +26,7 @@ const (
 const (
 	survivorsRead    = "compacted partition read with gaps"
 	survivorsPurged  = "compacted partition purged in part"
+	survivorsSparse  = "survivors stored in a sparse batch"
 	tombstoneDropped = "tombstone dropped"
 	survivorsGrouped = "group starts among compacted messages"
 )

@@ -25,6 +25,8 @@ const (
 	importedKeys  = 12
 	// sourceParts is how many batches and gaps a partition of the source has.
 	sourceParts = 60
+	// Multiples of holeEvery have no message, except at the end of a batch. About one batch in seven is sparse.
+	holeEvery = 17
 )
 
 // The situations of imports.
@@ -33,11 +35,14 @@ const (
 	gapFollowerRead = "follower leaves out a gap record"
 	gapPurged       = "purge inside a gap"
 	gapCompacted    = "imported partition compacted"
+	sparseImported  = "sparse batch imported"
 	importOvertaken = "imported entry at a wrong offset"
 	importFinished  = "import finished"
 )
 
-var importSituations = []string{gapStored, gapFollowerRead, gapPurged, gapCompacted, importOvertaken, importFinished}
+var importSituations = []string{
+	gapStored, gapFollowerRead, gapPurged, gapCompacted, sparseImported, importOvertaken, importFinished,
+}
 
 var gapLengths = [...]uint64{1, 1, 1, 2, 4097, 4097, wal.MaxGapCount, 1 << 32}
 
@@ -138,7 +143,10 @@ func (p *sourcePartition) draw(w *world) {
 		for ; next < e.first+e.count; next++ {
 			value := make([]byte, 16+w.rng.IntN(1000))
 			binary.BigEndian.PutUint64(value, next)
-			b.Add(&batch.Message{Key: []byte{byte(next % importedKeys)}, Value: value})
+			if next%holeEvery == 0 && next+1 < e.first+e.count {
+				continue
+			}
+			b.AddAt(&batch.Message{Key: []byte{byte(next % importedKeys)}, Value: value}, int(next-e.first))
 			p.messages = append(p.messages, next)
 		}
 		e.batch = b.Finish(nil, batch.None)
@@ -217,6 +225,9 @@ func (l *importLoad) copyFrom(partition uint16, next uint64) {
 			w.count(gapStored)
 			p.acked = max(p.acked, a.First+uint64(a.Import.Gap)-1)
 		default:
+			if a.Batch[0] == batch.SparseVersion {
+				w.count(sparseImported)
+			}
 			p.acked = max(p.acked, a.First+uint64(batch.Count(a.Batch))-1)
 		}
 	})

@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"iter"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -14,7 +16,13 @@ type holdings map[place]bool
 // eachMessage visits the messages of a stored record, or of the records inside it if it is a parcel.
 func (s *scenario) eachMessage(stream wal.StreamID, r *wal.Record, visit func(m place, copied bool)) {
 	each := func(at place, r *wal.Record, copied bool) {
-		for at.seq = uint64(r.Sequence); at.topic != 0 && at.seq <= uint64(r.Last()); at.seq++ {
+		if at.topic == 0 {
+			return
+		}
+		if copied && r.IsSparse() {
+			s.w.count(survivorsSparse)
+		}
+		for at.seq = range sequencesOf(r) {
 			visit(at, copied)
 		}
 	}
@@ -30,6 +38,24 @@ func (s *scenario) eachMessage(stream wal.StreamID, r *wal.Record, visit func(m 
 	for b := r.Value; intactRecord(b) > 0; {
 		b = b[wal.PeekRecord(b, &inner):]
 		each(s.partitionOf(&inner), &inner, true)
+	}
+}
+
+// sequencesOf yields the sequences at which an intact record has a message.
+func sequencesOf(r *wal.Record) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		if !r.IsSparse() {
+			for seq := r.Sequence; seq <= r.Last() && yield(uint64(seq)); seq++ {
+			}
+			return
+		}
+		h, _ := batch.ParseHeader(r.Value)
+		body, _ := batch.Inflate(r.Value, nil) // what cannot be read counts as missing
+		var m batch.Message
+		for n, index := batch.NextAt(body, &h, &m, -1); n > 0 && yield(uint64(r.Sequence)+uint64(index)); {
+			body = body[n:]
+			n, index = batch.NextAt(body, &h, &m, index)
+		}
 	}
 }
 

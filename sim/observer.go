@@ -108,7 +108,7 @@ var requiredSituations = []string{
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
-	survivorsRead, tombstoneDropped, survivorsGrouped, survivorsPurged,
+	survivorsRead, tombstoneDropped, survivorsGrouped, survivorsPurged, survivorsSparse,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	keyFollowed, keyOutlasted, oldSkipped, redrivenForSome,
 	passedSuspects, culpritAlone, resequenced,

@@ -235,6 +235,7 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 		NowMs: c.opts.WallMs(), HorizonMs: ago(max(times.MinLagMs, uint64(c.interval().Milliseconds()))),
 		OverdueMs: ago(times.MaxLagMs), Strict: times.MaxLagMs < metadata.MaxCompactionLagMs,
 		TombstonesMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), Interval: c.interval(),
+		Sparse: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
 	}
 }
 

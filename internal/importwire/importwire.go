@@ -37,6 +37,10 @@
 //
 // From feature level 6, a batch with LogAppendTime keeps the entry's time exactly, if all its records have that time.
 //
+// From that level on, the response to DescribeConfigs also has an empty [SparseTag], and a batch may have holes. Its
+// offset deltas must ascend to its last offset delta, which is below 65,535. The entry's offset is that of delta 0.
+// Such a batch is refused if a record's headers exceed the limits of native producers.
+//
 // # Positions
 //
 // Send OffsetCommit (version 8 or later) with [ClientID] and no leader epochs. While a topic is Copying, the broker
@@ -71,6 +75,9 @@ const Tag = 0x4d51
 
 // GroupsTag is the number of the tagged field that lists a topic's native groups.
 const GroupsTag = Tag + 1
+
+// SparseTag is the number of the tagged field by which a broker says that it takes batches with holes.
+const SparseTag = Tag + 2
 
 // ClientID is the importer's client id.
 const ClientID = "mortarmq-import"

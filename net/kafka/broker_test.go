@@ -17,6 +17,7 @@ import (
 	"github.com/klauspost/compress/snappy/xerial"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -121,7 +122,7 @@ func (b *testBroker) ctx() context.Context {
 }
 
 func (b *testBroker) client() *client.Client {
-	c := must(client.Dial(b.ctx(), b.native.Addr().String()))
+	c := must(client.Dial(b.ctx(), b.native.Addr().String(), client.WithLogger(slog.New(slog.DiscardHandler))))
 	b.t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -216,6 +217,14 @@ type message struct {
 	headers      []kmsg.Header
 }
 
+func (m message) appendTo(body []byte, baseTime int64, offsetDelta int32) []byte {
+	r := kmsg.Record{
+		TimestampDelta64: m.time - baseTime, OffsetDelta: offsetDelta, Key: m.key, Value: m.value, Headers: m.headers,
+	}
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	return r.AppendTo(body)
+}
+
 func values(list ...string) (messages []message) {
 	for _, v := range list {
 		messages = append(messages, message{time: 1000, value: []byte(v)})
@@ -251,9 +260,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func encode(codec string, messages []message, edits ...func(*kmsg.RecordBatch)) []byte {
 	var body []byte
 	for i, m := range messages {
-		r := kmsg.Record{TimestampDelta64: m.time - messages[0].time, OffsetDelta: int32(i), Key: m.key, Value: m.value, Headers: m.headers}
-		r.Length = int32(len(r.AppendTo(nil)) - 1)
-		body = r.AppendTo(body)
+		body = m.appendTo(body, messages[0].time, int32(i))
 	}
 	b := kmsg.RecordBatch{
 		Magic: 2, Attributes: codecs[codec].id, LastOffsetDelta: int32(len(messages) - 1), FirstTimestamp: messages[0].time, MaxTimestamp: -1,
@@ -273,11 +280,23 @@ func from(producer int64, epoch int16, sequence int32) func(*kmsg.RecordBatch) {
 }
 
 // batches splits and verifies the records of a Fetch response.
-func batches(t *testing.T, records []byte) (list []kmsg.RecordBatch) {
+func batches(t *testing.T, records []byte) []kmsg.RecordBatch {
+	t.Helper()
+	list := sparseBatches(t, records)
+	for _, b := range list {
+		if hasHoles(b) {
+			t.Fatalf("the batch at offset %d has holes", b.FirstOffset)
+		}
+	}
+	return list
+}
+
+// sparseBatches is batches for a topic whose batches may have holes.
+func sparseBatches(t *testing.T, records []byte) (list []kmsg.RecordBatch) {
 	t.Helper()
 	for len(records) > 0 {
 		var b kmsg.RecordBatch
-		if err := b.ReadFrom(records); err != nil || uint32(b.CRC) != crc32.Checksum(records[21:12+b.Length], castagnoli) || b.LastOffsetDelta != b.NumRecords-1 {
+		if err := b.ReadFrom(records); err != nil || uint32(b.CRC) != crc32.Checksum(records[21:12+b.Length], castagnoli) || b.LastOffsetDelta < b.NumRecords-1 {
 			t.Fatalf("bad batch at offset %d: %v", b.FirstOffset, err)
 		}
 		list, records = append(list, b), records[12+b.Length:]
@@ -285,14 +304,14 @@ func batches(t *testing.T, records []byte) (list []kmsg.RecordBatch) {
 	return list
 }
 
-// decode reads uncompressed and zstd batches.
+var decompressor = kgo.DefaultDecompressor()
+
+// decode returns the messages of a Fetch response.
 func decode(t *testing.T, records []byte) (messages []message) {
 	t.Helper()
-	for _, b := range batches(t, records) {
-		body := b.Records
-		if b.Attributes == codecs["zstd"].id {
-			body = must(zstd.DecodeTo(nil, body))
-		}
+	for _, b := range sparseBatches(t, records) {
+		const codecMask = 7
+		body := must(decompressor.Decompress(b.Records, kgo.CompressionCodecType(b.Attributes&codecMask)))
 		for range b.NumRecords {
 			var r kmsg.Record
 			length, n := binary.Varint(body)
@@ -301,6 +320,9 @@ func decode(t *testing.T, records []byte) (messages []message) {
 			}
 			body = body[n+int(length):]
 			messages = append(messages, message{b.FirstOffset + int64(r.OffsetDelta), b.FirstTimestamp + r.TimestampDelta64, r.Key, r.Value, r.Headers})
+		}
+		if last := messages[len(messages)-1].offset; last != b.FirstOffset+int64(b.LastOffsetDelta) {
+			t.Fatalf("the batch at offset %d does not end with its last message, %d", b.FirstOffset, last)
 		}
 	}
 	return messages

@@ -122,13 +122,14 @@ func (l *keyedLog) fetchOffsets(position int64) (offsets []int64) {
 		if p.ErrorCode != 0 || len(p.RecordBatches) == 0 {
 			l.t.Fatalf("offset %d: error %d, %d bytes", position, p.ErrorCode, len(p.RecordBatches))
 		}
-		for _, b := range batches(l.t, p.RecordBatches) {
+		for _, b := range sparseBatches(l.t, p.RecordBatches) {
 			const control = 1 << 5
-			for ; position <= b.FirstOffset+int64(b.LastOffsetDelta); position++ {
-				if position = max(position, b.FirstOffset); b.Attributes&control == 0 {
-					offsets = append(offsets, position)
+			for _, m := range decode(l.t, b.AppendTo(nil)) {
+				if b.Attributes&control == 0 && m.offset >= position {
+					offsets = append(offsets, l.check("Kafka", uint64(m.offset)+1, m.key, m.value))
 				}
 			}
+			position = b.FirstOffset + int64(b.LastOffsetDelta) + 1
 		}
 	}
 	return offsets

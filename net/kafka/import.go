@@ -30,6 +30,11 @@ func importEnabled(c *api.Call) error {
 	return level.Require(feature.Import)
 }
 
+// importsSparse reports whether the feature level allows imported batches to have holes.
+func importsSparse(c *api.Call) bool {
+	return c.View.Registry != nil && feature.Level(c.View.Registry.FeatureLevel()) >= feature.SparseBatches.Level
+}
+
 // requestedImport returns the setting that the tags of a new topic ask for.
 func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 	value, found := importTag(tags)
@@ -63,6 +68,9 @@ func describeImport(
 		}
 	}
 	out.UnknownTags.Set(importwire.Tag, status.Append(nil))
+	if importsSparse(c) {
+		out.UnknownTags.Set(importwire.SparseTag, nil)
+	}
 }
 
 // describeNativeGroups adds those of a topic's native groups that the caller may see. Kafka's requests list none.

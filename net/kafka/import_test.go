@@ -145,14 +145,14 @@ func (l *importedLog) fetchAll(isolation int8) (offsets []int64) {
 			l.t.Fatalf("offset %d: error %d, %d bytes, end %d",
 				position, p.ErrorCode, len(p.RecordBatches), p.HighWatermark)
 		}
-		for _, b := range batches(l.t, p.RecordBatches) {
+		for _, b := range sparseBatches(l.t, p.RecordBatches) {
 			const control = 1 << 5
 			for _, m := range decode(l.t, b.AppendTo(nil)) {
 				if b.Attributes&control == 0 && m.offset >= position {
 					offsets = append(offsets, l.offsetOf(uint64(m.offset)+1, m.value))
 				}
 			}
-			position = b.FirstOffset + int64(b.NumRecords)
+			position = b.FirstOffset + int64(b.LastOffsetDelta) + 1
 		}
 	}
 	return offsets
@@ -183,14 +183,19 @@ func (l *importedLog) consume(group string) (offsets []int64) {
 			return nil
 		})
 	}()
-	await.True(l.t, "the group has no lag", func() bool {
-		groups := must(l.engine.Stats(ctx, coord.Query{Groups: true})).Coord.Groups
-		return slices.ContainsFunc(groups, func(g coord.GroupStats) bool { return g.Name == group && g.Lag == 0 })
-	})
+	l.awaitNoLag(group)
 	stop()
 	<-done
 	_ = c.Close(l.ctx())
 	return offsets
+}
+
+func (l *importedLog) awaitNoLag(group string) {
+	l.t.Helper()
+	await.True(l.t, "the group has no lag", func() bool {
+		groups := must(l.engine.Stats(l.ctx(), coord.Query{Groups: true})).Coord.Groups
+		return slices.ContainsFunc(groups, func(g coord.GroupStats) bool { return g.Name == group && g.Lag == 0 })
+	})
 }
 
 // wantEverywhere checks what each kind of reader gets. group must be a new name.

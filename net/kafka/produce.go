@@ -278,7 +278,12 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	var p record.Produced
 	flagged := feature.Level(c.View.Registry.FeatureLevel()) >= feature.KafkaRecords.Level
 	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
-	err := p.Adopt(records, limits, scratch)
+	var err error
+	if b.imported && importsSparse(&c.Call) {
+		err = p.AdoptSparse(records, limits, scratch)
+	} else {
+		err = p.Adopt(records, limits, scratch)
+	}
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ const (
 	// maxWeight bounds the work of rewriting a parcel, and keeps the result far below wal.MaxValueLen. Only a parcel
 	// with a single message may be heavier.
 	maxWeight = 2 << 20
-	// minCompressed is the smallest run of survivors that is compressed again.
+	// minCompressed is the smallest run of survivors that is compressed again below feature level 6.
 	minCompressed = 512
 )
 
@@ -65,12 +65,14 @@ func (d *decoder) each(rec *wal.Record, visit func(*message)) error {
 		visit(m)
 		return nil
 	}
-	for seq, last, body := rec.Sequence, rec.Last(), d.body; seq <= last; seq++ {
-		n := batch.NextMessage(body, &d.header, &m.Message)
+	body, previous := d.body, -1
+	for range d.header.Count {
+		n, index := batch.NextAt(body, &d.header, &m.Message, previous)
 		if n == 0 {
-			return fmt.Errorf("%w: the message at sequence %d is malformed", wal.ErrCorrupt, seq)
+			return fmt.Errorf("%w: the batch at sequence %d has a malformed message", wal.ErrCorrupt, rec.Sequence)
 		}
-		body, m.seq, m.tombstone = body[n:], seq, m.Value == nil && m.Key != nil
+		body, previous = body[n:], index
+		m.seq, m.tombstone = rec.Sequence+wal.Sequence(index), m.Value == nil && m.Key != nil
 		visit(m)
 	}
 	return nil
@@ -87,18 +89,20 @@ func (d *decoder) all(records []byte, visit func(*message)) (err error) {
 	return err
 }
 
-// packer collects survivors in drafts. A batch that loses nothing is copied as it is. Of another, each run of survivors
-// becomes a batch with the original's timestamp, epoch and producer.
+// packer collects survivors in drafts. A batch that loses nothing is copied as it is. The survivors of another
+// become a batch with the original's timestamp, epoch and producer.
 type packer struct {
 	decoder
+	// sparse lets that batch have holes. Otherwise each hole begins a new one.
+	sparse bool
 	// parcelBytes ends a draft, as does maxWeight. If it is 0, there is only one draft.
 	parcelBytes int
 	// tombstonesMs is what a draft with a tombstone gets as parcel.tombstonesMs.
 	tombstonesMs uint64
 	drafts       []*draft // the last one is open
 
-	kept []bool // by message of the current record
-	// run has the current run of survivors, which begins at runFirst.
+	kept []bool // by sequence of the current record
+	// run has the survivors for the next batch, which begins at runFirst.
 	run          batch.Builder
 	runFirst     wal.Sequence
 	runTombstone bool
@@ -110,31 +114,30 @@ func (k *packer) add(rec *wal.Record, keep func(*message) bool) error {
 	if err := k.open(rec); err != nil {
 		return err
 	}
-	tombstone := false
-	k.kept = k.kept[:0]
+	tombstone, intact := false, true
+	k.kept = append(k.kept[:0], make([]bool, rec.Count())...)
 	err := k.each(rec, func(m *message) {
-		k.kept, tombstone = append(k.kept, keep(m)), tombstone || m.tombstone
+		kept := keep(m)
+		k.kept[m.seq-rec.Sequence] = kept
+		tombstone, intact = tombstone || m.tombstone, intact && kept
 	})
 	switch {
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
-	case len(k.kept) == 1 || !slices.Contains(k.kept, false) && weightOf(rec) <= maxWeight:
+	case len(k.kept) == 1 || intact && k.kept[0] && weightOf(rec) <= maxWeight: // no parcel may begin with a hole
 		k.put(rec, tombstone)
 		return nil
 	}
 	err = k.each(rec, func(m *message) {
-		kept := k.kept[m.seq-rec.Sequence]
-		if !kept || k.run.Len()+m.Size+(k.run.Count()+1)*splitCost > maxWeight {
-			k.endRun(rec)
-		}
-		if !kept {
+		if !k.kept[m.seq-rec.Sequence] {
 			return
 		}
-		if k.run.Count() == 0 {
+		if !k.continuesRun(m) || !k.run.AddAt(&m.Message, int(m.seq-k.runFirst)) {
+			k.endRun(rec)
 			k.runFirst = m.seq
-		}
-		if !k.run.Add(&m.Message) {
-			panic("compact: a part of a batch does not fit a batch")
+			if !k.run.Add(&m.Message) {
+				panic("compact: a part of a batch does not fit a batch")
+			}
 		}
 		k.runTombstone = k.runTombstone || m.tombstone
 	})
@@ -142,23 +145,32 @@ func (k *packer) add(rec *wal.Record, keep func(*message) bool) error {
 	return err
 }
 
+// continuesRun reports whether m may share a batch with the survivors before it.
+func (k *packer) continuesRun(m *message) bool {
+	n := k.run.Count()
+	adjacent := m.seq == k.runFirst+wal.Sequence(n)
+	return n > 0 && (adjacent || k.sparse) && k.run.Len()+m.Size+(n+1)*splitCost <= maxWeight
+}
+
+// runCodec returns the compression for the run.
+func (k *packer) runCodec() batch.Codec {
+	switch {
+	case k.sparse:
+	case k.run.Len() < minCompressed:
+		return batch.None
+	case !k.header.Codec.Valid(): // gzip and LZ4 cost too much for many short runs; every Kafka client has Snappy
+		return batch.Snappy
+	}
+	return k.header.Codec
+}
+
 // endRun makes a record of the run, which comes from source.
 func (k *packer) endRun(source *wal.Record) {
 	if k.run.Count() == 0 {
 		return
 	}
-	codec := k.header.Codec
-	if k.run.Len() < minCompressed {
-		codec = batch.None
-	} else if !codec.Valid() { // the broker only reads gzip and LZ4; every Kafka client has Snappy
-		codec = batch.Snappy
-	}
-	rec := *source
-	k.value = k.run.Finish(k.value[:0], codec)
-	rec.Sequence, rec.Value = k.runFirst, k.value
-	if rec.ProducerSeq != 0 {
-		rec.ProducerSeq += uint64(k.runFirst - source.Sequence)
-	}
+	k.value = k.run.Finish(k.value[:0], k.runCodec())
+	rec := logread.PartOf(source, k.runFirst, k.value)
 	k.put(&rec, k.runTombstone)
 	k.run.Reset()
 	k.runTombstone = false
@@ -173,7 +185,7 @@ func (k *packer) put(rec *wal.Record, tombstone bool) {
 	d.records = slices.Grow(d.records, size)[:d.bytes+size]
 	wal.PutRecord(d.records[d.bytes:], rec)
 	d.last, d.newestMs = rec.Last(), rec.TimestampMs
-	d.messages, d.bytes, d.weight = d.messages+rec.Count(), d.bytes+size, d.weight+weight
+	d.messages, d.bytes, d.weight = d.messages+logread.Describe(rec).Count, d.bytes+size, d.weight+weight
 	if tombstone {
 		d.tombstonesMs = k.tombstonesMs
 	}

@@ -54,7 +54,7 @@ type pass struct {
 	first, end wal.Sequence
 	// bytes is the size of the range, and copied the number of its survivors.
 	bytes, copied uint64
-	gapSequences  uint64 // how many of the scanned sequences belong to gap records
+	gapSequences  uint64 // how many of the scanned sequences belong to gap records or are holes in batches
 	survivors     *survivors
 	packer        packer
 	old           []candidate
@@ -105,7 +105,8 @@ func (ps *pass) finish(err error) {
 
 // begin runs as a task of the store. Rows that are garbage may have the keys that the pass is going to use.
 func (ps *pass) begin() {
-	ps.store.it = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true})
+	ps.store.it = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
+	ps.packer.sparse = ps.part.policy.Sparse
 	ps.store.Sweep(ps.step(ps.sample))
 }
 

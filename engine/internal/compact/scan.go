@@ -86,7 +86,13 @@ func (sc *scan) visit(rec *wal.Record, aborted bool) error {
 		return err
 	}
 	sc.weight += int64(weightOf(rec))
+	if rec.IsSparse() { // all its sequences in the range are holes, until their messages turn up
+		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
+	}
 	return ps.packer.each(rec, func(m *message) {
+		if rec.IsSparse() && m.seq >= ps.first {
+			ps.gapSequences--
+		}
 		if sc.direct {
 			ps.spill.addNew(m)
 		} else if m.seq >= ps.first {

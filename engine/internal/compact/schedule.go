@@ -39,6 +39,8 @@ type Policy struct {
 	SegmentBytes uint64
 	// Interval is the time between two checks.
 	Interval time.Duration
+	// Sparse says that the feature level allows sparse batches.
+	Sparse bool
 }
 
 // nextCheckMs is a time that has not come yet, unless a check is late.

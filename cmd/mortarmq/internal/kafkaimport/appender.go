@@ -33,6 +33,8 @@ type appender struct {
 	produce func(context.Context, []entry) ([]kmsg.ProduceResponseTopicPartition, error)
 	// stored is called for each entry that the broker has confirmed.
 	stored func(*entry)
+	// sparse is set if the broker takes batches with holes.
+	sparse bool
 
 	queue []entry
 	bytes int
@@ -40,61 +42,26 @@ type appender struct {
 
 // add queues entries that cover exactly the offsets of f.
 func (a *appender) add(ctx context.Context, f fetched) error {
-	next := f.from
-	place := func(b rawBatch) error {
-		if err := a.addGap(ctx, f.partition, next, b.first(), b.maxTimeMs()); err != nil {
-			return err
-		}
-		next = b.last() + 1
-		return a.push(ctx, batchEntry(f.partition, b))
-	}
+	out := a.placerAt(ctx, f.partition, f.from)
+	s := shape{offsets: batch.MaxCount, sparse: a.sparse}
 	for _, b := range f.batches {
 		var err error
 		// Encoding a batch with LogAppendTime again puts that time in each message, where the broker keeps it exactly.
-		if b.storable() && b.first() >= next && b.attributes()&appendTimeFlag == 0 {
-			err = place(b)
+		if b.storable() && b.first() >= out.next && b.attributes()&appendTimeFlag == 0 && !s.takesGap(b, out.next) {
+			err = out.place(b)
 		} else {
-			err = split(f.partition, b, next, batch.MaxCount, place)
+			err = out.split(b, s)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return a.addGap(ctx, f.partition, next, f.next, 0)
+	return out.skipTo(f.next, 0)
 }
 
-func batchEntry(p partition, b rawBatch) entry {
-	return entry{p, importwire.Entry{Offset: b.first(), TimeMs: b.maxTimeMs()}, b}
-}
-
-// split encodes the messages of b from an offset on again, as batches without holes of at most limit messages.
-func split(p partition, b rawBatch, from int64, limit int, emit func(rawBatch) error) error {
-	list, err := b.messages(from)
-	if err != nil {
-		return exit.Refusedf("Kafka: the batch of %v at offset %d is corrupt: %w", p, b.first(), err)
-	}
-	for len(list) > 0 {
-		n := runLength(list, limit)
-		if err := emit(encodeBatch(list[:n], noProducer)); err != nil {
-			return err
-		}
-		list = list[n:]
-	}
-	return nil
-}
-
-func (a *appender) addGap(ctx context.Context, p partition, from, to, timeMs int64) error {
-	if to > importwire.MaxOffset {
-		return exit.Refusedf("%v has offset %d, and the limit is %d; leave the topic out with --exclude",
-			p, to, int64(importwire.MaxOffset))
-	}
-	for ; from < to; from += importwire.MaxGap {
-		gap := importwire.Entry{Offset: from, TimeMs: timeMs, Gap: uint32(min(to-from, importwire.MaxGap))}
-		if err := a.push(ctx, entry{partition: p, Entry: gap}); err != nil {
-			return err
-		}
-	}
-	return nil
+// placerAt returns a placer that queues its entries.
+func (a *appender) placerAt(ctx context.Context, p partition, offset int64) *placer {
+	return &placer{partition: p, next: offset, emit: func(e entry) error { return a.push(ctx, e) }}
 }
 
 func (a *appender) push(ctx context.Context, e entry) error {
@@ -129,14 +96,15 @@ func (a *appender) sendAlone(ctx context.Context, e entry) error {
 	if _, err := a.send(ctx, []entry{e}); !isUnstorable(err) || e.batch == nil {
 		return err
 	}
-	return split(e.partition, e.batch, e.Offset, batch.MaxTags, func(b rawBatch) error {
-		_, err := a.send(ctx, []entry{batchEntry(e.partition, b)})
-		if isUnstorable(err) {
+	out := placer{partition: e.partition, next: e.Offset, emit: func(part entry) error {
+		_, err := a.send(ctx, []entry{part})
+		if isUnstorable(err) && part.batch != nil {
 			return exit.Refusedf("%w; leave the topic out with --exclude, or %s and then delete its records up to "+
-				"offset %d in Kafka", err, checkSides, b.last()+1)
+				"offset %d in Kafka", err, checkSides, part.batch.last()+1)
 		}
 		return err
-	})
+	}}
+	return out.split(e.batch, shape{offsets: batch.MaxTags})
 }
 
 func isUnstorable(err error) bool {

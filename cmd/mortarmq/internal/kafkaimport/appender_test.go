@@ -2,6 +2,7 @@ package kafkaimport
 
 import (
 	"context"
+	"fmt"
 	"hash/crc32"
 	"math"
 	"slices"
@@ -11,13 +12,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/importwire"
 )
+
+// The sizes of a gap record, and of a stored batch without its body.
+const gapRecordLen, storedHeadersLen = 62, 94
 
 // modelLog is a partition that takes entries as the broker does. It refuses batches above maxCount messages.
 type modelLog struct {
 	end, maxCount int64
 	messages      []message
+	// sparse allows holes, and bytes is the size of the stored records.
+	sparse bool
+	bytes  int
+}
+
+func (l *modelLog) takes(b rawBatch) bool {
+	return b.count() <= l.maxCount && b.intact() && (b.storable() || l.sparse && b.last()-b.first() < batch.MaxCount)
 }
 
 func (l *modelLog) produce(_ context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {
@@ -26,15 +38,17 @@ func (l *modelLog) produce(_ context.Context, entries []entry) ([]kmsg.ProduceRe
 		switch {
 		case len(entries) > importwire.MaxEntries || e.Gap > importwire.MaxGap:
 			return nil, kerr.InvalidRequest
-		case e.batch != nil && (e.batch.count() > l.maxCount || !e.batch.storable() || !e.batch.intact()):
+		case e.batch != nil && !l.takes(e.batch):
 			results[i].ErrorCode = kerr.MessageTooLarge.Code
 		case e.Offset != l.end:
 			results[i].ErrorCode = importwire.ErrWrongOffset
 		case e.batch == nil:
 			l.end += int64(e.Gap)
+			l.bytes += gapRecordLen
 		default:
 			list, _ := e.batch.messages(0)
-			l.messages, l.end = append(l.messages, list...), l.end+e.batch.count()
+			l.messages, l.end = append(l.messages, list...), e.batch.last()+1
+			l.bytes += storedHeadersLen + len(e.batch) - headerLen
 		}
 	}
 	return results, nil
@@ -45,7 +59,7 @@ func (l *modelLog) copyFrom(ctx context.Context, response []byte) error {
 	if err := f.addCommitted(response, nil); err != nil {
 		return err
 	}
-	a := &appender{produce: l.produce, stored: func(*entry) {}}
+	a := &appender{produce: l.produce, stored: func(*entry) {}, sparse: l.sparse}
 	if err := a.add(ctx, f); err != nil {
 		return err
 	}
@@ -73,8 +87,7 @@ func TestAppender_KeepsOffsetsWhateverTheBatches(t *testing.T) {
 	if err := log.copyFrom(t.Context(), response); err != nil {
 		t.Fatal(err)
 	}
-	same := func(a, b message) bool { return a.offset == b.offset && a.difference(&b) == "" }
-	if !slices.EqualFunc(log.messages, want, same) || log.end != far+70_000 {
+	if !slices.EqualFunc(log.messages, want, sameMessage) || log.end != far+70_000 {
 		t.Errorf("got %d messages and the end %d", len(log.messages), log.end)
 	}
 }
@@ -88,5 +101,48 @@ func TestAppender_StopsAtWhatItCannotCopy(t *testing.T) {
 	log.maxCount = 2
 	if err := log.copyFrom(t.Context(), b); err == nil || log.end != 0 {
 		t.Errorf("a corrupt batch: got %v and the end %d", err, log.end)
+	}
+}
+
+func sameMessage(a, b message) bool { return a.offset == b.offset && a.difference(&b) == "" }
+
+// compactedSource returns 20 batches of size messages each, which lie step offsets apart.
+func compactedSource(codec int16, size int, step int64) (response []byte, all []message) {
+	for i := range int64(20 * size) {
+		value := fmt.Appendf(nil, `{"n":%d}`, i)
+		all = append(all, message{offset: (i + 1) * step, timeMs: 1, value: value, attributes: codec})
+	}
+	for run := range slices.Chunk(all, size) {
+		response = append(response, shape{}.encode(run, 0)...)
+	}
+	return response, all
+}
+
+func TestAppender_StoresACompactedTopicInTwiceKafkasBytes(t *testing.T) {
+	for codec := range int16(batch.Zstd + 1) {
+		for _, size := range []int{1, 5, 300} {
+			response, want := compactedSource(codec, size, 3)
+			log := &modelLog{maxCount: batch.MaxCount, sparse: true}
+			err := log.copyFrom(t.Context(), response)
+			if err != nil || !slices.EqualFunc(log.messages, want, sameMessage) || log.bytes > 2*len(response) {
+				t.Errorf("codec %d, batches of %d: %d of %d messages in %d bytes, where Kafka has %d: %v",
+					codec, size, len(log.messages), len(want), log.bytes, len(response), err)
+			}
+		}
+	}
+}
+
+func TestAppender_SplitsBatchesWhoseHolesTheBrokerDoesNotTake(t *testing.T) {
+	for name, log := range map[string]*modelLog{
+		"an earlier feature level": {maxCount: 10},
+		"too many offsets":         {maxCount: 10, sparse: true},
+		"a refused batch":          {maxCount: 1, sparse: true},
+	} {
+		response, want := compactedSource(0, 10, batch.MaxCount/3)
+		log.end = want[1].offset + 1 // it resumes in a hole
+		err := log.copyFrom(t.Context(), response)
+		if err != nil || !slices.EqualFunc(log.messages, want[2:], sameMessage) {
+			t.Errorf("%s: got %d of %d messages: %v", name, len(log.messages), len(want[2:]), err)
+		}
 	}
 }

@@ -393,7 +393,7 @@ func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
 		if ours[p].start < start {
 			starts[p] = start
 		}
-		if err := out.addGap(ctx, p, end, start, 0); err != nil {
+		if err := out.placerAt(ctx, p, end).skipTo(start, 0); err != nil {
 			return inTopic(p.topic, err)
 		}
 	}
@@ -415,6 +415,7 @@ func (c *copier) followStarts(ctx context.Context, s *survey, parts []partition,
 
 func (c *copier) newAppender(s *survey) *appender {
 	return &appender{
+		sparse: s.sparse,
 		stored: c.progress.stored,
 		produce: func(ctx context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {
 			return c.mortar.produceEntries(ctx, s.mortar.controller, entries)

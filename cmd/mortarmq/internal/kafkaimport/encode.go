@@ -13,7 +13,9 @@ const (
 	// maxEncodedBytes bounds a batch that is encoded here, before compression. One message may exceed it.
 	maxEncodedBytes = 1 << 20
 	// minCompressedBytes is the smallest body that is worth compressing.
-	minCompressedBytes = 512
+	minCompressedBytes = 64
+	// smallBatchBytes is the size below which a batch with a gap record could take twice its size in Kafka.
+	smallBatchBytes = 160
 	// The most bytes that a record and a header take besides their contents.
 	recordOverhead = 36
 	headerOverhead = 10
@@ -48,25 +50,56 @@ func (m *message) size() int {
 	return n
 }
 
-// runLength returns how many of the first messages can share a batch that keeps their offsets: at least one, and at
-// most limit. They all come from one batch, so they have the same timestamp type.
-func runLength(list []message, limit int) int {
+// shape bounds the batches that are encoded for MortarMQ.
+type shape struct {
+	// offsets is the most that a batch may cover, and sparse lets some of them have no message.
+	offsets int64
+	sparse  bool
+}
+
+// runLength returns how many of the first messages can share a batch that keeps their offsets, at least one. They all
+// come from one batch, so they have the same timestamp type.
+func (s shape) runLength(list []message) int {
 	n, size := 1, list[0].size()
-	for ; n < min(len(list), limit) && list[n].offset == list[n-1].offset+1; n++ {
+	for ; n < len(list); n++ {
+		delta := list[n].offset - list[0].offset
 		size += list[n].size()
-		if size > maxEncodedBytes {
+		if size > maxEncodedBytes || delta >= s.offsets || delta != int64(n) && !s.sparse {
 			break
 		}
 	}
 	return n
 }
 
-// encodeBatch encodes messages at consecutive offsets, with the first one's offset, codec and timestamp type.
+// encode encodes a run that begins at or after the offset next. A small batch takes in the offsets before it as holes,
+// because a gap record would be a large share of what is stored.
+func (s shape) encode(run []message, next int64) rawBatch {
+	from := func(base int64) rawBatch {
+		return encodeAt(base, run, noProducer, func(i int) int32 { return int32(run[i].offset - base) })
+	}
+	b := from(run[0].offset)
+	if s.takesGap(b, next) {
+		return from(next)
+	}
+	return b
+}
+
+// takesGap reports whether b should be extended back to the offset next.
+func (s shape) takesGap(b rawBatch, next int64) bool {
+	return s.sparse && len(b) < smallBatchBytes && next < b.first() && b.last()-next < s.offsets
+}
+
+// encodeBatch encodes messages at consecutive offsets from the first one's on.
 func encodeBatch(list []message, from producer) rawBatch {
+	return encodeAt(list[0].offset, list, from, func(i int) int32 { return int32(i) })
+}
+
+// encodeAt encodes messages with the first one's codec and timestamp type. Message i gets the offset base + delta(i).
+func encodeAt(base int64, list []message, from producer, delta func(i int) int32) rawBatch {
 	first := &list[0]
 	header := kmsg.RecordBatch{
-		FirstOffset: first.offset, PartitionLeaderEpoch: -1, Magic: 2, Attributes: first.attributes & appendTimeFlag,
-		LastOffsetDelta: int32(len(list) - 1), NumRecords: int32(len(list)),
+		FirstOffset: base, PartitionLeaderEpoch: -1, Magic: 2, Attributes: first.attributes & appendTimeFlag,
+		LastOffsetDelta: delta(len(list) - 1), NumRecords: int32(len(list)),
 		FirstTimestamp: first.timeMs, MaxTimestamp: first.timeMs,
 		ProducerID: from.id, ProducerEpoch: from.epoch, FirstSequence: from.sequence,
 	}
@@ -75,7 +108,7 @@ func encodeBatch(list []message, from producer) rawBatch {
 		m := &list[i]
 		header.MaxTimestamp = max(header.MaxTimestamp, m.timeMs)
 		r := kmsg.Record{
-			TimestampDelta64: m.timeMs - first.timeMs, OffsetDelta: int32(i),
+			TimestampDelta64: m.timeMs - first.timeMs, OffsetDelta: delta(i),
 			Key: m.key, Value: m.value, Headers: m.headers,
 		}
 		scratch = r.AppendTo(scratch[:0])

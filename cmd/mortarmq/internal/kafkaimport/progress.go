@@ -69,7 +69,7 @@ func (g *progress) stored(e *entry) {
 	state := g.all[e.partition]
 	state.end, state.lastEntry = e.Offset+int64(e.Gap), g.entries
 	if e.batch != nil {
-		state.end += e.batch.count()
+		state.end = e.batch.last() + 1
 		state.messages += e.batch.count()
 		state.bytes += int64(len(e.batch))
 	}

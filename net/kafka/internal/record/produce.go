@@ -73,7 +73,16 @@ func OneBatch(records []byte) bool {
 }
 
 // Adopt verifies the records of one partition and converts them, overwriting their header. See batch.Adopt for limits and scratch.
-func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (err error) {
+func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) error {
+	return p.adopt(records, false, limits, scratch)
+}
+
+// AdoptSparse is Adopt for an imported batch, whose offsets may have holes.
+func (p *Produced) AdoptSparse(records []byte, limits batch.Limits, scratch *[]byte) error {
+	return p.adopt(records, true, limits, scratch)
+}
+
+func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
 	*p = Produced{}
 	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
 	if len(records) <= magicAt {
@@ -99,7 +108,7 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 		return fmt.Errorf("%w: producers may not write control batches", ErrUnsupported)
 	case p.Transactional && from.ID < 0:
 		return fmt.Errorf("%w: it is transactional, but has no producer id", ErrUnsupported)
-	case lastDelta != count-1:
+	case lastDelta != count-1 && !sparse:
 		return fmt.Errorf("%w: it has %d records, but its last offset delta is %d", ErrUnsupported, count, lastDelta)
 	case from.ID >= 0 && (from.Epoch < 0 || from.Sequence < 0):
 		return fmt.Errorf("%w: it has a producer id, but no epoch or sequence", ErrUnsupported)
@@ -107,6 +116,10 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 	// The producer's max_time is not used: some clients leave it unset.
 	p.Header = batch.Header{Codec: batch.Codec(attributes & codecMask), Count: int(count), BaseTimeMs: int64(be.Uint64(records[27:]))}
 	bodySum := batch.BodyChecksum(be.Uint32(records[magicAt+1:]), records[crcEnd:headerLen], len(records)-headerLen)
+	if lastDelta != count-1 {
+		p.Batch, p.Holes = records[headerLen-batch.HeaderLen:], int(lastDelta)+1-p.Count
+		return batch.AdoptSparse(p.Batch, bodySum, &p.Header, limits, scratch)
+	}
 	p.Batch, p.Folded, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
 	return err
 }
