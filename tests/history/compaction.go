@@ -75,7 +75,10 @@ func (r *run) readSurvivors(ctx context.Context) error {
 		if r.site.programs.commit == "" { // earlier brokers remove nothing
 			if err := retry(ctx, "a compaction pass", func() error {
 				_ = ctxtime.Sleep(ctx, settlePause) // it takes seconds, and metrics are costly
-				return r.compacted()
+				if err := r.compacted(); err != nil {
+					return err
+				}
+				return r.countSparse(ctx)
 			}); err != nil {
 				return err
 			}

@@ -46,7 +46,8 @@ func newImportRun(r *run) *importRun {
 	if !r.plan.imports {
 		return nil
 	}
-	return &importRun{run: r, source: newImportSource(r.plan.Seed), cancel: func() {}}
+	sparse := r.site.programs.commit == "" // earlier brokers refuse such batches
+	return &importRun{run: r, source: newImportSource(r.plan.Seed, sparse), cancel: func() {}}
 }
 
 // start creates the topic, and starts the clients.

@@ -37,6 +37,8 @@ type sourcePartition struct {
 	entries  []sourceEntry
 	messages []check.Entry
 	end      int64
+	// sparse makes a hole of the second offset of each batch that covers four.
+	sparse bool
 }
 
 // sourceEntry is a batch, or a gap that fits one entry.
@@ -45,11 +47,12 @@ type sourceEntry struct {
 	batch []byte
 }
 
-func newImportSource(seed uint64) *importSource {
+func newImportSource(seed uint64, sparse bool) *importSource {
 	s := new(importSource)
 	for i := range s.partitions {
 		p := &s.partitions[i]
 		p.dice, p.index = dice{rand.New(rand.NewPCG(seed, importDice+1+uint64(i)))}, i
+		p.sparse = sparse
 		p.addGap(oneOf[int64](p.dice, 0, 37, 1<<32))
 		p.growTo(firstSourceEntries)
 	}
@@ -99,6 +102,10 @@ func (p *sourcePartition) addBatch(count int) {
 		FirstTimestamp: sourceTimeMs, MaxTimestamp: sourceTimeMs,
 	}
 	for i := range count {
+		if p.sparse && count == 4 && i == 1 {
+			b.NumRecords--
+			continue
+		}
 		id := messageID(fmt.Sprint("i", p.index), len(p.messages))
 		m := check.Entry{At: positionOf(p.index, p.end+int64(i)), Content: check.Content{
 			Key: fmt.Sprint("k", p.IntN(12)), Value: id + ":" + filler(p.dice, oneOf(p.dice, 0, 20, 200)),

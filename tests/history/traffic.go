@@ -103,6 +103,9 @@ func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) 
 		if i == 0 || !oneKey {
 			key = when(oneKey || p.compacted || d.chance(70), "k"+strconv.Itoa(d.IntN(12)))
 		}
+		if p.compacted && !oneKey && producer.count%uniqueKeyEvery == 0 {
+			key = messageID(producer.name, producer.count)
+		}
 		size := oneOf(d, 0, 20, 200, 1000)
 		if p.mayTrim() || oneKey { // to fill segments, which retention removes whole, or several batches of a partition
 			size += 1500
