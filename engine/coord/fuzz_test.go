@@ -33,7 +33,10 @@ var scriptOps = []protocol.Op{
 	protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpPrefetched, protocol.OpFetch,
 	protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList,
 	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace, protocol.OpSettle,
+	protocol.OpPubOnce, protocol.OpCancel,
 }
+
+func allSeedScripts() []seedScript { return slices.Concat(seedScripts(), jobSeeds()) }
 
 func stepsOf(script []byte) (steps [][]byte) {
 	for len(script) >= 2 && len(steps) < maxSteps {
@@ -143,7 +146,7 @@ func (r *scriptRunner) wait(seconds int) {
 }
 
 func FuzzRequests(f *testing.F) {
-	for _, seed := range seedScripts() {
+	for _, seed := range allSeedScripts() {
 		f.Add(seed.script, false)
 		f.Add(seed.script, true)
 	}
@@ -153,7 +156,7 @@ func FuzzRequests(f *testing.F) {
 // A seed whose requests are refused would keep the fuzzer from the code behind the validation.
 func TestSeedScripts_SucceedWithEveryOperation(t *testing.T) {
 	used := map[protocol.Op]bool{}
-	for _, seed := range seedScripts() {
+	for _, seed := range allSeedScripts() {
 		r := newScriptRunner(t, true)
 		r.run(seed.script)
 		for i, s := range r.sent {
@@ -176,7 +179,7 @@ var interleavings = flag.Uint64("interleavings", 2000, "the number of interleave
 
 // Mutating bytes seldom reorders whole requests, so this test does that.
 func TestSeedScripts_GetResponsesWhenInterleaved(t *testing.T) {
-	seeds := seedScripts()
+	seeds := allSeedScripts()
 	var n uint64
 	defer func() { t.Logf("stopped at interleaving %d", n) }()
 	for ; n < *interleavings && !t.Failed(); n++ {

@@ -59,6 +59,7 @@ type Stats struct {
 	Transactions TxStats
 	// KafkaTransactions is Coordinator.KafkaTxStats.
 	KafkaTransactions KafkaTxStats
+	Jobs              JobStats
 }
 
 // Quantiles of a duration, in milliseconds. Count is the number of samples they come from.

@@ -33,6 +33,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 		s.E2E = Quantiles(b.loops.paused().EndToEnd())
 		s.Transactions = TxStats(b.loops.paused().Transactions().Stats())
 		s.KafkaTransactions = KafkaTxStats(b.loops.paused().KafkaTransactions().Stats())
+		s.Jobs = JobStats(b.loops.paused().JobStats())
 	}()
 	if b.status.quarantined != "" {
 		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantined

@@ -26,6 +26,7 @@ type Book struct {
 	defaultOpts           Options
 	spanTotals            spanTotals
 	tables                [lastTableID]Table
+	packed                packedTables
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
 	snapshotSectionSizeHint int
 
@@ -56,7 +57,7 @@ func NewBook(source Source, room *Room) *Book {
 	return &Book{
 		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
 		jitterSource: source, capacity: room, defaultOpts: DefaultOptions(),
-		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime},
+		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packed: newPackedTables(),
 	}
 }
 
@@ -248,6 +249,9 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		return nil
 	}
 	if it.Kind.OfTable() {
+		if t := b.Packed(it.Row.Table); t != nil {
+			return t.apply(it.Kind, &it.Row)
+		}
 		b.Table(it.Row.Table).apply(it.Kind, &it.Row)
 		return nil
 	}

@@ -33,6 +33,22 @@ const (
 // AppendSnapshot appends the state that results from the records committed so far. A message whose DELIVER is not
 // committed yet is fresh in the snapshot: if that DELIVER were lost, the log would have a gap before the next one.
 func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []byte {
+	dst, shared := b.SplitSnapshot(dst, now, wallMs)
+	size := 0
+	for _, part := range shared {
+		size += len(part)
+	}
+	dst = slices.Grow(dst, size)
+	for _, part := range shared {
+		dst = append(dst, part...)
+	}
+	return dst
+}
+
+// SplitSnapshot is AppendSnapshot without the cost of copying the packed tables. The snapshot is head, followed by the
+// parts in shared. Those never change, so any goroutine may read them.
+func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head []byte, shared [][]byte) {
+	shared = b.packed.shareSection()
 	all := b.Cursors()
 	version := byte(2)
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
@@ -43,7 +59,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	}
 	sectionData := b.appendSections(make([]byte, 0, b.snapshotSectionSizeHint))
 	b.snapshotSectionSizeHint = len(sectionData) + len(sectionData)/8
-	if len(sectionData) > 0 {
+	if len(sectionData) > 0 || len(shared) > 0 {
 		version = NewestSnapshotVersion
 	}
 	dst = append(dst, version)
@@ -80,7 +96,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		binary.BigEndian.PutUint32(dst[openCountOffset:], uint32((len(dst)-openCountOffset-4)/snapshotEntryBytes))
 	}
 	binary.BigEndian.PutUint32(dst[countOffset:], n)
-	return append(dst, sectionData...)
+	return append(dst, sectionData...), shared
 }
 
 // firstUncommittedDeliver returns the lowest sequence whose DELIVER is not committed.

@@ -18,12 +18,16 @@ var snapshotSections = []snapshotSection{
 	{1, (*Book).appendTables, (*Book).loadTables},
 	{2, (*Book).appendSkippedCounts, (*Book).loadSkippedCounts},
 	{4, (*Book).appendSpans, (*Book).loadSpans},
+	{packedSectionTag, nil, (*Book).loadPackedTables}, // SplitSnapshot adds it
 }
 
 const sectionHeaderBytes = 1 + 4
 
 func (b *Book) appendSections(dst []byte) []byte {
 	for _, s := range snapshotSections {
+		if s.append == nil {
+			continue
+		}
 		start := len(dst)
 		dst = s.append(b, append(dst, s.tag, 0, 0, 0, 0))
 		if n := len(dst) - start - sectionHeaderBytes; n > 0 {
@@ -80,7 +84,7 @@ func (b *Book) loadTables(data []byte) error {
 			return errors.New("a table's header is truncated")
 		}
 		id, rows := TableID(data[0]), binary.BigEndian.Uint32(data[1:])
-		if id <= previous || id > lastTableID || rows == 0 {
+		if id <= previous || id > lastTableID || b.Packed(id) != nil || rows == 0 {
 			return fmt.Errorf("table %d is empty, out of order or out of range", id)
 		}
 		previous, data = id, data[5:]

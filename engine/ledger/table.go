@@ -47,7 +47,8 @@ type row struct {
 // tableGrowth is an upper bound of what uncommitted changes add to a table.
 type tableGrowth struct{ rows, bytes int }
 
-// Table returns a table of the book. It is empty until something is put into it.
+// Table returns a table of the book. It is empty until something is put into it. For DedupTable and CancelTable, use
+// Packed.
 func (b *Book) Table(id TableID) *Table { return &b.tables[id-1] }
 
 // Watch registers f to be called after every change of a row, including those that Load makes. value is nil for a
@@ -141,7 +142,7 @@ func (t *Table) apply(kind Kind, c *RowChange) {
 func (b *Book) Reserve(c *Changes) error {
 	var it Item
 	for d := NewDecoder(c.buf); d.Next(&it); {
-		if it.Kind != KindPut {
+		if it.Kind != KindPut || b.Packed(it.Row.Table) != nil {
 			continue
 		}
 		g := &c.reservedGrowth[it.Row.Table-1]

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"iter"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -131,6 +132,24 @@ func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
 		return e.seq, true
 	}
 	return 0, false
+}
+
+// Has reports whether an open message waits for a consumer, a retry, its delay or its key. The host may Filter it.
+func (l Waitlist) Has(seq Sequence) bool {
+	e := l.r.openSet.openEntry(seq)
+	return e != nil && e.state.awaitsDelivery()
+}
+
+// All yields the messages of a restored book for which Has is true. The host may Filter them meanwhile.
+func (l Waitlist) All() iter.Seq[Sequence] {
+	return func(yield func(Sequence) bool) {
+		w := l.r.openSet
+		for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
+			if e := w.ringEntry(pos); e.state.awaitsDelivery() && !yield(e.seq) {
+				return
+			}
+		}
+	}
 }
 
 // HasCapacity reports whether a fresh message may be opened in order to Filter it.

@@ -212,6 +212,7 @@ func (e *emitter) coord(s *coord.Stats) {
 	e.emit(featureLevel, float64(s.FeatureLevel))
 	e.emit(writesFenced, oneIf(s.Fenced))
 	e.transactions(&s.Transactions)
+	e.dedupAndCancel(&s.Jobs)
 	e.kafkaTransactions(&s.KafkaTransactions)
 	for _, q := range []struct {
 		name  string

@@ -94,6 +94,12 @@ var operations = []struct {
 	{"publish a large message", wire(&protocol.Pub{TopicID: ordersID, Value: make([]byte, maxBlockReadBytes)}), publishers},
 	{"publish a batch", pubBatchFrame(ordersID, 0, batch.None), publishers},
 	{"publish a compressed batch", pubBatchFrame(ordersID, protocol.UnknownIncarnation, batch.Zstd), publishers},
+	{"publish once", wire(&protocol.PubOnce{
+		TopicID: ordersID, Messages: []protocol.OnceMessage{{WindowMs: 1000, Batch: oneMessage(batch.None)}},
+	}), publishers},
+	{"cancel by id", wire(&protocol.Cancel{TopicID: ordersID, ID: []byte("a")}), publishers},
+	{"cancel by id and position", wire(&protocol.Cancel{TopicID: ordersID, Sequence: 1, ID: []byte("a")}), publishers},
+	{"cancel by position", wire(&protocol.Cancel{TopicID: ordersID, Sequence: 1}), admins},
 
 	{"subscribe", subFrame(ordersID, "billing"), members},
 	{"subscribe in a temporary group", subFrame(ordersID, protocol.LookPrefix+"1"), readers},

@@ -69,7 +69,7 @@ func (u *usedTopicSet) addTopicOfRequest(op protocol.Op, payload []byte) {
 		if m.Decode(payload) == nil {
 			u.addID(m.TopicID)
 		}
-	case protocol.OpFetch, protocol.OpTxPrepare, protocol.OpTxListen:
+	case protocol.OpFetch, protocol.OpTxPrepare, protocol.OpTxListen, protocol.OpPubOnce:
 		if len(payload) >= 4 {
 			u.addID(uint16(binary.BigEndian.Uint32(payload)))
 		}
@@ -106,6 +106,9 @@ func (c *conn) handlePartitions(payload []byte) {
 	t := c.srv.topicOf(m.TopicID, m.Incarnation)
 	if t != nil && (c.grants == nil || c.session.Allowed(access.Need{Action: access.Describe, Topic: t.Name})) {
 		result.Partitions = t.Partitions
+		if m.ForIDs {
+			result.Partitions -= t.Added
+		}
 	}
 	c.Complete(c.newRequestNumber(), result.AppendOK(nil))
 }

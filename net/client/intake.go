@@ -283,7 +283,8 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (ke
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
 		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer,
-		protocol.OpStats, protocol.OpRetries, protocol.OpKafkaLink, protocol.OpSettle:
+		protocol.OpStats, protocol.OpRetries, protocol.OpKafkaLink, protocol.OpSettle, protocol.OpPubOnce,
+		protocol.OpCancel:
 		c.handleRequest(op, payload)
 	}
 	return false
@@ -384,13 +385,16 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 	if op == protocol.OpRetries {
 		c.auditRetries(req, payload)
 	}
+	if op == protocol.OpCancel {
+		c.auditCancel(req, payload)
+	}
 	if op == protocol.OpSetRoute {
 		c.auditSetRoute(req, payload)
 	}
 	if op == protocol.OpDefinition {
 		c.auditDefinition(req, payload)
 	}
-	if op == protocol.OpTxPrepare || op == protocol.OpTxEnd {
+	if op == protocol.OpTxPrepare || op == protocol.OpTxEnd || op == protocol.OpPubOnce {
 		c.lastPublish.record(req)
 	}
 	if op == protocol.OpPull {

@@ -81,6 +81,15 @@ func requirementOf(op protocol.Op, payload []byte) (accessRequirement, error) {
 		}
 		need := access.Need{Action: access.Join, Group: m.Group}
 		return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload)}, nil
+	case protocol.OpPubOnce:
+		var m protocol.PubOnce
+		if err := m.Decode(payload); err != nil {
+			return accessRequirement{}, err
+		}
+		need := access.Need{Action: access.Publish}
+		return accessRequirement{Need: need, topic: parseTopicRefPrefix(payload), usesPublishQuota: true}, nil
+	case protocol.OpCancel:
+		return cancelRequirement(payload)
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {

@@ -55,6 +55,9 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
+	if rd.loop.jobs.marks.inUse() {
+		o.endBeforeMarks(rd)
+	}
 	if p != nil && p.maxBytes > 0 {
 		o.ledgerAndPullLimit.bytes = p.maxBytes - min(p.sentBytes, p.maxBytes)
 	}

@@ -52,6 +52,7 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 	l.unproposedResponses = 0
 	d.tables.notifyStalled(code, text)
 	d.txns.RefuseQueued(code, text)
+	d.jobs.refuseQueued(code, text)
 	for i := range l.proposed.Len() {
 		l.proposed.At(i).responseCount = 0
 	}

@@ -70,7 +70,11 @@ type ledgerLog struct {
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
 	lastSnapshotBytes      int
+	lastPackedBytes        int // the part of lastSnapshotBytes that is in packed tables
 	checkpointBuffer       checkpointBuffer
+	// unsavedCheckpoint is the position of the checkpoint that another goroutine is completing, or 0.
+	unsavedCheckpoint wal.Sequence
+	closing           bool // no further turn follows
 }
 
 // proposedRecord is a ledger record that is proposed and not yet committed.
@@ -227,7 +231,7 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
 	if l.intervalHasPassed(prepareCheckpointPercent) {
-		l.checkpointBuffer.prepare(l.lastSnapshotBytes)
+		l.checkpointBuffer.prepare(l.lastEncodedBytes())
 	}
 	if err := l.book.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
 		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
@@ -307,15 +311,4 @@ func (l *ledgerLog) intervalHasPassed(percent int) bool {
 	return 100*l.bytesSinceCheckpoint >= percent*max(checkpointIntervalBytes, last) ||
 		100*l.recordsSinceCheckpoint >= percent*max(checkpointIntervalRecords, last/checkpointBytesPerRecord) ||
 		100*l.book.ScheduledSinceSnapshot() >= percent*max(checkpointIntervalSpanMsgs, last)
-}
-
-// checkpoint saves a snapshot of the cursors, so that recovery need not replay the records before it.
-func (d *Loop) checkpoint(l *ledgerLog) {
-	if l.err != nil || d.s.state.Quarantined || l.silenced {
-		return
-	}
-	data := l.book.AppendSnapshot(l.checkpointBuffer.take(l.lastSnapshotBytes), d.leaseNow, d.wallMs)
-	l.lastSnapshotBytes = len(data)
-	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.lastApplied), data)
-	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
 }

@@ -48,6 +48,7 @@ type Loop struct {
 	dueSamples    dueSampler
 	timerStore    timerStore
 	txns          *txn.Manager
+	jobs          jobRequests
 	latency       latencyWindow
 	deliveryTimer deliveryTimer
 	// parcelUsages are those of compact.Topic and TimerTopic.
@@ -178,6 +179,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
 	d.piggyback.replies = &d.responder
 	d.compactor = newCompactor(d)
+	d.jobs.init(d)
 	return d
 }
 
@@ -309,6 +311,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
+	next = earliest(next, d.jobs.tick(now))
 	d.serveConsumers()
 	d.ageSweeps.tick()
 	d.dueSamples.tick()

@@ -189,7 +189,7 @@ func (x *dueSampler) read(search *dueSearch) bool {
 // holdsJob reports whether the partition still has seq for its groups.
 func (rd *groupReader) holdsJob(seq ledger.Sequence) bool {
 	kind, _ := rd.part.Gap(wal.Sequence(seq))
-	return kind == logread.Record
+	return kind == logread.Record && rd.markOf(seq) != marked
 }
 
 // earliestDelayedJob returns the first of the delayed jobs whose due times the cursor knows.

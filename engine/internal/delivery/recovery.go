@@ -25,7 +25,7 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
 	}
 	l.lastApplied = wal.Sequence(position)
-	l.lastSnapshotBytes = len(snapshot)
+	l.lastSnapshotBytes, l.lastPackedBytes = len(snapshot), l.book.PackedBytes()
 	return nil
 }
 
@@ -119,6 +119,9 @@ func (s *Service) Recovered() {
 			rd.group.disconnected.addLease(restored.Member, restoredLease{rd, restored.Sequence})
 		}
 		d.applyEffects(l)
+		if !s.cfg.Replicated {
+			d.jobs.canceller.unmarkLostMessages()
+		}
 		if err := d.txns.Restore(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
@@ -128,6 +131,11 @@ func (s *Service) Recovered() {
 			rd.loop.checkCursorEnd(rd)
 			rd.lastSeqOfEarlierLeader = ledgerSeq(rd.part.Last)
 			rd.cur.Committed(ledgerSeq(rd.part.Stable()))
+		}
+	}
+	for cur := range s.Cursors() { // in a fixed order, unlike the groups
+		if rd := s.groups.readerOf(cur.Key()); rd != nil {
+			rd.skipCancelledWaiters()
 		}
 	}
 }
@@ -229,7 +237,8 @@ func (s *Service) Close() {
 		}
 	}
 	for _, d := range s.loops {
-		if d.ledger.recordsSinceCheckpoint > 0 {
+		d.ledger.closing = true
+		if d.ledger.recordsSinceCheckpoint > 0 || d.ledger.unsavedCheckpoint != 0 {
 			d.checkpoint(d.ledger)
 		}
 		d.refuseReads()

@@ -80,6 +80,10 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
 		err = d.txns.Handle(r, payload)
+	case protocol.OpPubOnce:
+		err = d.jobs.publisher.handle(r, payload)
+	case protocol.OpCancel:
+		err = d.jobs.canceller.handle(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

@@ -118,6 +118,9 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 	if seq > rd.lastSeqOfEarlierLeader { // a restored backup has reused the sequence, so the member holds another message
 		return ledger.UnknownDelivery
 	}
+	if rd.markOf(seq) != unmarked {
+		return ledger.UnknownDelivery
+	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)
 	if v == ledger.Renewed {
 		con.heldLeases.Add(1)

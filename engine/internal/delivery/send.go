@@ -245,6 +245,9 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 	if rd.group.opts.ByKey && rd.waitForHandover() {
 		return stopEmpty
 	}
+	if d.jobs.hasRows() && rd.holdIfMarksInDoubt() {
+		return stopEmpty
+	}
 	floor := *budget - partitionTurnBytes
 	if next := con.readyReaders.head; next != nil && next.loop != d {
 		floor = *budget - crossLoopTurnBytes
@@ -280,6 +283,9 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		} else if kind == logread.Compacted {
 			*budget -= rd.skipGap(seq, end)
 			continue
+		}
+		if rd.markOf(seq) == markInDoubt {
+			return stopEmpty // the canceller wakes the reader
 		}
 		if con.credit.availableCount == 0 {
 			return stopNoCredit
@@ -358,7 +364,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
-	if con.sub.Refs {
+	if con.sub.Refs && rd.markOf(seq) == unmarked { // skipping a cancelled message ends the referral
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
 		}

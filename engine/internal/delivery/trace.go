@@ -35,11 +35,8 @@ type trace struct {
 	// inLaterPause runs a function during a later pause.
 	inLaterPause func(func())
 	part         *partition
-	tag          []byte
-	// redrivenForGroup is the group that the message was redriven for, if any.
-	redrivenForGroup []byte
-	// unreadableCause is TraceCompacted or TraceAborted if that is why the message cannot be read.
-	unreadableCause    protocol.TraceState
+	storedMessage
+	cancelled          bool
 	remainingReadBytes int
 	result             protocol.TraceResult
 	rows               []traceRow
@@ -71,40 +68,10 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		t.respond()
 		return
 	}
-	var search logread.Search
-	search = logread.Search{
-		Partition: &t.part.Partition, From: seq, To: seq, Budget: traceBudgetBytes,
-		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
-			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
-			t.redrivenForGroup = bytes.Clone(logread.OnlyGroup(rec))
-			return true
-		},
-		Done: func(err error) {
-			if search.Aborted {
-				t.unreadableCause = protocol.TraceAborted
-			} else if t.result.StoredAtMs == 0 && t.part.WhyMissing(seq) == logread.Compacted {
-				t.unreadableCause = protocol.TraceCompacted
-			}
-			if err == nil && t.result.StoredAtMs == 0 && t.part.NextDelayed(seq) < t.part.First {
-				d.reads.Read(&t.part.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, t.onParcelRead)
-				return
-			}
-			later(func() { t.onMessageRead(err) })
-		},
-	}
-	d.searches.Start(&search)
-}
-
-// onParcelRead looks for the message in a timer parcel, after retention has removed its segment.
-func (t *trace) onParcelRead(o logread.Outcome) {
-	var s batch.Scanner
-	for s.Reset(o.Records); s.Next() && s.Sequence <= t.Sequence; {
-		if s.Sequence == t.Sequence {
-			t.result.StoredAtMs, t.result.DelayMs = uint64(s.StoredAtMs), s.DelayMs
-			t.tag = bytes.Clone(s.Headers.Get(batch.TagHeader))
-		}
-	}
-	t.inLaterPause(func() { t.onMessageRead(o.Err) })
+	d.messageFinder().find(t.part, seq, &t.storedMessage, func(err error) {
+		t.result.StoredAtMs, t.result.DelayMs = t.storedAtMs, t.delayMs
+		later(func() { t.onMessageRead(err) })
+	})
 }
 
 // resolvePartition finds the partition, or responds with an error and returns false.
@@ -137,6 +104,7 @@ func (t *trace) onMessageRead(err error) {
 	if !t.resolvePartition() {
 		return
 	}
+	t.cancelled = t.s.loops[t.part.journal].jobs.marks.stateOf(t.part, ledger.Sequence(t.Sequence)) == marked
 	for _, rd := range t.part.readers {
 		g := t.s.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {
@@ -206,6 +174,9 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 		t.listOutcomes(rd, &row)
 	}
 	t.addDetails(&row, rd, p)
+	if t.cancelled {
+		t.noteCancelled(&row, rd, p)
+	}
 	return row
 }
 
@@ -348,6 +319,9 @@ func (t *trace) respond() {
 	}
 	if t.Cause {
 		t.result.Cause = t.unreadableCause
+		if t.cancelled && t.result.StoredAtMs != 0 {
+			t.result.Cause = protocol.TraceCancelled
+		}
 	}
 	t.request.Client.Complete(t.request.Req, t.result.AppendOK(nil))
 	t.s.loops[0].flushLater(t.request.Client)

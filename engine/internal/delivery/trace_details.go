@@ -36,6 +36,24 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	}
 }
 
+// noteCancelled corrects the row of a cancelled message. A group may have finished it before, unless it is not due yet
+// or there is no other group, since a cancellation needs one that has not.
+func (t *trace) noteCancelled(row *traceRow, rd *groupReader, p ledger.Progress) {
+	skipped := slices.Index(row.possibleOutcomes, protocol.TraceFiltered)
+	hasOtherGroup := slices.ContainsFunc(t.part.readers, func(o *groupReader) bool {
+		return o != rd && !o.group.temporary
+	})
+	switch {
+	case p.Stage == ledger.StagePending, p.Stage == ledger.StageRetrying, p.Stage == ledger.StageDropping:
+		row.State, row.AtMs = protocol.TraceCancelled, 0
+	case skipped < 0:
+	case !hasOtherGroup || t.isFarFromDue(rd.loop.wallMs):
+		row.possibleOutcomes = []protocol.TraceState{protocol.TraceCancelled}
+	default:
+		row.possibleOutcomes[skipped] = protocol.TraceCancelled
+	}
+}
+
 // noteDeadLetterError takes the error text from a row's dead letter.
 func (t *trace) noteDeadLetterError(row *traceRow, letter *batch.Message) {
 	if text := letter.Headers.Get(batch.ErrorHeader); t.Errors {

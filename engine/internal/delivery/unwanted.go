@@ -12,7 +12,7 @@ import (
 )
 
 // Besides what its tag filter rejects, a group skips whole records: those beyond its maximum age, and those that were
-// redriven for another group. The ledger counts them all as skipped.
+// redriven for another group. It also skips cancelled messages. The ledger counts them all as skipped.
 
 // isDelayedOrRedriven reports whether sendFrom has to examine a record individually, so that it cannot be appended to a
 // frame after other records.
@@ -48,9 +48,13 @@ func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) u
 	return uint32(ledgerSeq(rec.Last()) - seq + 1)
 }
 
-// skipUnwanted skips the messages of d.currentRecord from seq on if the group does not get that record. It returns
-// their number.
+// skipUnwanted skips the messages of d.currentRecord from seq on if the group does not get that record, or seq
+// alone if it is cancelled. It returns their number.
 func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
+	if rd.markOf(seq) == marked {
+		d.skipMessages(rd, seq, 1)
+		return 1
+	}
 	rec, g := &d.currentRecord.Record, rd.group
 	since := dueMs(rec)
 	if mutant.Is("age-ignores-delay") {

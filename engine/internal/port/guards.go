@@ -63,7 +63,8 @@ func (x *Topics) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op
 		return false
 	}
 	err := CheckShare(r, client)
-	publishes := op == protocol.OpPub || op == protocol.OpPubBatch || op == protocol.OpTxPrepare
+	publishes := op == protocol.OpPub || op == protocol.OpPubBatch || op == protocol.OpTxPrepare ||
+		op == protocol.OpPubOnce
 	if err == nil && publishes && r.Shares[r.Local].ClusterID != x.clusterID() {
 		err = fmt.Errorf("this replica group was restored from a backup, and the route of topic %.64q still names "+
 			"the original: register the restored group as %q with mortarctl: %w",

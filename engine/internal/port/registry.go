@@ -15,6 +15,8 @@ type Topic struct {
 	ID         uint16
 	Name       string
 	Partitions uint16
+	// Added is how many of the partitions were added after the topic was created.
+	Added uint16
 	// Durability applies to a publish that does not ask for one; never DurabilityTopic.
 	Durability protocol.Durability
 	// Index: the topic has an index by key and message id.

@@ -37,6 +37,8 @@ func TestLayout_FindsThePartitionOfEveryRequestThatNamesOne(t *testing.T) {
 		&protocol.TxPrepare{TopicID: topic, Partition: partition},
 		&protocol.TxEnd{TopicID: topic, Partition: partition},
 		&protocol.Settle{TopicID: topic, Partition: partition, Group: "g"},
+		&protocol.PubOnce{TopicID: topic, Partition: partition},
+		&protocol.Cancel{TopicID: topic, Partition: partition},
 	} {
 		op, payload := split(m)
 		checked[op] = true

@@ -46,6 +46,8 @@ var routes = [256]route{
 	protocol.OpTxPrepare:  {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpTxEnd:      {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpSettle:     {owner: Loop, topicAt: 2, partitionAt: 12},
+	protocol.OpPubOnce:    {owner: Loop, topicAt: 2, partitionAt: 12},
+	protocol.OpCancel:     {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpCredit:     {owner: Loop},
 	protocol.OpPull:       {owner: Loop},
 	protocol.OpTxListen:   {owner: PausedLoop},

@@ -86,7 +86,7 @@ func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
 	}
 	return &Topic{
 		ID: id, Name: t.Name, Partitions: t.Partitions, Settings: t.Settings, Route: meta.Routes().Find(t.Name),
-		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
+		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index, Added: t.Added,
 		Incarnation: meta.Incarnations().Of(id), idFreedAt: x.freedAt(id),
 	}
 }

@@ -53,6 +53,10 @@ type WriteMessage struct {
 	Record           wal.Record
 	// SequenceAt, unless 0, is where in Changes.Bytes the journal puts the record's sequence, as a big-endian u64.
 	SequenceAt int
+	// DueAt is like SequenceAt, for the time at which the message is due, in Unix milliseconds.
+	DueAt int
+	// DueMs, unless 0, is the due time from which Record.DelayMs was computed.
+	DueMs uint64
 }
 
 // Prepare is called by the loop that proposes w. Refuse passes its argument to refused.

@@ -125,9 +125,14 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
-		part.lastTimestampMs = max(part.lastTimestampMs, nowMs)
-		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.lastAppendedSeq+1, part.lastTimestampMs, s.epoch
-		part.lastAppendedSeq = rec.Last()
+		rec.Sequence, rec.LeaderEpoch = part.lastAppendedSeq+1, s.epoch
+		rec.TimestampMs, rec.DelayMs = part.dueTimes.timestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
+		part.lastAppendedSeq, part.lastTimestampMs = rec.Last(), rec.TimestampMs
+		if m.DueAt != 0 {
+			// The timestamp is in the future if the clock was set back. Deliveries do not wait for that either.
+			dueMs := min(rec.TimestampMs, nowMs) + uint64(wal.RoundDelay(rec.DelayMs))
+			binary.BigEndian.PutUint64(value[m.DueAt:], dueMs)
+		}
 		if m.SequenceAt != 0 {
 			binary.BigEndian.PutUint64(value[m.SequenceAt:], uint64(rec.Sequence))
 		}

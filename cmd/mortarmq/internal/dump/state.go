@@ -289,6 +289,8 @@ func (d *dumper) metadataGroup(g *metadata.Group) error {
 		"partition_member_ownership", parts))
 }
 
+var packedTableNames = map[ledger.TableID]string{ledger.DedupTable: "dedup_ids", ledger.CancelTable: "cancellations"}
+
 func (d *dumper) cursors(data []byte) error {
 	book := ledger.NewBook(nil, nil) // randomness is needed only for retries
 	if err := book.Load(data); err != nil {
@@ -303,11 +305,19 @@ func (d *dumper) cursors(data []byte) error {
 		}
 	}
 	for id := ledger.TableID(1); id.Valid(); id++ {
-		if t := book.Table(id); t.Len() > 0 {
-			fields := fieldList{}.with("table", id, "rows", t.Len(), "bytes", t.Bytes())
-			if err := d.print(0, "table", fields); err != nil {
-				return err
-			}
+		rows, size := book.Table(id).Len(), book.Table(id).Bytes()
+		if t := book.Packed(id); t != nil {
+			rows, size = t.Len(), t.Bytes()
+		}
+		if rows == 0 {
+			continue
+		}
+		fields := fieldList{}.with("table", id, "rows", rows, "bytes", size)
+		if name := packedTableNames[id]; name != "" {
+			fields = fields.with("name", name)
+		}
+		if err := d.print(0, "table", fields); err != nil {
+			return err
 		}
 	}
 	return nil

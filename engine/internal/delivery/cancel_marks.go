@@ -1,0 +1,139 @@
+package delivery
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+)
+
+const (
+	marksPerRow = 8 * ledger.CancelValueBytes
+	// maxCancelRows is how many bitmaps a journal holds.
+	maxCancelRows = 1 << 16
+)
+
+// markBitmap is a value of ledger.CancelTable. Bit seq%8 of byte seq%marksPerRow/8 is set if seq is cancelled. The name
+// of its row is its first sequence as a u64, followed by zeros. A nil bitmap has no marks.
+type markBitmap []byte
+
+func (b markBitmap) has(seq ledger.Sequence) bool {
+	return b != nil && b[seq%marksPerRow/8]&(1<<(seq%8)) != 0
+}
+
+func (b markBitmap) set(seq ledger.Sequence)   { b[seq%marksPerRow/8] |= 1 << (seq % 8) }
+func (b markBitmap) clear(seq ledger.Sequence) { b[seq%marksPerRow/8] &^= 1 << (seq % 8) }
+
+// countUnmarked returns the distance from seq to the next mark, or to the end of the row.
+func (b markBitmap) countUnmarked(seq ledger.Sequence) int {
+	from := int(seq % marksPerRow)
+	for i := from; i < 8*len(b); i = (i | 7) + 1 {
+		if rest := b[i/8] >> (i % 8); rest != 0 {
+			return i + bits.TrailingZeros8(rest) - from
+		}
+	}
+	return marksPerRow - from
+}
+
+// lastMark returns the highest cancelled sequence of a row, or 0.
+func lastMark(key *ledger.PackedKey, b markBitmap) ledger.Sequence {
+	for i, marks := range slices.Backward(b) {
+		if marks != 0 {
+			return firstOfRow(key) + ledger.Sequence(8*i+bits.Len8(marks)-1)
+		}
+	}
+	return 0
+}
+
+func firstOfRow(key *ledger.PackedKey) ledger.Sequence {
+	return ledger.Sequence(binary.BigEndian.Uint64(key.Name()))
+}
+
+// markState says whether a message is cancelled.
+type markState uint8
+
+const (
+	unmarked markState = iota
+	// markInDoubt means that a write is changing the mark. The message is neither sent nor skipped until that ends.
+	markInDoubt
+	marked
+)
+
+// cancelMarks are the cancelled messages of one journal's partitions.
+type cancelMarks struct {
+	lockedTable
+	// incarnation returns that of a topic id, even while the topic is being deleted.
+	incarnation func(topic uint16) uint64
+	parts       *partitionTable
+	// proposed has the new values of the rows that the canceller is writing.
+	proposed map[ledger.PackedKey]markBitmap
+}
+
+// inUse reports whether any message is cancelled or about to be.
+func (x *cancelMarks) inUse() bool { return x.Len() > 0 || x.proposed != nil }
+
+// keyOf returns the key of the row that covers a message.
+func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
+	var name [16]byte
+	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%marksPerRow))
+	return ledger.NewPackedKey(p.topic, x.incarnation(p.topic), p.id, name)
+}
+
+// beginChange adds a copy of a row to proposed, and returns it.
+func (x *cancelMarks) beginChange(key ledger.PackedKey) markBitmap {
+	if x.proposed == nil {
+		x.proposed = make(map[ledger.PackedKey]markBitmap)
+	}
+	bitmap := make(markBitmap, ledger.CancelValueBytes)
+	copy(bitmap, x.Get(key))
+	x.proposed[key] = bitmap
+	return bitmap
+}
+
+// partitionOf returns the partition of a row, or nil.
+func (x *cancelMarks) partitionOf(key *ledger.PackedKey) *partition {
+	topic, _ := key.Topic()
+	return x.parts.get(topic, key.Partition())
+}
+
+func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) markState {
+	if !x.inUse() {
+		return unmarked
+	}
+	key := x.keyOf(p, seq)
+	committed := markBitmap(x.Get(key)).has(seq)
+	switch next := x.proposed[key]; {
+	case next != nil && next.has(seq) != committed:
+		return markInDoubt
+	case committed:
+		return marked
+	default:
+		return unmarked
+	}
+}
+
+// countUnmarked returns how many consecutive messages from seq on are unmarked, up to limit.
+func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uint32) uint32 {
+	if x.proposed == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
+		return limit
+	}
+	for n := uint32(0); n < limit; {
+		at := seq + ledger.Sequence(n)
+		key := x.keyOf(p, at)
+		run := min(markBitmap(x.Get(key)).countUnmarked(at), x.proposed[key].countUnmarked(at))
+		if run == 0 {
+			return n
+		}
+		n += uint32(run)
+	}
+	return limit
+}
+
+// rowExpired reports whether the messages that a row marks are gone from every node. Trimmed is committed, whereas this
+// node alone may lack earlier segments.
+func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {
+	p := x.partitionOf(key)
+	return p != nil && firstOfRow(key) < ledgerSeq(p.Trimmed) &&
+		lastMark(key, value) < ledgerSeq(min(p.Trimmed, p.Retained()))
+}

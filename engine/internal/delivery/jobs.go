@@ -1,0 +1,135 @@
+package delivery
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxWaitingJobRequests bounds a loop's unanswered PUB_ONCE requests, and also its CANCEL requests.
+const maxWaitingJobRequests = 4096
+
+// jobRequests serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
+type jobRequests struct {
+	ids       dedupIDs
+	marks     cancelMarks
+	publisher oncePublisher
+	canceller canceller
+	sweepers  [2]rowSweeper
+}
+
+func (j *jobRequests) init(d *Loop) {
+	book := d.ledger.book
+	j.ids = dedupIDs{lockedTable: newLockedTable(book, ledger.DedupTable), clock: &d.turnTime, aging: d.s.cfg.Clock}
+	j.marks = cancelMarks{
+		lockedTable: newLockedTable(book, ledger.CancelTable), parts: &d.parts,
+		incarnation: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
+	}
+	gate := jobGate{tables: &d.tables, topics: d.topics, replies: &d.responder, findPartition: d.readablePartition}
+	j.publisher = oncePublisher{jobGate: gate, ids: &j.ids, writingPerTopic: make(map[uint16]int)}
+	j.canceller = canceller{
+		jobGate: gate, ids: &j.ids, marks: &j.marks, parts: &d.parts, node: d.s.cfg.Replica, finder: d.messageFinder(),
+	}
+	j.sweepers = [...]rowSweeper{
+		{table: &j.ids.lockedTable, expired: j.ids.rowExpired, tables: &d.tables, topics: d.topics},
+		{table: &j.marks.lockedTable, expired: j.marks.rowExpired, tables: &d.tables, topics: d.topics},
+	}
+}
+
+// hasRows reports whether any id is held or any message is cancelled.
+func (j *jobRequests) hasRows() bool { return j.ids.Len() > 0 || j.marks.Len() > 0 }
+
+// tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a row
+// needs no timer, since the end of the row's write causes a turn.
+func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
+	if len(j.publisher.queue) > 0 {
+		j.publisher.startQueued()
+	}
+	if len(j.canceller.queue) > 0 || len(j.canceller.repairs) > 0 {
+		j.canceller.advance()
+	}
+	if !j.hasRows() {
+		return 0
+	}
+	return earliest(j.sweepers[0].tick(now), j.sweepers[1].tick(now))
+}
+
+// refuseQueued responds to the requests that wait for a write. Those in a write hear from Write.Stalled.
+func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
+	refusal := port.Refused(code, text)
+	j.publisher.refuseQueued(refusal)
+	j.canceller.refuseQueued(refusal)
+}
+
+// jobGate has the checks that PUB_ONCE and CANCEL share.
+type jobGate struct {
+	tables  *tableWriter
+	topics  *port.Topics
+	replies *responder
+	// findPartition is Loop.readablePartition.
+	findPartition func(Client, uint32, uint64, uint16, protocol.NodeRole) (*partition, *port.Refusal)
+}
+
+// resolve returns the partition that a request names and its topic, or why the request cannot be served.
+func (g *jobGate) resolve(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
+	*partition, *port.Topic, *port.Refusal,
+) {
+	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
+		return nil, nil, refusal
+	}
+	if err := g.topics.FeatureLevel().Require(f); err != nil {
+		const code = protocol.CodeFeatureNotEnabled
+		return nil, nil, port.Refused(code, port.ErrorText(err, code))
+	}
+	p, refusal := g.findPartition(r.Client, topic, incarnation, id, protocol.NodeLeading)
+	if refusal != nil {
+		return nil, nil, refusal
+	}
+	switch t, ok := g.topics.Registry().Topic(p.topic); {
+	case !ok:
+		return nil, nil, port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
+	case t.Name[0] == '$':
+		return nil, nil, port.Refused(protocol.CodeInvalidTopic,
+			"topic names that begin with '$' are reserved for the broker: use another topic")
+	default:
+		return p, t, nil
+	}
+}
+
+// respond completes r with refusal or, if that is nil, with result. It does nothing if r has had its response, as when
+// a write commits after it has stalled.
+func (g *jobGate) respond(r *Request, result interface{ AppendOK([]byte) []byte }, refusal *port.Refusal) {
+	switch x := g.replies; {
+	case r.Client == nil:
+	case refusal != nil:
+		x.respondErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
+	default:
+		x.frame = result.AppendOK(x.frame[:0])
+		x.Reply(r.Client, r.Req, x.frame)
+	}
+	r.Client = nil
+}
+
+// JobStats is documented at coord.JobStats.
+type JobStats struct {
+	IDs                                   uint64
+	IDTableUsage, CancelTableUsage        float64
+	Duplicates, RefusedIDs, Cancellations uint64
+}
+
+// JobStats sums up the ids and cancellations of all journals.
+func (s *Service) JobStats() (sum JobStats) {
+	for _, d := range s.loops {
+		j := &d.jobs
+		sum.IDs += uint64(j.ids.Len())
+		sum.IDTableUsage = max(sum.IDTableUsage, float64(j.ids.Len())/maxDedupIDs)
+		sum.CancelTableUsage = max(sum.CancelTableUsage, float64(j.marks.Len())/maxCancelRows)
+		sum.Duplicates += j.publisher.duplicates
+		sum.RefusedIDs += j.publisher.refusedIDs
+		sum.Cancellations += j.canceller.cancellations
+	}
+	return sum
+}

@@ -1,0 +1,229 @@
+package delivery
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// maxQueuedOnceBytes bounds the PUB_ONCE requests that wait for their write.
+	maxQueuedOnceBytes = 32 << 20
+	// No further write starts while maxWritingOnceBytes are uncommitted, which leaves space in the rounds for other
+	// publishes.
+	maxWritingOnceBytes = 512 << 10
+	// onceOverheadBytes is what a message counts against these limits for its row and its record's header.
+	onceOverheadBytes = 128
+)
+
+// oncePublisher serves PUB_ONCE. One write stores a request's new messages together with their ids.
+type oncePublisher struct {
+	jobGate
+	ids *dedupIDs
+
+	queue                     []*onceRequest
+	queuedBytes, writingBytes int
+	// writingIDs and writingPerTopic count the rows that uncommitted writes add.
+	writingIDs      int
+	writingPerTopic map[uint16]int
+
+	duplicates, refusedIDs uint64
+}
+
+// onceRequest is a PUB_ONCE in progress.
+type onceRequest struct {
+	protocol.PubOnce
+	request   Request
+	topic     *port.Topic
+	keys      []ledger.PackedKey // of Messages
+	sizeBytes int
+	// lastLocked is the index of the key that it last had to wait for.
+	lastLocked int
+	addedRows  int
+	result     protocol.PubOnceResult
+}
+
+// handle queues or refuses a PUB_ONCE. payload is borrowed. An error means that it is malformed.
+func (x *oncePublisher) handle(r *Request, payload []byte) error {
+	q := &onceRequest{request: *r}
+	if err := q.Decode(bytes.Clone(payload)); err != nil {
+		return err
+	}
+	q.sizeBytes = len(payload) + len(q.Messages)*onceOverheadBytes
+	if refusal := x.admit(q); refusal != nil {
+		x.replies.refuseRead(r, refusal)
+	} else if !x.topics.RefuseShare(q.topic, r.Client, r.Req, r.Op) {
+		x.queue = append(x.queue, q)
+		x.queuedBytes += q.sizeBytes
+	}
+	return nil
+}
+
+// admit checks a request, and sets its topic and keys.
+func (x *oncePublisher) admit(q *onceRequest) *port.Refusal {
+	_, topic, refusal := x.resolve(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
+	switch {
+	case refusal != nil:
+		return refusal
+	case topic.Settings.Import.Copying():
+		return port.Refused(protocol.CodeBackpressure, port.ImportingText)
+	case len(x.queue) >= maxWaitingJobRequests || x.queuedBytes >= maxQueuedOnceBytes:
+		return port.Refused(protocol.CodeBackpressure, "the broker's queue is full: back off and retry")
+	}
+	q.topic, q.keys = topic, make([]ledger.PackedKey, len(q.Messages))
+	for i, m := range q.Messages {
+		if m.DelayMs > 0 && topic.Settings.Compacted() {
+			return port.Refused(protocol.CodeInvalidTopic, port.NoDelaysText)
+		}
+		id, err := soleMessageID(m.Batch)
+		if err != nil {
+			code, ok := protocol.CodeOf(err)
+			if !ok {
+				code = protocol.CodeBadBatch
+			}
+			return port.Refused(code, fmt.Sprintf("message %d of %d: %v", i+1, len(q.Messages), err))
+		}
+		q.keys[i] = idKey(topic, q.Partition, id)
+	}
+	return nil
+}
+
+// soleMessageID validates a batch of PUB_ONCE, and returns the id of its message.
+func soleMessageID(b []byte) ([]byte, error) {
+	h, err := batch.ParseHeader(b)
+	if err != nil {
+		return nil, err
+	}
+	if h.Count != 1 || h.Codec != batch.None {
+		return nil, errors.New("each batch of PUB_ONCE must hold one uncompressed message")
+	}
+	if _, err := batch.Validate(b, nil); err != nil {
+		return nil, err
+	}
+	var m batch.Message
+	batch.NextMessage(b[batch.HeaderLen+h.TagsLen:], &h, &m)
+	id := m.Headers.Get(batch.IDHeader)
+	if len(id) == 0 {
+		return nil, errors.New("a message that is published once needs an id of 1 to 255 bytes")
+	}
+	return id, nil
+}
+
+// startQueued starts the queued requests in order, except those with an id that is being written. Such a request finds
+// a duplicate afterwards, or stores the message itself if that write was refused.
+func (x *oncePublisher) startQueued() {
+	x.queue = slices.DeleteFunc(x.queue, func(q *onceRequest) bool {
+		if x.writingBytes >= maxWritingOnceBytes || x.awaitsRow(q) {
+			return false
+		}
+		x.start(q)
+		return true
+	})
+}
+
+func (x *oncePublisher) awaitsRow(q *onceRequest) bool {
+	if mutant.Is("uncommitted-id-ignored") {
+		return false
+	}
+	if x.ids.locked[q.keys[q.lastLocked]] {
+		return true
+	}
+	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.ids.locked[key] })
+	q.lastLocked = max(i, 0)
+	return i >= 0
+}
+
+// start decides the outcome of each message, and writes the new ones.
+func (x *oncePublisher) start(q *onceRequest) {
+	w := new(rowWrite)
+	q.result.Outcomes = make([]protocol.OnceOutcome, len(q.keys))
+	for i, key := range q.keys {
+		switch row, ok := x.ids.find(key); {
+		case ok && !row.cancelled:
+			q.result.Outcomes[i] = protocol.OnceOutcome{Sequence: row.sequence, Status: protocol.OnceDuplicate}
+		case x.ids.locked[key] && !mutant.Is("uncommitted-id-ignored"): // by an earlier message of this request
+			q.result.Outcomes[i].Status = protocol.OnceDuplicate
+		case x.reserveRow(q, key):
+			x.addMessage(w, q, i)
+		default:
+			q.result.Outcomes[i].Status = protocol.OnceTableFull
+		}
+	}
+	x.queuedBytes -= q.sizeBytes
+	x.writingBytes += q.sizeBytes
+	w.Stalled = func(code protocol.ErrorCode, text string) { x.respond(&q.request, nil, port.Refused(code, text)) }
+	w.propose(x.tables, func(refusal *port.Refusal) { x.finish(q, refusal) })
+}
+
+// reserveRow reports whether the table has space for an id, and reserves it until finish.
+func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
+	if x.ids.Get(key) != nil {
+		return true
+	}
+	limit := maxDedupIDs
+	if x.ids.TopicLen(key)+x.writingPerTopic[q.topic.ID] < smallTopicIDs {
+		limit += reservedDedupIDs
+	}
+	if x.ids.Len()+x.writingIDs >= limit {
+		return false
+	}
+	q.addedRows++
+	x.writingIDs++
+	x.writingPerTopic[q.topic.ID]++
+	return true
+}
+
+// addMessage adds message i and its row to w. The shard fills in the row's sequence and due time.
+func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
+	m := &q.Messages[i]
+	value := idRow{windowMs: m.WindowMs}.encode()
+	w.set(&x.ids.lockedTable, q.keys[i], value[:])
+	valueAt := w.Changes.Len() - len(value)
+	w.Messages = append(w.Messages, port.WriteMessage{
+		Topic: q.topic.ID, Partition: q.Partition, Incarnation: q.topic.Incarnation,
+		// The record has no producer id, so it does not disturb the producers' sequences.
+		Record: wal.Record{Flags: wal.FlagBatch, DelayMs: m.DelayMs, Value: m.Batch}, DueMs: m.DueMs,
+		SequenceAt: valueAt, DueAt: valueAt + idRowDueOffset,
+	})
+}
+
+// finish responds to a request whose write has committed or was refused.
+func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
+	x.writingBytes -= q.sizeBytes
+	x.writingIDs -= q.addedRows
+	x.writingPerTopic[q.topic.ID] -= q.addedRows
+	if refusal != nil {
+		x.respond(&q.request, nil, refusal)
+		return
+	}
+	for i := range q.result.Outcomes {
+		o := &q.result.Outcomes[i]
+		if o.Status == protocol.OnceTableFull {
+			x.refusedIDs++
+			continue
+		}
+		if o.Status == protocol.OnceDuplicate {
+			x.duplicates++
+		}
+		if o.Sequence == 0 { // this write has stored it
+			o.Sequence = decodeIDRow(x.ids.Get(q.keys[i])).sequence
+		}
+	}
+	x.respond(&q.request, &q.result, nil)
+}
+
+func (x *oncePublisher) refuseQueued(refusal *port.Refusal) {
+	for _, q := range x.queue {
+		x.respond(&q.request, nil, refusal)
+	}
+	x.queue, x.queuedBytes = nil, 0
+}

@@ -1,0 +1,187 @@
+package delivery
+
+import (
+	"encoding/binary"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+var plainQueue = metadata.GroupSettings{Shared: true, Lease: time.Hour}
+
+func TestPubOnce_ARepeatWaitsForTheFirstWrite(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	first, repeat := r.ask(onceRequestOf(0, "a", "b", "a")), r.ask(onceRequestOf(0, "c", "b"))
+	r.app.wantResponse(repeat, errNoResponse)
+	r.wantOutcomes(first, storedAs(1), storedAs(2), duplicateOf(1))
+	r.wantOutcomes(repeat, storedAs(3), duplicateOf(2))
+
+	first, repeat = r.ask(onceRequestOf(0, "d")), r.ask(onceRequestOf(0, "d"))
+	r.writes.refuseFirst(port.Refused(protocol.CodeStorageHighWatermark, ""))
+	r.wantOutcomes(repeat, storedAs(4))
+	r.app.wantResponse(first, protocol.CodeStorageHighWatermark)
+
+	first, repeat = r.ask(onceRequestOf(0, "e")), r.ask(onceRequestOf(0, "e"))
+	r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum")
+	r.publishOnce("e", 0, duplicateOf(5)) // the stalled write commits after all
+	r.app.wantResponse(first, protocol.CodeReadOnlyDegraded)
+	r.app.wantResponse(repeat, protocol.CodeReadOnlyDegraded)
+	if s := r.s.JobStats(); s.IDs != 5 || s.Duplicates != 3 {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.publishOnce("a", time.Minute, storedAs(1))
+	r.restart()
+	r.pass(time.Minute + rigWindow)
+	r.publishOnce("a", 0, duplicateOf(1))
+	r.pass(time.Millisecond)
+	r.publishOnce("a", 0, storedAs(2))
+
+	agedUntil := r.wallMs // as after a step of the clock
+	r.opts.Clock.Aging = func(time.Duration) uint64 { return agedUntil }
+	r.pass(time.Hour)
+	r.publishOnce("a", 0, duplicateOf(2))
+	r.opts.Clock.Aging = nil
+	r.pass(rowSweepInterval)
+	if r.d.jobs.hasRows() || r.d.jobs.tick(r.now) != 0 {
+		t.Error("an expired id has left a row or a timer")
+	}
+}
+
+// fillTable adds n rows of a topic's partition 1 to a packed table.
+func (r *onceRig) fillTable(table ledger.TableID, topic uint16, n int, value []byte) {
+	var c ledger.Changes
+	book := r.d.ledger.book
+	for i := range n {
+		var name [16]byte
+		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*marksPerRow)
+		key := ledger.NewPackedKey(topic, 0, 1, name)
+		c.Put(table, key[:], value)
+	}
+	if err := book.Apply(c.Bytes(), r.now, new(ledger.Effects)); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// holdIDs adds ids that expire in an hour.
+func (r *onceRig) holdIDs(topic uint16, n int) {
+	value := idRow{sequence: 1, dueMs: r.wallMs, windowMs: 3_600_000}.encode()
+	r.fillTable(ledger.DedupTable, topic, n, value[:])
+}
+
+func TestPubOnce_ASweepSparesARenewedID(t *testing.T) {
+	for _, committed := range []bool{false, true} {
+		r := newOnceRig(t, plainQueue)
+		r.holdIDs(rigTopic, 3*sweptRowsPerTurn)
+		r.publishOnce("a", 0, storedAs(1))
+		r.now, r.wallMs = r.now+2*rigWindow, r.wallMs+uint64(2*rigWindow.Milliseconds())
+		r.step()
+		if len(r.d.jobs.sweepers[0].candidates) != 1 {
+			t.Fatal("the sweep's first step has not found the id")
+		}
+		req := r.app.send(protocol.OpPubOnce, onceRequestOf(0, "a").AppendFrame(nil))
+		r.step()
+		if committed {
+			r.commitWrites()
+		}
+		r.wantOutcomes(req, storedAs(2))
+		r.publishOnce("a", 0, duplicateOf(2))
+	}
+}
+
+func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
+	const otherTopic = rigTopic + 1
+	for name, others := range map[string][2]int{
+		"a large topic":            {maxDedupIDs - 2, 0},
+		"a topic that grows large": {smallTopicIDs - 2, maxDedupIDs},
+		"the reserve":              {1, maxDedupIDs + reservedDedupIDs - 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newOnceRig(t, plainQueue)
+			r.publishTopics(&metadata.TopicCreated{Topic: otherTopic, Partitions: 2, Name: "other"})
+			r.holdIDs(rigTopic, others[0])
+			if others[1] > 0 {
+				r.holdIDs(otherTopic, others[1])
+			}
+			full := protocol.OnceOutcome{Status: protocol.OnceTableFull}
+			r.ask(onceRequestOf(0, "a"))
+			r.wantOutcomes(r.ask(onceRequestOf(0, "b", "c", "c")), storedAs(2), full, full)
+			r.pass(rigWindow)
+			r.wantOutcomes(r.ask(onceRequestOf(0, "c", "a", "b")), full, duplicateOf(1), duplicateOf(2))
+			if s := r.s.JobStats(); s.IDs != uint64(others[0]+others[1]+2) || s.IDTableUsage < 1 || s.RefusedIDs != 3 {
+				t.Errorf("%+v", s)
+			}
+			r.pass(rowSweepInterval)
+			r.publishOnce("c", 0, storedAs(3))
+		})
+	}
+}
+
+func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		r := newOnceRig(t, plainQueue)
+		r.holdIDs(rigTopic, smallTopicIDs)
+		r.publishOnce("a", 0, storedAs(1))
+		r.d.checkpoint(r.d.ledger)
+		if len(r.store.snapshots) > 0 {
+			t.Fatal("the loop has copied the table")
+		}
+		if closes {
+			r.s.Close()
+		} else {
+			await.True(t, "the checkpoint is saved", func() bool {
+				r.turn()
+				return len(r.store.snapshots) > 0
+			})
+		}
+		r.restart()
+		r.publishOnce("a", 0, duplicateOf(1))
+		if n := r.s.JobStats().IDs; n != smallTopicIDs+1 {
+			t.Errorf("%d ids are held after the restart", n)
+		}
+	}
+}
+
+func TestPubOnce_ARefusedRequestStoresNothing(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.app.wantResponse(r.ask(onceRequestOf(0, "a", "")), protocol.CodeBadBatch)
+	for want, change := range map[protocol.ErrorCode]func(*protocol.PubOnce){
+		protocol.CodeBadBatch:         func(m *protocol.PubOnce) { m.Messages[0].Batch = []byte("no batch") },
+		protocol.CodeUnknownTopic:     func(m *protocol.PubOnce) { m.Incarnation++ },
+		protocol.CodeUnknownPartition: func(m *protocol.PubOnce) { m.Partition++ },
+		protocol.CodeInvalidTopic: func(m *protocol.PubOnce) {
+			r.EnsureTopic("$dlq.jobs", 1, func(id uint16, _ error) { m.TopicID = uint32(id) })
+		},
+	} {
+		m := onceRequestOf(0, "a")
+		change(m)
+		r.app.wantResponse(r.ask(m), want)
+	}
+	for r.level--; r.level > 0; r.level-- {
+		r.publishTopics()
+		r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeFeatureNotEnabled)
+		r.app.wantResponse(r.askCancel("", 1), protocol.CodeFeatureNotEnabled)
+	}
+	if len(r.writes.queued) > 0 {
+		t.Error("something was written")
+	}
+}
+
+func TestPubOnce_BoundsTheWaitingRequests(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	m := onceRequestOf(0, "a")
+	last := r.ask(m)
+	for range maxWaitingJobRequests {
+		last = r.app.send(protocol.OpPubOnce, m.AppendFrame(nil))
+	}
+	r.app.wantResponse(r.ask(m), protocol.CodeBackpressure)
+	r.wantOutcomes(last, duplicateOf(1))
+}

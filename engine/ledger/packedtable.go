@@ -1,0 +1,236 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// The packed tables, which need feature level 6, and the sizes of their values. The host defines the values.
+const (
+	// DedupTable has the ids of messages that were published once.
+	DedupTable      TableID = 12
+	DedupValueBytes         = 21
+	// CancelTable has bitmaps of cancelled messages.
+	CancelTable      TableID = 13
+	CancelValueBytes         = 128
+)
+
+const (
+	packedKeyBytes   = 2 + 8 + 2 + 16
+	packedTopicBytes = 2 + 8
+	// rowsPerPage is small, because the first change of a page after a snapshot copies it.
+	rowsPerPage = 64
+	// packedSectionTag is the last section of a snapshot.
+	packedSectionTag = 5
+)
+
+var errPackedRow = errors.New("a packed table takes only a PUT or DELETE with its own sizes")
+
+// PackedKey is the key of a row in a PackedTable:
+//
+//	topic u16 | incarnation u64 | partition u16 | name, 16 bytes
+type PackedKey [packedKeyBytes]byte
+
+// NewPackedKey returns the key of a partition's row.
+func NewPackedKey(topic uint16, incarnation uint64, partition uint16, name [16]byte) (k PackedKey) {
+	binary.BigEndian.PutUint16(k[0:], topic)
+	binary.BigEndian.PutUint64(k[2:], incarnation)
+	binary.BigEndian.PutUint16(k[10:], partition)
+	copy(k[12:], name[:])
+	return k
+}
+
+// Topic returns the id and incarnation of the row's topic.
+func (k *PackedKey) Topic() (id uint16, incarnation uint64) {
+	return binary.BigEndian.Uint16(k[0:]), binary.BigEndian.Uint64(k[2:])
+}
+
+// Partition returns the row's partition.
+func (k *PackedKey) Partition() uint16 { return binary.BigEndian.Uint16(k[10:]) }
+
+// Name returns what tells the rows of one partition apart. It aliases k.
+func (k *PackedKey) Name() []byte { return k[12:] }
+
+func (k *PackedKey) topicPrefix() [packedTopicBytes]byte { return [packedTopicBytes]byte(k[:]) }
+
+// PackedTable is a keyed table for very many rows of one size. Like a Table it holds only committed state, and a
+// Changes record modifies it. The host limits its size.
+//
+// The rows lie side by side in pages, without pointers for the garbage collector to follow. A snapshot shares the
+// pages, which are then copied on write. A new row goes to the end and the last row replaces a deleted one, so the
+// order is the same on every node.
+type PackedTable struct {
+	rowBytes     int
+	pages        []rowPage
+	indexByKey   map[PackedKey]int32
+	rowsPerTopic map[[packedTopicBytes]byte]int
+}
+
+type rowPage struct {
+	data   []byte
+	shared bool // a snapshot refers to data
+}
+
+// packedTables are a book's packed tables, from DedupTable on.
+type packedTables [2]PackedTable
+
+func newPackedTables() packedTables {
+	return packedTables{{rowBytes: packedKeyBytes + DedupValueBytes}, {rowBytes: packedKeyBytes + CancelValueBytes}}
+}
+
+// Packed returns a packed table of the book, or nil if id belongs to a Table.
+func (b *Book) Packed(id TableID) *PackedTable {
+	if id != DedupTable && id != CancelTable {
+		return nil
+	}
+	return &b.packed[id-DedupTable]
+}
+
+// PackedBytes returns the size of the rows of all packed tables.
+func (b *Book) PackedBytes() int { return b.packed[0].Bytes() + b.packed[1].Bytes() }
+
+// Len returns the number of rows.
+func (t *PackedTable) Len() int { return len(t.indexByKey) }
+
+// Bytes returns the size of all keys and values.
+func (t *PackedTable) Bytes() int { return t.Len() * t.rowBytes }
+
+// TopicLen returns the number of rows that have the topic and incarnation of key.
+func (t *PackedTable) TopicLen(key PackedKey) int { return t.rowsPerTopic[key.topicPrefix()] }
+
+// Get returns the value of a key, or nil. The caller borrows it until the table changes.
+func (t *PackedTable) Get(key PackedKey) []byte {
+	i, ok := t.indexByKey[key]
+	if !ok {
+		return nil
+	}
+	return t.row(int(i))[packedKeyBytes:]
+}
+
+// At returns row i, which the caller borrows until the table changes. Rows move only towards 0, so a walk from the last
+// row to the first misses none, even if the table changes meanwhile.
+func (t *PackedTable) At(i int) (key *PackedKey, value []byte) {
+	row := t.row(i)
+	return (*PackedKey)(row), row[packedKeyBytes:]
+}
+
+func (t *PackedTable) row(i int) []byte {
+	return t.pages[i/rowsPerPage].data[i%rowsPerPage*t.rowBytes:][:t.rowBytes]
+}
+
+func (t *PackedTable) writableRow(i int) []byte {
+	if page := &t.pages[i/rowsPerPage]; page.shared {
+		*page = rowPage{data: bytes.Clone(page.data)}
+	}
+	return t.row(i)
+}
+
+func (t *PackedTable) apply(kind Kind, c *RowChange) error {
+	switch {
+	case len(c.Key) != packedKeyBytes:
+		return errPackedRow
+	case kind == KindDelete:
+		t.delete(PackedKey(c.Key))
+	case len(c.Key)+len(c.Value) != t.rowBytes:
+		return errPackedRow
+	default:
+		t.put(PackedKey(c.Key), c.Value)
+	}
+	return nil
+}
+
+func (t *PackedTable) put(key PackedKey, value []byte) {
+	if t.indexByKey == nil {
+		t.indexByKey, t.rowsPerTopic = make(map[PackedKey]int32), make(map[[packedTopicBytes]byte]int)
+	}
+	i, ok := t.indexByKey[key]
+	if !ok {
+		i = int32(t.Len())
+		if i%rowsPerPage == 0 {
+			t.pages = append(t.pages, rowPage{data: make([]byte, rowsPerPage*t.rowBytes)})
+		}
+		t.indexByKey[key] = i
+		t.rowsPerTopic[key.topicPrefix()]++
+	}
+	row := t.writableRow(int(i))
+	copy(row, key[:])
+	copy(row[packedKeyBytes:], value)
+}
+
+func (t *PackedTable) delete(key PackedKey) {
+	i, ok := t.indexByKey[key]
+	if !ok {
+		return
+	}
+	last := t.Len() - 1
+	if last == 0 {
+		*t = PackedTable{rowBytes: t.rowBytes} // maps never shrink
+		return
+	}
+	moved := t.row(last)
+	copy(t.writableRow(int(i)), moved)
+	t.indexByKey[PackedKey(moved)] = i
+	delete(t.indexByKey, key)
+	if last%rowsPerPage == 0 {
+		t.pages = slices.Delete(t.pages, len(t.pages)-1, len(t.pages))
+	}
+	topic := key.topicPrefix()
+	t.rowsPerTopic[topic]--
+	if t.rowsPerTopic[topic] == 0 {
+		delete(t.rowsPerTopic, topic)
+	}
+}
+
+// shareSection returns the snapshot's section in parts that never change, or nil if there are no rows. Its body has,
+// for each table that has rows and in the order of the ids:
+//
+//	table u8 | rows u32, then for each row: key | value
+func (p *packedTables) shareSection() [][]byte {
+	pages := len(p[0].pages) + len(p[1].pages)
+	if pages == 0 {
+		return nil
+	}
+	parts, bodyBytes := make([][]byte, 1, 1+len(p)+pages), 0
+	for i := range p {
+		t := &p[i]
+		if t.Len() == 0 {
+			continue
+		}
+		header := binary.BigEndian.AppendUint32([]byte{byte(DedupTable) + byte(i)}, uint32(t.Len()))
+		parts = append(parts, header)
+		bodyBytes += len(header) + t.Bytes()
+		for n := range t.pages {
+			t.pages[n].shared = true
+			parts = append(parts, t.pages[n].data[:min(rowsPerPage, t.Len()-n*rowsPerPage)*t.rowBytes])
+		}
+	}
+	parts[0] = binary.BigEndian.AppendUint32([]byte{packedSectionTag}, uint32(bodyBytes))
+	return parts
+}
+
+func (b *Book) loadPackedTables(data []byte) error {
+	for previous := TableID(0); len(data) > 0; {
+		if len(data) < 5 {
+			return errors.New("a table's header is truncated")
+		}
+		id, rows := TableID(data[0]), binary.BigEndian.Uint32(data[1:])
+		t := b.Packed(id)
+		if id <= previous || t == nil || rows == 0 {
+			return fmt.Errorf("table %d is empty, out of order or not packed", id)
+		}
+		previous, data = id, data[5:]
+		for i := range rows {
+			if len(data) >= t.rowBytes {
+				t.put(PackedKey(data), data[packedKeyBytes:t.rowBytes])
+			}
+			if t.Len() != int(i)+1 {
+				return fmt.Errorf("row %d of table %d is truncated or repeats a key", i+1, id)
+			}
+			data = data[t.rowBytes:]
+		}
+	}
+	return nil
+}
