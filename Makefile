@@ -233,7 +233,7 @@ bench-tests: build
 	$(GOTEST) $(call skip) ./bench/... | $(RECORD)
 
 unit-plain: ring-plain ## test the disk backends and the broker as built without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) $(call skip) ./cmd/mortard | $(RECORD)
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) $(call skip) ./cmd/mortard ./cmd/mortard/internal/broker | $(RECORD)
 
 ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
@@ -241,7 +241,7 @@ ring-plain:
 # The product's packages whose code or tests start a goroutine. Elsewhere the race detector only slows the tests down.
 # The tests of engine and of the two main programs start whole brokers, which crash-race does under the detector too.
 RACE_UNITS = $$(git grep --untracked -lE '^\s*go |\.Go\(' -- '*.go' | \
-	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/|^(engine|cmd/mortard|cmd/mortarmq)/[^/]*$$' | \
+	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/|^(engine|cmd/mortard/internal/broker|cmd/mortarmq)/[^/]*$$' | \
 	sed -E 's|(.*)/.*|./\1|' | sort -u)
 
 race: build ## run the unit tests of concurrent packages with the race detector

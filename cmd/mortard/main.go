@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/broker"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -62,7 +63,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 			describeNode(&inv.Config), inv.Config.ListenClient, inv.Config.ListenAdmin, inv.Config.DataDir)
 		return err
 	}
-	return serve(ctx, inv, stdout, logs)
+	return broker.Serve(ctx, inv, stdout, logs)
 }
 
 // fatalText returns the lines that report the error with which the program exits, or "" for nil.

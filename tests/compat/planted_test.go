@@ -33,7 +33,7 @@ var plantings = []struct {
 		{"cmd/mortarmq/internal/dump", `"next_sequence"`, `"next"`, `dump --json.*next_sequence: missing`},
 		{"cmd/mortard/internal/config", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
 		{"cmd/mortard/internal/config", `"./data"`, `"./store"`, `data-dir: is "./store"`},
-		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
+		{"cmd/mortard/internal/broker", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
 		{"cmd/mortarctl", `"etcd-prefix"`, `"etcd-root"`, `mortarctl status --etcd-prefix: missing`},
 		{"cmd/mortard/internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
 		{"cmd/mortard/internal/httpapi", `json:"kept_delayed,`, `json:"kept,`, `OpenAPI .*kept_delayed: missing`},
@@ -50,7 +50,7 @@ var plantings = []struct {
 	{"level 4", "TestData_Survives/022c80a9/standalone_stopped|TestAuthFile/022c80a9", []plant{
 		{"net/kafka/internal/groups", "&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack,",
 			"&m.Rack, &m.ClientID, &m.Host, &m.User, &m.InstanceID,", `member first #0.RackID: is "string static"`},
-		{"cmd/mortard", "append([]byte(rulesRequest), digest[:]...)", "digest[:]", `for different rules`},
+		{"cmd/mortard/internal/broker", "append([]byte(rulesRequest), digest[:]...)", "digest[:]", `for different rules`},
 	}},
 	{"wire", "Clients_Work/009a351/Go", []plant{
 		{"net/client", "version == protocol.WireVersion ||", "false ||", `the 009a351 client's load failed`},

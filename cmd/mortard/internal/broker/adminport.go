@@ -1,0 +1,112 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+
+	goclient "github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/console"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/peer"
+)
+
+// adminPort is the admin port's server with the HTTP API that it serves.
+type adminPort struct {
+	*admin.Server
+	api *httpapi.API
+}
+
+// startAdmin opens the admin port. secure is the client port's TLS configuration, or nil.
+func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
+	c := b.config
+	if !peer.Loopback(c.ListenAdmin) && !c.AdminAuth {
+		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; set admin_auth to protect them",
+			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
+	}
+	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.RequiresClientCerts()}
+	gate.Slots.Connections = config.AdminShare(config.FileLimit())
+	nodes := func() map[int]string {
+		addrs := map[int]string{}
+		for _, p := range b.source.currentPeers() {
+			addrs[p.NodeID] = p.ClientAddr
+		}
+		return addrs
+	}
+	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
+	var server *admin.Server
+	api := httpapi.New(httpapi.Options{
+		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
+		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
+		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
+	})
+	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
+	o.Connections, o.Diagnostics = gate.Slots.Connections, withHandshakes{&b.source.diagnostics}
+	if c.AdminAuth {
+		o.Authorizer = gate
+	}
+	if c.AdminTLS {
+		o.TLS = secure.Admin()
+	}
+	server = admin.New(o)
+	if err := server.Start(ctx); err != nil {
+		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
+	}
+	api.Start()
+	b.source.api.Store(api)
+	b.admin = &adminPort{server, api}
+	return nil
+}
+
+// consoleURL returns where a browser on this host finds the console.
+func (b *broker) consoleURL() string {
+	addr := *b.admin.Addr().(*net.TCPAddr)
+	if addr.IP.IsUnspecified() {
+		addr.IP = net.IPv4(127, 0, 0, 1)
+	}
+	scheme := "http"
+	if b.config.AdminTLS {
+		scheme = "https"
+	}
+	return scheme + "://" + addr.String() + "/ui/"
+}
+
+// apiDialer connects the HTTP API or the RocketMQ listener to this node within the process, and to other nodes and
+// replica groups through their client ports.
+type apiDialer struct {
+	config  *config.Config
+	source  *source
+	secure  *config.TLS
+	local   func(srv *client.Server, remote string) func(context.Context, string, string) (net.Conn, error)
+	options []goclient.Option
+}
+
+func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...goclient.Option) (*goclient.Client, error) {
+	srv := d.source.client.Load()
+	if srv == nil {
+		return nil, errors.New("the broker is starting")
+	}
+	self, others := srv.Addr().String(), ""
+	for _, p := range d.source.currentPeers() {
+		if p.NodeID == d.config.NodeID {
+			self = p.ClientAddr
+		} else {
+			others += "," + p.ClientAddr
+		}
+	}
+	local := d.local(srv, remote)
+	return goclient.Dial(ctx, self+others, append(slices.Concat(d.options, opts),
+		goclient.WithToken(token), goclient.WithLogger(nil),
+		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == self {
+				return local(ctx, network, addr)
+			}
+			return dialBroker(ctx, d.secure, addr)
+		}))...)
+}

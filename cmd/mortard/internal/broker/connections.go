@@ -1,0 +1,43 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/client"
+)
+
+// listeners counts the open connections of each listener.
+func (s *source) listeners(adminPort *admin.Server) httpapi.Listeners {
+	open := httpapi.Listeners{HTTP: adminPort.OpenConnections()}
+	if srv := s.client.Load(); srv != nil {
+		open.Native, open.WebSocket = srv.OpenConnections()
+	}
+	if srv := s.kafka.Load(); srv != nil {
+		open.Kafka = int64(srv.Stats().Connections)
+	}
+	if srv := s.rocketMQ.Load(); srv != nil {
+		open.RocketMQ = srv.Stats().Connections
+	}
+	return open
+}
+
+// connections lists the connections to the client port and the Kafka port, oldest first. The HTTP API and the RocketMQ
+// listener appear with the connections that they open for their callers.
+func (s *source) connections() (list []client.Connection) {
+	if srv := s.client.Load(); srv != nil {
+		list = srv.Connections()
+	}
+	if srv := s.kafka.Load(); srv != nil {
+		for _, c := range srv.Connections() {
+			list = append(list, client.Connection{
+				ID: c.ID, Addr: c.Addr, User: c.User, Client: c.Client, Transport: "kafka", Age: c.Age,
+				BytesIn: c.BytesIn, BytesOut: c.BytesOut,
+			})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b client.Connection) int { return cmp.Compare(b.Age, a.Age) })
+	return list
+}

@@ -1,0 +1,132 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/peer"
+)
+
+// mesh is one node's view of all links in the cluster. Replication uses only the leader's links, so a broken link between the followers would
+// otherwise go unnoticed until they have to elect a leader.
+type mesh struct {
+	peers []peer.Neighbor
+	links []meshLink
+}
+
+// meshLink is the connection between nodes a and b, where a < b.
+type meshLink struct {
+	a, b  replica.NodeID
+	state linkState
+}
+
+// linkState is ordered so that the greater of two reports wins.
+type linkState uint8
+
+const (
+	linkUnknown linkState = iota // neither end reports to this node
+	linkUp
+	linkDown
+)
+
+func newMesh(self replica.NodeID, peers []peer.Neighbor) *mesh {
+	m := &mesh{peers: peers}
+	for i, p := range peers {
+		m.links = append(m.links, meshLink{min(self, p.ID), max(self, p.ID), upIf(p.Connected)})
+		for _, q := range peers[i+1:] {
+			m.links = append(m.links, meshLink{p.ID, q.ID, max(reported(p, q.ID), reported(q, p.ID))})
+		}
+	}
+	return m
+}
+
+func upIf(connected bool) linkState {
+	if connected {
+		return linkUp
+	}
+	return linkDown
+}
+
+// reported returns what a peer says about its link to another node.
+func reported(by peer.Neighbor, to replica.NodeID) linkState {
+	if by.Status == nil {
+		return linkUnknown
+	}
+	return upIf(slices.Contains(by.Status.Connected, to))
+}
+
+func (l meshLink) String() string {
+	return fmt.Sprintf("link between nodes %s and %s", config.NodeName(l.a), config.NodeName(l.b))
+}
+
+// has reports whether any link of a node is in the given state.
+func (m *mesh) has(id replica.NodeID, state linkState) bool {
+	return slices.ContainsFunc(m.links, func(l meshLink) bool { return (l.a == id || l.b == id) && l.state == state })
+}
+
+// unreachable reports whether every link of a node is known to be down: the node is stopped or isolated.
+func (m *mesh) unreachable(id replica.NodeID) bool {
+	return !m.has(id, linkUp) && !m.has(id, linkUnknown)
+}
+
+// cuts describes the links that are down, except those of an unreachable node.
+func (m *mesh) cuts() (list []string) {
+	for _, l := range m.links {
+		if l.state == linkDown && !m.unreachable(l.a) && !m.unreachable(l.b) {
+			list = append(list, l.String()+" is down: stopping the third node would halt writes")
+		}
+	}
+	return list
+}
+
+// clusterReady reports whether all links are up and all peers healthy, with the remarks that cuts does not make. Peers of an older version cannot
+// report; they are named but do not block, or the upgrade that replaces them could never proceed.
+func (m *mesh) clusterReady() (ok bool, remarks []string) {
+	ok = !slices.ContainsFunc(m.links, func(l meshLink) bool { return l.state == linkDown })
+	for _, p := range m.peers {
+		var remark string
+		switch {
+		case !p.Connected:
+			remark = "is not connected"
+		case p.Legacy:
+			remark = "runs an older version: check its /healthz and mortarmq_peer_connected"
+		case p.Status == nil:
+			ok, remark = false, "has not reported its status yet"
+		case !p.Status.Healthy:
+			ok, remark = false, "is not healthy"
+		default:
+			continue
+		}
+		remarks = append(remarks, "node "+config.NodeName(p.ID)+" "+remark)
+	}
+	return ok, remarks
+}
+
+// joined reports whether this node is connected to every running peer. When nobody can tell whether a missing peer runs, a node that has never
+// reached it waits, which holds a rollout, and a node that has lost it stays in service.
+func (m *mesh) joined() bool {
+	return !slices.ContainsFunc(m.peers, func(p peer.Neighbor) bool {
+		return !p.Connected && (m.has(p.ID, linkUp) || m.has(p.ID, linkUnknown) && !p.Seen)
+	})
+}
+
+// counters returns a metric for each link whose state is known.
+func (m *mesh) counters() (list []admin.Counter) {
+	for _, l := range m.links {
+		if l.state == linkUnknown {
+			continue
+		}
+		c := admin.Counter{
+			Name: "mortarmq_cluster_link_up", Gauge: true, Link: config.NodeName(l.a) + "-" + config.NodeName(l.b),
+			Help: "1 while the two nodes are connected on every lane. Each node reports all links whose state it knows.",
+		}
+		if l.state == linkUp {
+			c.Value = 1
+		}
+		list = append(list, c)
+	}
+	return list
+}

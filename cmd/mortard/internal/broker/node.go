@@ -1,0 +1,170 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/peer"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// node is this broker's part in a cluster: the node, and the transport that connects it to the others.
+type node struct {
+	*engine.Node
+	id        replica.NodeID
+	transport *peer.Transport
+	rules     rulesDigest
+	rack      string
+}
+
+// NewIngress implements client.Handler.
+func (n node) NewIngress() client.Ingress { return n.Node.NewIngress() }
+
+// openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
+// serves their calls.
+func openNode(ctx context.Context, c *config.Config, s *source, users *access.Controller,
+	log *slog.Logger) (*node, error) {
+	secret, err := c.Secret()
+	if err != nil {
+		return nil, err
+	}
+	if info, err := os.Stat(c.PeerSecretFile); err == nil && info.Mode()&0o004 != 0 {
+		log.Warn("the peer secret is world-readable; run chmod o-r on it", logevent.ConfigSecretReadable.Attr(), "peer_secret_file", c.PeerSecretFile)
+	}
+	in, rules := new(inbound), rulesDigest{users, secret}
+	healthy := func() bool { ok, _ := s.Healthy(); return ok }
+	t, err := peer.New(peer.Options{
+		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
+		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
+		Identity: in.identity, Healthy: healthy, Serve: rules.serve(s.serveCall), Handler: in, Logger: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	o := engine.NodeOptions{
+		Engine: c.EngineOptions(log), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
+		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
+		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
+		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(), DefaultShards: c.NewShards(),
+		PrepareTransfer: s.recallShareWorkers,
+	}
+	o.Engine.FixedCountUser, o.Engine.Latency = s.fixedCountUser, s.diagnostics.latency
+	n, err := engine.OpenNode(o)
+	if err != nil {
+		return nil, openError(c, err)
+	}
+	in.node.Store(n)
+	if err := t.Start(ctx); err != nil {
+		err = fmt.Errorf("%w (the address is listen_peer, --listen-peer)", err)
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		defer cancel()
+		return nil, errors.Join(err, n.Close(ctx))
+	}
+	return &node{n, o.Self, t, rules, c.Rack}, nil
+}
+
+// openError says what keeps the node from its data directory.
+func openError(c *config.Config, err error) error {
+	other := (*wal.OtherNodeError)(nil)
+	if !errors.As(err, &other) {
+		return fmt.Errorf("opening %s: %w", c.DataDir, err)
+	}
+	owner := config.NodeName(replica.NodeID(other.Node))
+	return fmt.Errorf("data_dir: %s belongs to node %s, and this is node %d: nodes cannot exchange data directories; "+
+		"use this node's directory or an empty one, or set node_id to %s if the id is wrong", c.DataDir, owner, c.NodeID, owner)
+}
+
+func ms(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// close ends the node, then the transport: a leader notifies its peers when it stops.
+func (n *node) close(ctx context.Context) error {
+	return errors.Join(n.Close(ctx), n.transport.Close())
+}
+
+// inbound hands what the transport delivers to the node. Nothing comes before the node is there: the transport starts
+// later.
+type inbound struct{ node atomic.Pointer[engine.Node] }
+
+func (in *inbound) identity() peer.Identity {
+	cluster, logs := in.node.Load().Identity()
+	own := in.node.Load().FeatureLevels()[0]
+	return peer.Identity{Cluster: cluster, Logs: uint16(logs), Level: uint8(own.Persisted), MaxLevel: uint8(own.Supported)}
+}
+
+// Connected implements peer.Handler, as the methods below do.
+func (in *inbound) Connected(from replica.NodeID, lane peerwire.Lane, _ peer.Peer) {
+	in.node.Load().Connected(from, lane)
+}
+
+// Disconnected implements peer.Handler.
+func (in *inbound) Disconnected(from replica.NodeID, lane peerwire.Lane, _ error) {
+	in.node.Load().Disconnected(from, lane)
+}
+
+// Writable implements peer.Handler.
+func (in *inbound) Writable(to replica.NodeID, lane peerwire.Lane) { in.node.Load().Writable(to, lane) }
+
+// Message implements peer.Handler.
+func (in *inbound) Message(from replica.NodeID, m *replica.Message) { in.node.Load().Message(from, m) }
+
+// Clock implements peer.ClockHandler.
+func (in *inbound) Clock(from replica.NodeID, c peerwire.Clock) { in.node.Load().Clock(from, c) }
+
+// Append implements peer.Handler.
+func (in *inbound) Append(from replica.NodeID, a *peerwire.Append, p peerwire.Payload) {
+	in.node.Load().Append(from, a, p)
+}
+
+// Flushed implements peer.Handler.
+func (in *inbound) Flushed(from replica.NodeID, f *peerwire.Flushed) { in.node.Load().Flushed(from, f) }
+
+// Reject implements peer.Handler.
+func (in *inbound) Reject(from replica.NodeID, r *peerwire.Reject) { in.node.Load().Reject(from, r) }
+
+// Bulk implements peer.Handler.
+func (in *inbound) Bulk(from replica.NodeID, f peerwire.BulkFrame, p peerwire.Payload) {
+	in.node.Load().Bulk(from, f, p)
+}
+
+func quorum(q replica.QuorumState) admin.QuorumState { return admin.QuorumState(q) }
+
+// count adds the figures that are there without an engine, too.
+func (n *node) count(snap *admin.Snapshot) {
+	lanes, refused := n.transport.Stats()
+	snap.Peers = slices.Concat(peerCounters(lanes, refused), diskCounters(n.Disks()), n.mesh().counters(), readCounters(n.ReadStats()))
+	unfit := gauge("mortarmq_unfit_to_lead", 0, "1 while this node has a stalled loop or a wrong clock, "+
+		"and so leads only if no other node can.")
+	if n.Status().Unfit != 0 {
+		unfit.Value = 1
+	}
+	snap.Peers = append(snap.Peers, unfit)
+}
+
+// complete adds what only a cluster has to the picture.
+func (n *node) complete(snap *admin.Snapshot) {
+	n.count(snap)
+	st := n.Status()
+	snap.LeaderID, snap.ClusterID = -1, n.Handshake().ClusterID
+	if id, err := strconv.Atoi(st.LeaderName); err == nil {
+		snap.LeaderID, snap.LeaderAddr = id, st.LeaderAddr
+	}
+	snap.Rack = n.rack
+	snap.NoMajority = st.Role == "leader" && !st.Serving
+	snap.Quorum = max(snap.Quorum, quorum(st.Quorum))
+	snap.Coord.Epoch = uint32(st.Epoch)
+}

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/peer"
+)
+
+// rulesRequest is the peer call that asks for a node's rules digest. It is shorter than any other call, so nodes that
+// do not know it decline it.
+const rulesRequest = "mortarmq rules digest\n"
+
+// rulesGrace is the time that an operator has to copy a changed auth file to every node.
+const rulesGrace = 10 * time.Second
+
+type callServer = func(ctx context.Context, request []byte) (response []byte, served bool)
+
+// rulesDigest lets nodes compare their access rules.
+type rulesDigest struct {
+	access *access.Controller
+	secret []byte
+}
+
+// current is keyed by the peer secret, so that someone who reads the peer traffic cannot test guesses of tokens.
+func (r rulesDigest) current() []byte {
+	digest := r.access.RulesDigest()
+	mac := hmac.New(sha256.New, r.secret)
+	mac.Write(append([]byte(rulesRequest), digest[:]...))
+	return mac.Sum(nil)
+}
+
+// serve responds to rulesRequest, and passes other calls to next.
+func (r rulesDigest) serve(next callServer) callServer {
+	return func(ctx context.Context, request []byte) ([]byte, bool) {
+		if string(request) == rulesRequest {
+			return r.current(), true
+		}
+		return next(ctx, request)
+	}
+}
+
+// check compares the other nodes' rules with this one's. Nodes of an older version are not reported.
+func (r rulesDigest) check(t *peer.Transport, log *slog.Logger) *peerCheck {
+	return &peerCheck{
+		interval: peerCheckRetry, grace: rulesGrace,
+		applies: func(n peer.Neighbor) bool { return n.Connected },
+		test: func(ctx context.Context, id replica.NodeID) (string, error) {
+			theirs, err := t.Call(ctx, id, []byte(rulesRequest))
+			switch {
+			case errors.Is(err, peer.ErrNoCalls), errors.Is(err, peer.ErrDeclined):
+				return "", nil
+			case err != nil, hmac.Equal(theirs, r.current()):
+				return "", err
+			}
+			return "auth rules differ from those of node " + config.NodeName(id), nil
+		},
+		log: func(problem string, _ error) { log.Warn(problem, logevent.AccessRulesDiffer.Attr()) },
+	}
+}

@@ -1,0 +1,34 @@
+package broker
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestTellState_LogsEachChangeOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var out bytes.Buffer
+		const well = "single node, serving"
+		var state atomic.Value
+		state.Store(well)
+		go tellState(ctx, slog.New(slog.NewTextHandler(&out, nil)), func() (bool, string) { return true, state.Load().(string) })
+		for _, next := range []string{well, "single node, serving, but publishes are refused: the disk is nearly full", well} {
+			synctest.Wait()
+			state.Store(next)
+			time.Sleep(3 * stateEvery)
+		}
+		cancel()
+		synctest.Wait()
+		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+		if len(lines) != 2 || !strings.Contains(lines[0], "WARN") || !strings.Contains(lines[0], "nearly full") || !strings.Contains(lines[1], "INFO") {
+			t.Errorf("the log says %s", out.String())
+		}
+	})
+}
