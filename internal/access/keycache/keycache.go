@@ -138,17 +138,5 @@ func (c *Cache) write() error {
 	if err != nil {
 		return err
 	}
-	temp := filepath.Join(c.dir, TempName)
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(temp, filepath.Join(c.dir, FileName))
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(temp))
-	}
-	return dirsync.Sync(c.dir)
+	return dirsync.Replacement{Path: filepath.Join(c.dir, FileName), TempName: TempName, Mode: 0o600}.Write(text)
 }

@@ -87,11 +87,11 @@ func loadSwitchFile(path, clusterID string) (*switchFile, error) {
 
 // checkWritable fails if save could not create the file.
 func checkWritable(path string) error {
-	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
+	r := dirsync.Replacement{Path: path, TempPattern: filepath.Base(path) + ".*"}
+	if err := r.Write(append(text, '\n')); err != nil {
 		return fmt.Errorf("--file: %w", err)
 	}
-	return errors.Join(temp.Close(), os.Remove(temp.Name()))
+	return nil
 }
 
 // save replaces the file atomically and durably.

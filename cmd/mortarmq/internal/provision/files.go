@@ -75,19 +75,15 @@ func (f file) replace(dir string) error {
 	if err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(f.content)
-	if err = errors.Join(err, copyOwner(tmp, old), tmp.Chmod(old.Mode().Perm()), tmp.Sync(), tmp.Close()); err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(tmp.Name())
+	r := dirsync.Replacement{Path: path, TempPattern: "." + filepath.Base(path) + "-*"}
+	err = r.Fill(func(temp *os.File) error {
+		_, err := temp.Write(f.content)
+		return errors.Join(err, copyOwner(temp, old), temp.Chmod(old.Mode().Perm()))
+	})
+	if err != nil && !errors.Is(err, dirsync.ErrNotFlushed) {
 		return fmt.Errorf("%s is unchanged: %w", path, err)
 	}
-	return dirsync.Sync(filepath.Dir(path))
+	return err
 }
 
 // newSecret returns 256 random bits in hex.

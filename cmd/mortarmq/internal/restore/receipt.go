@@ -50,17 +50,8 @@ func receiptPath(dir engine.RestoreDir) string {
 // save replaces the receipt atomically and durably.
 func (r *receipt) save(dir engine.RestoreDir) error {
 	path := receiptPath(dir)
-	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(json.NewEncoder(f).Encode(r), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return dirsync.Sync(string(dir))
+	file := dirsync.Replacement{Path: path, TempName: filepath.Base(path) + ".tmp", Mode: 0o640}
+	return file.Fill(func(temp *os.File) error { return json.NewEncoder(temp).Encode(r) })
 }
 
 // inspect decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.
