@@ -85,35 +85,3 @@ func quarantineState(reason string, reports []wal.QuarantineReport) string {
 }
 
 func isMetadata(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }
-
-// Healthy reports whether the engine serves all that it should, and its state in words. It never blocks.
-func (e *Engine) Healthy() (ok bool, state string) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var stalled, noRoom bool
-	for _, s := range e.shards {
-		flushing, full := s.Health()
-		stalled, noRoom = stalled || flushing > diskStallTimeout, noRoom || full
-	}
-	switch {
-	case e.closed:
-		return false, "closing"
-	case e.failure != nil:
-		return false, fmt.Sprintf("read only: %v", e.failure)
-	case e.coord.Registry().Quarantined(), slices.ContainsFunc(e.quarantined, isMetadata):
-		return false, quarantineState(e.coord.Registry().QuarantineReason(), e.quarantined)
-	case e.coord.Trouble() != "":
-		return false, e.coord.Trouble()
-	case stalled:
-		return false, "a disk write has stalled: publishes are waiting for it"
-	case len(e.quarantined) > 0:
-		return true, fmt.Sprintf("serving, except %d quarantined partitions", len(e.quarantined))
-	case e.coord.Fenced():
-		return true, "serving, but writes are fenced by a final backup"
-	case e.shards.Room() < 0:
-		return true, "serving, but publishes are refused: the disk is nearly full"
-	case noRoom:
-		return true, "serving, but publishes are refused: no majority of the nodes has free space"
-	}
-	return true, "serving"
-}

@@ -33,7 +33,7 @@ var plantings = []struct {
 		{"cmd/mortarmq/internal/dump", `"next_sequence"`, `"next"`, `dump --json.*next_sequence: missing`},
 		{"cmd/mortard/internal/config", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
 		{"cmd/mortard/internal/config", `"./data"`, `"./store"`, `data-dir: is "./store"`},
-		{"cmd/mortard/internal/broker", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
+		{"cmd/mortard/internal/metrics", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
 		{"cmd/mortarctl", `"etcd-prefix"`, `"etcd-root"`, `mortarctl status --etcd-prefix: missing`},
 		{"cmd/mortard/internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
 		{"cmd/mortard/internal/httpapi", `json:"kept_delayed,`, `json:"kept,`, `OpenAPI .*kept_delayed: missing`},

@@ -114,6 +114,9 @@ var allowed = map[string]string{
 	"cmd/internal/cgroup":            "",
 	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
 	"cmd/mortarctl/internal/control": "client internal/clientkit/spread",
+	"cmd/mortard/internal/host":      "cmd/mortard/internal/config",
+	"cmd/mortard/internal/health": "engine engine/coord engine/replica net/admin net/peer cmd/internal/logqueue " +
+		"cmd/mortard/internal/config",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup",
 	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",

@@ -5,10 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/access/keycache"
-	"github.com/mortarmq/mortarmq/net/admin"
 )
 
 // startAccess creates the controller that all listeners share, and watches auth_file until b.stopAccess is called.
@@ -40,8 +38,8 @@ func (b *broker) startAccess(ctx context.Context) error {
 // keyCacheTimeout is how long a stop waits for the last write of the issuers' keys.
 const keyCacheTimeout = 5 * time.Second
 
-// storeIssuerKeys keeps the issuers' keys in the data directory until b.stopAccess is called. It must follow open,
-// which tells a new directory by its being empty.
+// storeIssuerKeys keeps the issuers' keys in the data directory until b.stopAccess is called. It must follow
+// openBackend, which tells a new directory by its being empty.
 func (b *broker) storeIssuerKeys(ctx context.Context) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stopFetching, done := b.stopAccess, make(chan struct{})
@@ -56,43 +54,5 @@ func (b *broker) storeIssuerKeys(ctx context.Context) {
 		case <-done:
 		case <-time.After(keyCacheTimeout):
 		}
-	}
-}
-
-// httpAuthFailures accepts a nil api, because the admin port opens before that is set.
-func httpAuthFailures(api *httpapi.API) admin.Counter {
-	c := admin.Counter{Name: "mortarmq_http_auth_failures_total", Help: "HTTP requests with a wrong token."}
-	if api != nil {
-		c.Value = float64(api.AuthFailures())
-	}
-	return c
-}
-
-func accessCounters(s access.Stats) []admin.Counter {
-	broken := 0.0
-	if s.FileBroken {
-		broken = 1
-	}
-	return []admin.Counter{
-		{Name: "mortarmq_access_denied_total", Help: "Requests refused for lack of a grant (0x0060).", Value: float64(s.Denied)},
-		{Name: "mortarmq_access_throttled_total", Help: "Publishes refused by a user's quota (0x4002).", Value: float64(s.Throttled)},
-		{Name: "mortarmq_access_file_broken", Help: "1 while auth_file cannot be loaded and the previous rules apply.", Gauge: true, Value: broken},
-		{
-			Name: "mortarmq_oidc_issuers_failing", Gauge: true, Value: float64(s.OIDC.FailingIssuers),
-			Help: "OIDC issuers whose keys could not be fetched at the last attempt. Their previous keys apply.",
-		},
-		{
-			Name: "mortarmq_oidc_fetch_failures_total", Value: float64(s.OIDC.FailedFetches),
-			Help: "Failed attempts to fetch an OIDC issuer's keys.",
-		},
-		{Name: "mortarmq_oidc_refused_total", Help: "JWTs refused, on any port.", Value: float64(s.OIDC.Refused)},
-		{
-			Name: "mortarmq_oidc_renewed_total", Value: float64(s.OIDC.Renewed),
-			Help: "Logins renewed on an open connection.",
-		},
-		{
-			Name: "mortarmq_oidc_expired_total", Value: float64(s.OIDC.Expired),
-			Help: "Connections closed or suspended because their token expired.",
-		},
 	}
 }

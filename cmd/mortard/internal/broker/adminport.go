@@ -47,7 +47,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 		Listeners: func() httpapi.Listeners { return b.source.listeners(server) }, AcceptClock: b.source.acceptClock,
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
-	o.Connections, o.Diagnostics = gate.Slots.Connections, withHandshakes{&b.source.diagnostics}
+	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
 	if c.AdminAuth {
 		o.Authorizer = gate
 	}
@@ -56,7 +56,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *config.TLS) error {
 	}
 	server = admin.New(o)
 	if err := server.Start(ctx); err != nil {
-		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
+		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, addrInUseHint(err))
 	}
 	api.Start()
 	b.source.api.Store(api)

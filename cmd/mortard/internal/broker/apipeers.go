@@ -15,7 +15,7 @@ func (s *source) apiPeers(exposed bool) httpapi.Peers {
 	return httpapi.Peers{
 		Self: s.nodeID, Exposed: exposed,
 		Leader: func() int {
-			if n := s.node.Load(); n != nil {
+			if n := s.clusterNode(); n != nil {
 				if id, err := strconv.Atoi(n.Status().LeaderName); err == nil {
 					return id
 				}
@@ -23,7 +23,7 @@ func (s *source) apiPeers(exposed bool) httpapi.Peers {
 			return -1
 		},
 		Call: func(ctx context.Context, id int, request []byte) ([]byte, error) {
-			n := s.node.Load()
+			n := s.clusterNode()
 			if n == nil {
 				return nil, errors.New("this node is starting")
 			}

@@ -15,11 +15,8 @@ func (s *source) listeners(adminPort *admin.Server) httpapi.Listeners {
 	if srv := s.client.Load(); srv != nil {
 		open.Native, open.WebSocket = srv.OpenConnections()
 	}
-	if srv := s.kafka.Load(); srv != nil {
-		open.Kafka = int64(srv.Stats().Connections)
-	}
-	if srv := s.rocketMQ.Load(); srv != nil {
-		open.RocketMQ = srv.Stats().Connections
+	for _, l := range s.openListeners() {
+		l.countConnections(&open)
 	}
 	return open
 }
@@ -40,4 +37,20 @@ func (s *source) connections() (list []client.Connection) {
 	}
 	slices.SortStableFunc(list, func(a, b client.Connection) int { return cmp.Compare(b.Age, a.Age) })
 	return list
+}
+
+// fixedCountUser implements engine.Options.FixedCountUser. The engine opens before the client port does.
+func (s *source) fixedCountUser(id uint16, name string) string {
+	if srv := s.client.Load(); srv != nil {
+		return srv.FixedCountUser(id, name)
+	}
+	return ""
+}
+
+// plainTopicUsers implements kafka.Options.PlainTopicUsers.
+func (s *source) plainTopicUsers(id uint16, name string) []string {
+	if srv := s.client.Load(); srv != nil {
+		return srv.PlainTopicUsers(id, name)
+	}
+	return nil
 }

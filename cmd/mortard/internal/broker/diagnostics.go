@@ -4,12 +4,15 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
 	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/stalls"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -50,15 +53,7 @@ func (d *diagnostics) Settings() map[string]any {
 }
 
 func (d *diagnostics) Counters() []admin.Counter {
-	t := cpuThrottling()
-	return append(logCounters(d.logs.Stats()), []admin.Counter{
-		{Name: "mortarmq_cpu_quota_cores", Value: t.Processors, Gauge: true,
-			Help: "The strictest CPU quota of the broker's control groups; 0 without one."},
-		{Name: "mortarmq_cpu_periods_total", Value: float64(t.Periods),
-			Help: "Periods of the CPU quota in which the broker's control group ran."},
-		{Name: "mortarmq_cpu_throttled_periods_total", Value: float64(t.Throttled),
-			Help: "Periods in which the kernel stopped the broker because the CPU quota was used up."},
-		{Name: "mortarmq_cpu_throttled_seconds_total", Value: t.Time.Seconds(),
-			Help: "Time for which the CPU quota stopped the broker, summed over CPUs."},
-	}...)
+	return slices.Concat(
+		metrics.Logs(d.logs.Stats()), metrics.CPUQuota(cpuThrottling()), metrics.Handshakes(handshake.Shared.Stats()),
+	)
 }

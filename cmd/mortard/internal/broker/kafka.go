@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"log/slog"
 	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -20,13 +22,13 @@ import (
 var autoKafkaAddr = config.AutoKafkaAddr
 
 // startKafka opens the Kafka port if it is configured.
-func (b *broker) startKafka(secure *config.TLS) error {
+func startKafka(b *broker, secure *config.TLS) (listener, error) {
 	c := b.config
 	if c.ListenKafka == config.Off {
-		return nil
+		return nil, nil
 	}
 	o := kafka.Options{
-		Addr: c.ListenKafka, Broker: b.engine, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
+		Addr: c.ListenKafka, Broker: b.backend, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure.Server(), TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 		Sendfile: c.KafkaSendfile == config.True, VerifiedSendfile: c.KafkaSendfile == config.Auto && c.Sendfile,
 		Queues:       sharequeue.New(b.dialForShareGroup),
@@ -39,7 +41,7 @@ func (b *broker) startKafka(secure *config.TLS) error {
 		o.ExternalAddr, o.Nodes[0].ExternalAddr = c.ListenKafkaExternal, c.KafkaExternalAddr
 	}
 	if b.node != nil {
-		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
+		o.Nodes, o.Cluster = kafkaNodes(c), kafkaCluster{b.node.transport}
 		o.DataDir = c.DataDir
 	}
 	b.useRack(&o)
@@ -50,14 +52,37 @@ func (b *broker) startKafka(secure *config.TLS) error {
 	switch {
 	case c.ListenKafka == config.Auto && errors.Is(err, syscall.EADDRINUSE):
 		b.log.Warn("the Kafka port is taken; continuing without the Kafka listener", logevent.KafkaPortTaken.Attr(), "addr", o.Addr)
+		return nil, nil
 	case errors.Is(err, kafka.ErrExternalPort):
-		return fmt.Errorf("%w (%sthe address is listen_kafka_external, --listen-kafka-external)", err, taken(err))
+		return nil, fmt.Errorf("%w (%sthe address is listen_kafka_external, --listen-kafka-external)", err, addrInUseHint(err))
 	case err != nil:
-		return fmt.Errorf("%w (%sthe address is listen_kafka, --listen-kafka)", err, taken(err))
-	default:
-		b.source.kafka.Store(srv)
+		return nil, fmt.Errorf("%w (%sthe address is listen_kafka, --listen-kafka)", err, addrInUseHint(err))
 	}
-	return nil
+	b.source.kafka.Store(srv)
+	return kafkaListener{srv}, nil
+}
+
+type kafkaListener struct{ *kafka.Server }
+
+func (l kafkaListener) counters() []admin.Counter {
+	return append(metrics.Kafka(l.Stats(), l.Membership()), metrics.CorruptKafkaGroups(l.CorruptGroups()))
+}
+
+func (l kafkaListener) countConnections(open *httpapi.Listeners) {
+	open.Kafka = int64(l.Stats().Connections)
+}
+
+func (l kafkaListener) takeDescriptors(available int) int {
+	l.SetMaxConnections(available / 2)
+	return available / 2
+}
+
+func (l kafkaListener) stop(log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	if err := l.Shutdown(ctx); err != nil {
+		log.Warn("Kafka connections did not close cleanly", logevent.BrokerDrainFailed.Attr(), "error", err)
+	}
 }
 
 func kafkaNodes(c *config.Config) (nodes []kafka.Node) {
@@ -67,72 +92,10 @@ func kafkaNodes(c *config.Config) (nodes []kafka.Node) {
 	return nodes
 }
 
-// kafkaAddr returns where the Kafka listener is, or "".
-func (b *broker) kafkaAddr() string {
-	if srv := b.source.kafka.Load(); srv != nil {
-		return srv.Addr().String()
-	}
-	return ""
-}
-
-// shareFiles gives the Kafka listener, if there is one, half of the descriptors for clients, and returns the rest.
-func (b *broker) shareFiles(clients int) int {
-	if srv := b.source.kafka.Load(); srv != nil {
-		srv.SetMaxConnections(clients / 2)
-		return clients - clients/2
-	}
-	return clients
-}
-
-func (b *broker) stopKafka() {
-	if srv := b.source.kafka.Load(); srv != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
-		defer cancel()
-		if err := srv.Shutdown(ctx); err != nil {
-			b.log.Warn("Kafka connections did not close cleanly", logevent.BrokerDrainFailed.Attr(), "error", err)
-		}
-	}
-}
-
-func kafkaCounters(srv *kafka.Server) []admin.Counter {
-	n := srv.Stats()
-	return append([]admin.Counter{
-		{Name: "mortarmq_kafka_connections", Help: "Open connections to the Kafka port.", Gauge: true, Value: float64(n.Connections)},
-		{Name: "mortarmq_kafka_accepted_total", Help: "Kafka connections accepted.", Value: float64(n.Accepted)},
-		{Name: "mortarmq_kafka_rejected_total", Help: "Kafka connections refused at the connection limit.", Value: float64(n.Rejected)},
-		{Name: "mortarmq_kafka_requests_total", Help: "Kafka requests received.", Value: float64(n.Requests)},
-		{Name: "mortarmq_kafka_bad_requests_total", Help: "Kafka connections closed for a request that was malformed, too large, unknown or sent before login.", Value: float64(n.BadRequests)},
-		{Name: "mortarmq_kafka_auth_failures_total", Help: "SASL logins with a wrong token or password.", Value: float64(n.AuthFailures)},
-		{Name: "mortarmq_kafka_tls_failures_total", Help: "Failed TLS handshakes on the Kafka port.", Value: float64(n.TLSFailures)},
-		{Name: "mortarmq_kafka_produced_messages_total", Help: "Messages acknowledged to Kafka producers, resends included.", Value: float64(n.ProducedMessages)},
-		{Name: "mortarmq_kafka_produced_bytes_total", Help: "Bytes of the batches acknowledged to Kafka producers, as sent.", Value: float64(n.ProducedBytes)},
-		{Name: "mortarmq_kafka_refused_batches_total", Help: "Batches of Kafka producers that got an error.", Value: float64(n.RefusedBatches)},
-		{Name: "mortarmq_kafka_fetched_bytes_total", Help: "Bytes of the batches sent to Kafka consumers.", Value: float64(n.FetchedBytes)},
-		{
-			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
-			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
-		},
-		{
-			Name: "mortarmq_kafka_sendfile_fallbacks_total", Value: float64(n.SendfileFallbacks),
-			Help: "Fetch responses that fell back from sendfile to a copy: the consumer was slow, " +
-				"or the batches were damaged or no longer cached.",
-		},
-	}, slices.Concat(
-		fetchSessionCounters(n.FetchSessions), rackCounters(n), shareCounters(n.Share),
-		kafkaClusterCounters(n, srv.Membership()),
-	)...)
-}
-
-func fetchSessionCounters(n kafka.FetchSessionStats) []admin.Counter {
-	return []admin.Counter{
-		gauge("mortarmq_kafka_fetch_sessions", n.Open, "Open fetch sessions of Kafka consumers."),
-		gauge("mortarmq_kafka_fetch_session_slots", n.Slots,
-			"Slots that fetch sessions occupy, of 131,072: one per partition and 16 per session."),
-		counter("mortarmq_kafka_fetch_sessions_opened_total", n.Opened, "Fetch sessions opened."),
-		counter("mortarmq_kafka_fetch_sessions_evicted_total", n.Evicted, "Fetch sessions ended for lack of space."),
-		counter("mortarmq_kafka_fetch_sessions_declined_total", n.Declined,
-			"Requests for a fetch session that were served without one, for lack of space."),
-		counter("mortarmq_kafka_incremental_fetches_total", n.Incremental,
-			"Fetch requests that continued a session, and so named only the partitions that had changed."),
+// useRack lets the Kafka listener serve the consumers of this node's rack, and refer those of other racks.
+func (b *broker) useRack(o *kafka.Options) {
+	o.Rack, o.NodeID = b.config.Rack, b.config.NodeID
+	if n := b.node; n != nil {
+		o.ExpediteCommits = func(follower int, d time.Duration) { n.ExpediteCommits(config.ReplicaID(follower), d) }
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -58,7 +57,7 @@ func (s *source) serveKafkaLink(ctx context.Context, who *access.Session, m prot
 		return result, err
 	}
 	redirect := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: err.Error()}
-	if n := s.node.Load(); n != nil {
+	if n := s.clusterNode(); n != nil {
 		leader := n.View().Leader
 		for _, p := range s.currentPeers() {
 			if p.NodeID == leader && leader != s.nodeID {
@@ -81,24 +80,4 @@ func (s *source) KafkaCluster() *httpapi.KafkaCluster {
 	}
 	silent := append([]string{}, m.Silent...) // [], not null
 	return &httpapi.KafkaCluster{Self: m.Self, Home: m.Members[0], Secondaries: m.Members[1:], Silent: silent}
-}
-
-// kafkaClusterRemarks reports the replica groups of the Kafka cluster that this node does not hear from.
-func (s *source) kafkaClusterRemarks() []string {
-	c := s.KafkaCluster()
-	if c == nil || len(c.Silent) == 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf(`silent replica groups of the Kafka cluster: %d, see "mortarctl status"`, len(c.Silent))}
-}
-
-func kafkaClusterCounters(n kafka.Stats, m kafka.Membership) []admin.Counter {
-	return []admin.Counter{
-		gauge("mortarmq_kafka_replica_groups", int64(len(m.Members)),
-			"Replica groups that form one Kafka cluster with this one, itself included; 0 without a home."),
-		gauge("mortarmq_kafka_replica_groups_silent", int64(len(m.Silent)),
-			"Those of them that this node has not heard from for 3 s; 0 on a follower."),
-		counter("mortarmq_kafka_home_requests_total", n.SentToHome,
-			"Kafka requests that the home has served for this secondary."),
-	}
 }

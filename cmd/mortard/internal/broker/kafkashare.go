@@ -7,8 +7,6 @@ import (
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/net/admin"
-	"github.com/mortarmq/mortarmq/net/kafka"
 )
 
 // dialForShareGroup connects only to this node, because a share session ends with the node's leadership.
@@ -38,20 +36,5 @@ func (b *broker) stopShareWorkers() {
 		ctx, cancel := context.WithTimeout(context.Background(), recallTimeout)
 		defer cancel()
 		srv.PrepareStop(ctx)
-	}
-}
-
-func shareCounters(n kafka.ShareStats) []admin.Counter {
-	return []admin.Counter{
-		gauge("mortarmq_kafka_share_sessions", n.Sessions, "Open share sessions: at most 2,000."),
-		gauge("mortarmq_kafka_share_held_records", n.Held, "Records that share consumers hold."),
-		counter("mortarmq_kafka_share_acquired_records_total", n.Acquired,
-			"Records sent to share consumers, retries included."),
-		counter("mortarmq_kafka_share_accepted_records_total", n.Accepted, "Records that share consumers accepted."),
-		counter("mortarmq_kafka_share_released_records_total", n.Released, "Records that share consumers released."),
-		counter("mortarmq_kafka_share_rejected_records_total", n.Rejected, "Records that share consumers rejected."),
-		counter("mortarmq_kafka_share_expired_records_total", n.Expired, "Records whose acquisition lock expired."),
-		counter("mortarmq_kafka_share_refused_total", n.Refused,
-			"Members of share groups and share sessions that were refused at a limit."),
 	}
 }

@@ -21,15 +21,6 @@ func setProcs(shards int) {
 	}
 }
 
-// shards returns how many shards the open data directory has, or 0 while a new node waits to learn that from its cluster.
-func (b *broker) shards() int {
-	if b.node == nil {
-		return b.engine.Shards()
-	}
-	_, logs := b.node.Identity()
-	return logs
-}
-
 // fitResources sizes the scheduler and the client port for the real number of shards, which the configuration may leave out or, on a node
 // that joins a cluster, contradict.
 func (b *broker) fitResources(ctx context.Context, srv *client.Server) {
@@ -45,13 +36,13 @@ func (b *broker) fitResources(ctx context.Context, srv *client.Server) {
 
 // tryFit reports false, and changes nothing, while the number of shards is unknown.
 func (b *broker) tryFit(srv *client.Server) bool {
-	shards, limit := b.shards(), config.FileLimit()
+	shards, limit := b.backend.shardCount(), config.FileLimit()
 	if shards == 0 {
 		return false
 	}
 	setProcs(shards)
 	budget := b.config.FileBudget(limit, shards)
-	connections := srv.SetDescriptorBudget(b.shareFiles(b.shareFilesWithRocketMQ(budget.Clients)))
+	connections := srv.SetDescriptorBudget(b.shareDescriptors(budget.Clients))
 	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),
 		"file_limit", limit, "reserved_files", budget.Reserved, "segment_files", budget.Segments, "max_connections", connections,
 		"max_admin_connections", budget.Admin)

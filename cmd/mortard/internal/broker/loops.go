@@ -2,15 +2,12 @@ package broker
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/loopwatch"
-	"github.com/mortarmq/mortarmq/net/admin"
 )
 
 // loopHealth watches the loops that clients need. A stalled one makes the broker unhealthy, and a cluster node unfit to
@@ -39,7 +36,7 @@ func (h *loopHealth) watch(ctx context.Context, s *source, log *slog.Logger) {
 		if len(stalled)+len(recovered) > 0 {
 			go logLoops(log, stalled, recovered) // the log may be what blocks the loop
 		}
-		n, srv := s.node.Load(), s.client.Load()
+		n, srv := s.clusterNode(), s.client.Load()
 		if n == nil || srv == nil {
 			continue
 		}
@@ -62,11 +59,8 @@ func logLoops(log *slog.Logger, stalled, recovered []loopwatch.Loop) {
 }
 
 func (s *source) runningLoops() (loops []loopwatch.Loop) {
-	if e := s.engine.Load(); e != nil {
-		loops = e.Loops()
-	}
-	if n := s.node.Load(); n != nil {
-		loops = n.Loops()
+	if b := s.currentBackend(); b != nil {
+		loops = b.Loops()
 	}
 	if srv := s.client.Load(); srv != nil {
 		loops = append(loops, srv.Loops()...)
@@ -82,21 +76,4 @@ func (h *loopHealth) names() []string {
 		return *names
 	}
 	return nil
-}
-
-// problem names the stalled loops for the health check. It is empty if there are none.
-func (h *loopHealth) problem() string {
-	names := h.names()
-	if len(names) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("stalled for over %v: %s", loopwatch.StallAfter, strings.Join(names, ", "))
-}
-
-func (h *loopHealth) counters() []admin.Counter {
-	return []admin.Counter{
-		gauge("mortarmq_stalled_loops", int64(len(h.names())),
-			"Loops that have made no progress for 10 s. /healthz names them."),
-		counter("mortarmq_loop_stalls_total", h.stalls.Load(), "Times that a loop made no progress for 10 s."),
-	}
 }

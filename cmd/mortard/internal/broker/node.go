@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/peer"
 	"github.com/mortarmq/mortarmq/wal"
@@ -33,7 +30,7 @@ type node struct {
 }
 
 // NewIngress implements client.Handler.
-func (n node) NewIngress() client.Ingress { return n.Node.NewIngress() }
+func (n *node) NewIngress() client.Ingress { return n.Node.NewIngress() }
 
 // openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
 // serves their calls.
@@ -91,9 +88,9 @@ func openError(c *config.Config, err error) error {
 
 func ms(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// close ends the node, then the transport: a leader notifies its peers when it stops.
-func (n *node) close(ctx context.Context) error {
-	return errors.Join(n.Close(ctx), n.transport.Close())
+// Close stops the node, then the transport: a leader notifies its peers when it stops.
+func (n *node) Close(ctx context.Context) error {
+	return errors.Join(n.Node.Close(ctx), n.transport.Close())
 }
 
 // inbound hands what the transport delivers to the node. Nothing comes before the node is there: the transport starts
@@ -139,32 +136,4 @@ func (in *inbound) Reject(from replica.NodeID, r *peerwire.Reject) { in.node.Loa
 // Bulk implements peer.Handler.
 func (in *inbound) Bulk(from replica.NodeID, f peerwire.BulkFrame, p peerwire.Payload) {
 	in.node.Load().Bulk(from, f, p)
-}
-
-func quorum(q replica.QuorumState) admin.QuorumState { return admin.QuorumState(q) }
-
-// count adds the figures that are there without an engine, too.
-func (n *node) count(snap *admin.Snapshot) {
-	lanes, refused := n.transport.Stats()
-	snap.Peers = slices.Concat(peerCounters(lanes, refused), diskCounters(n.Disks()), n.mesh().counters(), readCounters(n.ReadStats()))
-	unfit := gauge("mortarmq_unfit_to_lead", 0, "1 while this node has a stalled loop or a wrong clock, "+
-		"and so leads only if no other node can.")
-	if n.Status().Unfit != 0 {
-		unfit.Value = 1
-	}
-	snap.Peers = append(snap.Peers, unfit)
-}
-
-// complete adds what only a cluster has to the picture.
-func (n *node) complete(snap *admin.Snapshot) {
-	n.count(snap)
-	st := n.Status()
-	snap.LeaderID, snap.ClusterID = -1, n.Handshake().ClusterID
-	if id, err := strconv.Atoi(st.LeaderName); err == nil {
-		snap.LeaderID, snap.LeaderAddr = id, st.LeaderAddr
-	}
-	snap.Rack = n.rack
-	snap.NoMajority = st.Role == "leader" && !st.Serving
-	snap.Quorum = max(snap.Quorum, quorum(st.Quorum))
-	snap.Coord.Epoch = uint32(st.Epoch)
 }

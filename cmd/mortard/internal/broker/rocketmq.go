@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"syscall"
 	"time"
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -26,17 +29,17 @@ var rocketMQFeature = feature.Feature{Name: "the RocketMQ listener", Level: 3}
 const rocketMQDrainTimeout = 3 * time.Second
 
 // startRocketMQ opens the RocketMQ port if it is configured.
-func (b *broker) startRocketMQ(secure *config.TLS) error {
+func startRocketMQ(b *broker, secure *config.TLS) (listener, error) {
 	c := b.config
 	if c.ListenRocketMQ == config.Off {
-		return nil
+		return nil, nil
 	}
 	auto := c.ListenRocketMQ == config.Auto
 	if b.node == nil { // a new cluster learns its level later
 		if err := b.rocketMQUsable(); err != nil {
 			b.log.Warn("RocketMQ clients are not served", logevent.RocketMQLevelTooLow.Attr(), "error", err)
 			if auto {
-				return nil
+				return nil, nil
 			}
 		}
 	}
@@ -54,74 +57,38 @@ func (b *broker) startRocketMQ(secure *config.TLS) error {
 	case auto && errors.Is(err, syscall.EADDRINUSE):
 		b.log.Warn("the RocketMQ port is taken; continuing without the RocketMQ listener",
 			logevent.RocketMQPortTaken.Attr(), "addr", o.Addr)
+		return nil, nil
 	case err != nil:
-		return fmt.Errorf("%w (%sthe address is listen_rocketmq, --listen-rocketmq)", err, taken(err))
-	default:
-		b.source.rocketMQ.Store(srv)
+		return nil, fmt.Errorf("%w (%sthe address is listen_rocketmq, --listen-rocketmq)", err, addrInUseHint(err))
 	}
-	return nil
+	return rocketMQListener{srv}, nil
+}
+
+type rocketMQListener struct{ *rocketmq.Server }
+
+func (l rocketMQListener) counters() []admin.Counter { return metrics.RocketMQ(l.Stats()) }
+
+func (l rocketMQListener) countConnections(open *httpapi.Listeners) {
+	open.RocketMQ = l.Stats().Connections
+}
+
+func (l rocketMQListener) takeDescriptors(available int) int {
+	l.SetDescriptorBudget(available / 3)
+	return available / 3
+}
+
+func (l rocketMQListener) stop(*slog.Logger) {
+	ctx, cancel := context.WithTimeout(context.Background(), rocketMQDrainTimeout)
+	defer cancel()
+	l.Shutdown(ctx)
 }
 
 var errNotJoined = errors.New("this node has not joined its cluster yet")
 
 func (b *broker) rocketMQUsable() error {
-	if b.node == nil {
-		return feature.Level(b.engine.Handshake().FeatureLevel).Require(rocketMQFeature)
-	}
-	id := b.node.Handshake()
-	if id.ClusterID == [16]byte{} {
+	id := b.backend.Handshake()
+	if b.node != nil && id.ClusterID == [16]byte{} {
 		return errNotJoined
 	}
 	return feature.Level(id.FeatureLevel).Require(rocketMQFeature)
-}
-
-// rocketMQAddr returns where the RocketMQ listener is, or "".
-func (b *broker) rocketMQAddr() string {
-	if srv := b.source.rocketMQ.Load(); srv != nil {
-		return srv.Addr().String()
-	}
-	return ""
-}
-
-// shareFilesWithRocketMQ gives the RocketMQ listener, if there is one, a third of the descriptors for clients, and
-// returns the rest.
-func (b *broker) shareFilesWithRocketMQ(clients int) int {
-	if srv := b.source.rocketMQ.Load(); srv != nil {
-		srv.SetDescriptorBudget(clients / 3)
-		return clients - clients/3
-	}
-	return clients
-}
-
-func (b *broker) stopRocketMQ() {
-	if srv := b.source.rocketMQ.Load(); srv != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), rocketMQDrainTimeout)
-		defer cancel()
-		srv.Shutdown(ctx)
-	}
-}
-
-func rocketMQCounters(n rocketmq.Stats) []admin.Counter {
-	return []admin.Counter{
-		gauge("mortarmq_rocketmq_connections", n.Connections, "Open connections to the RocketMQ port."),
-		gauge("mortarmq_rocketmq_sessions", n.Sessions,
-			"Producers and consumers that are open for RocketMQ clients: at most 4,096."),
-		gauge("mortarmq_rocketmq_receipts", n.Receipts, "Messages that RocketMQ consumers hold."),
-		counter("mortarmq_rocketmq_accepted_total", n.Accepted, "RocketMQ connections accepted."),
-		counter("mortarmq_rocketmq_rejected_total", n.Rejected,
-			"RocketMQ connections refused at the connection limit."),
-		counter("mortarmq_rocketmq_auth_failures_total", n.AuthFailures, "RocketMQ calls with a wrong token."),
-		counter("mortarmq_rocketmq_tls_failures_total", n.TLSFailures,
-			"Failed or missing TLS handshakes on the RocketMQ port."),
-		counter("mortarmq_rocketmq_requests_total", n.Requests, "RocketMQ calls received."),
-		counter("mortarmq_rocketmq_refused_total", n.Refused, "RocketMQ calls that were refused as a whole."),
-		counter("mortarmq_rocketmq_bad_requests_total", n.BadRequests,
-			"RocketMQ requests that were malformed, too large, compressed or in the remoting protocol."),
-		counter("mortarmq_rocketmq_sent_messages_total", n.Sent, "Messages acknowledged to RocketMQ producers."),
-		counter("mortarmq_rocketmq_delivered_messages_total", n.Delivered,
-			"Messages sent to RocketMQ consumers, retries included."),
-		counter("mortarmq_rocketmq_acked_messages_total", n.Acked, "Committed ACKs of RocketMQ consumers."),
-		counter("mortarmq_rocketmq_invisible_timeouts_total", n.InvisibleTimeouts,
-			"Messages that a RocketMQ consumer did not acknowledge within their invisible duration."),
-	}
 }

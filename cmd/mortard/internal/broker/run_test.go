@@ -241,3 +241,14 @@ func configFile(t *testing.T, text string) string {
 }
 
 const digest = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
+
+// ready is the content of the ready file.
+type ready struct {
+	PID    int    `json:"pid"`
+	Client string `json:"client"`
+	Admin  string `json:"admin"`
+	WS     string `json:"ws,omitempty"`
+	Kafka  string `json:"kafka,omitempty"`
+
+	RocketMQ string `json:"rocketmq,omitempty"`
+}

@@ -1,4 +1,4 @@
-package broker
+package health
 
 import (
 	"strings"
@@ -43,11 +43,11 @@ func TestMesh_TellsACutLinkFromAStoppedNode(t *testing.T) {
 		{"cut from an older node", older, reports(true, 0), false, true, "nodes 1 and 2"},
 	} {
 		c.node1.ID, c.node2.ID = config.ReplicaID(1), config.ReplicaID(2)
-		m := newMesh(config.ReplicaID(0), []peer.Neighbor{c.node1, c.node2})
-		cluster, remarks := m.clusterReady()
-		cuts := strings.Join(m.cuts(), "; ")
-		if cluster != c.cluster || m.joined() != c.joined || !strings.Contains(cuts, c.cut) || (cuts == "") != (c.cut == "") {
-			t.Errorf("%s: cluster ready %v, joined %v, cuts %q", c.name, cluster, m.joined(), cuts)
+		m := NewMesh(config.ReplicaID(0), []peer.Neighbor{c.node1, c.node2})
+		cluster, remarks := m.ClusterReady()
+		cuts := strings.Join(m.BrokenLinks(), "; ")
+		if cluster != c.cluster || m.Joined() != c.joined || !strings.Contains(cuts, c.cut) || (cuts == "") != (c.cut == "") {
+			t.Errorf("%s: cluster ready %v, joined %v, cuts %q", c.name, cluster, m.Joined(), cuts)
 		}
 		if !cluster && cuts == "" && len(remarks) == 0 {
 			t.Errorf("%s: not ready, without a reason", c.name)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/metrics"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -75,19 +76,5 @@ func (h *securityHealth) remarks() []string {
 }
 
 func (h *securityHealth) counters() []admin.Counter {
-	var expires int64
-	var unusable []string
-	if v := h.validity.Load(); v != nil {
-		expires, unusable = v.Expires.Unix(), v.Unusable
-	}
-	return []admin.Counter{
-		{Name: "mortarmq_tls_certificate_expiry_timestamp_seconds", Gauge: true, Value: float64(expires),
-			Help: "Unix time at which the first of the broker's certificates or their CAs expires; 0 without TLS."},
-		{Name: "mortarmq_tls_files_broken", Gauge: true, Value: float64(len(unusable)),
-			Help: "TLS settings whose files cannot be loaded, so that their previous content is in use."},
-		{Name: "mortarmq_tls_forwarding_failing", Gauge: true, Value: float64(len(h.forwarding.Load().problems())),
-			Help: "Healthy nodes to which this one cannot forward requests, because a TLS connection fails."},
-		{Name: "mortarmq_access_rules_differ", Gauge: true, Value: float64(min(len(h.rules.Load().problems()), 1)),
-			Help: "1 once another node has had different users or auth_token_digests for 10 s."},
-	}
+	return metrics.Security(h.validity.Load(), len(h.forwarding.Load().problems()), len(h.rules.Load().problems()))
 }

@@ -1,18 +1,18 @@
-package broker
+package health
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
-// mesh is one node's view of all links in the cluster. Replication uses only the leader's links, so a broken link between the followers would
+// Mesh is one node's view of all links in the cluster. Replication uses only the leader's links, so a broken link between the followers would
 // otherwise go unnoticed until they have to elect a leader.
-type mesh struct {
+type Mesh struct {
 	peers []peer.Neighbor
 	links []meshLink
 }
@@ -32,8 +32,9 @@ const (
 	linkDown
 )
 
-func newMesh(self replica.NodeID, peers []peer.Neighbor) *mesh {
-	m := &mesh{peers: peers}
+// NewMesh returns the view of the node self.
+func NewMesh(self replica.NodeID, peers []peer.Neighbor) *Mesh {
+	m := &Mesh{peers: peers}
 	for i, p := range peers {
 		m.links = append(m.links, meshLink{min(self, p.ID), max(self, p.ID), upIf(p.Connected)})
 		for _, q := range peers[i+1:] {
@@ -63,17 +64,17 @@ func (l meshLink) String() string {
 }
 
 // has reports whether any link of a node is in the given state.
-func (m *mesh) has(id replica.NodeID, state linkState) bool {
+func (m *Mesh) has(id replica.NodeID, state linkState) bool {
 	return slices.ContainsFunc(m.links, func(l meshLink) bool { return (l.a == id || l.b == id) && l.state == state })
 }
 
 // unreachable reports whether every link of a node is known to be down: the node is stopped or isolated.
-func (m *mesh) unreachable(id replica.NodeID) bool {
+func (m *Mesh) unreachable(id replica.NodeID) bool {
 	return !m.has(id, linkUp) && !m.has(id, linkUnknown)
 }
 
-// cuts describes the links that are down, except those of an unreachable node.
-func (m *mesh) cuts() (list []string) {
+// BrokenLinks describes the links that are down, except those of an unreachable node.
+func (m *Mesh) BrokenLinks() (list []string) {
 	for _, l := range m.links {
 		if l.state == linkDown && !m.unreachable(l.a) && !m.unreachable(l.b) {
 			list = append(list, l.String()+" is down: stopping the third node would halt writes")
@@ -82,9 +83,9 @@ func (m *mesh) cuts() (list []string) {
 	return list
 }
 
-// clusterReady reports whether all links are up and all peers healthy, with the remarks that cuts does not make. Peers of an older version cannot
+// ClusterReady reports whether all links are up and all peers healthy, with the remarks that BrokenLinks does not make. Peers of an older version cannot
 // report; they are named but do not block, or the upgrade that replaces them could never proceed.
-func (m *mesh) clusterReady() (ok bool, remarks []string) {
+func (m *Mesh) ClusterReady() (ok bool, remarks []string) {
 	ok = !slices.ContainsFunc(m.links, func(l meshLink) bool { return l.state == linkDown })
 	for _, p := range m.peers {
 		var remark string
@@ -105,28 +106,21 @@ func (m *mesh) clusterReady() (ok bool, remarks []string) {
 	return ok, remarks
 }
 
-// joined reports whether this node is connected to every running peer. When nobody can tell whether a missing peer runs, a node that has never
+// Joined reports whether this node is connected to every running peer. When nobody can tell whether a missing peer runs, a node that has never
 // reached it waits, which holds a rollout, and a node that has lost it stays in service.
-func (m *mesh) joined() bool {
+func (m *Mesh) Joined() bool {
 	return !slices.ContainsFunc(m.peers, func(p peer.Neighbor) bool {
 		return !p.Connected && (m.has(p.ID, linkUp) || m.has(p.ID, linkUnknown) && !p.Seen)
 	})
 }
 
-// counters returns a metric for each link whose state is known.
-func (m *mesh) counters() (list []admin.Counter) {
-	for _, l := range m.links {
-		if l.state == linkUnknown {
-			continue
+// KnownLinks yields the name of each link whose state is known, and whether it is up.
+func (m *Mesh) KnownLinks() iter.Seq2[string, bool] {
+	return func(yield func(string, bool) bool) {
+		for _, l := range m.links {
+			if l.state != linkUnknown && !yield(config.NodeName(l.a)+"-"+config.NodeName(l.b), l.state == linkUp) {
+				return
+			}
 		}
-		c := admin.Counter{
-			Name: "mortarmq_cluster_link_up", Gauge: true, Link: config.NodeName(l.a) + "-" + config.NodeName(l.b),
-			Help: "1 while the two nodes are connected on every lane. Each node reports all links whose state it knows.",
-		}
-		if l.state == linkUp {
-			c.Value = 1
-		}
-		list = append(list, c)
 	}
-	return list
 }

@@ -1,6 +1,7 @@
-package broker
+package metrics
 
 import (
+	"iter"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -9,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
-// peerCounters returns the metrics of the connections to the other nodes, labelled with the nodes' names.
-func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
+// Peers returns the metrics of the connections to the other nodes, labelled with the nodes' names.
+func Peers(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 	list := []admin.Counter{{
 		Name: "mortarmq_peer_handshakes_refused_total", Help: "Connections to the peer port that were refused.", Value: float64(refused),
 	}}
@@ -38,9 +39,9 @@ func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 	return list
 }
 
-// replicaCounters returns the metrics of how far each node has replicated a shard's log. The leader reports all nodes,
+// Replicas returns the metrics of how far each node has replicated a shard's log. The leader reports all nodes,
 // and a follower only itself.
-func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
+func Replicas(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
 	for i := range list {
 		for _, c := range []admin.Counter{
 			{Name: "mortarmq_replica_flush_seconds", Help: "Running median of the time until a round is durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: list[i].Pace.Seconds()},
@@ -53,16 +54,44 @@ func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Co
 	return counters
 }
 
-const diskFullHelp = "1 while the node's disk is too full to accept messages. The leader reports all nodes; a standalone broker omits the peer label."
-
-// diskCounters returns the metrics that show which nodes' disks are nearly full.
-func diskCounters(disks []engine.DiskStats) (counters []admin.Counter) {
+// Disks returns the metrics that show which nodes' disks are nearly full.
+func Disks(disks []engine.DiskStats) (counters []admin.Counter) {
 	for _, d := range disks {
-		c := admin.Counter{Name: "mortarmq_disk_full", Help: diskFullHelp, Gauge: true, Peer: config.NodeName(d.Node)}
-		if d.Full {
-			c.Value = 1
-		}
+		c := DiskFull(d.Full)
+		c.Peer = config.NodeName(d.Node)
 		counters = append(counters, c)
 	}
 	return counters
+}
+
+// FollowerReads are the metrics of follower reads.
+func FollowerReads(s engine.ReadStats) []admin.Counter {
+	readable := admin.Counter{Name: "mortarmq_replica_readable", Gauge: true, Help: "1 while this node serves readers and searches, as the leader or not."}
+	if s.Readable {
+		readable.Value = 1
+	}
+	return []admin.Counter{
+		readable,
+		{Name: "mortarmq_replica_read_bytes_total", Value: float64(s.FollowerBytes), Help: "Bytes of records that this node sent to clients as a follower."},
+		{Name: "mortarmq_replica_detached_consumers_total", Value: float64(s.Detached), Help: "Times that a consumer continued from this node without a leader."},
+		{Name: "mortarmq_replica_offloaded_messages_total", Value: float64(s.Offloaded), Help: "Messages that this node delivered as the leader while a follower sent their data."},
+		{Name: "mortarmq_replica_offload_timeouts_total", Value: float64(s.OffloadTimeouts), Help: "Times that the leader took a backlog back because the consumer got nothing from a follower in time."},
+	}
+}
+
+// Links describes the links between nodes, given their names and whether they are up.
+func Links(links iter.Seq2[string, bool]) (list []admin.Counter) {
+	for name, up := range links {
+		c := boolGauge("mortarmq_cluster_link_up", up,
+			"1 while the two nodes are connected on every lane. Each node reports all links whose state it knows.")
+		c.Link = name
+		list = append(list, c)
+	}
+	return list
+}
+
+// UnfitToLead describes whether the node avoids leading.
+func UnfitToLead(unfit bool) admin.Counter {
+	return boolGauge("mortarmq_unfit_to_lead", unfit,
+		"1 while this node has a stalled loop or a wrong clock, and so leads only if no other node can.")
 }
