@@ -32,6 +32,8 @@ type clusterOptions struct {
 	onDiskFailure func(error)
 	onLogDamaged  func(log int)
 	logsKnown
+	// persistedLevel is a feature level that the node is known to have persisted.
+	persistedLevel uint16
 	// raiseFeatureLevel is Node.raiseFeatureLevel.
 	raiseFeatureLevel func() error
 	// checkNodeLevels is Node.checkNodeLevels.

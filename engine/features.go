@@ -28,6 +28,16 @@ func (o *Options) checkFeatureLevel(path string, level uint16) error {
 	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxFeatureLevel())
 }
 
+// localFormatGate returns a function that reports whether f may be used in files that never leave this node. The
+// persisted level decides, which is already known during recovery. Any goroutine may call the function.
+func (e *Engine) localFormatGate(f feature.Feature) func() bool {
+	atOpen := e.layout.level()
+	if c := e.opts.cluster; c != nil {
+		atOpen = c.persistedLevel
+	}
+	return func() bool { return feature.Level(max(atOpen, e.Handshake().FeatureLevel)) >= f.Level }
+}
+
 // raiseFeatureLevel implements coord.Options.RaiseLevel.
 func (e *Engine) raiseFeatureLevel() (uint16, error) {
 	target := e.opts.maxFeatureLevel()

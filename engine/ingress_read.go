@@ -24,6 +24,8 @@ type Read struct {
 	// Watch, if set, has the bounds that the caller knows. The wait then also ends when they change, and no records
 	// are returned.
 	Watch *ReadBounds
+	// Times, if set, asks the time index from From on, and receives the result. No records are returned.
+	Times *TimeLookup
 	// AllowFile lets the engine respond with File instead of Records.
 	AllowFile bool
 	// VerifyFile says that the caller will use File.Verify before it sends the bytes.
@@ -54,6 +56,12 @@ type ReadExtent = logread.Extent
 
 // ReadBounds are Result.Oldest, Extent.Stable and Extent.End of an earlier Read.
 type ReadBounds = logread.Bounds
+
+// TimeLookup is a search for a timestamp as Kafka consumers get it.
+type TimeLookup = wal.TimeLookup
+
+// Unindexed is the TimeLookup.ScanTo of a range that extends to the partition's end.
+const Unindexed = wal.Unindexed
 
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.
 type ReadSink interface{ ReadDone(*Read) }
@@ -125,6 +133,7 @@ func (r *readSinkAdapter) SendsFiles() bool       { return r.AllowFile }
 func (r *readSinkAdapter) VerifiesFiles() bool    { return r.VerifyFile }
 func (r *readSinkAdapter) ReadsUncommitted() bool { return r.Uncommitted }
 func (r *readSinkAdapter) Watches() *ReadBounds   { return r.Watch }
+func (r *readSinkAdapter) SeeksTime() *TimeLookup { return r.Times }
 func (*readSinkAdapter) NeedsHeads() bool         { return true }
 func (*readSinkAdapter) Congested() bool          { return false }
 

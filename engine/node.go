@@ -111,6 +111,7 @@ type Node struct {
 	leaseEnd            atomic.Int64 // until when the node may serve without another turn
 	time                *clusterTime
 	featureLevels       featureLevelReports
+	levelAtStart        uint16
 	readState           nodeReads
 	nomineeHeldRequests nomineeHeldRequests
 	transfer            leaderTransfer

@@ -47,6 +47,7 @@ func (n *Node) open() error {
 		err = n.opts.Engine.checkFeatureLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
+		n.levelAtStart = state.Level
 		err = n.start(toPersistent(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
@@ -221,6 +222,7 @@ func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
 		clock: n.time.clock, replicaReads: &n.readState.replicaReads,
 		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
 		historyBytes: n.opts.historyBytes(), logsKnown: known,
+		persistedLevel: max(n.levelAtStart, n.Handshake().FeatureLevel),
 	}
 	if n.cluster.Alone() {
 		o.cluster.leavingCluster = !n.stateFile.State().Alone && !n.stateFile.State().Suspect

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -226,6 +227,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
+	o.Store.IndexTimes = e.localFormatGate(feature.TimeIndex)
 	o.Store.PaceRemovals = e.opts.OpenDevice == nil // a caller's device may lack the operations
 	e.opts.configureWriteOnce(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {

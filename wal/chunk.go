@@ -44,6 +44,8 @@ type ReadRequest struct {
 	Verifiable bool
 	// Keys, if set, asks the key index instead of the segments, and receives the result.
 	Keys *KeyLookup
+	// Times does the same with the index of producers' timestamps.
+	Times *TimeLookup
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.
 	Done func(*ReadRequest)
 	// Tag is for the caller's use. The store does not touch it.

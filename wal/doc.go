@@ -117,7 +117,7 @@
 //	  replica.mmrs                            MMRS, a cluster node's promises           replicastate.go
 //	  topics/<topic>/<partition>/
 //	               <sequence>.mqs             MMQS, a segment; records from <sequence>  segment.go
-//	               <sequence>.mqi             MMIX, its index and block sums            index.go
+//	               <sequence>.mqi             MMIX, its index, times and block sums     index.go
 //	               <sequence>.mqk             MMKX, its keys and message ids            keyindex.go
 //	               checkpoint.mqc             MMQC, a lower bound of the table's row    checkpoint.go
 //	               quarantine-<time>.json     why the partition isn't served            quarantine.go

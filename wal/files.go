@@ -65,6 +65,11 @@ type segment struct {
 	partialIndex *format.SegIndex // of the readable part, while its last writes wait for space
 	indexWaiters []func(*format.SegIndex, error)
 	keys         *keyIndex // nil unless the topic is indexed
+	// savedIndexOffset is how far the last partial index of an active segment reaches.
+	savedIndexOffset int64
+	// times bounds the timestamps of a full segment, once a lookup has passed it. It outlives the index in memory.
+	times       TimeBound
+	timeWaiters []func(error) // see sideFiles.addTimes
 }
 
 func newSegment(st *stream, base Sequence) *segment {
@@ -148,7 +153,7 @@ func (wb *writeback) unpinActive(st *stream) {
 }
 
 // truncateActive removes what the active file holds after the checkpoint, which a crash may have left incomplete. It
-// first removes the index file, which would not match the records written next.
+// first replaces the index file, which might not match the records written next.
 func (wb *writeback) truncateActive(st *stream, then func()) {
 	s := wb.s
 	seg := st.active
@@ -166,8 +171,7 @@ func (wb *writeback) truncateActive(st *stream, then func()) {
 		resize()
 		return
 	}
-	st.hasIndexFile = false
-	s.sideFiles.loadIndex(seg, func(_ *format.SegIndex, err error) {
+	s.sideFiles.adoptIndexFile(seg, func(err error) {
 		if isNewerFormat(err) {
 			s.fail("replace index", st.indexPath(seg.base), err)
 			wb.endFileOps(st)
@@ -176,7 +180,10 @@ func (wb *writeback) truncateActive(st *stream, then func()) {
 		if err != nil {
 			s.log.Warn("cannot load the index of the active segment", logevent.IndexUnusable.Attr(), "path", path, "err", err)
 		}
-		s.sideFiles.removeIndex(st, seg.base, resize)
+		s.sideFiles.removeIndex(st, seg.base, func() {
+			s.sideFiles.saveActiveIndex(st)
+			resize()
+		})
 	})
 }
 

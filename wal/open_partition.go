@@ -117,6 +117,8 @@ func (p *partitionRecovery) classifyFiles(names []string) {
 			}
 		} else if strings.HasSuffix(name, format.KeyIndexSuffix) {
 			p.st.hasKeyFiles = true
+		} else if strings.HasSuffix(name, format.IndexSuffix+format.TmpSuffix) {
+			p.st.hasTempFiles = true
 		} else if name == format.CheckpointFile {
 			p.hasCheckpointFile = true
 		} else if isReport(name) {

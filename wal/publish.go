@@ -1,7 +1,9 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -28,6 +30,8 @@ type atomicWrite struct {
 	build func() [][]byte
 	// bestEffort marks a redundant file: its directory is not flushed, and a failure is only logged.
 	bestEffort bool
+	// unflushed, with bestEffort, skips the flush of the file too. A power cut may then leave it torn.
+	unflushed bool
 	// st is the stream that the file belongs to, or nil.
 	st *stream
 	// done is called once the file has its final name. It is not called after a failure.
@@ -171,7 +175,16 @@ func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 		p.failed(pub, slab, err)
 		return true
 	}
-	s.submit(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create}, func(op *ring.Op) {
+	flags := ring.Create
+	if pub.unflushed {
+		flags |= ring.Exclusive
+	}
+	s.submit(ring.Op{Kind: ring.Open, Path: tmp, Flags: flags}, func(op *ring.Op) {
+		if pub.unflushed && errors.Is(op.Err, fs.ErrExist) { // a file with earlier content needs the flush; see rename
+			pub.unflushed = false
+			p.start(pub, slab)
+			return
+		}
 		if fail(op) {
 			return
 		}
@@ -219,6 +232,9 @@ func (p *atomicWriter) rename(pub *atomicWrite, slab *ring.Slab, fd int, fail fu
 		{Kind: ring.Sync, FD: fd}, {Kind: ring.Close, FD: fd},
 		{Kind: ring.Rename, Path: pub.path + format.TmpSuffix, Path2: pub.path},
 	}
+	if pub.unflushed {
+		steps = steps[1:]
+	}
 	done := func() { p.end(pub, slab, true) }
 	if pub.bestEffort {
 		p.s.submitInOrder(steps, fail, done)
@@ -235,6 +251,9 @@ func (p *atomicWriter) failed(pub *atomicWrite, slab *ring.Slab, err error) {
 	case pub.onMissingDir != nil && diskio.NotExist(err):
 		defer pub.onMissingDir()
 	case pub.bestEffort:
+		if pub.st != nil {
+			pub.st.hasTempFiles = true
+		}
 		s.log.Warn("cannot write a redundant file; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(),
 			"path", pub.path, "err", err)
 	case s.retryOnShortage("publish "+pub.path, err, func() { p.start(pub, slab) }):

@@ -13,6 +13,7 @@ import (
 // partition's checkpoint. They can all be rebuilt from the segments. A new kind of side file must handle these events:
 //
 //	a segment is sealed                     onSealed
+//	a sweep begins to flush                 saveActiveIndex
 //	the store shuts down                    onShutdown
 //	recovery continues or rewrites a file   removeIndex
 //	a segment is trimmed or found stale     forget, stream.sidePaths
@@ -28,10 +29,16 @@ type sideFiles struct {
 func (sf *sideFiles) onSealed(seg *segment) {
 	sf.keys.closeTable(seg.keys)
 	b := &seg.st.index
-	if b.Finish(); b.Complete() && b.Covered == seg.endOffset {
-		x := b.SegIndex
-		b.SegIndex = format.SegIndex{}
+	b.Finish()
+	x, complete := b.SegIndex, b.Complete()
+	b.SegIndex = format.SegIndex{}
+	switch {
+	case x.Covered != seg.endOffset || len(x.Sums) == 0:
+	case complete:
 		sf.keepIndex(seg, &x)
+		sf.publishIndex(seg, &x)
+	case sf.storesTimes() && seg.st.isServed() && slices.Max(x.Sums) != 0:
+		x.From = x.Covered // the segment was continued after a restart, so its first reader fills the holes
 		sf.publishIndex(seg, &x)
 	}
 }
@@ -63,7 +70,11 @@ func (sf *sideFiles) forget(seg *segment) {
 
 // sidePaths returns the files that are removed with the segment that begins at base.
 func (st *stream) sidePaths(base Sequence) []string {
-	return []string{st.indexPath(base), st.keyPath(base)}
+	paths := []string{st.indexPath(base), st.keyPath(base)}
+	if st.hasTempFiles {
+		paths = append(paths, st.indexPath(base)+format.TmpSuffix)
+	}
+	return paths
 }
 
 // removeIndex removes the index file of a segment that is about to be rewritten or extended. The removal is durable
@@ -101,14 +112,20 @@ func (sf *sideFiles) publishCheckpoint(st *stream) {
 
 // publishIndex writes the index file of a segment.
 func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
-	sf.s.atomicWrites.add(&atomicWrite{
+	sf.s.atomicWrites.add(sf.indexWrite(seg, x))
+}
+
+// indexWrite returns the write of a segment's index file, in the newest format that is allowed.
+func (sf *sideFiles) indexWrite(seg *segment, x *format.SegIndex) *atomicWrite {
+	x.StoresTimes = sf.storesTimes()
+	return &atomicWrite{
 		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st,
 		build: func() [][]byte {
 			b := make([]byte, format.IndexSize(x))
 			format.PutIndex(b, seg.st.id, seg.base, x)
 			return [][]byte{b}
 		},
-	})
+	}
 }
 
 // indexPath returns the path of the index file of one of the stream's segments.

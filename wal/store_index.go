@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// maxIndexBytes bounds the indexes of full segments kept in memory; one of a 64 MiB segment takes 32 KiB.
+	// maxIndexBytes bounds the indexes of full segments kept in memory; one of a 64 MiB segment takes 48 KiB.
 	maxIndexBytes = 64 << 20
 	// scanWindowBytes is how much of a segment is read at once during a scan.
 	scanWindowBytes = 1 << 20
 	// maxIndexFileBytes bounds an index file: one entry and one sum per block of the largest segment.
-	maxIndexFileBytes = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
+	maxIndexFileBytes = format.IndexHeaderLen + (format.TimedEntryLen+8)*(1<<32/format.IndexBlock+1)
 )
 
 // resumeIndexLoads starts the load that waited for a segment's writes, which have completed or now wait for space.
@@ -70,7 +70,7 @@ func (l *indexLoad) open() {
 		if l.segmentWasActive {
 			// The bytes before appendStartOffset are unchanged, even if the segment has been closed meanwhile.
 			l.endOffset = l.seg.st.appendStartOffset
-			l.readFile()
+			l.s.sideFiles.readRecoveredIndex(l.seg, l.useFile)
 			return
 		}
 		l.s.submit(ring.Op{Kind: ring.Stat, FD: l.seg.fd}, func(op *ring.Op) {
@@ -82,7 +82,7 @@ func (l *indexLoad) open() {
 			if l.endOffset == 0 {
 				l.endOffset = op.Size
 			}
-			l.readFile()
+			l.s.sideFiles.readIndexFile(l.seg, l.useFile)
 		})
 	})
 }
@@ -102,29 +102,43 @@ func (l *indexLoad) releaseFileAndFinish(x *format.SegIndex, err error) {
 	l.finish(x, err)
 }
 
-// readFile reads the index file. A missing, corrupt or outdated one is rebuilt, unless a newer release wrote it.
-func (l *indexLoad) readFile() {
-	s, st := l.s, l.seg.st
-	path := st.indexPath(l.seg.base)
+// readIndexFile passes then the content of a segment's index file, or nil if it is missing or corrupt. A file that a
+// newer release wrote is an error.
+func (sf *sideFiles) readIndexFile(seg *segment, then func(*format.SegIndex, error)) {
+	s, st := sf.s, seg.st
+	path := st.indexPath(seg.base)
 	s.readSmallFile(path, maxIndexFileBytes, func(b []byte, err error) {
 		var x *format.SegIndex
 		if err == nil {
-			x, err = format.DecodeIndex(b, st.id, l.seg.base)
+			x, err = format.DecodeIndex(b, st.id, seg.base)
 		}
 		switch {
-		case errors.Is(err, ErrNoMemory):
-			l.releaseFileAndFinish(nil, err)
+		case err == nil, errors.Is(err, ErrNoMemory):
+			then(x, err)
 		case isNewerFormat(err):
-			l.releaseFileAndFinish(nil, st.fileError(path, err))
-		case err != nil || x.Covered != l.endOffset:
-			if err != nil && !diskio.NotExist(err) {
-				s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(), "err", st.fileError(path, err))
-			}
-			l.scan()
+			then(nil, st.fileError(path, err))
+		case diskio.NotExist(err):
+			then(nil, nil)
 		default:
-			l.installIndex(x, false)
+			s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(),
+				"err", st.fileError(path, err))
+			then(nil, nil)
 		}
 	})
+}
+
+// useFile continues with what the index file had. A missing, corrupt or outdated index is rebuilt.
+func (l *indexLoad) useFile(x *format.SegIndex, err error) {
+	switch {
+	case err != nil:
+		l.releaseFileAndFinish(nil, err)
+	case x == nil || x.Covered != l.endOffset:
+		l.scan()
+	case x.Partial():
+		l.fillHoles(x)
+	default:
+		l.installIndex(x, false)
+	}
 }
 
 // installIndex installs the index, which covers the segment up to l.endOffset. made is set if it was rebuilt.
@@ -148,7 +162,9 @@ func (l *indexLoad) installIndex(x *format.SegIndex, made bool) {
 			}
 			return
 		}
-		seg.st.index.Prepend(x)
+		if seg.st.index.Partial() { // unless writeback has adopted the whole file meanwhile
+			seg.st.index.Prepend(x)
+		}
 		l.releaseFileAndFinish(&seg.st.index.SegIndex, nil)
 		return
 	}
@@ -180,11 +196,12 @@ func (l *indexLoad) scan() {
 	})
 }
 
-// segmentScanner reads a segment from its start, verifies every record and builds the index.
+// segmentScanner reads a segment, verifies every record and builds the index.
 type segmentScanner struct {
 	s   *Store
 	seg *segment
-	// endOffset is how far to read.
+	// start is the first record to read, or zero for the start of the file. endOffset is how far to read.
+	start     format.IndexEntry
 	endOffset int64
 	index     format.IndexBuilder
 	// off and next are the place and sequence of the next record.
@@ -207,8 +224,8 @@ type segmentScanner struct {
 // are valid.
 func (c *segmentScanner) run(then func(error)) {
 	c.then = then
-	c.index.Start(c.seg.st.id, c.seg.base, 0)
-	c.next = c.seg.base
+	c.off, c.next = int64(c.start.Offset), max(c.start.Sequence, c.seg.base)
+	c.index.Start(c.seg.st.id, c.seg.base, c.off)
 	c.readWindow()
 }
 

@@ -174,6 +174,8 @@ func (t *readTask) begin() {
 		t.st.wasRead, t.st.lastReadAt = true, t.s.now
 	}
 	switch {
+	case t.req.Times != nil:
+		lookUpTime(t)
 	case t.st == nil || t.st.dropped || t.req.Stream.Kind != Messages:
 		t.finish(nil)
 	case t.st.quarantineErr != nil && (!t.req.Salvage || t.st.readableSeg == nil):

@@ -64,6 +64,8 @@ type stream struct {
 	hasIndexFile bool
 	// hasKeyFiles says that its segments may have key index files.
 	hasKeyFiles bool
+	// hasTempFiles says that a crash or a failed write may have left index files under their temporary names.
+	hasTempFiles bool
 	// staleBases lists the bases of the files that recovery found outside the checkpoint. The journal has their
 	// records, unless they were trimmed or the stream is quarantined.
 	staleBases []Sequence

@@ -124,6 +124,9 @@ func (w *sweep) beginFlush() {
 		if st.sealedCheckpoint.Next > 0 {
 			w.rows = append(w.rows, sealedRow{st, st.sealedCheckpoint})
 		}
+		if st.sealedCheckpoint.Next > st.durableCheckpoint.Next {
+			s.sideFiles.saveActiveIndex(st) // now, so that a kill just after the checkpoint finds it
+		}
 	}
 	w.step()
 }

@@ -84,7 +84,7 @@ func (seg *segment) fileBytes() (bytes int64, ok bool) {
 func (seg *segment) sideFileBytes(length int64) (bytes int64) {
 	if seg != seg.st.active { // at most an entry and a checksum for each block
 		blocks := (length + format.IndexBlock - 1) / format.IndexBlock
-		bytes = format.IndexHeaderLen + blocks*(format.IndexEntryLen+8)
+		bytes = format.IndexHeaderLen + blocks*(format.TimedEntryLen+8)
 	}
 	if seg.keys != nil {
 		last := seg.keys.lastRun()

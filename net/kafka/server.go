@@ -47,7 +47,6 @@ type Server struct {
 	groups *groups.Coordinator
 	shares *share.Coordinator
 	memory *memory
-	times  timeIndexes
 
 	transactionQueues api.TransactionQueues
 	fetchSessions     sessionCache

@@ -24,11 +24,14 @@ const Topic = port.CompactedTopic
 //
 //	key    topic u16 | partition u16 | first u64
 //	value  incarnation u64 | last u64 | messages u32 | bytes u32 | weight u32
-//	       | newest_ms u64 | tombstones_ms u64 | offset u64 | sequence in Topic u64
+//	       | newest_ms u64 | tombstones_ms u64 | offset u64 | times | sequence in Topic u64
+//
+// times is a wal.TimeBound. Rows that were written below feature level 6 lack it.
 const (
-	table    ledger.TableID = 7
-	keyLen                  = 2 + 2 + 8
-	valueLen                = 8 + 8 + 3*4 + 4*8
+	table         ledger.TableID = 7
+	keyLen                       = 2 + 2 + 8
+	valueLen                     = 8 + 8 + 3*4 + 4*8
+	timedValueLen                = valueLen + wal.TimeBoundLen
 )
 
 var be = binary.BigEndian
@@ -52,6 +55,9 @@ type parcel struct {
 	// at is its record in Topic, and offset how many bytes of parcels were written there before it.
 	at     wal.Sequence
 	offset uint64
+	// times bounds the timestamps of its messages. Unless storesTimes is set, it is known only in memory, if at all.
+	times       wal.TimeBound
+	storesTimes bool
 
 	// The other fields are not in the row.
 	filter *filter
@@ -79,18 +85,21 @@ func (pc *parcel) key() []byte {
 }
 
 func (pc *parcel) value() []byte {
-	b := be.AppendUint64(be.AppendUint64(make([]byte, 0, valueLen), pc.incarnation), uint64(pc.last))
+	b := be.AppendUint64(be.AppendUint64(make([]byte, 0, timedValueLen), pc.incarnation), uint64(pc.last))
 	for _, n := range [...]int{pc.messages, pc.bytes, pc.weight} {
 		b = be.AppendUint32(b, uint32(n))
 	}
-	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesMs, pc.offset, uint64(pc.at)} {
+	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesMs, pc.offset} {
 		b = be.AppendUint64(b, n)
 	}
-	return b
+	if pc.storesTimes {
+		b = pc.times.Append(b)
+	}
+	return be.AppendUint64(b, uint64(pc.at))
 }
 
 func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
-	if len(k) != keyLen || len(v) != valueLen {
+	if len(k) != keyLen || (len(v) != valueLen && len(v) != timedValueLen) {
 		return nil, false
 	}
 	pc = &parcel{
@@ -98,7 +107,10 @@ func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
 		first: wal.Sequence(be.Uint64(k[4:])), last: wal.Sequence(be.Uint64(v[8:])),
 		messages: int(be.Uint32(v[16:])), bytes: int(be.Uint32(v[20:])), weight: int(be.Uint32(v[24:])),
 		newestMs: be.Uint64(v[28:]), tombstonesMs: be.Uint64(v[36:]),
-		offset: be.Uint64(v[44:]), at: wal.Sequence(be.Uint64(v[52:])),
+		offset: be.Uint64(v[44:]), at: wal.Sequence(be.Uint64(v[len(v)-8:])),
+	}
+	if len(v) == timedValueLen {
+		pc.times, pc.storesTimes = wal.DecodeTimeBound(v[52:]), true
 	}
 	return pc, 0 < pc.first && pc.first <= pc.last && pc.at > 0
 }

@@ -23,6 +23,10 @@ func (p *Partition) Read(req *wal.ReadRequest) {
 		p.store.cfg.Read(req)
 		return
 	}
+	if req.Times != nil {
+		p.lookUpTime(req)
+		return
+	}
 	p.store.readParcel(pc, func(c *wal.Chunk, err error) {
 		if p.parcelFor(req) != pc { // it was replaced or removed
 			p.Read(req)

@@ -60,6 +60,8 @@ type Config struct {
 	Budget func() *throttle.Budget
 	// Now returns the monotonic time of the turn.
 	Now func() time.Duration
+	// StoresTimes reports whether rows may have the format of feature.TimeIndex. nil means false.
+	StoresTimes func() bool
 	// Tiny is for tests; see tinyLimits.
 	Tiny bool
 }
@@ -231,6 +233,7 @@ func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, 
 		port.WriteThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
+	pc.times, pc.storesTimes = timesOf(records), s.cfg.StoresTimes != nil && s.cfg.StoresTimes()
 	row := *pc
 	row.offset = s.offset
 	w.Changes.Put(table, pc.key(), row.value())

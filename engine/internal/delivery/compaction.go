@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,6 +27,7 @@ func newCompactor(d *Loop) *compact.Store {
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tables, Tiny: cfg.TinyTimers, Budget: budget,
 		Read:          d.s.submitRead,
+		StoresTimes:   func() bool { return d.topics.FeatureLevel() >= feature.TimeIndex.Level },
 		Now:           func() time.Duration { return d.monotonicNow },
 		Space:         func() port.Space { return disks.Space(d.journal) },
 		SuspectBefore: func(topic uint16) wal.Sequence { return disks.SuspectBefore(d.journal, topic) },

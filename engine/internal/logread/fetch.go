@@ -91,6 +91,8 @@ type fetch struct {
 	wakeAt   time.Duration
 	place    int
 	noFile   bool // a file range has turned out to hold records that must not be sent
+
+	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -131,6 +133,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	if v, ok := sink.(fileVerifier); ok {
 		f.read.Verifiable = v.VerifiesFiles()
 	}
+	f.beginTimeLookup()
 	f.asked = f.read.From
 	x.open++
 	p.fetches = append(p.fetches, f)
@@ -199,7 +202,7 @@ func (x *Fetcher) serve(f *fetch) {
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
-	case !r.ByTime && f.it.gather(r.From, r.MaxBytes):
+	case !r.ByTime && r.Times == nil && f.it.gather(r.From, r.MaxBytes):
 		x.respond(f)
 	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
@@ -220,7 +223,7 @@ func (x *Fetcher) retry(f *fetch) {
 	switch {
 	case x.now < f.deadline+fetchGrace:
 		x.sleep(f, x.now+fetchPause)
-	case f.read.ByTime: // there is no sequence to report
+	case f.read.ByTime, f.read.Times != nil: // there is no sequence to report
 		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
 	default:
 		x.finish(f, f.read.From)
@@ -257,6 +260,9 @@ func (x *Fetcher) loaded(f *fetch, o *Outcome) {
 		x.retry(f)
 	case o.Err != nil:
 		x.readFailed(f, o.Err)
+	case r.Times != nil:
+		*f.timeResult = *r.Times
+		x.finish(f, r.From)
 	case file != nil:
 		file.Retain()
 		f.file = file

@@ -190,7 +190,7 @@ func (r *read) outcome(x *splitter) Outcome {
 	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparse(chunk) {
 		chunk, o.Err = x.split(r, chunk)
 	}
-	switch bySequence := !req.ByTime && req.Keys == nil; {
+	switch bySequence := !req.ByTime && req.Keys == nil && req.Times == nil; {
 	case o.Err != nil:
 	case req.File != nil:
 		o.File = req.File

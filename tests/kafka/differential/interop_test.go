@@ -226,6 +226,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.commitToMissingGroup()
 		r.askAsOperator()
 		r.fetchInSession()
+		r.lookUpOddTimestamps()
 	}
 }
 

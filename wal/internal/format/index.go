@@ -24,10 +24,14 @@ import (
 // Each 64 KiB block of the segment has a sum, and an entry for the first record that starts in it, if any. The last
 // block may be shorter. A sum is the XXH64 of the block, seeded with topic, partition, base sequence and offset, so
 // that well-formed bytes from another offset or segment do not match. A sum of 0 means unknown.
+//
+// Version 2 belongs to feature level 6. In place of its zero bytes, an entry has the TimeBound of the records up to the
+// next entry. Byte 5 of the header is 1 if the index is partial; see index_partial.go.
 const (
-	IndexVersion   = 1
+	IndexVersion   = 2
 	IndexHeaderLen = 64
 	IndexEntryLen  = 32
+	TimedEntryLen  = 24 + TimeBoundLen // in version 2
 	IndexCRCOffset = 36
 
 	// IndexBlock is the size in bytes of the segment blocks that get one checksum and at most one entry each.
@@ -42,7 +46,12 @@ type IndexEntry struct {
 	TimestampMs uint64
 	Offset      uint32
 	RecordLen   uint32
+	// Times covers this record and the following ones, up to the next entry.
+	Times TimeBound
 }
+
+// end returns the offset after the record.
+func (e *IndexEntry) end() int64 { return int64(e.Offset) + int64(e.RecordLen) + RecordLenBias }
 
 // SegIndex is the index of a segment in memory.
 type SegIndex struct {
@@ -53,8 +62,10 @@ type SegIndex struct {
 	// Covered is the length of the segment that entries and sums describe.
 	Covered int64
 	// From is the offset from which entries are known. It is SegmentHeaderLen, unless the segment was continued after a
-	// restart and its older part has not been read yet.
+	// restart and its older part has not been read yet. In a partial index from a file it is Covered.
 	From int64
+	// StoresTimes selects version 2 of the file.
+	StoresTimes bool
 }
 
 // Find returns the last entry at or before seq, from which a scan reaches seq. It returns false if there is none.
@@ -174,7 +185,7 @@ func (b *IndexBuilder) Complete() bool {
 	return b.From == SegmentHeaderLen && !slices.Contains(b.Sums, 0)
 }
 
-// Mark gives the record at off an entry if it is the first of its block.
+// Mark gives the record at off an entry if it is the first of its block, and adds its times to the last entry.
 func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
 	if block := off / IndexBlock; block >= b.nextUnindexedBlock {
 		b.nextUnindexedBlock = block + 1
@@ -182,6 +193,7 @@ func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
 			Sequence: r.Sequence, TimestampMs: r.TimestampMs, Offset: uint32(off), RecordLen: uint32(size - RecordLenBias),
 		})
 	}
+	b.Entries[len(b.Entries)-1].Times.Add(r)
 }
 
 // MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp,
@@ -197,14 +209,32 @@ func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64, ha
 }
 
 // IndexSize returns the length in bytes of the index file.
-func IndexSize(x *SegIndex) int { return IndexHeaderLen + IndexEntryLen*len(x.Entries) + 8*len(x.Sums) }
+func IndexSize(x *SegIndex) int { return int(x.SumOffset(len(x.Sums))) }
+
+// SumOffset returns where the index file has the sum of a block.
+func (x *SegIndex) SumOffset(block int) int64 {
+	return IndexHeaderLen + x.entryLen()*int64(len(x.Entries)) + 8*int64(block)
+}
+
+func (x *SegIndex) entryLen() int64 {
+	if x.StoresTimes {
+		return TimedEntryLen
+	}
+	return IndexEntryLen
+}
 
 // PutIndex encodes an index into dst, which has IndexSize bytes.
 func PutIndex(dst []byte, id StreamID, base Sequence, x *SegIndex) {
 	dst = dst[:IndexSize(x)]
 	clear(dst[:IndexHeaderLen])
 	copy(dst, MagicIndex[:])
-	dst[4] = IndexVersion
+	dst[4] = 1
+	if x.StoresTimes {
+		dst[4] = IndexVersion
+		if x.Partial() {
+			dst[5] = 1
+		}
+	}
 	binary.BigEndian.PutUint16(dst[6:], id.Topic)
 	binary.BigEndian.PutUint16(dst[8:], id.Partition)
 	binary.BigEndian.PutUint32(dst[12:], uint32(len(x.Entries)))
@@ -219,7 +249,10 @@ func PutIndex(dst []byte, id StreamID, base Sequence, x *SegIndex) {
 		binary.BigEndian.PutUint32(b[16:], e.Offset)
 		binary.BigEndian.PutUint32(b[20:], e.RecordLen)
 		binary.BigEndian.PutUint64(b[24:], 0)
-		b = b[IndexEntryLen:]
+		if x.StoresTimes {
+			e.Times.Append(b[:24])
+		}
+		b = b[x.entryLen():]
 	}
 	for _, sum := range x.Sums {
 		binary.BigEndian.PutUint64(b, sum)
@@ -250,19 +283,22 @@ func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
 	}
 	n, m := int64(binary.BigEndian.Uint32(b[12:])), int64(binary.BigEndian.Uint32(b[32:]))
 	covered := binary.BigEndian.Uint64(b[24:])
+	x := &SegIndex{Covered: int64(covered), From: SegmentHeaderLen, StoresTimes: b[4] == IndexVersion}
+	if x.StoresTimes && b[5] == 1 {
+		x.From = x.Covered
+	}
 	switch {
-	case int64(len(b)) != IndexHeaderLen+n*IndexEntryLen+m*8:
+	case int64(len(b)) != IndexHeaderLen+n*x.entryLen()+m*8:
 		return nil, &CorruptionError{Cause: errIndexLen}
 	case binary.BigEndian.Uint16(b[6:]) != id.Topic || binary.BigEndian.Uint16(b[8:]) != id.Partition ||
 		Sequence(binary.BigEndian.Uint64(b[16:])) != base:
 		return nil, &CorruptionError{Cause: errIndexWrongSegment}
 	case covered > 1<<32 || m != (int64(covered)+IndexBlock-1)/IndexBlock:
 		return nil, &CorruptionError{Cause: errIndexSumCoverage}
-	case b[5] != 0 || binary.BigEndian.Uint16(b[10:]) != 0 || !AllZero(b[40:IndexHeaderLen]):
+	case (b[5] != 0 && !x.Partial()) || binary.BigEndian.Uint16(b[10:]) != 0 || !AllZero(b[40:IndexHeaderLen]):
 		return nil, &CorruptionError{Cause: errHeaderReserved}
 	}
-	x := &SegIndex{Covered: int64(covered), From: SegmentHeaderLen,
-		Entries: make([]IndexEntry, n), Sums: make([]uint64, m)}
+	x.Entries, x.Sums = make([]IndexEntry, n), make([]uint64, m)
 	if err := x.decodeEntries(b[IndexHeaderLen:], base); err != nil {
 		return nil, err
 	}
@@ -277,14 +313,17 @@ func (x *SegIndex) decodeEntries(b []byte, base Sequence) error {
 			Sequence: Sequence(binary.BigEndian.Uint64(b[0:])), TimestampMs: binary.BigEndian.Uint64(b[8:]),
 			Offset: binary.BigEndian.Uint32(b[16:]), RecordLen: binary.BigEndian.Uint32(b[20:]),
 		}
-		end := int64(e.Offset) + int64(e.RecordLen) + RecordLenBias
+		if x.StoresTimes {
+			e.Times = DecodeTimeBound(b[24:])
+		}
+		end := e.end()
 		if e.Sequence < next || int64(e.Offset) < from || e.RecordLen < minRecordLen || end > x.Covered ||
-			binary.BigEndian.Uint64(b[24:]) != 0 {
+			(!x.StoresTimes && binary.BigEndian.Uint64(b[24:]) != 0) {
 			return &CorruptionError{Cause: errIndexOrder}
 		}
 		x.Entries[i] = e
 		next, from = e.Sequence+1, end
-		b = b[IndexEntryLen:]
+		b = b[x.entryLen():]
 	}
 	for i := range x.Sums {
 		x.Sums[i] = binary.BigEndian.Uint64(b)
@@ -294,15 +333,17 @@ func (x *SegIndex) decodeEntries(b []byte, base Sequence) error {
 }
 
 // Memory returns the index's size in memory, in bytes.
-func (x *SegIndex) Memory() int { return cap(x.Entries)*24 + cap(x.Sums)*8 }
+func (x *SegIndex) Memory() int { return cap(x.Entries)*TimedEntryLen + cap(x.Sums)*8 }
 
 // Prepend adds x, the index of the segment's part before the offset given to Start. The sum of the block that contains
-// that offset stays unknown.
+// that offset stays unknown. If x is partial, the builder remains so, and a later call replaces x.
 func (b *IndexBuilder) Prepend(x *SegIndex) {
 	entries := make([]IndexEntry, 0, len(x.Entries)+len(b.Entries)+64)
-	b.Entries = append(append(entries, x.Entries...), b.Entries...)
+	b.Entries = append(append(entries, x.Entries...), b.Entries[b.entriesBefore(b.From):]...)
 	copy(b.Sums[:min(int(b.From/IndexBlock), len(b.Sums))], x.Sums)
-	b.From = SegmentHeaderLen
+	if !x.Partial() {
+		b.From = SegmentHeaderLen
+	}
 }
 
 // BlockSum returns the sum of a block of a segment.

@@ -144,7 +144,7 @@ func (f fileFormat) checkMagicAndVersion(b []byte, sum func(b []byte) error) err
 }
 
 // NewerVersion returns the error for a version byte b[at] that exceeds supported. If the checksum matches once that
-// byte is replaced by supported, the byte is damaged and the result is a *CorruptionError. Otherwise it is a
+// byte is replaced by a known version, the byte is damaged and the result is a *CorruptionError. Otherwise it is a
 // *VersionError.
 func NewerVersion(b []byte, at int, supported uint8, sum func(b []byte) error) error {
 	version := b[at]
@@ -152,10 +152,12 @@ func NewerVersion(b []byte, at int, supported uint8, sum func(b []byte) error) e
 		return &VersionError{Version: version, Supported: supported, Intact: true}
 	}
 	b = slices.Clone(b)
-	b[at] = supported
-	if sum(b) == nil {
-		return &CorruptionError{Cause: fmt.Errorf("%w: it is %d, and the checksum that of version %d",
-			errVersionByte, version, supported)}
+	for known := supported; known > 0; known-- {
+		b[at] = known
+		if sum(b) == nil {
+			return &CorruptionError{Cause: fmt.Errorf("%w: it is %d, and the checksum that of version %d",
+				errVersionByte, version, known)}
+		}
 	}
 	return &VersionError{Version: version, Supported: supported}
 }

@@ -24,6 +24,8 @@ import (
 type Shard struct {
 	Dir     string
 	Journal int
+	// IndexTimes is wal.StoreOptions.IndexTimes.
+	IndexTimes bool
 }
 
 // State is everything that Commit writes.

@@ -419,13 +419,13 @@ func (in *inspector) verifySegmentBlockSums(id format.StreamID, base format.Sequ
 		}
 		if int64(got) < n {
 			err := fmt.Errorf("%s has %d bytes, its index describes %d", path, off+int64(got), x.Covered)
-			return in.reportDamage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err)
+			return in.reportDamage(x.SumOffset(i), 0, err)
 		}
 		digest.ResetWithSeed(format.BlockSeed(id, base, off))
 		_, _ = digest.Write(block[:n])
 		if sum := max(digest.Sum64(), 1); sum != want {
 			err := fmt.Errorf("%s has other bytes from %d to %d than its index says: %w", path, off, off+n, &format.ChecksumError{Want: want, Got: sum})
-			if err := in.reportDamage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err); err != nil {
+			if err := in.reportDamage(x.SumOffset(i), 0, err); err != nil {
 				return err
 			}
 		}

@@ -226,7 +226,9 @@ func streamOf(p *backup.Partition) wal.StreamID {
 }
 
 func (r *restorer) shardOf(p *backup.Partition) wal.Image {
-	return r.dir.Shard((int(p.Topic) + int(p.Partition)) % len(r.backup.Shards))
+	shard := r.dir.Shard((int(p.Topic) + int(p.Partition)) % len(r.backup.Shards))
+	shard.IndexTimes = feature.Level(r.backup.FeatureLevel) >= feature.TimeIndex.Level
+	return shard
 }
 
 // plan takes over the segments that an earlier run made from the same bytes. It returns the pieces to copy and the paths to keep.
@@ -237,7 +239,9 @@ func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[s
 		for _, f := range p.Files {
 			piece := piece{p, f}
 			path, index := r.shardOf(p).SegmentFiles(streamOf(p), wal.Sequence(f.First))
-			if old := earlier[piece.key()]; old.Source == f.SHA256 && isComplete(path, index, old.Size) {
+			old := earlier[piece.key()]
+			formatAllowed := !old.IndexTimes || r.shardOf(p).IndexTimes
+			if old.Source == f.SHA256 && formatAllowed && isComplete(path, index, old.Size) {
 				r.receipt.Segments[piece.key()] = old
 				r.result.Kept += f.Size
 				keep[path], keep[index] = true, true
@@ -288,7 +292,7 @@ func (r *restorer) copy(ctx context.Context, pieces []piece) error {
 func (r *restorer) record(p piece, written wal.ImageSegment, total int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
+	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256, r.shardOf(p.partition).IndexTimes}
 	r.result.Copied += p.file.Size
 	r.unsaved += p.file.Size
 	if r.unsaved >= receiptInterval*int64(len(r.receipt.Segments)) {
