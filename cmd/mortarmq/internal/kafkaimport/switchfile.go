@@ -87,11 +87,11 @@ func loadSwitchFile(path, clusterID string) (*switchFile, error) {
 
 // checkWritable fails if save could not create the file.
 func checkWritable(path string) error {
-	r := dirsync.Replacement{Path: path, TempPattern: filepath.Base(path) + ".*"}
-	if err := r.Write(append(text, '\n')); err != nil {
+	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
+	if err != nil {
 		return fmt.Errorf("--file: %w", err)
 	}
-	return nil
+	return errors.Join(temp.Close(), os.Remove(temp.Name()))
 }
 
 // save replaces the file atomically and durably.
@@ -100,17 +100,9 @@ func (f *switchFile) save(path string) error {
 	if err != nil {
 		return err
 	}
-	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
+	r := dirsync.Replacement{Path: path, TempPattern: filepath.Base(path) + ".*"}
+	if err := r.Write(append(text, '\n')); err != nil {
 		return fmt.Errorf("--file: %w", err)
 	}
-	defer os.Remove(temp.Name())
-	_, err = temp.Write(append(text, '\n'))
-	if err := errors.Join(err, temp.Sync(), temp.Close()); err != nil {
-		return fmt.Errorf("--file: %w", err)
-	}
-	if err := os.Rename(temp.Name(), path); err != nil {
-		return fmt.Errorf("--file: %w", err)
-	}
-	return dirsync.Sync(filepath.Dir(path))
+	return nil
 }
