@@ -28,6 +28,8 @@ type MessageTrace struct {
 	// Removed reports that the message cannot be read. Retention has removed it, unless it is Compacted, which means
 	// replaced by a later message with its key, or belongs to an Aborted transaction.
 	Removed, Compacted, Aborted bool
+	// Cancelled reports that Cancel has withdrawn the message. It can still be read.
+	Cancelled bool
 	// Groups is ordered by name. A broadcast group has an element for each member. Omitted counts those beyond protocol.MaxTraceGroups.
 	Groups  []GroupTrace
 	Omitted int
@@ -77,6 +79,7 @@ func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequ
 	}
 	t := MessageTrace{StoredAt: optionalTime(int64(r.StoredAtMs)), Removed: r.StoredAtMs == 0, Omitted: int(r.Omitted)}
 	t.Compacted, t.Aborted = r.Cause == protocol.TraceCompacted, r.Cause == protocol.TraceAborted
+	t.Cancelled = r.Cause == protocol.TraceCancelled
 	if r.DelayMs > 0 {
 		t.DueAt = t.StoredAt.Add(time.Duration(r.DelayMs) * time.Millisecond)
 	}

@@ -21,8 +21,8 @@ type RedriveOptions struct {
 	OnlyThisGroup bool
 	// DryRun counts what would happen, and changes nothing.
 	DryRun bool
-	// OnWarning, if not nil, is called before a message is republished out of its key's order, or with a tag that the
-	// group skips. It is called once for each kind of warning, also in a dry run.
+	// OnWarning, if not nil, is called before a message is republished out of its key's order, with a tag that the
+	// group skips, or to other groups too. It is called once for each kind of warning, also in a dry run.
 	OnWarning func(text string)
 }
 

@@ -40,7 +40,8 @@ Kafka consumers and readers without a group still see them, with the header mort
 On an upgraded broker it requires 'cluster finalize'.
 
 Dead letters are republished oldest first. The command warns, also with --dry-run, if the filters let
-one overtake another of its key, if GROUP is ordered, or if its tags exclude a message.
+one overtake another of its key, if GROUP is ordered, or if its tags exclude a message. It names the other
+groups that get the messages again, except Kafka's consumer groups and those that your grants hide.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.

@@ -48,6 +48,9 @@ type groupBacklog struct {
 	Waiting  uint64          `json:"waiting"`
 	Delayed  uint64          `json:"delayed"`
 	Stall    *messages.Stall `json:"stall,omitempty"`
+
+	OldestDue *stat.OldestDue `json:"oldest_due,omitempty"`
+	LimitedBy string          `json:"limited_by,omitempty"`
 }
 
 // groupPartition is a line of groups describe --partitions.
@@ -69,7 +72,8 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 		Short: "Show a group's members, progress or settings",
 		Long: `Show a consumer group's summary, partitions and members. In a pipe only the members are printed, with
 the columns below, and the rest goes to standard error. If the group has work and is not moving, the summary
-says why. It names a stuck key if you may consume the topic.
+says why. It names a stuck key if you may consume the topic. For a work queue it also shows the job that has
+been due longest, and the limit that holds jobs back, if any.
 
 --json prints the members, each with the group's backlog and that reason under "group". If a group has a
 backlog and no members, one element with member 0 stands for the unassigned messages.
@@ -207,6 +211,7 @@ func backlogRows(g *admin.Group, why *messages.Stall) []memberRow {
 	whole := &groupBacklog{
 		Type: cmp.Or(g.Type, stat.TypeNative), State: g.State, Members: g.MemberCount(), TotalLag: totalLag(g),
 		Due: g.Due, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed, Stall: why,
+		OldestDue: g.OldestDue, LimitedBy: g.LimitedBy,
 	}
 	rows := memberRows(g)
 	if len(rows) == 0 && (whole.TotalLag > 0 || why != nil) {

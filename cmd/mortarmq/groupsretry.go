@@ -122,48 +122,20 @@ messages of its key or ordered partition wait for it), error (needs the consume 
 		Example: `  mortarmq groups retries billing --topic orders
   mortarmq groups retries billing --topic orders --partition 3 --limit 0 --json`,
 	}
-	f := newRetryFlags(inv, c, "list only this partition")
-	limit := c.Flags().Uint64("limit", 100, "list at most this many messages; 0 lists all")
-	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
-		if f.topic == "" {
-			return missingTopic()
-		}
-		opts := clientadmin.RetriesOptions{FromPartition: f.partition, OnePartition: c.Flags().Changed("partition")}
-		return listRetries(ctx, inv, f.topic, args[0], opts, *limit)
-	})
-	return c
+	return listsMessages(inv, c, fetchRetries)
 }
 
-func listRetries(ctx context.Context, inv *invocation.Invocation, topic, group string,
-	opts clientadmin.RetriesOptions, limit uint64) error {
-	broker, err := inv.Dial(ctx)
-	if err != nil {
-		return err
+func fetchRetries(ctx context.Context, adm *clientadmin.Client, topic, group string,
+	opts clientadmin.RetriesOptions) (messagePage[retryRow], error) {
+	found, err := adm.Retries(ctx, topic, group, opts)
+	page := messagePage[retryRow]{total: found.Total, next: found.Next}
+	for _, r := range found.Retries {
+		page.rows = append(page.rows, retryRow(msgjson.RetryOf(r)))
 	}
-	defer broker.Close()
-	var rows []retryRow
-	page := clientadmin.RetryPage{Next: &opts}
-	for page.Next != nil && err == nil && (limit == 0 || uint64(len(rows)) < limit) {
-		if limit > 0 {
-			page.Next.Limit = int(min(limit-uint64(len(rows)), protocol.MaxListedRetries))
-		}
-		ctx, cancel := inv.RequestContext(ctx)
-		page, err = clientadmin.New(broker).Retries(ctx, topic, group, *page.Next)
-		cancel()
-		for _, r := range page.Retries {
-			rows = append(rows, retryRow(msgjson.RetryOf(r)))
-		}
+	if found.InFlight > 0 {
+		page.note = "not listed: " + cli.Count(int(found.InFlight), "message") + " that a consumer is trying again"
 	}
-	if err != nil && len(rows) == 0 {
-		return inv.TopicError(topic, err)
-	}
-	if page.Next != nil {
-		inv.Note("listed %d of %d messages; --limit 0 lists all", len(rows), page.Total)
-	}
-	if page.InFlight > 0 {
-		inv.Note("not listed: %s that a consumer is trying again", cli.Count(int(page.InFlight), "message"))
-	}
-	return errors.Join(invocation.PrintRows(inv, rows), inv.TopicError(topic, err))
+	return page, err
 }
 
 func groupsRetry(inv *invocation.Invocation) *cobra.Command {

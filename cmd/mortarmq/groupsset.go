@@ -37,6 +37,7 @@ type groupSettingsFlags struct {
 	tags                        []string
 	lease, handover, idleExpiry time.Duration
 	maxAge                      time.Duration
+	limits                      limitFlags
 }
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
@@ -63,6 +64,7 @@ func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 		"delete the group and its position after this long without members; 0 is never")
 	f.Var(cli.Duration{Value: &s.maxAge}, "max-age",
 		"skip messages that were stored, or became due, longer ago than this; 0 skips none")
+	s.limits.add(f)
 }
 
 // complete registers shell completion for the flags.
@@ -114,6 +116,9 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 		MaxAge:      ifGiven(f, "max-age", s.maxAge),
 		Lease:       ifGiven(f, "lease", s.lease.Truncate(time.Millisecond)),
 	}
+	if err := s.limits.apply(f, &settings); err != nil {
+		return nil, err
+	}
 	switch retry := clientadmin.Retry(s.retry); {
 	case !f.Changed("retry"):
 	case retry == clientadmin.RetryExponential || retry == clientadmin.RetryRocketMQ:
@@ -150,12 +155,16 @@ exclude --strategy and --handover; --broadcast also excludes --ordered, --retry 
 --shared --ordered keeps the order of each key: any member may get any key, and a failing message blocks
 only its own. Messages that are delayed or have no key are not ordered. It cannot be changed later.
 
+--max-in-flight and --max-rate limit all workers together, and a job that waits for them uses no attempt.
+They need --shared, and a topic that is not spread.
+
 --tags takes up to 64 tags, which must match exactly. Messages without a tag are skipped.
 
 Columns: result (created, existed or mismatch).`,
 		Example: `  mortarmq groups create billing --topic orders --from latest
   mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10
   mortarmq groups create workers --topic jobs --shared
+  mortarmq groups create senders --topic mail --shared --max-in-flight 3 --max-rate 10/s
   mortarmq groups create accounts --topic payments --shared --ordered
   mortarmq groups create refunds --topic orders --tags returned,cancelled`,
 		Args: cli.Names(1),
@@ -300,8 +309,9 @@ func groupsSet(inv *invocation.Invocation) *cobra.Command {
 		Short: "Replace all of a group's settings",
 		Long: `Replace the settings of a consumer group. Settings that you omit return to their defaults, and each
 such change is reported on standard error. To keep them, use 'groups update'. Only --handover,
---idle-expiry, --max-age, --max-members, --shared and --tags keep their values when omitted, as does
---ordered in a shared group. A paused group stays paused. A broadcast group needs --broadcast every time.
+--idle-expiry, --max-age, --max-in-flight, --max-members, --max-rate, --shared and --tags keep their
+values when omitted, as does --ordered in a shared group. A paused group stays paused. A broadcast
+group needs --broadcast every time.
 
 Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
 
@@ -318,6 +328,7 @@ Columns: result (set).`,
 		if topic == "" {
 			return missingTopic()
 		}
+		settings.limits.implyShared = true
 		wish, err := settings.json(c.Flags())
 		if err != nil {
 			return err

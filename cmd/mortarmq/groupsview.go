@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
@@ -72,7 +73,7 @@ func groupSummary(g *admin.Group) string {
 			b.WriteString(" by the tag filter")
 		}
 	}
-	b.WriteByte('\n')
+	b.WriteString("\n" + queueSummary(g))
 	if settings == nil {
 		return b.String()
 	}
@@ -83,6 +84,23 @@ func groupSummary(g *admin.Group) string {
 		}
 	}
 	fmt.Fprintf(&b, "Settings: %s\n", cmp.Or(strings.Join(list, ", "), "the defaults"))
+	return b.String()
+}
+
+// queueSummary returns the lines that only a work queue has.
+func queueSummary(g *admin.Group) string {
+	var b strings.Builder
+	if job := g.OldestDue; job != nil {
+		state, age := "waiting", time.Duration(job.AgeMs)*time.Millisecond
+		if job.Running {
+			state = "running"
+		}
+		fmt.Fprintf(&b, "Oldest job: due for %v, %s (partition %d, sequence %d)\n",
+			age.Round(time.Second), state, job.Partition, job.Sequence)
+	}
+	if g.LimitedBy != "" {
+		fmt.Fprintf(&b, "Limited by: %s %s; waiting uses no attempt\n", g.LimitedBy, plain(settingsOf(g)[g.LimitedBy]))
+	}
 	return b.String()
 }
 

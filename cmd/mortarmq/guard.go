@@ -14,7 +14,7 @@ var guard = cli.Guard{
 		"connections", "context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
 		"groups describe", "groups list", "hash-password", "hash-token", "leader get", "topics describe",
 		"topics list", "trace", "tx list", "version", "import kafka acls", "import kafka verify",
-		"groups retries",
+		"groups retries", "groups running",
 	},
 	LastWins: []string{
 		"restore", "bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",
@@ -22,7 +22,7 @@ var guard = cli.Guard{
 	},
 	OwnEmpty: []string{
 		"dlq redrive --key", // selects only the messages without a key
-		"pub --key", "tx prepare --key", "restore --cluster-name",
+		"pub --key", "cancel --key", "tx prepare --key", "restore --cluster-name",
 		"import kafka --exclude-group", "import kafka finish --exclude-group", // Kafka allows an empty group id
 		"import kafka revert --exclude-group",
 		"groups create --tags", "groups set --tags", "groups update --tags", // refused, with advice

@@ -110,7 +110,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		messages.PubCommand(inv), messages.SubCommand(inv), messages.FindCommand(inv), messages.TraceCommand(inv),
 		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv), provision.UsersCommand(inv),
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
-		hashPasswordCommand(inv), kafkaimport.Command(inv),
+		hashPasswordCommand(inv), kafkaimport.Command(inv), messages.CancelCommand(inv),
 		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv),
 	)
 	cli.AddAliases(root)
@@ -131,7 +131,7 @@ func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch f.Name {
 		case "server", "admin", "context", "topic", "group", "key-separator", "file", "from", "delay",
-			"exec", "tag", "id":
+			"exec", "tag", "id", "dedup":
 			if err == nil && f.Value.String() == "" {
 				err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
 			}

@@ -89,6 +89,7 @@ Columns: handle.`,
 	f := c.Flags()
 	f.StringVar(&o.group, "producer-group", "", "the `group` whose producers may decide the transaction (required)")
 	f.StringVarP(&o.key, "key", "k", "", "the message's key")
+	f.BoolVar(&o.producer.Murmur2, "murmur2", false, messages.Murmur2Usage)
 	o.properties.Add(f)
 	f.Var(cli.Duration{Value: &o.delay}, "delay", "delay delivery by this long after the commit, up to 40d")
 	f.Var(cli.Duration{Value: &o.producer.CheckAfter}, "check-after", "time until the producer group is first asked")

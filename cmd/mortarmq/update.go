@@ -73,7 +73,8 @@ func groupsUpdate(inv *invocation.Invocation) *cobra.Command {
 		Long: `Change the named settings of a consumer group and keep all others. Members stay connected. New settings
 apply from the next attempt; a new strategy causes a rebalance.
 
-On an upgraded broker, --handover, --idle-expiry, --max-age, --max-members and --tags require 'cluster finalize'.
+On an upgraded broker, --handover, --idle-expiry, --max-age, --max-in-flight, --max-members, --max-rate
+and --tags require 'cluster finalize'.
 New --tags do not bring back messages that were skipped; 'groups reset' does.
 
 Columns: result (updated).`,

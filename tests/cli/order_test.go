@@ -112,3 +112,14 @@ func TestCommands_MisspelledAndEmptyValuesChangeNothing(t *testing.T) {
 	}
 	wantOutput(t, state(), before)
 }
+
+func TestDLQ_ARedriveNamesTheOtherGroupsThatGetItsMessages(t *testing.T) {
+	t.Parallel()
+	d := startDeadLetters(t, "a:bad\nb:bad\nc:bad\n")
+	wantWarning(t, d, "", "dlq redrive w --dry-run")
+	run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty")
+	wantWarning(t, d, `: "audit";`, "dlq redrive w --dry-run")
+	wantWarning(t, d, "", "dlq redrive w --only-this-group --limit 1")
+	wantWarning(t, d, `: "audit";`, "dlq redrive w")
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), "bad\nbad\n")
+}

@@ -6,10 +6,15 @@ import (
 	"fmt"
 	"hash/maphash"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/clienthook"
+	"github.com/mortarmq/mortarmq/internal/deadletter"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // probeTimeout bounds the check of a publish grant, which a broker that refuses all writes would keep retrying.
@@ -26,6 +31,7 @@ type Warnings struct {
 	seed    maphash.Seed
 	groups  map[string]groupRules // by topic
 	probed  map[string]bool       // the topics whose publish grant was checked
+	listed  map[string]bool       // the topics whose other groups were looked up
 }
 
 // groupRules are the settings of a group that affect redriven messages.
@@ -40,7 +46,7 @@ func NewWarnings(group string, report func(text string)) *Warnings {
 		return nil
 	}
 	return &Warnings{
-		group: group, report: report, reported: map[string]bool{}, probed: map[string]bool{},
+		group: group, report: report, reported: map[string]bool{}, probed: map[string]bool{}, listed: map[string]bool{},
 		skipped: map[uint64]uint64{}, seed: maphash.MakeSeed(), groups: map[string]groupRules{},
 	}
 }
@@ -93,6 +99,9 @@ func (w *Warnings) Selected(ctx context.Context, origins *Origins, l *Letter) {
 			"following a key needs the consume grant on the topic, and keys in the added partitions",
 			l.Envelope.Topic, l.Key, l.Sequence, partition)
 	}
+	if origins.OnlyGroup == "" && l.Envelope.Reason != deadletter.ReasonUndecided { // no group has had an undecided one
+		w.nameOtherGroups(ctx, origins.Client, string(l.Envelope.Topic))
+	}
 	rules := w.rulesFor(ctx, origins.Client, string(l.Envelope.Topic))
 	if rules.Ordered && len(l.Key) > 0 {
 		w.warn("group %q is ordered, but redriven messages go to the end of their partitions, "+
@@ -102,6 +111,36 @@ func (w *Warnings) Selected(ctx context.Context, origins *Origins, l *Letter) {
 		w.warn("group %q will skip dead letter %d and any like it, because the tag %q is not among its tags %q; "+
 			"change those first, or publish it again with 'mortarmq dlq export' and 'mortarmq pub --format json'",
 			w.group, l.Sequence, l.Properties.Tag, rules.Tags)
+	}
+}
+
+// maxNamedGroups is how many groups a warning names.
+const maxNamedGroups = 10
+
+// nameOtherGroups reports, once for each topic, the groups that get a message a second time. It sees only those that
+// the user may describe.
+func (w *Warnings) nameOtherGroups(ctx context.Context, c *client.Client, topic string) {
+	if w.listed[topic] {
+		return
+	}
+	w.listed[topic] = true
+	var listing stat.Listing
+	text, err := c.ShareStats(ctx, protocol.Stats{List: protocol.ListGroups, Topic: topic})
+	if err != nil || json.Unmarshal(text, &listing) != nil {
+		return
+	}
+	var others []string
+	for _, g := range listing.Groups {
+		if g.Group != w.group {
+			others = append(others, strconv.Quote(g.Group))
+		}
+	}
+	if len(others) > maxNamedGroups {
+		others = append(others[:maxNamedGroups], "and more")
+	}
+	if len(others) > 0 {
+		w.report(fmt.Sprintf("the other groups of topic %q get the messages again, even if they have finished them: "+
+			"%s; to avoid that, redrive to %q alone (--only-this-group)", topic, strings.Join(others, ", "), w.group))
 	}
 }
 

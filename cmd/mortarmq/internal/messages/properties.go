@@ -27,7 +27,7 @@ func (p *PropertyFlags) Add(f *pflag.FlagSet) {
 		return nil
 	})
 	f.StringVar(&p.tag, "tag", "", "tag for every message, up to 255 bytes")
-	f.StringVar(&p.id, "id", "", "message id for every message, up to 255 bytes; it does not deduplicate")
+	f.StringVar(&p.id, "id", "", "message id for every message, up to 255 bytes; only 'pub --dedup' drops repeats")
 }
 
 // Apply adds the headers to a message's own, and replaces its tag and id.

@@ -1,4 +1,4 @@
-// Package messages implements the commands that write and read messages: pub, sub, find, trace and bench.
+// Package messages implements the commands that write and read messages: pub, sub, find, trace, cancel and bench.
 package messages
 
 import (
@@ -45,6 +45,9 @@ type pubOptions struct {
 	wait         time.Duration // delay, parsed
 	at           string
 	due          time.Time // at, parsed
+	dedup        string
+	window       time.Duration // dedup, parsed
+	murmur2      bool
 	// deliveryTimeout is how long failed publishes are retried. 0 is the client library's default.
 	deliveryTimeout time.Duration
 	quiet           bool // show no progress, because the user is typing
@@ -55,7 +58,12 @@ type pubRow struct {
 	Acknowledged uint64      `json:"acknowledged"`
 	Bytes        uint64      `json:"bytes"`
 	Seconds      json.Number `json:"seconds"`
+	// Duplicates are among the acknowledged. It is nil without --dedup.
+	Duplicates *uint64 `json:"duplicates,omitempty" column:"-"`
 }
+
+// Murmur2Usage describes the flag --murmur2.
+const Murmur2Usage = "choose a key's partition as Kafka's Java client does"
 
 // pubWindow is how many messages may be in flight per partition when the broker accepts batches.
 const pubWindow = 32 << 10
@@ -97,17 +105,23 @@ such as partition. Each message needs a value. An unknown field gets a warning.
 1024 headers of 64 KiB in all. On an upgraded broker, properties and --compression
 require 'cluster finalize'.
 
+With --dedup, a message is stored only if its id is not held. An id is held until that long after its
+message is due. A repeat counts as acknowledged, and needs the same key. Give --id for one message, or
+an id on each line of --format json. Such a message has at most 1 MiB and quorum durability, and is
+retried for at most a minute. After any error, run the command again.
+
 pub exits with 0 once the broker has acknowledged every message. Temporary failures are retried for
 2 minutes, or for --timeout if given. After an error or an invalid line, pub reports how many
 messages were acknowledged; they are the first ones of each partition.
 
-Columns: acknowledged, bytes (of keys and values), seconds.`,
+Columns: acknowledged, bytes (of keys and values), seconds. With --dedup, --json adds duplicates.`,
 		Example: `  mortarmq pub orders '{"id":1}' '{"id":2}' --key customer-7
   mortarmq pub lines --file words.txt --compression zstd
   mortarmq pub orders paid --header trace=7f --tag payment --id order-17
   mortarmq pub events --file export.tsv --text --key-separator '\t'
   mortarmq pub reminders 'pay the invoice' --delay 7d
   mortarmq pub reminders 'the meeting starts' --at '2027-01-31 09:00'
+  mortarmq pub mail hello --id welcome-7 --dedup 10m
   mortarmq dlq export billing | mortarmq pub repairs --format json`,
 		Args:              cli.AtLeastOne,
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
@@ -128,6 +142,8 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
 	f.StringVar(&o.delay, "delay", "", "delay delivery by this `duration`, up to 40d")
 	f.StringVar(&o.at, "at", "",
 		"deliver at this `time`, such as '2027-01-31 09:00' (local) or 2027-01-31T09:00:00Z, up to 40 days ahead")
+	f.StringVar(&o.dedup, "dedup", "", "drop repeats of a message's id for this `duration`, 1s to 7d")
+	f.BoolVar(&o.murmur2, "murmur2", false, Murmur2Usage)
 	o.properties.Add(f)
 	f.Func("compression", "compress batches with this `codec`: none, zstd or snappy (default: none)",
 		func(s string) (err error) {
@@ -188,7 +204,7 @@ func (o *pubOptions) check() error {
 	case o.rate < 0 || math.IsNaN(o.rate) || math.IsInf(o.rate, 0):
 		return exit.Usagef("--rate is %v: use a number of messages per second, or 0 for as fast as possible", o.rate)
 	}
-	return nil
+	return o.parseDedup()
 }
 
 // parseAt sets o.due from --at.
@@ -252,9 +268,34 @@ func pub(ctx context.Context, inv *invocation.Invocation, o *pubOptions) error {
 		return err
 	}
 	defer c.Close()
-	p, err := openProducer(opening, inv, c, o, durability)
+	in := newPubInput(o, source, inv.Note)
+	if o.dedup != "" {
+		topic, err := c.Lookup(opening, o.topic)
+		if err != nil {
+			return inv.BrokerError(err)
+		}
+		if err := o.begin(inv, topic); err != nil {
+			return err
+		}
+		return publishAllOnce(ctx, inv, c, o, in)
+	}
+	p, err := c.NewProducer(opening, o.topic, client.ProducerOptions{
+		Durability: durability, DeliveryTimeout: o.deliveryTimeout, Compression: o.compression,
+		BatchWindow: pubWindow, Route: o.route(), Murmur2: o.murmur2,
+	})
 	if err != nil {
+		return inv.BrokerError(err)
+	}
+	if err := o.begin(inv, p.Topic()); err != nil {
 		return err
+	}
+	return publishAll(ctx, inv, p, o, in)
+}
+
+// begin checks the options against the topic, and gives hints about the input.
+func (o *pubOptions) begin(inv *invocation.Invocation, topic client.Topic) error {
+	if last := int(topic.Partitions) - 1; o.partition > last {
+		return exit.Usagef("--partition is %d, but topic %q has partitions 0 to %d", o.partition, o.topic, last)
 	}
 	if len(o.values) == 0 && (o.file == "" || o.file == "-") && inv.Interactive() {
 		inv.Hint("publishing each line that you type; press Ctrl-D to finish")
@@ -265,24 +306,15 @@ func pub(ctx context.Context, inv *invocation.Invocation, o *pubOptions) error {
 			inv.Hint("publishing the text %q; use --file to publish the lines of that file", o.values[0])
 		}
 	}
-	return publishAll(ctx, inv, p, o, newPubInput(o, source, inv.Note))
+	return nil
 }
 
-func openProducer(ctx context.Context, inv *invocation.Invocation, c *client.Client, o *pubOptions,
-	d protocol.Durability) (*client.Producer, error) {
-	opts := client.ProducerOptions{Durability: d, DeliveryTimeout: o.deliveryTimeout, Compression: o.compression,
-		BatchWindow: pubWindow}
-	if o.partition >= 0 {
-		opts.Route = func([]byte, uint16) uint16 { return uint16(o.partition) }
+// route returns the routing function for --partition, or nil.
+func (o *pubOptions) route() func([]byte, uint16) uint16 {
+	if o.partition < 0 {
+		return nil
 	}
-	p, err := c.NewProducer(ctx, o.topic, opts)
-	if err != nil {
-		return nil, inv.BrokerError(err)
-	}
-	if last := int(p.Topic().Partitions) - 1; o.partition > last {
-		return nil, exit.Usagef("--partition is %d, but topic %q has partitions 0 to %d", o.partition, o.topic, last)
-	}
-	return p, nil
+	return func([]byte, uint16) uint16 { return uint16(o.partition) }
 }
 
 // publishing is a run of pub.
@@ -304,11 +336,8 @@ func publishAll(ctx context.Context, inv *invocation.Invocation, p *client.Produ
 	defer cancel(nil)
 	r := &publishing{o: o, p: p, start: time.Now(), cancel: cancel}
 	r.onResult = r.record
-	stopProgress := func() {}
-	if !o.quiet {
-		stopProgress = inv.Progress(func() string { return r.status() })
-	}
-	err := r.sendUntil(sendCtx, in)
+	stopProgress := r.showProgress(inv)
+	err := sendUntil(sendCtx, in, r.send)
 	if flushErr := flush(ctx, p); err == nil {
 		err = flushErr
 	}
@@ -316,7 +345,23 @@ func publishAll(ctx context.Context, inv *invocation.Invocation, p *client.Produ
 		err = cause // report the refusal, not the cancellation that it caused
 	}
 	stopProgress()
-	row := pubRow{r.acked.Load(), r.bytes.Load(), decimal(time.Since(r.start).Seconds(), 3)}
+	return r.report(inv, r.summary(), err)
+}
+
+func (r *publishing) showProgress(inv *invocation.Invocation) (stop func()) {
+	if r.o.quiet {
+		return func() {}
+	}
+	return inv.Progress(r.status)
+}
+
+func (r *publishing) summary() pubRow {
+	seconds := decimal(time.Since(r.start).Seconds(), 3)
+	return pubRow{Acknowledged: r.acked.Load(), Bytes: r.bytes.Load(), Seconds: seconds}
+}
+
+// report prints the summary of a run that has ended with err, and returns the command's error.
+func (r *publishing) report(inv *invocation.Invocation, row pubRow, err error) error {
 	if printErr := invocation.PrintRow(inv, row); err == nil {
 		err = printErr
 	}
@@ -326,10 +371,10 @@ func publishAll(ctx context.Context, inv *invocation.Invocation, p *client.Produ
 	return nil
 }
 
-// sendUntil is send, but returns when ctx is canceled even if it is blocked reading a terminal.
-func (r *publishing) sendUntil(ctx context.Context, in *pubInput) error {
+// sendUntil calls send, but returns when ctx is canceled even if it is blocked reading a terminal.
+func sendUntil(ctx context.Context, in *pubInput, send func(context.Context, *pubInput) error) error {
 	sent := make(chan error, 1)
-	go func() { sent <- r.send(ctx, in) }()
+	go func() { sent <- send(ctx, in) }()
 	select {
 	case err := <-sent:
 		return err
@@ -411,7 +456,7 @@ func (r *publishing) sendEach(
 			m.Delay, m.DeliverAt = r.o.wait, r.o.due
 		}
 		m.Tag = uint64(len(m.Key) + len(m.Value))
-		if err := send(ctx, m); errors.Is(err, client.ErrInvalidProperties) {
+		if err := send(ctx, m); errors.Is(err, client.ErrInvalidProperties) || errors.Is(err, client.ErrInvalidOnce) {
 			return exit.Usagef("%s: %w", in.position(), err)
 		} else if err != nil {
 			return err

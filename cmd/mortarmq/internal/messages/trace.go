@@ -63,6 +63,7 @@ sequence of a message. A broadcast group has a line for each member.
   finished         it will not be delivered again, but the broker can no longer tell why
   compacted        a later message with its key replaced it before the group reached it
   aborted          its Kafka transaction was aborted
+  cancelled        'mortarmq cancel' or a client has withdrawn it
 
 For a waiting message, a note says why its group is not moving in that partition. It names a stuck key
 if you may consume the topic.
@@ -107,6 +108,8 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace, stalls []*St
 		inv.Note("compaction has removed the message from its partition")
 	case t.Aborted:
 		inv.Note("the message's transaction was aborted")
+	case t.Cancelled:
+		inv.Note("the message is cancelled, so no consumer group will start it")
 	case t.Removed:
 		inv.Note("retention or a purge has removed the message from its partition")
 	}
