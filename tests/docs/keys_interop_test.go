@@ -1,0 +1,24 @@
+//go:build interop
+
+package docs
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestInteropJobs_KcatAndPubAgreeOnKeysWithTheManualsSettings(t *testing.T) {
+	t.Parallel()
+	const pub, kcat = "pub --murmur2", "kcat -X partitioner=murmur2_random"
+	page := manual(t)["docs/features/jobs.md"].text
+	if !strings.Contains(page, pub) || !strings.Contains(page, kcat) {
+		t.Fatalf("the page no longer has %q and %q; update this test", pub, kcat)
+	}
+	withBroker(t).run(t, []block{{lang: "sh", code: `
+mortarmq topics create transfers --partitions 4
+seq -f 'key%g:payment' 200 | ` + kcat + ` -b 127.0.0.1:9092 -P -t transfers -K :
+seq -f 'key%g:refund' 200 | mortarmq ` + pub + ` transfers --key-separator :
+echo "pairs: $(mortarmq sub transfers --exit-empty --format '%p %k\n' | sort | uniq -d | wc -l)"
+# => pairs: 200
+`}})
+}
