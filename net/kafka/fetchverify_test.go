@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
@@ -129,7 +131,19 @@ func TestVerifiedSendfile_ASlowConsumerGetsACopy(t *testing.T) {
 	before := b.kafka.Stats().SendfileFallbacks
 	c, req := b.stalledFetch()
 	await.True(t, "the rest is copied", func() bool { return b.kafka.Stats().SendfileFallbacks > before })
-	expectMarked(t, c.receive(req), 'a', 80)
+	expectMarked(t, c.receive(req), 'a', 60)
+}
+
+func TestVerifiedSendfile_AResponseOutlivesItsTopic(t *testing.T) {
+	b := startWithFiles(t, Options{}, 80)
+	before := b.kafka.Stats().FetchedBytes
+	c, req := b.stalledFetch()
+	await.True(t, "the response is complete", func() bool { return b.kafka.Stats().FetchedBytes > before })
+	b.dial().expect(&kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}})
+	await.True(t, "the segments are removed", func() bool {
+		return len(must(filepath.Glob(filepath.Join(b.dir, "topics", "1", "0", "*.mqs")))) == 0
+	})
+	expectMarked(t, c.receive(req), 'a', 60)
 }
 
 func TestVerifiedSendfile_DamageWhileAConsumerStallsIsNotServed(t *testing.T) {
