@@ -16,9 +16,9 @@ import (
 const (
 	// verifyBufferBytes is small enough to stay in a core's cache, which makes verifying cheaper than a copy.
 	verifyBufferBytes = 128 << 10
-	// minVerifiableRecord is the average size in bytes below which the system calls for each record cost more than
-	// a copy.
-	minVerifiableRecord = 32 << 10
+	// minVerifiableRecord is the average size in bytes below which the system calls for each record take most of
+	// the gain over a copy.
+	minVerifiableRecord = 96 << 10
 	// maxNeighborMarks bounds the records outside a range that are looked at because they share a block with it.
 	maxNeighborMarks = 32
 )

@@ -3,16 +3,17 @@ package wal
 import (
 	"bytes"
 	"errors"
+	"os"
 	"testing"
 )
 
-const largeBatchBytes = 50_000
+const largeBatchBytes = 100_000
 
 // newVerifiableStore adds large batches to a rangeStore, and returns the sequence of the third.
 func newVerifiableStore(t *testing.T) (*rangeStore, Sequence) {
 	r, run := newRangeStore(t), TestRun{Stream: p0}
 	from, round := Sequence(10*len(r.records)+21), r.s.Durable()+1
-	for range 12 {
+	for range 8 {
 		rec := testBatch(p0, Sequence(10*len(r.records)+1), 10, largeBatchBytes)
 		run.Records, r.records = append(run.Records, rec), append(r.records, encodeRecord(rec))
 	}
@@ -21,9 +22,10 @@ func newVerifiableStore(t *testing.T) (*rangeStore, Sequence) {
 	}
 	r.s.RequestSweep()
 	r.until(func() bool { return r.s.Durable() == round })
-	r.s.o.DirectBytes = -1
-	r.readVerifiable(from - 30) // fills the page cache
-	r.readVerifiable(from)
+	st := r.s.streams.get(p0)
+	if _, err := os.ReadFile(st.path(st.active)); err != nil { // fills the page cache
+		t.Fatal(err)
+	}
 	return r, from
 }
 
