@@ -26,6 +26,7 @@ func newVerifiableStore(t *testing.T) (*rangeStore, Sequence) {
 	if _, err := os.ReadFile(st.path(st.active)); err != nil { // fills the page cache
 		t.Fatal(err)
 	}
+	r.readVerifiable(from) // the newest records become a verified span
 	return r, from
 }
 
@@ -65,8 +66,8 @@ func TestVerify_RefusesAValidRecordThatBelongsElsewhere(t *testing.T) {
 	r, from := newVerifiableStore(t)
 	earlier := r.readVerifiable(from).File
 	r.overwrite(from+10, foreignRecord(from+10, largeBatchBytes))
-	if earlier.Verify() {
-		t.Error("the earlier range was verified")
+	if earlier == nil || earlier.Verify() {
+		t.Errorf("the earlier range %+v is missing or was verified", earlier)
 	}
 	if req := r.readVerifiable(from); req.File != nil || !errors.Is(req.Err, ErrCorrupt) {
 		t.Errorf("range %+v, error %v", req.File, req.Err)

@@ -7,11 +7,16 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // minLoanBytes is the smallest read that is worth holding on to the engine's memory for.
 const minLoanBytes = 32 << 10
+
+// fileRange is an engine.Read.File that a response holds.
+type fileRange interface {
+	Verify() bool
+	Release()
+}
 
 // batchList is what a Fetch response has of one partition, together with the memory that this lies in.
 type batchList struct {
@@ -21,7 +26,7 @@ type batchList struct {
 	kept  []coord.Releaser
 	loans *atomic.Int32
 	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
-	files   []*wal.FileRange
+	files   []fileRange
 	fileEnd uint64
 }
 

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -53,7 +52,7 @@ func (v *fileVerifier) verify(g *gathering) (intact bool) {
 	v.expiry, intact = time.Now().Add(verifiedFor), true
 	for i := range g.parts {
 		p := &g.parts[i]
-		if p.hasFiles() && slices.ContainsFunc(p.batches.files, func(f *wal.FileRange) bool { return !f.Verify() }) {
+		if p.hasFiles() && slices.ContainsFunc(p.batches.files, func(f fileRange) bool { return !f.Verify() }) {
 			g.rewind(p)
 			intact = false
 		}
