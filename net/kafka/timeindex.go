@@ -52,8 +52,8 @@ func (s *timeSearch) findLatest() record.Match {
 			s.walk(s.scannedMs, math.MaxInt64)
 		}
 		latestMs := max(s.scannedMs, s.skippedMs)
-		if latestMs < 0 { // no message has a timestamp
-			break
+		if latestMs < 0 { // no message has a timestamp, and Kafka then returns the first
+			return s.walk(math.MinInt64, math.MinInt64)
 		}
 		found = s.walk(latestMs, latestMs)
 	}
