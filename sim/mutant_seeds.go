@@ -37,6 +37,8 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"redrive-reaches-all":         {5, queueRuns},
 	"override-forgotten":          {19, operatorRuns},
 	"override-takes-job":          {152, operatorRuns},
+	"uncommitted-id-ignored":      {4, reminderRuns},
+	"cancelled-sent-in-frame":     {4, reminderRuns},
 	"pause-forgotten":             {62, plotRuns},
 	"unread-removed":              {78, 1},
 	"added-partition-skipped":     {928, resizeRuns},

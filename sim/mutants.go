@@ -67,6 +67,8 @@ var Mutants = []Mutant{
 	{"override-forgotten", "a new leader does not know of an operator's retry or dead letter",
 		"although an operator has"},
 	{"override-takes-job", "an operator's dead letter takes a job from its worker without force", "without being told"},
+	{"uncommitted-id-ignored", "a repeated id is stored again while its first write is in flight", "times under one id"},
+	{"cancelled-sent-in-frame", "a frame of several messages includes cancelled ones", "after it was cancelled"},
 	{"pause-forgotten", "a new leader delivers to a paused group", "although it is paused"},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
 	{"added-partition-skipped", "a group starts an added partition by its start policy", "from-latest missed"},

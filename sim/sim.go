@@ -84,6 +84,9 @@ func Run(o Options) Result {
 	if o.Seed%freezeRuns == freezeSeed {
 		w.beside("a cluster whose hosts freeze", runFreezes)
 	}
+	if o.Seed%reminderRuns == reminderSeed {
+		w.beside("a cluster with reminders", runReminders)
+	}
 	return Result{Failure: w.failed, Trace: w.report(), Seen: w.seen, Simulated: w.now, Acknowledged: len(s.r.at), Digest: w.digest()}
 }
 
