@@ -47,6 +47,20 @@ func (p *peer) postCancel(topic uint16, id string, seq uint64) (req uint64) {
 	return p.post((&protocol.Cancel{TopicID: uint32(topic), ID: []byte(id), Sequence: seq}).AppendFrame(nil))
 }
 
+// cancelWhenReadable repeats a CANCEL while its message is being moved out of its segment.
+func (p *peer) cancelWhenReadable(e *Engine, topic uint16, id string, want error) {
+	p.t.Helper()
+	var err error
+	await.True(p.t, "the message can be read", func() bool {
+		shard.Hooks(e.shards[0]).Sweep()
+		_, err = p.c.answer(p.t, p.postCancel(topic, id, 0))
+		return !errors.Is(err, protocol.CodeBackpressure)
+	})
+	if !errors.Is(err, want) {
+		p.t.Fatalf("cancelling %q: got %v, want %v", id, err, want)
+	}
+}
+
 func jobStats(t *testing.T, e *Engine) coord.JobStats {
 	s, err := e.Stats(t.Context(), coord.Query{})
 	if err != nil {
@@ -125,9 +139,9 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 	p := newPeer(t, e)
 	topic := p.declare("t", 1).TopicID
 	p.wantResponse(p.post(settingsFrame("t", `{"retention_bytes":1}`)), nil)
-	dueMs := uint64(time.Now().UnixMilli()) + monthMs/2
+	dueMs := e.clock.Ms() + monthMs/2
 	for seq := uint64(1); seq <= 20; seq++ {
-		m := onceMessage(fmt.Sprint(seq), 50<<10, uint32(dueMs-uint64(time.Now().UnixMilli())))
+		m := onceMessage(fmt.Sprint(seq), 50<<10, uint32(dueMs-e.clock.Ms()))
 		m.DueMs = dueMs
 		p.wantOnce(topic, m, protocol.OnceStored, seq)
 	}
@@ -136,11 +150,7 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 		shard.Hooks(e.shards[0]).Sweep()
 		return timerStored(t, e, "t") > 2
 	})
-	await.True(t, "the timer store can be read", func() bool {
-		shard.Hooks(e.shards[0]).Sweep()
-		_, err := p.c.answer(t, p.postCancel(topic, "2", 0))
-		return !errors.Is(err, protocol.CodeBackpressure)
-	})
+	p.cancelWhenReadable(e, topic, "2", nil)
 	var traced protocol.TraceResult
 	p.decodeAnswer(p.post((&protocol.Trace{TopicID: uint32(topic), Sequence: 1, Cause: true}).AppendFrame(nil)), &traced)
 	if traced.Cause != protocol.TraceCancelled || traced.StoredAtMs+uint64(traced.DelayMs) != dueMs {
@@ -153,12 +163,46 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 	e = mustOpen(t, o)
 	r = newPeer(t, e).rejoin("g", topic, r.sub.MemberID)
 	for range 18 {
-		if m := r.next(); m.Sequence <= 2 {
-			t.Fatalf("the cancelled message %d is delivered", m.Sequence)
+		m := r.next()
+		if err := r.ack(&m); err != nil || m.Sequence <= 2 {
+			t.Fatalf("message %d: %v", m.Sequence, err)
 		}
 	}
 	if got := newPeer(t, e).traceState(topic, 2); got != protocol.TraceCancelled {
 		t.Errorf("message 2 is %v", got)
+	}
+}
+
+func TestPubOnce_CompactionKeepsIDsAndItsSurvivorsCanBeCancelled(t *testing.T) {
+	t.Parallel()
+	o := testOptions(t.TempDir())
+	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
+	e := mustOpen(t, o)
+	defer mustClose(t, e)
+	p := newPeer(t, e)
+	topic := p.declare("t", 1).TopicID
+	await.True(t, "the topic is compacted", func() bool {
+		_, err := p.c.answer(t, p.post(settingsFrame("t", `{"compact":true}`)))
+		return err == nil
+	})
+	p.wantResponse(p.postOnce(topic, onceMessage("delayed", 1, 1000)), protocol.CodeInvalidTopic)
+	p.wantOnce(topic, onceMessage("replaced", 1, 0), protocol.OnceStored, 1)
+	p.wantOnce(topic, onceMessage("survivor", 1, 0), protocol.OnceStored, 2)
+	await.True(t, "the first message is compacted", func() bool {
+		req := p.send(protocol.Pub{TopicID: topic, Key: []byte("other"), Value: make([]byte, 50<<10)})
+		flush(p.in)
+		p.wantResponse(req, nil)
+		shard.Hooks(e.shards[0]).Sweep()
+		var traced protocol.TraceResult
+		trace := protocol.Trace{TopicID: uint32(topic), Sequence: 1, Cause: true}
+		b, err := p.c.answer(t, p.post(trace.AppendFrame(nil)))
+		return err == nil && traced.Decode(b) == nil && traced.Cause == protocol.TraceCompacted
+	})
+	p.wantOnce(topic, onceMessage("replaced", 1, 0), protocol.OnceDuplicate, 1)
+	p.cancelWhenReadable(e, topic, "replaced", protocol.CodeUnknownMessage)
+	p.cancelWhenReadable(e, topic, "survivor", nil)
+	if m := newPeer(t, e).subscribe("g", topic).next(); m.Sequence <= 2 {
+		t.Errorf("message %d is delivered", m.Sequence)
 	}
 }
 

@@ -40,6 +40,10 @@ func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
 
 // publishReadRole derives the node's role for reads from its status.
 func (n *Node) publishReadRole(st *NodeStatus) {
+	if r := &n.readState.replicaReads; r.HoldsLease.Load() == nil && !n.cluster.Alone() {
+		holdsLease := func() bool { return int64(n.now()) < n.leaseEnd.Load() }
+		r.HoldsLease.Store(&holdsLease)
+	}
 	role, now := protocol.NodeFollowing, n.now()
 	switch {
 	case st.Serving:

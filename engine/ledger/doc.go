@@ -45,8 +45,8 @@
 // them, so they reach followers, snapshots and recovery in the same way as cursors.
 // Tables 12 and 13 have rows of a fixed size, and are stored more compactly (PackedTable).
 //
-// All ids up to lastTableID are in use. The formats have space for 255, so a later feature level adds a table by raising
-// that constant. Earlier releases refuse the new id, so nothing may write it before that level is finalized.
+// All ids up to lastTableID are in use. The formats have space for 255, so a later feature level adds a table by
+// raising that constant. Earlier releases refuse the new id, so nothing may write it before that level is finalized.
 //
 // # Record, format version 4
 //

@@ -170,6 +170,10 @@ func TestAudit_LogsChangesByTheirOutcome(t *testing.T) {
 		{declareFrame("t", protocol.DeclareFlagPurge), new(protocol.PurgeResult).AppendOK(nil), "op=topic.purge topic=t"},
 		{declareFrame("t", protocol.DeclareFlagPurge|protocol.DeclareFlagDryRun), new(protocol.PurgeResult).AppendOK(nil), ""},
 		{remove, failed(protocol.CodeQuorumLost), "audit.change_unconfirmed" + who + "op=topic.delete topic=t reason=QUORUM_LOST"},
+		{wire(&protocol.Cancel{TopicID: ordersID, Sequence: 7}), new(protocol.CancelResult).AppendOK(nil),
+			`op=message.cancel topic=orders.eu detail="partition=0 sequence=7"`},
+		{wire(&protocol.Cancel{TopicID: ordersID, Sequence: 7}), failed(protocol.CodeMessageInFlight), ""},
+		{wire(&protocol.Cancel{TopicID: ordersID, ID: []byte("a")}), new(protocol.CancelResult).AppendOK(nil), ""},
 		{groupFrame("g", 0), declared(false), "op=group.create topic=orders.eu group=g"},
 		{groupFrame("g", updateFlags), declared(true), "op=group.update"},
 		{groupFrame("g", protocol.DeclareFlagReset), new(protocol.ResetResult).AppendOK(nil), `op=group.reset topic=orders.eu group=g detail="to=earliest"`},
@@ -214,6 +218,8 @@ func TestQuota_RefusesPublishesAndPausesDeliveries(t *testing.T) {
 	if reached := r.want(second, pubOrders, protocol.CodeQuotaExceeded); len(reached) != 0 {
 		t.Errorf("the engine got %v", reached)
 	}
+	once := []protocol.OnceMessage{{WindowMs: 1000, Batch: oneMessage(batch.None)}}
+	r.want(second, wire(&protocol.PubOnce{TopicID: ordersID, Messages: once}), protocol.CodeQuotaExceeded)
 	r.want(r.login(transportTCP, "other"), pubOrders, 0)
 
 	if c.Outstanding() > coord.OutboundPause {

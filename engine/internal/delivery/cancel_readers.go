@@ -21,10 +21,10 @@ func (rd *groupReader) markOf(seq ledger.Sequence) markState {
 // schedules a wake-up. That applies to topics with ids or marks. The others are delivered even without a quorum.
 func (rd *groupReader) holdIfMarksInDoubt() bool {
 	d := rd.loop
-	if d.s.state.Frozen == "" {
+	if key := d.jobs.marks.keyOf(rd.part, 0); d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) == 0 {
 		return false
 	}
-	if key := d.jobs.marks.keyOf(rd.part, 0); d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) == 0 {
+	if d.s.state.Frozen == "" && !d.s.cfg.Replica.leaseHasEnded() {
 		return false
 	}
 	d.delays.wakeAfter(rd, quorumPollInterval)
@@ -43,7 +43,7 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 			return port.Refused(protocol.CodeMessageInFlight,
 				"a consumer has the message and may be running it, so it was not cancelled")
 		case standing == ledger.OutcomePending:
-			retry = port.Refused(protocol.CodeBackpressure, "the outcome of the message's attempt is being stored: retry")
+			retry = port.Refused(protocol.CodeBackpressure, "the outcome of an attempt is being stored: retry")
 		case !rd.cur.Recorded():
 			retry = port.Refused(protocol.CodeBackpressure, "a group of the topic is being created or reset: retry")
 		case !done && rd.mayRunEarlierAttempt(seq) && !m.isFarFromDue(rd.loop.wallMs):

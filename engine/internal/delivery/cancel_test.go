@@ -124,6 +124,13 @@ func TestCancel_ALeaderWithoutAQuorumHoldsBackWhatAnotherMayCancel(t *testing.T)
 	r.pass(2 * time.Second)
 	r.wantJobs(w.fakeClient)
 	r.s.SetState(State{Epoch: r.epoch})
+	leased := false // as when the process resumes after a pause
+	holdsLease := func() bool { return leased }
+	r.s.cfg.Replica = new(Replica)
+	r.s.cfg.Replica.HoldsLease.Store(&holdsLease)
+	r.pass(quorumPollInterval)
+	r.wantJobs(w.fakeClient)
+	leased = true
 	r.pass(quorumPollInterval)
 	r.wantJobs(w.fakeClient, 1)
 }

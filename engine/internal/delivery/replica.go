@@ -28,6 +28,8 @@ type Replica struct {
 	Replaceable atomic.Bool
 	// HandingOver and TakingOver are the two sides of a planned leadership transfer.
 	HandingOver, TakingOver atomic.Bool
+	// HoldsLease reports whether the leader lease is valid at this moment. It is nil if no other node can lead.
+	HoldsLease atomic.Pointer[func() bool]
 
 	role atomic.Uint32 // protocol.NodeRole plus 1; 0: no reads
 }
@@ -39,6 +41,16 @@ func (r *Replica) SetRole(role protocol.NodeRole, readable bool) {
 	} else {
 		r.role.Store(0)
 	}
+}
+
+// leaseHasEnded reports whether another node may lead by now. After a pause of the process, that is so before
+// State.Frozen says it. r may be nil.
+func (r *Replica) leaseHasEnded() bool {
+	if r == nil {
+		return false
+	}
+	holds := r.HoldsLease.Load()
+	return holds != nil && !(*holds)()
 }
 
 // quarantineCode returns the response code for a read of a quarantined partition. It sends the client to another node

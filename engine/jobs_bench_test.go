@@ -1,0 +1,87 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// BenchmarkQuietTopicBesideIDs measures the time from publish to delivery of one message per millisecond, while another
+// topic holds ids. With churn, that topic also adds and expires ids, which causes checkpoints and fills the rest of the
+// table. Run it with -benchtime=1x.
+func BenchmarkQuietTopicBesideIDs(b *testing.B) {
+	for _, c := range []struct{ held, churnPerTick, ticks int }{
+		{0, 0, 4000}, {262_000, 0, 4000}, {0, 20, 19_000}, {220_000, 20, 19_000},
+	} {
+		b.Run(fmt.Sprintf("held=%d/churn=%d", c.held, 1000*c.churnPerTick), func(b *testing.B) {
+			dir := b.TempDir()
+			o := DefaultOptions(dir)
+			o.Logger = slog.New(slog.DiscardHandler)
+			e := mustOpen(b, o)
+			defer mustClose(b, e)
+			p := newPeer(b, e)
+			quiet, ids := p.declare("quiet", 1).TopicID, idSource{peer: p, topic: p.declare("jobs", 1).TopicID}
+			for ids.count < c.held {
+				p.wantResponse(ids.add(protocol.MaxPubOnceCount, protocol.MaxDedupWindowMs), nil)
+			}
+			r, start, result := newPeer(b, e).subscribe("g", quiet), time.Now(), make(chan []time.Duration)
+			go func() { result <- r.sortedLatencies(c.ticks, start) }()
+			checkpoints := map[time.Time]bool{}
+			for tick := range c.ticks {
+				time.Sleep(time.Duration(tick)*time.Millisecond - time.Since(start))
+				sentAt := binary.BigEndian.AppendUint64(nil, uint64(time.Since(start)))
+				p.send(protocol.Pub{TopicID: quiet, Value: sentAt})
+				flush(p.in)
+				if c.churnPerTick > 0 {
+					ids.add(c.churnPerTick, protocol.MinDedupWindowMs)
+				}
+				if info, err := os.Stat(filepath.Join(dir, "ledger/0/cursor.mqc")); err == nil {
+					checkpoints[info.ModTime()] = true
+				}
+			}
+			times := <-result
+			for unit, quantile := range map[string]float64{"p50-µs": 0.5, "p99-µs": 0.99, "max-µs": 1} {
+				b.ReportMetric(float64(times[int(quantile*float64(len(times)-1))].Microseconds()), unit)
+			}
+			b.ReportMetric(float64(len(checkpoints)), "checkpoints")
+		})
+	}
+}
+
+// idSource publishes messages with new ids.
+type idSource struct {
+	peer  *peer
+	topic uint16
+	count int
+}
+
+func (s *idSource) add(n int, windowMs uint32) (req uint64) {
+	messages := make([]protocol.OnceMessage, n)
+	for i := range messages {
+		s.count++
+		messages[i] = onceMessage(fmt.Sprint(s.count), 1, 0)
+		messages[i].WindowMs = windowMs
+	}
+	return s.peer.postOnce(s.topic, messages...)
+}
+
+// sortedLatencies receives n messages whose values say how long after start they were sent.
+func (r *reader) sortedLatencies(n int, start time.Time) (times []time.Duration) {
+	for range n {
+		m := r.next()
+		times = append(times, time.Since(start)-time.Duration(binary.BigEndian.Uint64(m.Value)))
+		r.post((&protocol.Ack{
+			SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
+			OwnershipEpoch: m.OwnershipEpoch,
+		}).AppendFrame(nil))
+	}
+	slices.Sort(times)
+	return times
+}
