@@ -21,7 +21,7 @@ func (r *run) countSparse(ctx context.Context) error {
 		return err
 	}
 	leader := kgo.SeedBrokers(g.Nodes[g.lastLeader()].KafkaAddr)
-	c, err := kgo.NewClient(append(r.site.security.kafkaOptions(operatorUser), leader, kgo.MaxVersions(namedTopics))...)
+	c, err := kgo.NewClient(append(r.site.security.kafkaOptions(auditorUser), leader, kgo.MaxVersions(namedTopics))...)
 	if err != nil {
 		return err
 	}
