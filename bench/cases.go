@@ -166,6 +166,8 @@ func (c *Config) cases() []benchCase {
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case workQueueName:
 			l.workQueueCases()
+		case Jobs:
+			l.jobCases()
 		case kafkaWorkload:
 			l.kafkaCases()
 		case delaysName:

@@ -86,7 +86,8 @@ type Config struct {
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
 var Workloads = []string{Versus, "raw", "publish", "publish-sync", "stalls", "producers", "end-to-end",
 	"end-to-end-max", "catchup", "partitions", "restart", "cluster", transferName, "absence", "mixed", "grants",
-	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, compactionName, spreadName, consoleName}
+	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName,
+	"find", workQueueName, Jobs, kafkaWorkload, "transactions", delaysName, compactionName, spreadName, consoleName}
 
 // slowWorkloads run only where they are asked for by name.
 var slowWorkloads = []string{"absence", "mixed"}
@@ -97,7 +98,7 @@ var otherJournal = []string{"stalls", "catchup", "partitions", "restart", "absen
 
 // defaultJournal are the workloads that leave the journal at the broker's default. A small journal is still being
 // zero-filled during a run, which would add to its latencies.
-var defaultJournal = []string{Versus, "publish-sync", "end-to-end", "quiet-topic"}
+var defaultJournal = []string{Versus, "publish-sync", "end-to-end", "quiet-topic", Jobs}
 
 func (c *Config) keepsDefaultJournal(workload string) bool {
 	return !c.JournalForAll && slices.Contains(defaultJournal, workload)

@@ -113,7 +113,7 @@ func goals(list []*group) []goal {
 
 func featureGoals() []goal {
 	return slices.Concat(findGoals(), workQueueGoals(), delayGoals(), transactionGoals(), followerGoals(), kafkaGoals(), grantGoals(), consoleGoals(),
-		compactionGoals(), transferGoals(), spreadGoals())
+		compactionGoals(), transferGoals(), spreadGoals(), jobGoals())
 }
 
 // generalGoals are those for unbatched traffic, restarts and catch-up.

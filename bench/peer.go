@@ -14,6 +14,8 @@ type Peer struct {
 	Nodes int
 	// Durable says that a publish is answered after it was flushed to disk, on a majority of the nodes.
 	Durable bool
+	// WorkQueues says that its server is a WorkQueueServer.
+	WorkQueues bool
 	// About says in a few words how the servers are set.
 	About string
 	// SlowStart says that a start takes seconds. Such a server is started once per round; while others are measured it is
@@ -51,6 +53,13 @@ type PeerServer interface {
 	Processes() []int
 	// Stop ends all processes. It may be called twice.
 	Stop() error
+}
+
+// WorkQueueServer is a PeerServer that can run the Jobs workload.
+type WorkQueueServer interface {
+	PeerServer
+	// CreateWorkQueue is Create for one queue, set up as the system's manual recommends for jobs.
+	CreateWorkQueue(ctx context.Context, queue int) error
 }
 
 // ProducerConn speaks a peer's protocol for one producer. It knows bytes only: the same generator loads every peer. One

@@ -37,7 +37,7 @@ func natsPeers() []*bench.Peer {
 				name = fmt.Sprintf("nats-r%d-%s", nodes, sync)
 			}
 			list = append(list, &bench.Peer{
-				Name: name, Nodes: nodes, Durable: sync == "always",
+				Name: name, Nodes: nodes, Durable: sync == "always", WorkQueues: true,
 				About:   fmt.Sprintf("NATS JetStream, file store, %d replica(s), sync_interval %s", nodes, sync),
 				Missing: needs("nats-server"), Version: version("nats-server", "--version"),
 				Start: func(ctx context.Context, o *bench.PeerOptions) (bench.PeerServer, error) {
@@ -211,6 +211,21 @@ func (s *natsServer) Create(ctx context.Context, first, n int) error {
 		}
 	}
 	return nil
+}
+
+// CreateWorkQueue makes a stream that removes acknowledged jobs, and a pull consumer with default settings.
+func (s *natsServer) CreateWorkQueue(ctx context.Context, queue int) error {
+	stream := natsStream(queue)
+	err := s.retry(ctx, "$JS.API.STREAM.CREATE."+stream, map[string]any{
+		"name": stream, "subjects": []string{natsSubject(queue)}, "storage": "file", "num_replicas": len(s.nodes),
+		"retention": "workqueue",
+	})
+	if err != nil {
+		return err
+	}
+	return s.retry(ctx, "$JS.API.CONSUMER.DURABLE.CREATE."+stream+"."+natsConsumer, map[string]any{
+		"stream_name": stream, "config": map[string]any{"durable_name": natsConsumer, "ack_policy": "explicit"},
+	})
 }
 
 // createConsumer makes a durable consumer; with the policy "all" an acknowledgement counts for every earlier message, too.

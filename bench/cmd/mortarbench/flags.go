@@ -53,8 +53,8 @@ func parse(args []string, stdout io.Writer) (*bench.Config, error) {
 		"nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
-	fs.StringVar(&chosen.rows, "rows", "", "rows of versus to run, separated by commas: all, deployed, or some of "+
-		strings.Join(bench.VersusRows(), ","))
+	fs.StringVar(&chosen.rows, "rows", "", "rows to run, separated by commas: all, deployed, or some of "+
+		bench.Jobs+","+strings.Join(bench.VersusRows(), ","))
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,

@@ -91,6 +91,23 @@ func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
 	}
 }
 
+func TestParse_JobsRunOnlyByName(t *testing.T) {
+	for args, want := range map[string]string{
+		"":                                    "versus",
+		"--rows jobs":                         "jobs",
+		"--rows jobs --peers nats":            "jobs",
+		"--rows jobs,publish-1k --peers nats": "versus,jobs",
+	} {
+		cfg, err := parse(strings.Fields(args), io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := strings.Join(cfg.Workloads, ","), check(*cfg); got != want || err != nil {
+			t.Errorf("%q selects %s, want %s: %v", args, got, want, err)
+		}
+	}
+}
+
 func TestStatusLine_ShowsTheLastLineOnly(t *testing.T) {
 	var screen strings.Builder
 	status := &statusLine{w: &screen, width: 8}
@@ -107,6 +124,7 @@ func TestParse_RefusesNonsense(t *testing.T) {
 		{"--sizes 1KiB", "not a number"},
 		{"--set shards", "key=value"},
 		{"extra", "unexpected argument"},
+		{"--rows jobs --peers kafka", "use --peers nats"},
 		{"--peers pulsar", "unknown peer"},
 		{"--peers kafka --workloads publish", "add it to --workloads"},
 	} {

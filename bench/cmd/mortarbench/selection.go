@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,16 +67,28 @@ func (s *selection) apply(cfg *bench.Config) error {
 	}
 	cfg.JournalForAll = s.anyGiven(journalFlags)
 
-	needsVersus := len(v.Required) > 0 || s.rows != ""
+	// Jobs is named like a row, but is a workload, because only those can run beside NATS.
+	jobs := slices.Contains(v.Rows, bench.Jobs)
+	v.Rows = slices.DeleteFunc(v.Rows, func(name string) bool { return name == bench.Jobs })
+	if jobs && len(v.Rows) == 0 && len(v.Required) > 0 {
+		return errors.New("--rows jobs runs without --systems, Kafka and RocketMQ: use --peers nats, or add a row")
+	}
+
+	needsVersus := len(v.Required) > 0 || len(v.Rows) > 0
 	switch {
 	case s.workloads == "alone":
 		cfg.Workloads = bench.DefaultConfig().Workloads
 	case s.given["workloads"]:
 		cfg.Workloads = strings.Split(s.workloads, ",")
-	case len(cfg.Peers) == 0 && !s.anyGiven(otherFlags):
+	case jobs && !needsVersus:
+		cfg.Workloads = nil
+	case jobs, len(cfg.Peers) == 0 && !s.anyGiven(otherFlags):
 		cfg.Workloads = []string{bench.Versus}
 	case needsVersus || len(java) > 0:
 		cfg.Workloads = append(cfg.Workloads, bench.Versus)
+	}
+	if jobs {
+		cfg.Workloads = append(cfg.Workloads, bench.Jobs)
 	}
 	if needsVersus && !slices.Contains(cfg.Workloads, bench.Versus) {
 		return fmt.Errorf("--rows, --systems, Kafka and RocketMQ belong to the workload %s: add it to --workloads",
