@@ -2,7 +2,10 @@
 
 package differential
 
-import "github.com/twmb/franz-go/pkg/kmsg"
+import (
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
 
 // topicIDFetch is the first version of Fetch that names topics by id.
 const topicIDFetch = 13
@@ -86,4 +89,30 @@ func (r *run) storeOne(to partition) {
 	req.Acks = -1
 	addBatch(req, to, d.encode())
 	r.ask(req)
+}
+
+// overtakeInSession sends a session's next request on another connection while its last one is still waiting.
+func (r *run) overtakeInSession() {
+	at := partition{r.scratchTopic(nil), 0}
+	var id int32
+	request := func(version int16, epoch int32) *kmsg.FetchRequest {
+		req := kmsg.NewPtrFetchRequest()
+		req.Version, req.MaxBytes, req.SessionID, req.SessionEpoch = version, noLimit, id, epoch
+		return req
+	}
+	opening := request(topicIDFetch, 0)
+	addFetch(opening, at, 0)
+	id = r.ask(opening).(*kmsg.FetchResponse).SessionID
+
+	slow := request(topicIDFetch, 1)
+	slow.MinBytes, slow.MaxWaitMillis = 1, timeoutMs/2
+	waiting := r.send("consumer", overtakenFetch, slow)
+	// Kafka objects to the version only if the epoch is right, and then leaves the session as it is.
+	r.await("Kafka has the waiting Fetch", func() bool {
+		resp := r.look(r.kafka, request(topicIDFetch-1, 2)).(*kmsg.FetchResponse)
+		return resp.ErrorCode == kerr.FetchSessionTopicIDError.Code
+	})
+	r.askIn(overtakingFetch, request(topicIDFetch, 2))
+	r.storeOne(at)
+	r.collect(waiting)
 }

@@ -227,6 +227,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.askAsOperator()
 		r.fetchInSession()
 		r.lookUpOddTimestamps()
+		r.overtakeInSession()
 	}
 }
 

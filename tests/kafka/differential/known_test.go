@@ -14,6 +14,8 @@ const (
 	moreReplicasThanNodes   = "more replicas than nodes"
 	noKeyOnCompactedTopic   = "no key on a compacted topic"
 	oddDots                 = "odd dots"
+	overtakenFetch          = "overtaken in its session"
+	overtakingFetch         = "overtaking in its session"
 	partitionTwice          = "partition named twice"
 	repeatedSequence        = "repeated sequence"
 	restartWithNewTopics    = "restart with new topics"
@@ -154,6 +156,17 @@ var known = []knownDifference{
 			"duplicates by it.",
 		patterns: []pattern{
 			{api: "Fetch", field: batchesField + ".Producer", kafka: `"\d+/\d+/\d+"`, ours: `"-1/-1/-1"`},
+		},
+	},
+	{
+		what:  "A fetch session's next request, while its last one waits on another connection",
+		kafka: "is served; the waiting one gets INVALID_FETCH_SESSION_EPOCH",
+		ours:  "gets INVALID_FETCH_SESSION_EPOCH; the waiting one is served",
+		reason: "Clients send one request of a session at a time. After that error they open a new session at the " +
+			"same positions.",
+		patterns: []pattern{
+			{api: "Fetch", situation: overtakingFetch, field: "ErrorCode", kafka: "0", ours: "71"},
+			{api: "Fetch", situation: overtakenFetch, field: "ErrorCode", kafka: "71", ours: "0"},
 		},
 	},
 	{

@@ -95,6 +95,36 @@ See also [what is not offered](../clients/kafka.md#what-is-not-offered) and the 
 
 `
 
+const costsIntroduction = `
+## Costs
+
+A test in ` + "`make soak`" + ` runs the Java client, librdkafka and franz-go against both brokers, with one setting
+changed at a time. It compares time, requests, bytes on the wire and bytes on disk, and fails for a cost above twice
+Kafka's that is not listed below. It ignores differences of up to five requests, 20 ms in a run, or 1 ms in a message's
+delay.
+
+MortarMQ flushes before it acknowledges or delivers, so a slower row is compared with a Kafka topic that flushes too.
+Each partition with messages is also allowed 8 KiB for a segment's header and last block.
+
+`
+
+// knownCosts has the rows, measures and cause of each cost above twice Kafka's. Package costs reads them from the page.
+var knownCosts = [][3]string{
+	{
+		"*/trickle/partitions=100*", "requests",
+		"A fetch of 100 or 1,000 partitions returns sooner, so consumers send more of them, up to one per message. " +
+			"Raise `fetch.min.bytes` for fewer.",
+	},
+	{
+		"librdkafka/trickle/partitions=100*", "wire",
+		"librdkafka uses no fetch session, so each of those fetches names every partition.",
+	},
+	{
+		"librdkafka/burst/linger.ms=0", "requests",
+		"librdkafka then sends whatever it has whenever it can, so the size of its batches depends on timing.",
+	},
+}
+
 func TestReferenceKafkaDifferences(t *testing.T) {
 	page := introduction + doctest.Header("Request", "Kafka", "MortarMQ", "Why it is safe, or its cost")
 	for _, k := range known {
@@ -102,6 +132,10 @@ func TestReferenceKafkaDifferences(t *testing.T) {
 			t.Errorf("%s: an entry needs a reason and a pattern", k.what)
 		}
 		page += doctest.Row(k.what, k.kafka, k.ours, k.reason)
+	}
+	page += costsIntroduction + doctest.Header("Client, load and setting", "Cost", "Cause")
+	for _, k := range knownCosts {
+		page += doctest.Row("`"+k[0]+"`", k[1], k[2])
 	}
 	doctest.Check(t, "../../docs/reference/kafka-differences.md", page)
 }
