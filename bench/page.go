@@ -70,17 +70,9 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 		add("base", base.Markdown()+"\n"+machine)
 	}
 	if len(kafka.Rows) > 0 {
-		charts := benchreport.Charts(slices.DeleteFunc(slices.Clone(points), func(p benchreport.Point) bool {
-			return p.Until != benchreport.Delivery
-		}))
-		if len(charts) > 0 {
-			charts = charts[:1]
-			charts[0].File = "kafka-" + charts[0].File
-		}
-		add("kafka", kafka.Markdown()+"\n"+machine, charts...)
+		add("kafka", kafka.Markdown()+"\n"+machine)
 		add("kafka-flushing", againstFlushingKafka.table(list).Markdown())
-		add("performance", fmt.Sprintf("Measured on %d CPUs with messages of 1 KiB. MortarMQ flushes every message "+
-			"before its OK, and Kafka does not.\n", env.CPUs), charts...)
+		sections = append(sections, headlineSection(env, list)...)
 		kafka.Rows = slices.DeleteFunc(kafka.Rows, func(row []string) bool { return row[len(row)-1] != worse })
 		add("losses", kafka.Markdown())
 	}
@@ -98,6 +90,31 @@ func pageSections(env *Environment, list []*group) (sections []pageSection) {
 		add("machine", machine)
 	}
 	return sections
+}
+
+// headlineSection returns the README's chart, in which both brokers have the same client. It returns nothing unless the
+// difference between the two, when both flush, is beyond the noise.
+func headlineSection(env *Environment, list []*group) []pageSection {
+	system := func(name string) *group { return find(list, Versus, largeRow, name, 0) }
+	ours, flushing, unflushed := system(franzSystem), system(kafkaFlushSystem), system(kafkaSystem)
+	if ours == nil || flushing == nil || unflushed == nil {
+		return nil
+	}
+	rate := figure{value: msgsPerSec, good: higher}
+	same, hasSame := rate.compare(ours, flushing)
+	other, hasOther := rate.compare(ours, unflushed)
+	verdict := qualify(same.verdict(higher), ours, flushing)
+	if !hasSame || !hasOther || (verdict != better && verdict != worse) {
+		return nil
+	}
+	chart := benchreport.BarChart("kafka-rates.svg", "Messages of 1 KiB published per second", []benchreport.Bar{
+		{Label: "MortarMQ, flushing", Value: same.ours}, {Label: "Kafka, flushing", Value: same.theirs},
+		{Label: "Kafka, not flushing", Value: other.theirs},
+	})
+	text := fmt.Sprintf("Each broker has one node and one franz-go producer, on a machine with %d CPUs.\n"+
+		"With 95%% confidence intervals, MortarMQ's rate is %s times that of Kafka with `flush.messages=1`,\n"+
+		"and %s times that of Kafka with its defaults.\n", env.CPUs, same.String(), other.String())
+	return []pageSection{{"performance", text, []benchreport.Chart{chart}}}
 }
 
 var (

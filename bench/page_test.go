@@ -104,7 +104,6 @@ func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 	before := readText(t, "../docs/perf.md")
 	page := updated(t, "perf.md", before, comparedSamples())
 	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
-		"(images/kafka-percentiles.svg)",
 		"| 100 B | msgs/s | 40,000 | 20,000 | 2.00 (2.00-2.00) | better |",
 		"| 1 KiB | msgs/s | 34,200 | 20,700 | 1.66 (0.49-5.54) | within noise |",
 		"| 91,000 | 11,000 | 8.30 (6.80-10.12) | not warm |",
@@ -121,12 +120,19 @@ func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
 
 func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
 	path := tempPage(t, "README.md", "<!-- begin performance -->\n<!-- end performance -->")
-	if err := UpdatePage(path, &Environment{}, comparedSamples()); err != nil {
+	withFlushingKafka := func(perRound ...float64) []Sample {
+		return slices.Concat(comparedSamples(), rates(largeRow, franzSystem, 20, 20, 20),
+			rates(largeRow, kafkaFlushSystem, perRound...))
+	}
+	if err := UpdatePage(path, &Environment{}, withFlushingKafka(5, 10, 21)); err == nil {
+		t.Error("the README got a chart of noise")
+	}
+	if err := UpdatePage(path, &Environment{}, withFlushingKafka(10, 10, 10)); err != nil {
 		t.Fatal(err)
 	}
-	const chart = "docs/images/kafka-percentiles.svg"
-	wantAll(t, readText(t, path), "("+chart+")")
-	wantAll(t, readText(t, filepath.Join(filepath.Dir(path), chart)), "MortarMQ, delivery", "Kafka, delivery")
+	const chart = "docs/images/kafka-rates.svg"
+	wantAll(t, readText(t, path), "("+chart+")", "2.00 (2.00-2.00) times")
+	wantAll(t, readText(t, filepath.Join(filepath.Dir(path), chart)), "Kafka, flushing", "10,000", "20,000")
 }
 
 func TestWriteSummary_FitsATerminal(t *testing.T) {

@@ -152,9 +152,7 @@ func (c *plot) svg() string {
 	y := func(v float64) float64 { return plotBottom - (v-low)/(high-low)*(plotBottom-plotTop) }
 
 	var b canvas
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" `+
-		`role="img" font-family="system-ui, sans-serif" font-size="13" fill="%s">`+"\n<title>%s</title>\n",
-		chartWidth, chartHeight, inkColor, html.EscapeString(c.title))
+	b.begin(c.title, chartHeight)
 	b.text(plotLeft, 22, `font-size="15" font-weight="600"`, c.title+", in ms")
 	b.text((plotLeft+plotRight)/2, chartHeight-8, `text-anchor="middle"`, c.axis)
 	grid := func(opacity float64) string { return fmt.Sprintf(`stroke="%s" opacity="%g"`, inkColor, opacity) }
@@ -194,6 +192,12 @@ func (c *plot) svg() string {
 
 // canvas collects the elements of an SVG image.
 type canvas struct{ strings.Builder }
+
+func (b *canvas) begin(title string, height int) {
+	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" `+
+		`role="img" font-family="system-ui, sans-serif" font-size="13" fill="%s">`+"\n<title>%s</title>\n",
+		chartWidth, height, inkColor, html.EscapeString(title))
+}
 
 func (b *canvas) text(x, y float64, attributes, text string) {
 	fmt.Fprintf(b, `<text x="%.1f" y="%.1f" %s>%s</text>`+"\n", x, y, attributes, html.EscapeString(text))
