@@ -56,7 +56,15 @@ export interface Connection {
    * may not be stored. Value and headers have at most 16,776,192 bytes. A null value, headers, tag, id and time need feature level 2;
    * otherwise the publish fails with 0x2007.
    */
-  publish(topic: string, value: Data | null, options?: PublishOptions): Promise<{ sequence: bigint }>;
+  publish(topic: string, value: Data | null, options?: PublishOptions): Promise<PublishResult>;
+  /**
+   * Keeps every consumer group from starting a message, and frees its id. Cancelling twice succeeds. It changes nothing
+   * and fails with 0x003a if the message is unknown, 0x0038 if a consumer has it, and 0x003b if every group has
+   * finished it. The message is not erased. It needs feature level 6.
+   */
+  cancel(topic: string, target: CancelTarget): Promise<Position>;
+  /** Lists the messages that a group's consumers have, ordered by partition and sequence. */
+  running(topic: string, group: string, options?: RunningOptions): Promise<RunningPage>;
   /**
    * Joins a consumer group. The handler gets one message at a time per partition. The message is acknowledged when the handler returns
    * or its promise resolves, and retried when it throws or rejects. The broker keeps the first KiB of the error's text
@@ -86,10 +94,61 @@ export interface PublishOptions {
   headers?: Readonly<Record<string, Data | null>> | Iterable<readonly [string, Data | null]> | undefined;
   /** A category, at most 255 bytes. */
   tag?: string | undefined;
-  /** The application's id for the message, at most 255 bytes. The broker does not deduplicate by it. */
+  /** The application's id for the message, at most 255 bytes. */
   id?: string | undefined;
+  /**
+   * Stores the message only if its partition does not hold its `id`, and holds that until this many milliseconds after
+   * the message is due: from 1,000 to 7 days. A repeat must have the same key. The message has at most 1 MiB, and
+   * publishes without `dedup` may overtake it. It needs feature level 6.
+   */
+  dedup?: number | undefined;
   /** When the event happened. Retention and delays use the broker's time instead. */
   time?: Date | undefined;
+}
+
+export interface Position {
+  partition: number;
+  sequence: bigint;
+}
+
+export interface PublishResult {
+  /** For a duplicate, that of the first message with the id. */
+  sequence: bigint;
+  /** Set with `dedup`. */
+  partition?: number;
+  /** Set with `dedup`: whether the id was held. With `reconnect`, this call's first attempt may have stored it. */
+  duplicate?: boolean;
+}
+
+/** An id that `dedup` still holds, with the `key`, `murmur2` or `partition` of its publish; or a position. */
+export interface CancelTarget extends Pick<PublishOptions, "id" | "key" | "murmur2" | "partition"> {
+  /** Goes with `partition`. It needs the admin grant, unless `id` is that of the message. */
+  sequence?: bigint | number | undefined;
+}
+
+export interface RunningOptions {
+  /** From 1 to 1,000, by default 100. */
+  limit?: number | undefined;
+  /** The `next` of the previous page. */
+  from?: Position | undefined;
+}
+
+export interface RunningPage {
+  jobs: RunningJob[];
+  /** The number of jobs on all pages. */
+  total: number;
+  /** Undefined on the last page. */
+  next: Position | undefined;
+}
+
+export interface RunningJob extends Position {
+  attempt: number;
+  /** 0 for a lease that has outlasted its member. */
+  member: bigint;
+  /** The name of the member's client. */
+  client: string;
+  /** When the lease expires unless it is renewed. */
+  leaseUntil: Date;
 }
 
 /** Durations are in milliseconds. docs/reference/settings.md has the ranges and the defaults. */
@@ -109,6 +168,10 @@ export interface GroupOptions {
   /** Deletes the group after this long without members. */
   idleExpiry?: number | undefined;
   maxMembers?: number | undefined;
+  /** With `shared`, the most jobs that all workers together have at once. */
+  maxInFlight?: number | undefined;
+  /** With `shared`, the most deliveries per minute, including retries. They are spaced evenly. */
+  maxRatePerMinute?: number | undefined;
   /** Skips messages without one of these tags. */
   tags?: readonly string[] | undefined;
   /** A new group starts with the next message instead of the oldest. */

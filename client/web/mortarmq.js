@@ -21,7 +21,10 @@ var Op = {
   LEASE: 35,
   PARTITIONS: 37,
   IDENTIFY: 38,
-  REAUTH: 39
+  REAUTH: 39,
+  RETRIES: 40,
+  PUB_ONCE: 43,
+  CANCEL: 44
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
@@ -30,6 +33,7 @@ var GROWS_TOPICS = 4096;
 var TAKES_NAMES = 1 << 18;
 var RENEWS_TOKENS = 1 << 22;
 var RESUMES_LEASES = 1 << 23;
+var JOBS = 1 << 29;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
@@ -42,6 +46,7 @@ var PLAIN_BATCHES = 32 | 64;
 var SHARED = 256;
 var LEASES = 1024;
 var RESUME = 1 << 14;
+var SILENT = 1 << 15;
 var RELEASE = 1;
 var Nack = { DELAY: 2, ERROR: 4 };
 var NackReason = { LATER: 0, NOW: 1, REJECT: 2 };
@@ -51,6 +56,10 @@ var PROGRESS = 1;
 var RESUME_LEASE = 4;
 var MAX_NAME = 128;
 var MAX_KEY = 255;
+var MAX_ID = 255;
+var MAX_ONCE_BYTES = 1024 * 1024;
+var MIN_DEDUP = 1e3;
+var MAX_DEDUP = 7 * 24 * 3600 * 1e3;
 var MAX_VALUE = 16 * 1024 * 1024 - 1024;
 var MAX_DELAY = 40 * 24 * 3600 * 1e3;
 var MAX_NACK_DELAY = 24 * 3600 * 1e3;
@@ -70,6 +79,7 @@ var KEYS_UNAVAILABLE = 98;
 var UNSUPPORTED_VERSION = 4;
 var SEQ_GAP = 16;
 var FEATURE_NOT_ENABLED = 8199;
+var QUOTA_EXCEEDED = 16386;
 var NOT_LEADER = 24581;
 var BUSY = /* @__PURE__ */ new Set([
   39,
@@ -108,6 +118,9 @@ var ConnectionError = class extends Error {
 };
 function codeOf(err) {
   return err instanceof BrokerError ? err.code : 0;
+}
+function mayBeStored(err) {
+  return codeOf(err) >> 12 === 6;
 }
 function bytes(what, v, most) {
   let b;
@@ -183,7 +196,9 @@ var SETTINGS = /* @__PURE__ */ new Map([
   ["maxAge", "max_age_ms"],
   ["idleExpiry", "idle_expiry_ms"],
   ["maxMembers", "max_members"],
-  ["tags", "tags"]
+  ["tags", "tags"],
+  ["maxInFlight", "max_in_flight"],
+  ["maxRatePerMinute", "max_rate_per_minute"]
 ]);
 async function createGroup(connection, topic, group, { latest = false, ...settings } = {}) {
   const result = await declare(connection, topic, group, 0, encodeSettings(settings), latest);
@@ -281,7 +296,7 @@ function listHeaders(headers) {
   });
 }
 function encodeBatch(key, value, { headers = [], tag = "", id = "", time }) {
-  const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, 255)];
+  const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, MAX_ID)];
   if (id) list.unshift([ID_HEADER, idBytes]);
   if (tag) list.unshift([TAG_HEADER, tagBytes]);
   if (list.length === 0 && time === void 0 && value) return void 0;
@@ -459,7 +474,442 @@ function scramble(n) {
   return Math.imul(n, MURMUR_FACTOR);
 }
 
+// src/jobs.js
+var FOR_IDS = 1;
+var LIST_RUNNING = 3;
+var ALL_PARTITIONS = 1;
+var MAX_LISTED = 1e3;
+var idPartitions = /* @__PURE__ */ new WeakMap();
+function requireJobs(connection, what) {
+  if (!(connection.features & JOBS)) {
+    throw new BrokerError(FEATURE_NOT_ENABLED, `the broker is too old for ${what}: upgrade it`);
+  }
+}
+async function routeById(connection, topic, message) {
+  if (message.partition !== ANY_PARTITION) return;
+  if (message.key.length > 0) {
+    message.partition = message.hash(message.key) % topic.partitions;
+    return;
+  }
+  let count = idPartitions.get(topic);
+  if (!count) {
+    const query = frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION], [1, FOR_IDS]);
+    count = (await connection.request(Op.PARTITIONS, query)).u16();
+    if (count === 0) throw new BrokerError(UNKNOWN_TOPIC, "the topic was deleted");
+    idPartitions.set(topic, count);
+  }
+  message.partition = fnv1a(message.id) % count;
+}
+function checkSequence(sequence) {
+  if (!(typeof sequence === "bigint" || Number.isSafeInteger(sequence)) || sequence < 1 || sequence >= 2n ** 64n) {
+    throw new RangeError(`the sequence is ${sequence}: use a positive integer or BigInt of at most 64 bits`);
+  }
+  return sequence;
+}
+async function cancel(connection, name, target) {
+  const { id = "", key = "", partition, sequence } = target ?? {};
+  if (sequence === void 0 ? id === "" : partition === void 0) {
+    throw new TypeError("name the message to cancel: give { id }, { id, key } or { partition, sequence }");
+  }
+  const at = sequence === void 0 ? 0 : checkSequence(sequence);
+  const m = {
+    id: text("id", id, MAX_ID),
+    key: bytes("key", key, MAX_KEY),
+    hash: target.murmur2 ? murmur2 : fnv1a,
+    partition: partition === void 0 ? ANY_PARTITION : within("partition", partition, 0, ANY_PARTITION - 1)
+  };
+  requireJobs(connection, "cancel");
+  return connection.withTopic(name, async (topic) => {
+    await routeById(connection, topic, m);
+    const result = await connection.request(
+      Op.CANCEL,
+      frame(Op.CANCEL, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, m.partition], [8, at], [1, m.id.length], m.id)
+    );
+    return { partition: m.partition, sequence: result.u64() };
+  });
+}
+async function running(connection, name, group, { limit = 100, from = { partition: 0, sequence: 1n } } = {}) {
+  const g = bytes("group name", group, MAX_KEY);
+  if (g.length === 0) throw new RangeError("the group name is empty");
+  within("limit", limit, 1, MAX_LISTED);
+  within("partition", from.partition, 0, ANY_PARTITION - 1);
+  checkSequence(from.sequence);
+  requireJobs(connection, "running");
+  const r = await connection.withTopic(name, (topic) => connection.request(Op.RETRIES, frame(
+    Op.RETRIES,
+    [4, topic.id],
+    [8, UNKNOWN_INCARNATION],
+    [1, LIST_RUNNING],
+    [2, from.partition],
+    [8, from.sequence],
+    [2, limit],
+    [1, g.length],
+    g,
+    [1, ALL_PARTITIONS]
+  )));
+  const [total, more] = [Number(r.u64()), r.u8()];
+  const jobs = Array.from({ length: r.u16() }, () => ({
+    partition: r.u16(),
+    sequence: r.u64(),
+    attempt: r.u16(),
+    member: r.u64(),
+    leaseUntil: new Date(Number(r.u64())),
+    client: decoder.decode(r.take(r.u8()))
+  }));
+  const last = jobs[jobs.length - 1];
+  return { jobs, total, next: more ? { partition: last.partition, sequence: last.sequence + 1n } : void 0 };
+}
+
+// src/timers.js
+var BEAT = 3e3;
+var GIVE_UP = 4e3;
+var FIND = 1e4;
+var SILENCE = 3e4;
+var RETRY = 200;
+var LATE = 250;
+function every(ms, f) {
+  let worker;
+  let timer = 0, url = "", ended = false;
+  const begin = () => {
+    if (!ended) timer = setInterval(f, ms);
+  };
+  try {
+    url = URL.createObjectURL(new Blob([`setInterval(() => postMessage(0), ${ms})`], { type: "text/javascript" }));
+    worker = new Worker(url);
+    worker.onmessage = f;
+    worker.onerror = begin;
+  } catch {
+    begin();
+  }
+  return () => {
+    ended = true;
+    worker?.terminate();
+    clearInterval(timer);
+    if (url) URL.revokeObjectURL(url);
+  };
+}
+function after(ms, expire) {
+  const due = performance.now() + ms;
+  let timer = setTimeout(() => {
+    if (performance.now() - due > LATE) timer = setTimeout(expire, BEAT);
+    else expire();
+  }, ms);
+  return () => clearTimeout(timer);
+}
+function soon(promise) {
+  let timer = 0;
+  return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
+}
+function sleep(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+function timeoutError(message) {
+  return Object.assign(new Error(message), { name: "TimeoutError" });
+}
+
+// src/producer.js
+var WINDOW = 1024;
+var MAX_PENDING = 32768;
+var MAX_PENDING_BYTES = 64 * 1024 * 1024;
+function checkPending({ name, pending, pendingBytes }, message) {
+  if (pending.size >= MAX_PENDING || pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
+    throw new RangeError(`too much is waiting to be published to ${name}: the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
+  }
+}
+var Producer = class {
+  /**
+   * @param {Session} session
+   * @param {string} name
+   */
+  constructor(session, name) {
+    this.session = session;
+    this.name = name;
+    this.topic = void 0;
+    this.numbering = /* @__PURE__ */ new Map();
+    this.pending = /* @__PURE__ */ new Set();
+    this.pendingBytes = 0;
+    this.running = false;
+    this.lastError = void 0;
+  }
+  /**
+   * @param {Outgoing} message
+   * @returns {Promise<{ sequence: bigint }>}
+   */
+  publish(message) {
+    checkPending(this, message);
+    return new Promise((resolve, reject) => {
+      const { timeout } = this.session;
+      const expire = () => this.fail(p, new ConnectionError(`the publish was not confirmed within ${timeout} ms: ${this.lastError ?? "no response"}`));
+      const p = { message, resolve, reject, stopTimer: after(timeout, expire), maybeStored: false };
+      this.pending.add(p);
+      this.pendingBytes += message.payload.length;
+      if (!this.running) this.run();
+    });
+  }
+  async run() {
+    this.running = true;
+    await void 0;
+    while (this.pending.size > 0) {
+      let flight = [...this.pending].slice(0, WINDOW);
+      this.lastError = void 0;
+      while ((flight = await this.attempt(flight)).length > 0) await sleep(RETRY);
+    }
+    this.running = false;
+  }
+  /**
+   * Sends a flight once and returns what is still unsettled.
+   * @param {Pending[]} flight
+   */
+  async attempt(flight) {
+    const { connection } = this.session;
+    const unsettled = () => flight.filter((p) => this.pending.has(p));
+    let topic;
+    try {
+      topic = await connection.topic(this.name);
+      if (connection.over) throw connection.cause;
+    } catch (err) {
+      this.lastError = err;
+      if (!this.session.recovers(connection, err)) flight.forEach((p) => this.fail(p, err));
+      return unsettled();
+    }
+    if (topic.id !== this.topic?.id || topic.partitions < this.topic.partitions) {
+      for (const p of flight) {
+        if (p.message.producerSeq > 0) this.fail(p, new BrokerError(UNKNOWN_TOPIC, `the topic ${this.name} was deleted and recreated`));
+      }
+      this.numbering.clear();
+    }
+    this.topic = topic;
+    flight = unsettled();
+    const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
+    const blocked = /* @__PURE__ */ new Set();
+    for (const [i, result] of results.entries()) {
+      const p = flight[i];
+      if (result.status === "fulfilled") {
+        if (this.remove(p)) p.resolve(result.value);
+        continue;
+      }
+      const code = codeOf(result.reason);
+      if (code === SEQ_GAP && blocked.has(p.message.partition)) continue;
+      this.lastError = result.reason;
+      if (this.session.recovers(connection, result.reason)) {
+        p.maybeStored ||= result.reason === connection.cause || mayBeStored(result.reason);
+        blocked.add(p.message.partition);
+      } else if (code === SEQ_GAP && !p.maybeStored) {
+        this.retire(p.message);
+      } else {
+        this.fail(p, result.reason);
+      }
+    }
+    return unsettled();
+  }
+  /**
+   * Gives a message its partition, producer id and sequence, unless it has them.
+   * @param {Outgoing} message
+   * @param {Topic} topic
+   */
+  number(message, topic) {
+    if (message.producerId === 0n) {
+      const partition = message.route(topic);
+      const n = this.numbering.get(partition) ?? { id: crypto.getRandomValues(new BigUint64Array(1))[0] || 1n, last: 0 };
+      this.numbering.set(partition, n);
+      [message.producerId, message.producerSeq] = [n.id, ++n.last];
+    }
+    return message;
+  }
+  /**
+   * Stops using a message's producer id, whose sequence has a gap from here on.
+   * @param {Outgoing} message
+   */
+  retire(message) {
+    if (this.numbering.get(message.partition)?.id === message.producerId) this.numbering.delete(message.partition);
+    message.producerId = 0n;
+  }
+  /**
+   * @param {Pending} p
+   * @param {unknown} err
+   */
+  fail(p, err) {
+    if (!this.remove(p)) return;
+    this.retire(p.message);
+    p.reject(p.maybeStored && err instanceof BrokerError ? new ConnectionError(`the message may be stored, and its resend was refused: ${err.message}`) : err);
+  }
+  /** @param {Pending} p */
+  remove(p) {
+    if (!this.pending.delete(p)) return false;
+    p.stopTimer();
+    this.pendingBytes -= p.message.payload.length;
+    return true;
+  }
+  /** @param {Error} cause */
+  close(cause) {
+    for (const p of this.pending) this.fail(p, new ConnectionError(`the publish was not confirmed: ${cause.message}`));
+  }
+};
+
+// src/once.js
+var MAX_COUNT = 1e3;
+var Status = { DUPLICATE: 1, TABLE_FULL: 2 };
+var OncePublisher = class {
+  /**
+   * @param {Link} link
+   * @param {string} name
+   */
+  constructor(link, name) {
+    this.link = link;
+    this.name = name;
+    this.pending = /* @__PURE__ */ new Set();
+    this.pendingBytes = 0;
+    this.running = false;
+    this.lastError = void 0;
+  }
+  /**
+   * @param {Outgoing} message
+   * @returns {Promise<PublishResult>}
+   */
+  publish(message) {
+    checkPending(this, message);
+    return new Promise((resolve, reject) => {
+      const { timeout } = this.link;
+      const p = { message, resolve, reject };
+      if (timeout) p.stopTimer = after(timeout, () => this.expire(p, `${timeout} ms`));
+      this.pending.add(p);
+      this.pendingBytes += message.payload.length;
+      if (!this.running) this.run();
+    });
+  }
+  async run() {
+    this.running = true;
+    await void 0;
+    while (this.pending.size > 0) {
+      const { connection } = this.link;
+      const flight = this.nextFlight();
+      try {
+        const parts = await this.route(connection, flight);
+        await Promise.all(parts.map((part) => this.send(connection, part)));
+      } catch (err) {
+        await this.refused(connection, flight, err);
+      }
+    }
+    this.running = false;
+    this.lastError = void 0;
+  }
+  nextFlight() {
+    const flight = [];
+    let size = 0;
+    for (const p of this.pending) {
+      size += p.message.payload.length;
+      if (flight.length === MAX_COUNT || size > MAX_ONCE_BYTES || p.alone && flight.length > 0) break;
+      flight.push(p);
+      if (p.alone) break;
+    }
+    return flight;
+  }
+  /**
+   * Divides a flight by partition, and leaves out what may no longer be sent.
+   * @param {Connection} connection
+   * @param {Pending[]} flight
+   */
+  async route(connection, flight) {
+    if (connection.over) throw connection.cause;
+    requireJobs(connection, "the option dedup");
+    await connection.withTopic(this.name, async (topic) => {
+      for (const p of flight) await routeById(connection, topic, p.message);
+    });
+    const parts = /* @__PURE__ */ new Map();
+    for (const p of flight) {
+      const { partition, dedup } = p.message;
+      if (performance.now() - (p.uncertainSince ?? Infinity) > dedup / 2) this.expire(p, "half of its dedup window");
+      if (!this.pending.has(p)) continue;
+      if (!parts.has(partition)) parts.set(partition, []);
+      parts.get(partition)?.push(p);
+    }
+    return [...parts.values()];
+  }
+  /**
+   * @param {Connection} connection
+   * @param {Pending[]} part messages of one partition
+   */
+  async send(connection, part) {
+    const sentAt = performance.now();
+    const messages = part.map(({ message: m }) => pack([[4, m.dedup], [4, m.delay], [8, 0], [4, m.payload.length], m.payload]));
+    const { partition } = part[0].message;
+    try {
+      const result = await connection.withTopic(this.name, ({ id }) => connection.request(
+        Op.PUB_ONCE,
+        frame(Op.PUB_ONCE, [4, id], [8, UNKNOWN_INCARNATION], [2, partition], [2, part.length], ...messages)
+      ));
+      this.settle(part, result);
+    } catch (err) {
+      if (err === connection.cause || mayBeStored(err)) part.forEach((p) => p.uncertainSince ??= sentAt);
+      await this.refused(connection, part, err);
+    }
+  }
+  /**
+   * @param {Pending[]} part
+   * @param {Reader} result
+   */
+  settle(part, result) {
+    result.u16();
+    for (const p of part) {
+      const [sequence, status] = [result.u64(), result.u8()];
+      if (!this.remove(p)) continue;
+      if (status === Status.TABLE_FULL) {
+        p.reject(new BrokerError(QUOTA_EXCEEDED, "the broker holds too many ids: retry later, and shorten dedup"));
+      } else {
+        p.resolve({ partition: p.message.partition, sequence, duplicate: status === Status.DUPLICATE });
+      }
+    }
+  }
+  /**
+   * @param {Connection} connection
+   * @param {Pending[]} part
+   * @param {unknown} err
+   */
+  async refused(connection, part, err) {
+    this.lastError = err;
+    if (this.link.recovers(connection, err)) {
+      await sleep(RETRY);
+    } else if (part.length > 1 && !connection.over && !mayBeStored(err)) {
+      part.forEach((p) => p.alone = true);
+    } else {
+      part.forEach((p) => this.fail(p, err));
+    }
+  }
+  /**
+   * @param {Pending} p
+   * @param {string} limit
+   */
+  expire(p, limit) {
+    const cause = this.lastError ?? "no response";
+    this.fail(p, new ConnectionError(`the publish was not confirmed within ${limit}: ${cause}`));
+  }
+  /**
+   * @param {Pending} p
+   * @param {unknown} err
+   */
+  fail(p, err) {
+    if (!this.remove(p)) return;
+    if (p.uncertainSince !== void 0 && err instanceof BrokerError && !mayBeStored(err)) {
+      p.reject(new ConnectionError(`the message may be stored, and its resend was refused: ${err.message}`));
+    } else {
+      p.reject(err);
+    }
+  }
+  /** @param {Pending} p */
+  remove(p) {
+    if (!this.pending.delete(p)) return false;
+    p.stopTimer?.();
+    this.pendingBytes -= p.message.payload.length;
+    return true;
+  }
+  /** @param {Error} cause */
+  close(cause) {
+    for (const p of this.pending) this.fail(p, new ConnectionError(`the publish was not confirmed: ${cause.message}`));
+  }
+};
+
 // src/outgoing.js
+var NO_ID = new Uint8Array();
 var Outgoing = class {
   /**
    * @param {Data | null} value
@@ -477,6 +927,14 @@ var Outgoing = class {
     this.payload = this.batch ?? v;
     this.producerId = 0n;
     this.producerSeq = 0;
+    this.dedup = 0;
+    this.id = NO_ID;
+    if (options.dedup !== void 0) {
+      if (!options.id) throw new TypeError("the option dedup needs an id, by which the broker recognizes a repeat");
+      this.dedup = within("dedup window in ms", options.dedup, MIN_DEDUP, MAX_DEDUP);
+      this.id = bytes("id", options.id, MAX_ID);
+      within("size in bytes of a message with dedup", this.payload.length, 0, MAX_ONCE_BYTES);
+    }
   }
   /**
    * Fixes the partition.
@@ -561,44 +1019,6 @@ var runtime = (
   /** @type {Runtime} */
   globalThis
 );
-
-// src/timers.js
-var BEAT = 3e3;
-var GIVE_UP = 4e3;
-var FIND = 1e4;
-var SILENCE = 3e4;
-var RETRY = 200;
-function every(ms, f) {
-  let worker;
-  let timer = 0, url = "", ended = false;
-  const begin = () => {
-    if (!ended) timer = setInterval(f, ms);
-  };
-  try {
-    url = URL.createObjectURL(new Blob([`setInterval(() => postMessage(0), ${ms})`], { type: "text/javascript" }));
-    worker = new Worker(url);
-    worker.onmessage = f;
-    worker.onerror = begin;
-  } catch {
-    begin();
-  }
-  return () => {
-    ended = true;
-    worker?.terminate();
-    clearInterval(timer);
-    if (url) URL.revokeObjectURL(url);
-  };
-}
-function soon(promise) {
-  let timer = 0;
-  return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
-}
-function sleep(ms) {
-  return new Promise((resolve) => setTimeout(resolve, ms));
-}
-function timeoutError(message) {
-  return Object.assign(new Error(message), { name: "TimeoutError" });
-}
 
 // src/handlers.js
 var hooks = runtime.process?.getBuiltinModule?.("node:async_hooks");
@@ -695,6 +1115,8 @@ var Lease = class {
     this.holder = { connection, id, open: open2 };
     this.ids = [[2, d.topic], [2, d.message.partition], [8, d.message.sequence], [8, d.delivery], [8, d.ownership]];
     this.renewed = performance.now();
+    this.lost = false;
+    this.lateRenewal = void 0;
     this.resumable = false;
     this.outcome = void 0;
     this.onlost = void 0;
@@ -705,6 +1127,7 @@ var Lease = class {
    * @param {unknown} cause
    */
   lose(cause) {
+    this.lost = true;
     this.onlost?.(cause);
     this.onlost = void 0;
   }
@@ -754,10 +1177,11 @@ var setImmediate = runtime.process?.getBuiltinModule?.("node:timers").setImmedia
 var channel;
 var lastTurn = Promise.resolve();
 var current = { lane: void 0, end: 0 };
-function takeTurn(lane) {
+function takeTurn(lane, prepare) {
   if (lane && lane === current.lane && performance.now() < current.end) return;
   lastTurn = lastTurn.then(async () => {
     await new Promise(schedule);
+    if (prepare()) await new Promise(schedule);
     current = { lane, end: performance.now() + TURN_LENGTH };
   });
   return lastTurn;
@@ -779,6 +1203,7 @@ function schedule(task) {
 
 // src/subscription.js
 var UNTOLD_LEASE = 3e3;
+var FRESH = 0.1;
 var CONFIRM_POLL = 5;
 var Subscription = class _Subscription {
   /**
@@ -804,6 +1229,7 @@ var Subscription = class _Subscription {
     if (maxProcessing !== void 0) within("maxProcessing in ms", maxProcessing, 1, 2 ** 31 - 1);
     this.maxProcessing = maxProcessing;
     this.lease = Infinity;
+    this.renewedSince = Infinity;
     this.negotiated = false;
     this.predecessor = options.rejoin instanceof _Subscription ? options.rejoin.partitions : void 0;
     this.topic = topic;
@@ -852,8 +1278,7 @@ var Subscription = class _Subscription {
   follow(lease) {
     this.lease = Math.min(lease, this.leaseOption ?? lease);
     if (this.lease / 4 < this.connection.pace) this.connection.lookEvery(this.lease / 4);
-    for (const o of this.open) o.renewed = -Infinity;
-    this.renew(performance.now());
+    this.renew(performance.now(), 0);
   }
   /**
    * @param {number} mode
@@ -868,18 +1293,18 @@ var Subscription = class _Subscription {
     const mq = this.connection;
     if (this.resumed) await this.resumed;
     if (this.leaving) return mq.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
-    const running = [...this.partitions.values(), ...this.predecessor?.values() ?? []];
-    let free = this.sharedCredit - running.length;
+    const running2 = [...this.partitions.values(), ...this.predecessor?.values() ?? []];
+    let free = this.sharedCredit - running2.length;
     const grant = (mode, count) => {
       if (!this.leaving && !mq.over) return mq.tell(Op.CREDIT, this.creditFrame(mode, Math.max(count, 0), CREDIT_BYTES));
     };
     if (!this.negotiated) {
-      if (free <= 0) await Promise.race(running);
+      if (free <= 0) await Promise.race(running2);
       await grant(Credit.SET, this.sharedCredit);
       return;
     }
     let granted = grant(Credit.SET, free);
-    for (const handler of running) {
+    for (const handler of running2) {
       handler.then(() => granted = Promise.resolve(granted).then(() => grant(Credit.RESIZE, ++free)));
     }
   }
@@ -942,13 +1367,40 @@ var Subscription = class _Subscription {
   /**
    * renew has the broker wait on for what isn't done yet.
    * @param {number} now
+   * @param {number} minAge ms since a lease's last renewal
    */
-  renew(now) {
+  renew(now, minAge = this.lease / 4) {
     for (const o of this.open) {
-      if (now - o.renewed < this.lease / 4) continue;
-      o.renew(now).catch((err) => {
+      const age = now - o.renewed;
+      if (age < minAge) continue;
+      const renewal = o.renew(now).catch((err) => {
         if (!o.outcome) o.refused(err);
       });
+      if (this.shared && age >= this.lease) o.lateRenewal = renewal.then(() => o.lateRenewal = void 0);
+    }
+  }
+  /**
+   * Gives each job of a work queue nearly its whole lease, whether it runs or waits.
+   * @param {number} now
+   */
+  freshen(now) {
+    if (!this.shared || now - this.renewedSince < FRESH * this.lease) return;
+    const minAge = FRESH * this.lease / 2;
+    this.renew(now, minAge);
+    this.renewedSince = now - minAge;
+  }
+  /**
+   * Waits until a handler may start.
+   * @param {Lease} lease
+   * @param {number} partition
+   */
+  async awaitTurn(lease, partition) {
+    const lane = this.shared ? void 0 : `${this.member}/${partition}`;
+    const prepare = () => this.connection.prepareToBlock();
+    await takeTurn(lane, prepare);
+    while (lease.lateRenewal) {
+      await lease.lateRenewal;
+      await takeTurn(lane, prepare);
     }
   }
   /** @param {Delivery[]} deliveries */
@@ -961,12 +1413,18 @@ var Subscription = class _Subscription {
     const { partition } = m;
     const o = new Lease(this, d);
     const mq = this.connection;
+    if (this.shared) {
+      o.renewed = mq.readUpTo;
+      this.renewedSince = Math.min(this.renewedSince, o.renewed);
+    }
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
-      if (!mq.over && !this.leaving) await takeTurn(this.shared ? void 0 : `${this.member}/${partition}`);
+      if (!mq.over && !this.leaving) await this.awaitTurn(o, partition);
       const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
-      if (!gone && !this.leaving) {
+      if (this.shared && o.lost) {
+        this.open.delete(o);
+      } else if (!gone && !this.leaving) {
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
       } else if (this.shared && this.negotiated && !this.left) {
@@ -1026,6 +1484,7 @@ var Connection = class {
     this.wants = 4;
     this.waiting = new Queue();
     this.topics = /* @__PURE__ */ new Map();
+    this.oncePublishers = /* @__PURE__ */ new Map();
     this.subscriptions = /* @__PURE__ */ new Map();
     this.joining = 0;
     this.early = /* @__PURE__ */ new Map();
@@ -1035,6 +1494,7 @@ var Connection = class {
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
     this.heard = this.looked = this.kept = this.beaten = this.counted = performance.now();
+    this.readUpTo = this.heard;
     this.lookEvery(BEAT);
   }
   /**
@@ -1121,7 +1581,27 @@ var Connection = class {
    * @param {PublishOptions} [options]
    */
   async publish(topic, value, options) {
-    return this.send(topic, new Outgoing(value, options));
+    const message = new Outgoing(value, options);
+    if (!message.dedup) return this.send(topic, message);
+    const link = { connection: this, recovers: () => false };
+    const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(link, topic);
+    this.oncePublishers.set(topic, publisher);
+    return publisher.publish(message);
+  }
+  /**
+   * @param {string} topic
+   * @param {CancelTarget} target
+   */
+  cancel(topic, target) {
+    return cancel(this, topic, target);
+  }
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {RunningOptions} [options]
+   */
+  running(topic, group, options) {
+    return running(this, topic, group, options);
   }
   /**
    * @param {string} topic
@@ -1131,10 +1611,19 @@ var Connection = class {
     if (message.batch && this.version < 2) {
       throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
     }
+    return { sequence: (await this.withTopic(topic, (t) => this.request(message.op, message.frame(t)))).u64() };
+  }
+  /**
+   * Looks up a topic for a call that needs its id.
+   * @template T
+   * @param {string} topic
+   * @param {(found: Topic) => Promise<T>} call
+   */
+  async withTopic(topic, call) {
     const known = this.topic(topic);
     const t = await known;
     try {
-      return { sequence: (await this.request(message.op, message.frame(t))).u64() };
+      return await call(t);
     } catch (err) {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(topic, known);
       throw err;
@@ -1172,7 +1661,7 @@ var Connection = class {
     const t = await known;
     const ask = (...tail) => {
       const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0);
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0) | (sub.shared && this.features & JOBS ? SILENT : 0);
       const f = frame(
         Op.SUB,
         [2, sub.group.length],
@@ -1237,7 +1726,7 @@ var Connection = class {
   }) {
     return new Promise((resolve, reject) => {
       if (this.over) throw new ConnectionError("connection closed");
-      this.waiting.push({ op, resolve, reject, first });
+      this.waiting.push({ op, sentAt: performance.now(), first, resolve, reject });
       this.socket.send(f);
     });
   }
@@ -1280,6 +1769,13 @@ var Connection = class {
   catchUp() {
     const now = performance.now();
     if (!this.over && now - this.kept >= this.pace) this.keepAlive(now);
+  }
+  /** Renews the leases that a handler could outlast by blocking the thread, and reports whether it sent anything. */
+  prepareToBlock() {
+    const [now, before] = [performance.now(), this.waiting.length];
+    this.catchUp();
+    for (const s of this.subscriptions.values()) s.freshen(now);
+    return this.waiting.length > before;
   }
   /**
    * Sends the renewals and heartbeats that are due.
@@ -1349,6 +1845,7 @@ var Connection = class {
         r.u8();
         const w = this.waiting.shift();
         const result = new Reader(r.take(r.u32()));
+        this.readUpTo = w.sentAt;
         w.first(result);
         w.resolve(result);
         break;
@@ -1530,16 +2027,17 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
   const socket = new Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   let c;
-  let late;
+  let stopTimer = () => {
+  };
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
       socket.onerror = socket.onclose = () => reject(unreachable(url));
-      late = setTimeout(() => {
+      stopTimer = after(limit, () => {
         const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1e3)} s`);
         if (c) c.giveUp(err);
         reject(err);
-      }, limit);
+      });
     });
     c = new Connection(socket);
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
@@ -1568,7 +2066,7 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     }
     throw e;
   } finally {
-    clearTimeout(late);
+    stopTimer();
   }
 }
 
@@ -1590,142 +2088,6 @@ function defaultName() {
   }
 }
 
-// src/producer.js
-var WINDOW = 1024;
-var MAX_PENDING = 32768;
-var MAX_PENDING_BYTES = 64 * 1024 * 1024;
-var Producer = class {
-  /**
-   * @param {Session} session
-   * @param {string} name
-   */
-  constructor(session, name) {
-    this.session = session;
-    this.name = name;
-    this.topic = void 0;
-    this.numbering = /* @__PURE__ */ new Map();
-    this.pending = /* @__PURE__ */ new Set();
-    this.pendingBytes = 0;
-    this.running = false;
-    this.lastError = void 0;
-  }
-  /**
-   * @param {Outgoing} message
-   * @returns {Promise<{ sequence: bigint }>}
-   */
-  publish(message) {
-    if (this.pending.size >= MAX_PENDING || this.pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
-      throw new RangeError(`too much is waiting to be published to ${this.name}: the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
-    }
-    return new Promise((resolve, reject) => {
-      const { timeout } = this.session;
-      const expire = () => this.fail(p, new ConnectionError(`the publish was not confirmed within ${timeout} ms: ${this.lastError ?? "no response"}`));
-      const p = { message, resolve, reject, timer: setTimeout(expire, timeout), maybeStored: false };
-      this.pending.add(p);
-      this.pendingBytes += message.payload.length;
-      if (!this.running) this.run();
-    });
-  }
-  async run() {
-    this.running = true;
-    await void 0;
-    while (this.pending.size > 0) {
-      let flight = [...this.pending].slice(0, WINDOW);
-      this.lastError = void 0;
-      while ((flight = await this.attempt(flight)).length > 0) await sleep(RETRY);
-    }
-    this.running = false;
-  }
-  /**
-   * Sends a flight once and returns what is still unsettled.
-   * @param {Pending[]} flight
-   */
-  async attempt(flight) {
-    const { connection } = this.session;
-    const unsettled = () => flight.filter((p) => this.pending.has(p));
-    let topic;
-    try {
-      topic = await connection.topic(this.name);
-      if (connection.over) throw connection.cause;
-    } catch (err) {
-      this.lastError = err;
-      if (!this.session.recovers(connection, err)) flight.forEach((p) => this.fail(p, err));
-      return unsettled();
-    }
-    if (topic.id !== this.topic?.id || topic.partitions < this.topic.partitions) {
-      for (const p of flight) {
-        if (p.message.producerSeq > 0) this.fail(p, new BrokerError(UNKNOWN_TOPIC, `the topic ${this.name} was deleted and recreated`));
-      }
-      this.numbering.clear();
-    }
-    this.topic = topic;
-    flight = unsettled();
-    const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
-    const blocked = /* @__PURE__ */ new Set();
-    for (const [i, result] of results.entries()) {
-      const p = flight[i];
-      if (result.status === "fulfilled") {
-        if (this.remove(p)) p.resolve(result.value);
-        continue;
-      }
-      const code = codeOf(result.reason);
-      if (code === SEQ_GAP && blocked.has(p.message.partition)) continue;
-      this.lastError = result.reason;
-      if (this.session.recovers(connection, result.reason)) {
-        p.maybeStored ||= result.reason === connection.cause || code >> 12 === 6;
-        blocked.add(p.message.partition);
-      } else if (code === SEQ_GAP && !p.maybeStored) {
-        this.retire(p.message);
-      } else {
-        this.fail(p, result.reason);
-      }
-    }
-    return unsettled();
-  }
-  /**
-   * Gives a message its partition, producer id and sequence, unless it has them.
-   * @param {Outgoing} message
-   * @param {Topic} topic
-   */
-  number(message, topic) {
-    if (message.producerId === 0n) {
-      const partition = message.route(topic);
-      const n = this.numbering.get(partition) ?? { id: crypto.getRandomValues(new BigUint64Array(1))[0] || 1n, last: 0 };
-      this.numbering.set(partition, n);
-      [message.producerId, message.producerSeq] = [n.id, ++n.last];
-    }
-    return message;
-  }
-  /**
-   * Stops using a message's producer id, whose sequence has a gap from here on.
-   * @param {Outgoing} message
-   */
-  retire(message) {
-    if (this.numbering.get(message.partition)?.id === message.producerId) this.numbering.delete(message.partition);
-    message.producerId = 0n;
-  }
-  /**
-   * @param {Pending} p
-   * @param {unknown} err
-   */
-  fail(p, err) {
-    if (!this.remove(p)) return;
-    this.retire(p.message);
-    p.reject(p.maybeStored && err instanceof BrokerError ? new ConnectionError(`the message may be stored, and its resend was refused: ${err.message}`) : err);
-  }
-  /** @param {Pending} p */
-  remove(p) {
-    if (!this.pending.delete(p)) return false;
-    clearTimeout(p.timer);
-    this.pendingBytes -= p.message.payload.length;
-    return true;
-  }
-  /** @param {Error} cause */
-  close(cause) {
-    for (const p of this.pending) this.fail(p, new ConnectionError(`the publish was not confirmed: ${cause.message}`));
-  }
-};
-
 // src/session.js
 var FIRST_BACKOFF = 100;
 var MAX_BACKOFF = 2e3;
@@ -1740,6 +2102,7 @@ var Session = class {
     this.redial = redial;
     this.timeout = timeout;
     this.producers = /* @__PURE__ */ new Map();
+    this.oncePublishers = /* @__PURE__ */ new Map();
     this.cause = void 0;
     this.onerror = connection.onerror;
     this.ondisconnect = void 0;
@@ -1772,9 +2135,30 @@ var Session = class {
    */
   async publish(topic, value, options) {
     if (this.cause) throw new ConnectionError("connection closed");
+    const message = new Outgoing(value, options);
+    if (message.dedup) {
+      const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(this, topic);
+      this.oncePublishers.set(topic, publisher);
+      return publisher.publish(message);
+    }
     const producer = this.producers.get(topic) ?? new Producer(this, topic);
     this.producers.set(topic, producer);
-    return producer.publish(new Outgoing(value, options));
+    return producer.publish(message);
+  }
+  /**
+   * @param {string} topic
+   * @param {CancelTarget} target
+   */
+  cancel(topic, target) {
+    return this.retry((c) => c.cancel(topic, target));
+  }
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {RunningOptions} [options]
+   */
+  running(topic, group, options) {
+    return this.retry((c) => c.running(topic, group, options));
   }
   /**
    * @param {string} topic
@@ -1795,7 +2179,7 @@ var Session = class {
   end(cause) {
     if (this.cause) return;
     this.cause = cause;
-    for (const producer of this.producers.values()) producer.close(cause);
+    for (const producer of [...this.producers.values(), ...this.oncePublishers.values()]) producer.close(cause);
     this.connection.close();
   }
   /** Replaces each connection that ends, and returns the cause once the session is over. */

@@ -1,6 +1,6 @@
 // The batch format of internal/batch, without compression.
 
-import { MAX_VALUE, Reader, bytes, decoder, pack, within } from "./wire.js";
+import { MAX_ID, MAX_VALUE, Reader, bytes, decoder, pack, within } from "./wire.js";
 /** @import { PublishOptions } from "../mortarmq.js" */
 
 export const TAG_HEADER = "mortarmq-tag";
@@ -67,7 +67,7 @@ function readNullable(r) {
  * @param {unknown} v
  * @param {number} limit
  */
-function text(what, v, limit) {
+export function text(what, v, limit) {
   if (typeof v !== "string") throw new TypeError(`the ${what} must be a string`);
   return bytes(what, v, limit);
 }
@@ -94,7 +94,7 @@ function listHeaders(headers) {
  * @param {PublishOptions} options
  */
 export function encodeBatch(key, value, { headers = [], tag = "", id = "", time }) {
-  const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, 255)];
+  const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, MAX_ID)];
   if (id) list.unshift([ID_HEADER, idBytes]);
   if (tag) list.unshift([TAG_HEADER, tagBytes]);
   if (list.length === 0 && time === undefined && value) return undefined;

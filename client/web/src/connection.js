@@ -2,19 +2,29 @@
 
 import { createGroup, requireQueue } from "./groups.js";
 import { readMsg, readMsgBatch } from "./incoming.js";
+import { cancel, running } from "./jobs.js";
+import { OncePublisher } from "./once.js";
 import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
   ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, GROWS_TOPICS,
-  LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME, RESUMES_LEASES, REVOKE, Reader,
-  SHARED, SHARED_GROUP, STREAM, TELLS_LEASES, UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes,
-  codeOf, decoder, frame, within,
+  JOBS, LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME, RESUMES_LEASES, REVOKE,
+  Reader, SHARED, SHARED_GROUP, SILENT, STREAM, TELLS_LEASES, UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER,
+  UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
+/** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
 
-/** @typedef {{ op: number, resolve: (r: Reader) => void, reject: (err: Error) => void, first: (r: Reader) => void }} Request */
+/**
+ * @typedef {object} Request
+ * @property {number} op
+ * @property {number} sentAt
+ * @property {(r: Reader) => void} first
+ * @property {(r: Reader) => void} resolve
+ * @property {(err: Error) => void} reject
+ */
 
 const RECOUNT = 10000; // milliseconds between two requests for a topic's partition count
 
@@ -59,6 +69,8 @@ export class Connection {
     this.waiting = new Queue(); // requests without an answer
     /** @type {Map<string, Promise<Topic>>} */
     this.topics = new Map();
+    /** @type {Map<string, OncePublisher>} */
+    this.oncePublishers = new Map();
     /** @type {Map<number, Subscription>} */
     this.subscriptions = new Map();
     this.joining = 0; // SUBs without an answer, which may wait behind another request's
@@ -72,6 +84,7 @@ export class Connection {
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
     this.heard = this.looked = this.kept = this.beaten = this.counted = performance.now();
+    this.readUpTo = this.heard; // everything that the broker sent before this time has been read
     this.lookEvery(BEAT);
   }
 
@@ -166,7 +179,27 @@ export class Connection {
    * @param {Data | null} value
    * @param {PublishOptions} [options]
    */
-  async publish(topic, value, options) { return this.send(topic, new Outgoing(value, options)); }
+  async publish(topic, value, options) {
+    const message = new Outgoing(value, options);
+    if (!message.dedup) return this.send(topic, message);
+    const link = { connection: this, recovers: () => false };
+    const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(link, topic);
+    this.oncePublishers.set(topic, publisher);
+    return publisher.publish(message);
+  }
+
+  /**
+   * @param {string} topic
+   * @param {CancelTarget} target
+   */
+  cancel(topic, target) { return cancel(this, topic, target); }
+
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {RunningOptions} [options]
+   */
+  running(topic, group, options) { return running(this, topic, group, options); }
 
   /**
    * @param {string} topic
@@ -176,10 +209,20 @@ export class Connection {
     if (message.batch && this.version < 2) {
       throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
     }
+    return { sequence: (await this.withTopic(topic, (t) => this.request(message.op, message.frame(t)))).u64() };
+  }
+
+  /**
+   * Looks up a topic for a call that needs its id.
+   * @template T
+   * @param {string} topic
+   * @param {(found: Topic) => Promise<T>} call
+   */
+  async withTopic(topic, call) {
     const known = this.topic(topic);
     const t = await known;
     try {
-      return { sequence: (await this.request(message.op, message.frame(t))).u64() };
+      return await call(t);
     } catch (err) {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(topic, known); // a recreated topic has another id
       throw err;
@@ -225,7 +268,8 @@ export class Connection {
     const ask = (...tail) => {
       const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
       const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) |
-        (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0);
+        (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0) |
+        (sub.shared && this.features & JOBS ? SILENT : 0);
       const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
         [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
       return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
@@ -280,7 +324,7 @@ export class Connection {
   request(op, f, first = () => {}) {
     return new Promise((resolve, reject) => {
       if (this.over) throw new ConnectionError("connection closed");
-      this.waiting.push({ op, resolve, reject, first });
+      this.waiting.push({ op, sentAt: performance.now(), first, resolve, reject });
       this.socket.send(f);
     });
   }
@@ -328,6 +372,14 @@ export class Connection {
   catchUp() {
     const now = performance.now();
     if (!this.over && now - this.kept >= this.pace) this.keepAlive(now);
+  }
+
+  /** Renews the leases that a handler could outlast by blocking the thread, and reports whether it sent anything. */
+  prepareToBlock() {
+    const [now, before] = [performance.now(), this.waiting.length];
+    this.catchUp();
+    for (const s of this.subscriptions.values()) s.freshen(now);
+    return this.waiting.length > before;
   }
 
   /**
@@ -400,6 +452,7 @@ export class Connection {
         r.u8();
         const w = this.waiting.shift();
         const result = new Reader(r.take(r.u32()));
+        this.readUpTo = w.sentAt;
         w.first(result);
         w.resolve(result);
         break;

@@ -1,7 +1,7 @@
 // Finds the leader and negotiates the protocol version.
 
 import { Connection } from "./connection.js";
-import { BEAT, FIND, RETRY, sleep } from "./timers.js";
+import { BEAT, FIND, RETRY, after, sleep } from "./timers.js";
 import { Tokens } from "./tokens.js";
 import {
   AUTH_FAILED, BrokerError, ConnectionError, EXPIRED_TEXT, KEYS_UNAVAILABLE, Op, RENEWS_TOKENS, TAKES_NAMES,
@@ -87,16 +87,16 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
   socket.binaryType = "arraybuffer";
   /** @type {Connection | undefined} */
   let c;
-  let late;
+  let stopTimer = () => {};
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
       socket.onerror = socket.onclose = () => reject(unreachable(url));
-      late = setTimeout(() => {
+      stopTimer = after(limit, () => {
         const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1000)} s`);
         if (c) c.giveUp(err);
         reject(err);
-      }, limit);
+      });
     });
     c = new Connection(socket);
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
@@ -120,6 +120,6 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     }
     throw e;
   } finally {
-    clearTimeout(late);
+    stopTimer();
   }
 }

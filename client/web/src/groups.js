@@ -10,7 +10,7 @@ import {
 const SETTINGS = new Map([
   ["shared", "shared"], ["ordered", "ordered"], ["maxAttempts", "max_attempts"], ["retry", "retry"],
   ["lease", "lease_ms"], ["maxAge", "max_age_ms"], ["idleExpiry", "idle_expiry_ms"], ["maxMembers", "max_members"],
-  ["tags", "tags"],
+  ["tags", "tags"], ["maxInFlight", "max_in_flight"], ["maxRatePerMinute", "max_rate_per_minute"],
 ]);
 
 /**

@@ -18,6 +18,9 @@ export class Lease {
     /** @type {Field[]} */
     this.ids = [[2, d.topic], [2, d.message.partition], [8, d.message.sequence], [8, d.delivery], [8, d.ownership]];
     this.renewed = performance.now();
+    this.lost = false;
+    /** @type {Promise<unknown> | undefined} a renewal in flight that may have come too late */
+    this.lateRenewal = undefined;
     this.resumable = false; // whether the next leader is asked for it
     /** @type {{ op: number, fields: Field[] } | undefined} the ACK or NACK */
     this.outcome = undefined;
@@ -31,6 +34,7 @@ export class Lease {
    * @param {unknown} cause
    */
   lose(cause) {
+    this.lost = true;
     this.onlost?.(cause);
     this.onlost = undefined;
   }

@@ -2,9 +2,14 @@
 
 import { encodeBatch } from "./batch.js";
 import { fnv1a, murmur2 } from "./hashes.js";
-import { ANY_PARTITION, DELAY, MAX_DELAY, MAX_KEY, MAX_VALUE, Op, UNKNOWN_INCARNATION, bytes, frame, within } from "./wire.js";
+import {
+  ANY_PARTITION, DELAY, MAX_DEDUP, MAX_DELAY, MAX_ID, MAX_KEY, MAX_ONCE_BYTES, MAX_VALUE, MIN_DEDUP, Op,
+  UNKNOWN_INCARNATION, bytes, frame, within,
+} from "./wire.js";
 /** @import { Data, PublishOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
+
+const NO_ID = new Uint8Array();
 
 export class Outgoing {
   /**
@@ -23,6 +28,15 @@ export class Outgoing {
     this.payload = this.batch ?? v;
     this.producerId = 0n;
     this.producerSeq = 0;
+    this.dedup = 0;
+    /** @type {Uint8Array} set only with dedup */
+    this.id = NO_ID;
+    if (options.dedup !== undefined) {
+      if (!options.id) throw new TypeError("the option dedup needs an id, by which the broker recognizes a repeat");
+      this.dedup = within("dedup window in ms", options.dedup, MIN_DEDUP, MAX_DEDUP);
+      this.id = bytes("id", options.id, MAX_ID);
+      within("size in bytes of a message with dedup", this.payload.length, 0, MAX_ONCE_BYTES);
+    }
   }
 
   /**

@@ -1,7 +1,7 @@
 // Idempotent publishing to one topic, across connections.
 
-import { RETRY, sleep } from "./timers.js";
-import { BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf } from "./wire.js";
+import { RETRY, after, sleep } from "./timers.js";
+import { BrokerError, ConnectionError, SEQ_GAP, UNKNOWN_TOPIC, codeOf, mayBeStored } from "./wire.js";
 /** @import { Topic } from "../mortarmq.js" */
 /** @import { Outgoing } from "./outgoing.js" */
 /** @import { Session } from "./session.js" */
@@ -15,9 +15,21 @@ const MAX_PENDING_BYTES = 64 * 1024 * 1024;
  * @property {Outgoing} message
  * @property {(result: { sequence: bigint }) => void} resolve
  * @property {(err: unknown) => void} reject
- * @property {number} timer
+ * @property {() => void} stopTimer
  * @property {boolean} maybeStored an attempt ended without a definite result
  */
+
+/**
+ * Throws unless one more message may wait to be published.
+ * @param {{ name: string, pending: Set<unknown>, pendingBytes: number }} queue
+ * @param {Outgoing} message
+ */
+export function checkPending({ name, pending, pendingBytes }, message) {
+  if (pending.size >= MAX_PENDING || pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
+    throw new RangeError(`too much is waiting to be published to ${name}: ` +
+      `the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
+  }
+}
 
 /**
  * Sends messages in flights of up to WINDOW. A flight is resent until all of it is settled, and only then does the next one start. That keeps
@@ -48,14 +60,12 @@ export class Producer {
    * @returns {Promise<{ sequence: bigint }>}
    */
   publish(message) {
-    if (this.pending.size >= MAX_PENDING || this.pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
-      throw new RangeError(`too much is waiting to be published to ${this.name}: the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
-    }
+    checkPending(this, message);
     return new Promise((resolve, reject) => {
       const { timeout } = this.session;
       const expire = () => this.fail(p, new ConnectionError(`the publish was not confirmed within ${timeout} ms: ${this.lastError ?? "no response"}`));
       /** @type {Pending} */
-      const p = { message, resolve, reject, timer: setTimeout(expire, timeout), maybeStored: false };
+      const p = { message, resolve, reject, stopTimer: after(timeout, expire), maybeStored: false };
       this.pending.add(p);
       this.pendingBytes += message.payload.length;
       if (!this.running) this.run();
@@ -110,7 +120,7 @@ export class Producer {
       if (code === SEQ_GAP && blocked.has(p.message.partition)) continue;
       this.lastError = result.reason;
       if (this.session.recovers(connection, result.reason)) {
-        p.maybeStored ||= result.reason === connection.cause || code >> 12 === 6; // 0x6xxx: lost quorum or leadership
+        p.maybeStored ||= result.reason === connection.cause || mayBeStored(result.reason);
         blocked.add(p.message.partition);
       } else if (code === SEQ_GAP && !p.maybeStored) {
         this.retire(p.message);
@@ -158,7 +168,7 @@ export class Producer {
   /** @param {Pending} p */
   remove(p) {
     if (!this.pending.delete(p)) return false;
-    clearTimeout(p.timer);
+    p.stopTimer();
     this.pendingBytes -= p.message.payload.length;
     return true;
   }

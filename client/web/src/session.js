@@ -1,10 +1,12 @@
 // The client with the reconnect option: the interface of a connection, over a series of them.
 
+import { OncePublisher } from "./once.js";
 import { Outgoing } from "./outgoing.js";
 import { Producer } from "./producer.js";
 import { Subscription } from "./subscription.js";
 import { RETRY, sleep } from "./timers.js";
 import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
+/** @import { CancelTarget, RunningOptions } from "../mortarmq.js" */
 /** @import { Data, GroupOptions, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 
@@ -23,6 +25,8 @@ export class Session {
     this.timeout = timeout;
     /** @type {Map<string, Producer>} */
     this.producers = new Map();
+    /** @type {Map<string, OncePublisher>} */
+    this.oncePublishers = new Map();
     /** @type {Error | undefined} why the session ended */
     this.cause = undefined;
     /** @type {(err: BrokerError) => void} */
@@ -57,10 +61,29 @@ export class Session {
    */
   async publish(topic, value, options) {
     if (this.cause) throw new ConnectionError("connection closed");
+    const message = new Outgoing(value, options);
+    if (message.dedup) {
+      const publisher = this.oncePublishers.get(topic) ?? new OncePublisher(this, topic);
+      this.oncePublishers.set(topic, publisher);
+      return publisher.publish(message);
+    }
     const producer = this.producers.get(topic) ?? new Producer(this, topic);
     this.producers.set(topic, producer);
-    return producer.publish(new Outgoing(value, options));
+    return producer.publish(message);
   }
+
+  /**
+   * @param {string} topic
+   * @param {CancelTarget} target
+   */
+  cancel(topic, target) { return this.retry((c) => c.cancel(topic, target)); }
+
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {RunningOptions} [options]
+   */
+  running(topic, group, options) { return this.retry((c) => c.running(topic, group, options)); }
 
   /**
    * @param {string} topic
@@ -81,7 +104,7 @@ export class Session {
   end(cause) {
     if (this.cause) return;
     this.cause = cause;
-    for (const producer of this.producers.values()) producer.close(cause);
+    for (const producer of [...this.producers.values(), ...this.oncePublishers.values()]) producer.close(cause);
     this.connection.close();
   }
 

@@ -11,6 +11,7 @@ import { BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, RELEASE, TELLS_LEASES, 
 /** @import { Reader } from "./wire.js" */
 
 const UNTOLD_LEASE = 3000; // ms that a lease is taken to last if the broker does not tell it
+const FRESH = 0.1; // the part of any job's lease that may have passed when a handler starts
 const CONFIRM_POLL = 5; // ms between two checks of whether the last ACKs are confirmed
 
 export class Subscription {
@@ -38,6 +39,7 @@ export class Subscription {
     if (maxProcessing !== undefined) within("maxProcessing in ms", maxProcessing, 1, 2 ** 31 - 1);
     this.maxProcessing = maxProcessing;
     this.lease = Infinity; // until it has joined
+    this.renewedSince = Infinity; // in a work queue, no open lease is older
     this.negotiated = false; // whether the connection has TELLS_LEASES
     this.predecessor = options.rejoin instanceof Subscription ? options.rejoin.partitions : undefined;
     this.topic = topic;
@@ -93,8 +95,7 @@ export class Subscription {
   follow(lease) {
     this.lease = Math.min(lease, this.leaseOption ?? lease);
     if (this.lease / 4 < this.connection.pace) this.connection.lookEvery(this.lease / 4);
-    for (const o of this.open) o.renewed = -Infinity;
-    this.renew(performance.now());
+    this.renew(performance.now(), 0);
   }
 
   /**
@@ -196,13 +197,42 @@ export class Subscription {
   /**
    * renew has the broker wait on for what isn't done yet.
    * @param {number} now
+   * @param {number} minAge ms since a lease's last renewal
    */
-  renew(now) {
+  renew(now, minAge = this.lease / 4) {
     for (const o of this.open) {
-      if (now - o.renewed < this.lease / 4) continue;
-      o.renew(now).catch((err) => {
+      const age = now - o.renewed;
+      if (age < minAge) continue;
+      const renewal = o.renew(now).catch((err) => {
         if (!o.outcome) o.refused(err); // otherwise its own ACK or NACK may have ended the lease
       });
+      if (this.shared && age >= this.lease) o.lateRenewal = renewal.then(() => (o.lateRenewal = undefined));
+    }
+  }
+
+  /**
+   * Gives each job of a work queue nearly its whole lease, whether it runs or waits.
+   * @param {number} now
+   */
+  freshen(now) {
+    if (!this.shared || now - this.renewedSince < FRESH * this.lease) return;
+    const minAge = FRESH * this.lease / 2; // the other half is the time until the next pass
+    this.renew(now, minAge);
+    this.renewedSince = now - minAge;
+  }
+
+  /**
+   * Waits until a handler may start.
+   * @param {Lease} lease
+   * @param {number} partition
+   */
+  async awaitTurn(lease, partition) {
+    const lane = this.shared ? undefined : `${this.member}/${partition}`;
+    const prepare = () => this.connection.prepareToBlock();
+    await takeTurn(lane, prepare);
+    while (lease.lateRenewal) { // another worker may have the job by now
+      await lease.lateRenewal;
+      await takeTurn(lane, prepare);
     }
   }
 
@@ -217,13 +247,19 @@ export class Subscription {
     const { partition } = m; // the handler may change the message
     const o = new Lease(this, d);
     const mq = this.connection;
+    if (this.shared) { // it may have waited unread while the thread was blocked
+      o.renewed = mq.readUpTo;
+      this.renewedSince = Math.min(this.renewedSince, o.renewed);
+    }
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
-      if (!mq.over && !this.leaving) await takeTurn(this.shared ? undefined : `${this.member}/${partition}`);
+      if (!mq.over && !this.leaving) await this.awaitTurn(o, partition);
       // What is skipped comes to another member, or to whoever connects next.
       const gone = mq.over || (this.lost.get(partition) ?? -1n) >= ownership;
-      if (!gone && !this.leaving) {
+      if (this.shared && o.lost) {
+        this.open.delete(o);
+      } else if (!gone && !this.leaving) {
         await this.handlers.run(() => this.handler(m), m, o, this.maxProcessing);
         this.connection.catchUp();
       } else if (this.shared && this.negotiated && !this.left) {

@@ -5,6 +5,7 @@ export const GIVE_UP = 4000; // ms that a partition's messages may take to finis
 export const FIND = 10000; // ms for finding a cluster's leader, and for a node to answer that is the only one
 export const SILENCE = 30000; // ms without a word from the broker, which owes one, after which the connection is given up
 export const RETRY = 200; // ms until what the broker had no room for is sent again
+const LATE = 250; // ms by which a timer can miss its time without a blocked thread
 
 /**
  * every calls f again and again, and returns what ends that. The timers of a page that nobody looks at run once a minute, but not those of its workers.
@@ -32,6 +33,21 @@ export function every(ms, f) {
     clearInterval(timer);
     if (url) URL.revokeObjectURL(url); // a service worker has neither
   };
+}
+
+/**
+ * Starts the timeout for a response, and returns what stops it. A timer that is late shows that the thread was blocked,
+ * and the response may be waiting to be read, so it is extended once.
+ * @param {number} ms
+ * @param {() => void} expire
+ */
+export function after(ms, expire) {
+  const due = performance.now() + ms;
+  let timer = setTimeout(() => {
+    if (performance.now() - due > LATE) timer = setTimeout(expire, BEAT);
+    else expire();
+  }, ms);
+  return () => clearTimeout(timer);
 }
 
 /**

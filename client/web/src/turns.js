@@ -15,12 +15,14 @@ let current = { lane: undefined, end: 0 };
 
 /**
  * Waits for a new turn of the event loop, unless the lane has the current one and time is left in it.
- * @param {string} [lane] names handlers that run one after another
+ * @param {string | undefined} lane names handlers that run one after another
+ * @param {() => boolean} prepare precedes a new turn, and reports whether it sent anything
  */
-export function takeTurn(lane) {
+export function takeTurn(lane, prepare) {
   if (lane && lane === current.lane && performance.now() < current.end) return;
   lastTurn = lastTurn.then(async () => {
     await new Promise(schedule);
+    if (prepare()) await new Promise(schedule);
     current = { lane, end: performance.now() + TURN_LENGTH };
   });
   return lastTurn;

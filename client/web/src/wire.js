@@ -2,7 +2,8 @@
 
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
-  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38, REAUTH: 39,
+  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38, REAUTH: 39, RETRIES: 40, PUB_ONCE: 43,
+  CANCEL: 44,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
@@ -11,6 +12,7 @@ export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
 export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
 export const RENEWS_TOKENS = 1 << 22; // feature bit: the token expires, and REAUTH renews it
 export const RESUMES_LEASES = 1 << 23; // feature bit: RESUME and RESUME_LEASE
+export const JOBS = 1 << 29; // feature bit: PUB_ONCE, CANCEL, running jobs and SILENT
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 export const ANY_PARTITION = 0xffff;
@@ -24,6 +26,7 @@ export const PLAIN_BATCHES = 32 | 64; // flags of SUB: deliver stored records, d
 export const SHARED = 256; // flag of SUB: the group is a shared one
 export const LEASES = 1024; // flag of SUB: use what TELLS_LEASES offers
 export const RESUME = 1 << 14; // flag of SUB: the member still has deliveries from an earlier leader
+export const SILENT = 1 << 15; // flag of SUB: a job may keep the member from sending anything for its lease
 export const RELEASE = 1; // flag of NACK: no attempt is used up
 export const Nack = { DELAY: 2, ERROR: 4 }; // flags of NACK: those fields follow
 export const NackReason = { LATER: 0, NOW: 1, REJECT: 2 };
@@ -33,6 +36,10 @@ export const PROGRESS = 1; // flag of ACK: the message is being worked on
 export const RESUME_LEASE = 4; // flag of ACK, with PROGRESS: the delivery came from an earlier leader
 export const MAX_NAME = 128;
 export const MAX_KEY = 255;
+export const MAX_ID = 255;
+export const MAX_ONCE_BYTES = 1024 * 1024; // of the batches in a PUB_ONCE
+export const MIN_DEDUP = 1000;
+export const MAX_DEDUP = 7 * 24 * 3600 * 1000;
 export const MAX_VALUE = 16 * 1024 * 1024 - 1024;
 export const MAX_DELAY = 40 * 24 * 3600 * 1000;
 export const MAX_NACK_DELAY = 24 * 3600 * 1000;
@@ -52,6 +59,7 @@ export const KEYS_UNAVAILABLE = 0x0062;
 export const UNSUPPORTED_VERSION = 0x0004;
 export const SEQ_GAP = 0x0010;
 export const FEATURE_NOT_ENABLED = 0x2007;
+export const QUOTA_EXCEEDED = 0x4002;
 export const NOT_LEADER = 0x6005;
 export const BUSY = new Set([
   0x0027, 0x0031, TOKEN_EXPIRED, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006,
@@ -87,6 +95,12 @@ export class ConnectionError extends Error {
  * @param {unknown} err
  */
 export function codeOf(err) { return err instanceof BrokerError ? err.code : 0; }
+
+/**
+ * Reports whether the broker lost its quorum or leadership, which leaves the outcome of a write open.
+ * @param {unknown} err
+ */
+export function mayBeStored(err) { return codeOf(err) >> 12 === 6; }
 
 /**
  * bytes returns a copy of a string's or a buffer's content, of at most so many bytes.

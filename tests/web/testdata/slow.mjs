@@ -25,6 +25,13 @@ async function prepare(name, jobs, settings) {
   return { mq, net };
 }
 
+/** Creates a work queue with two jobs that one frame delivers. */
+async function preparePair(name) {
+  const { mq, net } = await prepare(name, 0, { shared: true, lease: 600_000 });
+  await Promise.all(["a", "b"].map((job) => mq.publish(name, job, { partition: 0 })));
+  return { mq, net };
+}
+
 async function sendsBetweenBlockingHandlers(name, shared) {
   const { mq, net } = await prepare(name, 4, { shared });
   const sentAfter = []; // for each handler, until the next one
@@ -42,6 +49,36 @@ async function sendsBetweenBlockingHandlers(name, shared) {
   mq.close();
   assert.deepEqual(sentAfter, Array(4).fill(new Set(["ack", "heartbeat"])));
   assert.deepEqual(logged, []);
+}
+
+async function renewsWaitingJobs() {
+  const { mq, net } = await preparePair("waiting");
+  const events = [];
+  net.sending = (frame) => frame[4] === Op.ACK && frame.at(-1) === PROGRESS && events.push("renewal");
+  const sub = await mq.subscribe("waiting", "waiting", () => {
+    events.push("start");
+    blocked += 100_000; // less than the time between regular renewals
+  }, { credit: 2 });
+  await until(() => events.lastIndexOf("start") > 0);
+  await sub.close();
+  mq.close();
+  assert.match(events.join(), /^start(,renewal)+,start/);
+}
+
+async function skipsJobLostWhileWaiting() {
+  const { mq, net } = await preparePair("lost");
+  let [runs, credits] = [0, 0];
+  const sub = await mq.subscribe("lost", "lost", () => {
+    runs++;
+    blocked += 700_000;
+    spoilAcks(net);
+    const spoil = net.sending;
+    net.sending = (frame) => (frame[4] === Op.CREDIT ? credits++ : spoil(frame));
+  }, { credit: 2 });
+  await until(() => credits >= 2);
+  await sub.close();
+  mq.close();
+  assert.equal(runs, 1);
 }
 
 async function abandonsHungHandler() {
@@ -83,6 +120,8 @@ function spoilAcks(net) {
 
 await sendsBetweenBlockingHandlers("queue", true);
 await sendsBetweenBlockingHandlers("partitioned", false);
+await renewsWaitingJobs();
+await skipsJobLostWhileWaiting();
 await abandonsHungHandler();
 await reportsLostLease("ack", true, spoilAcks);
 await reportsLostLease("renewal", true, (net) => {
