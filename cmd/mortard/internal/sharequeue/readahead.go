@@ -24,6 +24,8 @@ type readAhead struct {
 
 	mu             sync.Mutex
 	streak, window int
+	// limited is set for a queue with limits, where records that no client has would use up its slots and its rate.
+	limited bool
 }
 
 func newReadAhead(setWindow func(records int)) *readAhead {
@@ -38,12 +40,21 @@ func (a *readAhead) received(records, bytes int) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.limited {
+		return // an open window lapses
+	}
 	a.lapse.Reset(streakGap)
 	a.streak++
 	if a.streak >= streakLen && windowBatches*records > a.window {
 		a.window = windowBatches * records
 		a.setWindow(a.window)
 	}
+}
+
+func (a *readAhead) setLimited(limited bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.limited = limited
 }
 
 func (a *readAhead) stop() {

@@ -35,3 +35,20 @@ func TestReadAhead_LastsOnlyWhileAWorkerDrainsABacklog(t *testing.T) {
 		})
 	}
 }
+
+func TestReadAhead_PausesWhileTheQueueHasLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var window atomic.Int64
+		a := newReadAhead(func(n int) { window.Store(int64(n)) })
+		for _, limited := range []bool{true, false, true, false} {
+			a.setLimited(limited)
+			for range streakLen {
+				time.Sleep(streakGap - 1)
+				a.received(500, 50_000)
+			}
+			if got := window.Load(); (got == 0) != limited {
+				t.Errorf("limited is %t, and the window is %d", limited, got)
+			}
+		}
+	})
+}

@@ -126,6 +126,8 @@ func (w *worker) gather(ctx context.Context, most int) ([]*client.Message, error
 	return w.received[:n], nil
 }
 
+func (w *worker) SetLimited(limited bool) { w.ahead.setLimited(limited) }
+
 func (w *worker) DropContent(records []workqueue.Record) {
 	w.received = w.received[:0]
 	for i := range records {

@@ -67,6 +67,7 @@ func (f *feed) leave(outcome workqueue.Outcome) {
 		f.locks.drop(outcome)
 		f.worker.Close()
 		f.worker, f.locks = nil, nil
+		f.settingsAt = time.Time{} // the next worker needs them at once
 	}
 	if f.recall != nil {
 		f.recall.forget(f)
@@ -96,6 +97,9 @@ func (f *feed) refreshSettings(q queues, defaultLease time.Duration) {
 	if s, err := q.settings(f.topic.Name); err == nil {
 		f.lease, f.settingsAt = cmp.Or(s.Lease, defaultLease), time.Now()
 		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
+		if f.worker != nil {
+			f.worker.SetLimited(s.Limited())
+		}
 	}
 }
 
