@@ -18,6 +18,7 @@ var validBodies = map[string]string{
 	"reset-group": `{"to":"latest","force":true}`, "reset-kafka-group": `{"to":"latest"}`,
 	"retry-now": `{"all":true}`, "dead-letter-now": `{"all":true}`, "accept-clock": `{}`,
 	"acknowledge": `{"receipts":[]}`, "fail": `{"receipts":[]}`, "extend": `{"receipts":[]}`, "purge-topic": `{}`,
+	"cancel": `{"partition":0,"sequence":1}`,
 }
 
 // mayBeEmpty are the fields that take empty text. In a setting it is the default that loses nothing.

@@ -31,7 +31,8 @@ func TestAPI_ListsRetriesAndDeadLettersWaitingMessagesOfASpreadTopic(t *testing.
 	api.refused("POST "+group+"/dead-letter", one, conflict, "MESSAGE_IN_FLIGHT")
 	api.ok("POST "+group+"/dead-letter", `{"all":true}`, "messages=2", "in_flight=1", "taken=")
 	api.ok("POST "+group+"/dead-letter", `{"partition":2,"sequence":1,"force":true}`, "messages=1", "taken=1")
-	api.eventually("GET dead-letters/billing", "open=3", "dead_letters.0.reason=rejected")
+	api.eventually("GET dead-letters/billing", "open=3", "dead_letters.0.reason=rejected",
+		"dead_letters.0.by_operator=true")
 
 	api.refused("POST "+group+"/retry", one, conflict, "MESSAGE_NOT_RETRYING")
 	api.refused("POST "+group+"/retry", `{}`, invalid, "either")

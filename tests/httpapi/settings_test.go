@@ -106,6 +106,14 @@ var needs = map[string]string{
 	`"retention_unread":null`:     `,"retention_ms":null`,
 	`"max_attempts":0`:            `,"ordered":true`,
 	`"retry":"list"`:              `,"retry_delays_ms":[10]`,
+
+	`"max_in_flight":65535`:         `,"shared":true`,
+	`"max_rate_per_minute":6000000`: `,"shared":true`,
+}
+
+// createdAs has the request that creates the kind of group to which a setting applies.
+var createdAs = map[string]string{
+	"max_in_flight": settingsBody("shared", "true"), "max_rate_per_minute": settingsBody("shared", "true"),
 }
 
 func settingsBody(name, value string) string {
@@ -192,7 +200,7 @@ func TestSettings_TheBrokerAcceptsExactlyTheStatedValues(t *testing.T) {
 			for _, value := range outside {
 				o.refused("PUT "+o.unusedName(), settingsBody(name, value), http.StatusUnprocessableEntity, "")
 			}
-			existing := o.with("")
+			existing := o.with(createdAs[name])
 			_, outside = o.edit[name].edges()
 			for _, value := range outside {
 				o.refused("PATCH "+existing, settingsBody(name, value), http.StatusUnprocessableEntity, "")
@@ -203,7 +211,6 @@ func TestSettings_TheBrokerAcceptsExactlyTheStatedValues(t *testing.T) {
 
 func TestSettings_ChangeAsStated(t *testing.T) {
 	forTopicsAndGroups(t, func(t *testing.T, o *settingsOwner) {
-		defaults := o.shows(o.with(""))
 		for name, s := range o.edit {
 			if s.Changeable == "" { // another form of retry
 				continue
@@ -211,7 +218,8 @@ func TestSettings_ChangeAsStated(t *testing.T) {
 			inside, _ := s.edges()
 			set, unset := settingsBody(name, inside[len(inside)-1]), settingsBody(name, "null")
 			accepts := func(owner, body string) bool { return o.send("PATCH "+owner, body).status == http.StatusOK }
-			owner, got := o.with(""), "yes"
+			owner, got := o.with(createdAs[name]), "yes"
+			defaults := o.shows(owner)
 			switch {
 			case !accepts(owner, set):
 				got = "no"

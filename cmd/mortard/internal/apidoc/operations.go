@@ -60,7 +60,9 @@ var usages = map[string]usage{
 	"purge-partition": {tagTopics, needsAdmin + " The body needs either `before` or `\"all\": true`."},
 
 	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +
-		"After a status of 503 or 504, some may be stored. A repeated request stores them again."},
+		"After a status of 503 or 504, some may be stored. Without `dedup_ms`, a repeated request stores them again."},
+	"cancel": {tagMessages, "Needs `publish` on the topic, or `admin` without `id`. Cancelling twice succeeds. " +
+		"The status is 409 if a consumer has the message, or every group has finished it. The message is not erased."},
 	"list-messages": {tagMessages, needsConsume + " A search is bounded: repeat it with `before` to go further back."},
 	"browse":        {tagMessages, needsConsume + " A page ends early at 4 MiB."},
 	"trace":         {tagMessages, needsEither},
@@ -74,10 +76,11 @@ var usages = map[string]usage{
 	"delete-group":      {tagGroups, needsAdmin},
 	"reset-group":       {tagGroups, needsAdmin + " The group's deliveries in flight and its retries are discarded."},
 
+	"list-running": {tagGroups, needsEither},
 	"list-retries": {tagGroups, needsEither},
 	"retry-now": {tagGroups, needsAdmin + " The messages keep their count of failed attempts. " +
 		"The status is 409 if the one message that is named is with a consumer, or does not wait for a retry."},
-	"dead-letter-now": {tagGroups, needsAdmin + " The dead letters have the reason `rejected`. " +
+	"dead-letter-now": {tagGroups, needsAdmin + " The dead letters have the reason `rejected`, and `by_operator`. " +
 		"The status is 409 if the one message that is named does not wait for a retry, unless `force` takes it."},
 
 	"get-kafka-group":      {tagGroups, anyGrant},
@@ -124,6 +127,9 @@ var parameters = map[string]object{
 	"delete-kafka-group group":   kafkaGroupID,
 	"delete-kafka-offsets group": kafkaGroupID,
 	"reset-kafka-group group":    kafkaGroupID,
+
+	"publish dedup_ms": doc("Store each `id` once, and hold it until this long after its message is due. " +
+		"Each message then needs an `id` and has at most 1 MiB. After any error, the request can be repeated"),
 
 	"list-connections contains": doc("Only connections whose address, name or user contains this text"),
 	"find key":                  doc("The key to find").example("order-7"),

@@ -132,6 +132,16 @@ var groupSettings = []setting{{
 	meaning: "The member limit. 0 is the partition count but at least 10, or 1,000 with `broadcast` and 10,000 with " +
 		"`shared`. Lowering it removes nobody.",
 }, {
+	name: "max_in_flight", flag: "max-in-flight", change: changeable,
+	values: integers(0, metadata.MaxInFlightLimit), fallback: 0,
+	meaning: "The most jobs that all workers together have at once. 0 sets no limit. " +
+		"It needs `shared`, and a topic that is not spread.",
+}, {
+	name: "max_rate_per_minute", flag: "max-rate", change: changeable,
+	values: integers(0, metadata.MaxRateLimit), fallback: 0,
+	meaning: "The most deliveries per minute to all workers together, including retries. They are spaced evenly. " +
+		"0 sets no limit. It needs `shared`, and a topic that is not spread.",
+}, {
 	name: "tags", flag: "tags", change: changeable,
 	values: tagFilters(), unset: "none",
 	meaning: "Deliver only messages with one of these tags, and skip all others. Tags match exactly.",

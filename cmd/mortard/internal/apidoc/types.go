@@ -50,12 +50,15 @@ var clusterTypes = map[string]goType{
 		"nodes":         doc("The nodes of the cluster; empty on a standalone broker"),
 		"blocked_groups": doc("Up to 5 groups that are stalled by `stuck_key`, `open_limit`, `dead_letters` or " +
 			"`unreadable`, with the most messages first. Only the leader has them"),
+		"oldest_jobs": doc("Up to 10 work queues, the one with the oldest job first. Jobs that wait in a paused queue " +
+			"are left out. Only the leader has them"),
 	}},
 	"httpapi.clockRequest": {about: "Whether to take the step or only report it"},
 	"httpapi.clockResult":  {"The step from the broker's time to its host's clock", fields{"time": timestamp}},
 	"httpapi.Listeners":    {about: "Open connections, by listener. A listener that is off has 0"},
 	"httpapi.KafkaCluster": {about: "Several replica groups that Kafka clients see as one cluster"},
 	"httpapi.blockedGroup": {about: "A stalled consumer group that more consumers would not help"},
+	"httpapi.oldestJob":    {about: "A work queue with its oldest job"},
 	"httpapi.nodeState": {"A node of the cluster", fields{
 		"node_id":     doc("The node's id"),
 		"client_addr": doc("Where clients connect to it, as host:port"),

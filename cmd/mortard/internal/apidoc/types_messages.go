@@ -23,7 +23,7 @@ var (
 )
 
 func traceStates() (names []any) {
-	for s := protocol.TraceWaiting; s <= protocol.TraceAborted; s++ {
+	for s := protocol.TraceWaiting; s <= protocol.TraceCancelled; s++ {
 		names = append(names, s.String())
 	}
 	return names
@@ -65,7 +65,7 @@ var messageTypes = map[string]goType{
 		"headers": headerForms().doc("Up to 1,024 headers and 64 KiB, including tag and id: " +
 			"an object, a list of [name, value] pairs, or a list of objects"),
 		"tag": shortText.doc(fmt.Sprintf("A tag of up to %d bytes, for the filters of groups", batch.MaxTagLen)),
-		"id":  shortText.doc("An id of up to 255 bytes, by which the message can be found. It does not deduplicate"),
+		"id":  shortText.doc("An id of up to 255 bytes, by which the message can be found, and for `dedup_ms`"),
 		"produced_at": anyOf(typed("string"), typed("number")).
 			doc("The publisher's time: RFC 3339, or Unix seconds (10 digits) or milliseconds (13 digits)"),
 		"delay_ms": typed("number").between(0, protocol.MaxDelayMs).
@@ -79,7 +79,13 @@ var messageTypes = map[string]goType{
 	"httpapi.position": {"Where a message is stored", fields{
 		"partition": partition,
 		"sequence":  doc("The position in the partition, from 1"),
+		"duplicate": doc("With `dedup_ms`: the id was held, so nothing was stored and this is the first message"),
 	}},
+	"httpapi.cancelRequest": {"The message to cancel: `id`, or `partition` and `sequence`, or all three", fields{
+		"id":         doc("The message's id. Without `sequence`, a publish with `dedup_ms` must still hold it"),
+		"key_base64": base64.doc("A binary key, instead of `key`"),
+	}},
+	"httpapi.cancelResult": {about: "No consumer group will start this message, and its id is free again"},
 
 	"httpapi.storedMessage":   {"A message as it is stored", fields{"stored_at": timestamp}},
 	"httpapi.originalMessage": {"The message in a dead letter", fields{"reason": letterReason}},

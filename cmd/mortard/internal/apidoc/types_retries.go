@@ -1,6 +1,13 @@
 package apidoc
 
 var retryTypes = map[string]goType{
+	"httpapi.runningPage":    {about: "A page of the messages that consumers have"},
+	"httpapi.runningMessage": {about: "A message that is delivered and awaits acknowledgement"},
+	"msgjson.Running": {fields: fields{
+		"partition":   partition,
+		"sequence":    doc("The message's position in the partition, from 1"),
+		"lease_until": timestamp,
+	}},
 	"httpapi.retryPage": {about: "A page of the messages that wait for a retry"},
 	"msgjson.Retry": {"A message that has failed and waits for its next attempt", fields{
 		"partition": partition,
@@ -16,4 +23,5 @@ var retryTypes = map[string]goType{
 var wholeExamples = map[string]object{
 	"httpapi.RetryRequest":      {"all": true},
 	"httpapi.deadLetterRequest": {"all": true},
+	"httpapi.cancelRequest":     {"id": "welcome-7"},
 }

@@ -120,6 +120,8 @@ func (a *API) addRoutes() {
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 
 	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", connected(a, publish))
+	handle(a, "POST "+topic+"/cancel", "cancel", cancels,
+		"Keep every consumer group from starting a message", connected(a, cancelMessage))
 	handle(a, "GET "+topic+"/messages", "list-messages", needs(access.Read),
 		"List, search or follow the messages of all partitions, newest first", connected(a, a.listRecent))
 	handle(a, "GET "+topic+"/partitions/{partition}/messages", "browse", needs(access.Read), "Read stored messages without a group", connected(a, browse))
@@ -133,6 +135,8 @@ func (a *API) addRoutes() {
 	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, a.updateGroup))
 	handle(a, "DELETE "+group, "delete-group", needs(access.ManageGroup), "Delete a group with its positions", connected(a, deleteGroup))
 	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
+	handle(a, "GET "+group+"/running", "list-running", needs(access.DescribeGroup),
+		"List the messages that consumers have", connected(a, listRunning))
 	handle(a, "GET "+group+"/retries", "list-retries", needs(access.DescribeGroup),
 		"List the messages that wait for a retry", connected(a, listRetries))
 	handle(a, "POST "+group+"/retry", "retry-now", needs(access.ManageGroup),

@@ -37,6 +37,7 @@ type cluster struct {
 	RemovalBytes  uint64         `json:"removal_pending_bytes,omitempty" doc:"Deleted data that is still being freed"`
 	Rack          string         `json:"rack,omitempty" doc:"This node's rack, if it is a cluster node that has one"`
 	Blocked       []blockedGroup `json:"blocked_groups,omitempty"`
+	OldestJobs    []oldestJob    `json:"oldest_jobs,omitempty"`
 	KafkaCluster  *KafkaCluster  `json:"kafka_cluster,omitempty" doc:"Present if several replica groups form one"`
 	View
 }
@@ -97,6 +98,7 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 		}
 		out.Time, out.Totals = msgjson.Time(census.Taken), totalsOf(census, who.sees)
 		out.Blocked, out.Totals.Blocked = blockedGroups(census, who.sees)
+		out.OldestJobs = oldestJobs(census, who.sees)
 		if s.E2E.Count > 0 {
 			out.Latency = &latency{s.E2E.P50Ms, s.E2E.P99Ms}
 		}

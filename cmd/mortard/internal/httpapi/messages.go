@@ -1,8 +1,8 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"io"
 	"strings"
@@ -28,7 +28,7 @@ type storedMessage struct {
 	msgjson.Content
 	DeadLetter *originalMessage `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
 
-	Truncated  bool `json:"truncated,omitempty" doc:"The value was cut to the parameter value_bytes. The partition's route returns all of it"`
+	Truncated  bool `json:"truncated,omitempty" doc:"The value was cut to the parameter value_bytes"`
 	ValueBytes int  `json:"value_bytes,omitempty" doc:"If it was cut: the length of the whole value, or of a dead letter's original one"`
 }
 
@@ -38,6 +38,8 @@ type originalMessage struct {
 	Reason   string `json:"reason"`
 	Attempts uint16 `json:"attempts" doc:"Failed deliveries"`
 	Error    string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
+
+	ByOperator bool `json:"by_operator,omitempty" doc:"An operator gave it up, not a consumer"`
 	msgjson.Content
 }
 
@@ -52,7 +54,8 @@ func storedMessageOf(topic string, m *client.StoredMessage) storedMessage {
 	if l, err := dlq.Decode(topic, *m); err == nil {
 		e := &l.Envelope
 		out.DeadLetter = &originalMessage{
-			string(e.Topic), e.Reason.String(), e.Attempts, l.Error, msgjson.ContentOf(l.Key, l.Value, l.Properties),
+			string(e.Topic), e.Reason.String(), e.Attempts, l.Error, l.ByOperator,
+			msgjson.ContentOf(l.Key, l.Value, l.Properties),
 		}
 	}
 	return out
@@ -72,6 +75,8 @@ type browseInput struct {
 	Partition uint16 `path:"partition" maximum:"65534"`
 	From      string `query:"from" maxLength:"64" default:"earliest" doc:"earliest, latest, a sequence, an RFC 3339 time, or an age such as 90m"`
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+
+	ValueBytes int `query:"value_bytes" minimum:"1" doc:"Longer values are cut to this many bytes. Default: none is"`
 }
 
 type messagePage struct {
@@ -101,7 +106,8 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage
 		if err != nil {
 			return out, err
 		}
-		out.Messages, out.Next = append(out.Messages, storedMessageOf(in.Topic, &m)), m.Sequence+1
+		listed := listedMessageOf(in.Topic, &m, nil, cmp.Or(in.ValueBytes, len(m.Value)))
+		out.Messages, out.Next = append(out.Messages, listed.message), m.Sequence+1
 		size += sizeOf(m.Key, m.Value, m.Properties)
 	}
 	return out, nil
@@ -129,16 +135,9 @@ type findResult struct {
 
 func find(ctx context.Context, c *client.Client, in *findInput) (out findResult, err error) {
 	opts := client.FindOptions{ID: in.ID, Limit: in.Limit, Continue: in.Continue, MaxTime: findTime}
-	switch {
-	case in.Key != "" && in.KeyBase64 != "":
-		return out, invalid("give key or key_base64, not both")
-	case in.Key != "":
-		opts.Key = []byte(in.Key)
-	case in.KeyBase64 != "":
-		opts.Key, err = base64.StdEncoding.DecodeString(in.KeyBase64)
-		if err != nil {
-			return out, invalid("key_base64: %v", err)
-		}
+	opts.Key, err = decodeKey(in.Key, in.KeyBase64)
+	if err != nil {
+		return out, err
 	}
 	opts.Since, opts.Until, err = parseRange(in.Since, in.Until, receivedAt(ctx))
 	if err != nil {
@@ -168,6 +167,7 @@ type messageTrace struct {
 	Removed   bool         `json:"removed,omitempty" doc:"The message cannot be read: retention has removed it, or it is compacted or aborted"`
 	Compacted bool         `json:"compacted,omitempty" doc:"A later message with its key has replaced it"`
 	Aborted   bool         `json:"aborted,omitempty" doc:"Its Kafka transaction was aborted"`
+	Cancelled bool         `json:"cancelled,omitempty" doc:"It was cancelled, so no consumer group will start it"`
 	Groups    []groupTrace `json:"groups"`
 	Omitted   int          `json:"omitted,omitempty" doc:"Groups beyond the limit of one response"`
 }
@@ -195,7 +195,7 @@ type groupTrace struct {
 func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace, error) {
 	t, err := c.Trace(ctx, in.Topic, in.Partition, in.Sequence, client.TraceOptions{Group: in.Group})
 	out := messageTrace{StoredAt: msgjson.Time(t.StoredAt), DueAt: msgjson.Time(t.DueAt), Removed: t.Removed, Groups: []groupTrace{}, Omitted: t.Omitted}
-	out.Compacted, out.Aborted = t.Compacted, t.Aborted
+	out.Compacted, out.Aborted, out.Cancelled = t.Compacted, t.Aborted, t.Cancelled
 	stalls := stall.OfTrace(ctx, c, in.Topic, int(in.Partition), &t)
 	for i, g := range t.Groups {
 		out.Groups = append(out.Groups, groupTrace{

@@ -28,7 +28,10 @@ func invalid(format string, args ...any) error {
 }
 
 // invalidInput are the Go client's refusals of its arguments.
-var invalidInput = []error{client.ErrKeyTooLarge, client.ErrValueTooLarge, client.ErrDelay, client.ErrInvalidProperties, client.ErrInvalidSearch}
+var invalidInput = []error{
+	client.ErrKeyTooLarge, client.ErrValueTooLarge, client.ErrDelay, client.ErrInvalidProperties,
+	client.ErrInvalidSearch, client.ErrInvalidOnce, client.ErrInvalidCancel,
+}
 
 // problemOf maps an error to a response. A refusal by the broker has the name of its error code as the title.
 func problemOf(err error) *huma.ErrorModel {
@@ -65,11 +68,12 @@ func statusOf(code protocol.ErrorCode) int {
 		return http.StatusUnauthorized
 	case protocol.CodeAccessDenied:
 		return http.StatusForbidden
-	case protocol.CodeUnknownTopic, protocol.CodeUnknownGroup, protocol.CodeUnknownPartition:
+	case protocol.CodeUnknownTopic, protocol.CodeUnknownGroup, protocol.CodeUnknownPartition,
+		protocol.CodeUnknownMessage:
 		return http.StatusNotFound
 	case protocol.CodeTopicExistsMismatch, protocol.CodeGroupExistsMismatch, protocol.CodeFeatureNotEnabled, protocol.CodeGroupMemberLimit,
 		protocol.CodeOutdatedClient, protocol.CodeMessageInFlight, protocol.CodeMessageNotRetrying,
-		protocol.CodeDLQPathOverflow:
+		protocol.CodeDLQPathOverflow, protocol.CodeMessageFinished:
 		return http.StatusConflict
 	case protocol.CodeQuotaExceeded, protocol.CodeRateLimited:
 		return http.StatusTooManyRequests

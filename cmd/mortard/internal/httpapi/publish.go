@@ -39,7 +39,17 @@ type publishRequest struct {
 
 type publishInput struct {
 	TopicPath
-	Body publishRequest
+	DedupMs int  `query:"dedup_ms" minimum:"1000" maximum:"604800000"`
+	Murmur2 bool `query:"murmur2" doc:"Choose each key's partition as Kafka's Java client does"`
+	Body    publishRequest
+}
+
+// route returns nil unless the request names a partition.
+func (in *publishInput) route() func(key []byte, partitions uint16) uint16 {
+	if in.Body.Partition == nil {
+		return nil
+	}
+	return func([]byte, uint16) uint16 { return *in.Body.Partition }
 }
 
 type publishResult struct {
@@ -50,6 +60,7 @@ type publishResult struct {
 type position struct {
 	Partition uint16 `json:"partition"`
 	Sequence  uint64 `json:"sequence"`
+	Duplicate *bool  `json:"duplicate,omitempty"`
 }
 
 // records converts every message before any is sent, so that an invalid one stores nothing. It warns once about each ignored field.
@@ -82,15 +93,16 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 		return result, err
 	}
 	result.Warnings = warnings
-	opts := client.ProducerOptions{FailFast: true}
-	partition := in.Body.Partition
-	if partition != nil {
-		opts.Route = func([]byte, uint16) uint16 { return *partition }
+	if in.DedupMs != 0 {
+		result.Messages, err = publishOnce(ctx, c, in, records)
+		return result, err
 	}
+	opts := client.ProducerOptions{FailFast: true, Route: in.route(), Murmur2: in.Murmur2 && in.Body.Partition == nil}
 	p, err := c.NewProducer(ctx, in.Topic, opts)
 	if err != nil {
 		return result, err
 	}
+	partition := in.Body.Partition
 	if n := p.Topic().Partitions; partition != nil && *partition >= n {
 		return result, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
 	}
@@ -106,7 +118,7 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 		} else if o.Err != nil {
 			return result, fmt.Errorf(partly+": %w", i, len(records), o.Err)
 		}
-		result.Messages = append(result.Messages, position{o.Partition, o.Sequence})
+		result.Messages = append(result.Messages, position{Partition: o.Partition, Sequence: o.Sequence})
 	}
 	return result, nil
 }

@@ -14,8 +14,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// gatherTime is how long a receive waits for each further message once it has one.
-const gatherTime = 10 * time.Millisecond
+const (
+	// gatherTime is how long a receive waits for each further message once it has one.
+	gatherTime = 10 * time.Millisecond
+	// maxGatherTime bounds all those waits. The even flow of a queue with a rate limit would otherwise become bursts.
+	maxGatherTime = 100 * time.Millisecond
+)
 
 type receiveInput struct {
 	GroupPath
@@ -84,6 +88,7 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 // messages are still the caller's to end.
 func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duration) ([]*client.Message, error) {
 	messages, n := make([]*client.Message, most), 0
+	var firstAt time.Time
 	for size := 0; n < most && size < maxPageBytes; wait = gatherTime {
 		bounded, cancel := context.WithTimeout(ctx, wait)
 		got, err := k.Receive(bounded, messages[n:])
@@ -99,6 +104,11 @@ func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duratio
 			return messages[:n], ctx.Err()
 		default:
 			return messages[:n], err
+		}
+		if firstAt.IsZero() {
+			firstAt = time.Now()
+		} else if time.Since(firstAt) >= maxGatherTime {
+			break
 		}
 	}
 	return messages[:n], ctx.Err()

@@ -84,7 +84,9 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 		Open: func(ctx context.Context, ranges []client.PartitionRange) (backscan.Reader, error) {
 			return c.NewReader(ctx, in.Topic, client.ReaderOptions{Ranges: ranges})
 		},
-		Select:   func(m *client.StoredMessage) *listedMessage { return in.listed(m, text) },
+		Select: func(m *client.StoredMessage) *listedMessage {
+			return listedMessageOf(in.Topic, m, text, in.ValueBytes)
+		},
 		Expected: in.Limit, MaxBytes: maxScanBytes, Deadline: time.Now().Add(scanTime),
 	})
 	var oldest time.Time
@@ -167,11 +169,11 @@ func byPartition(r client.PartitionRange, partition uint16) int {
 	return int(r.Partition) - int(partition)
 }
 
-// listed returns m with its value cut, or nil if it lacks text.
-func (in *recentInput) listed(m *client.StoredMessage, text foldedText) *listedMessage {
+// listedMessageOf returns m with its value cut to valueBytes, or nil if it lacks text.
+func listedMessageOf(topic string, m *client.StoredMessage, text foldedText, valueBytes int) *listedMessage {
 	value, failure := m.Value, ""
-	if strings.HasPrefix(in.Topic, protocol.DLQPrefix) {
-		if l, err := dlq.Decode(in.Topic, *m); err == nil {
+	if strings.HasPrefix(topic, protocol.DLQPrefix) {
+		if l, err := dlq.Decode(topic, *m); err == nil {
 			value, failure = l.Value, l.Error // the value follows the envelope
 		}
 	}
@@ -179,9 +181,9 @@ func (in *recentInput) listed(m *client.StoredMessage, text foldedText) *listedM
 		return nil
 	}
 	short := *m
-	short.Value = m.Value[:len(m.Value)-len(value)+cutLength(value, in.ValueBytes)]
-	out := &listedMessage{storedMessageOf(in.Topic, &short), sizeOf(short.Key, short.Value, short.Properties)}
-	if len(value) > in.ValueBytes {
+	short.Value = m.Value[:len(m.Value)-len(value)+cutLength(value, valueBytes)]
+	out := &listedMessage{storedMessageOf(topic, &short), sizeOf(short.Key, short.Value, short.Properties)}
+	if len(value) > valueBytes {
 		out.message.Truncated, out.message.ValueBytes = true, len(value)
 	}
 	return out

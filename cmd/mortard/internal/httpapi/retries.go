@@ -8,12 +8,20 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
-type listRetriesInput struct {
+type listJobsInput struct {
 	GroupPath
 	Partition     int    `query:"partition" minimum:"-1" maximum:"65534" default:"-1" doc:"Only this one; -1 is all"`
 	FromPartition uint16 `query:"from_partition" maximum:"65534" doc:"The partition to start in"`
 	From          uint64 `query:"from" doc:"The sequence to start at"`
 	Limit         int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+}
+
+func (in *listJobsInput) options() admin.RetriesOptions {
+	opts := admin.RetriesOptions{FromPartition: in.FromPartition, From: in.From, Limit: in.Limit}
+	if in.Partition >= 0 {
+		opts.OnePartition, opts.FromPartition = true, uint16(in.Partition)
+	}
+	return opts
 }
 
 type retryPage struct {
@@ -25,12 +33,8 @@ type retryPage struct {
 	Next          uint64  `json:"next,omitempty" doc:"Present while there are more: the value of from for the next page"`
 }
 
-func listRetries(ctx context.Context, c *client.Client, in *listRetriesInput) (retryPage, error) {
-	opts := admin.RetriesOptions{FromPartition: in.FromPartition, From: in.From, Limit: in.Limit}
-	if in.Partition >= 0 {
-		opts.OnePartition, opts.FromPartition = true, uint16(in.Partition)
-	}
-	page, err := admin.New(c).Retries(ctx, in.Topic, in.Group, opts)
+func listRetries(ctx context.Context, c *client.Client, in *listJobsInput) (retryPage, error) {
+	page, err := admin.New(c).Retries(ctx, in.Topic, in.Group, in.options())
 	out := retryPage{Retries: []msgjson.Retry{}, Total: page.Total, InFlight: page.InFlight}
 	for _, r := range page.Retries {
 		out.Retries = append(out.Retries, msgjson.RetryOf(r))

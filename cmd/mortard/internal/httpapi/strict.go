@@ -16,7 +16,7 @@ import (
 // select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
 
 // switches are the query parameters that mean true without a value.
-var switches = []string{"dry_run", "only_this_group"}
+var switches = []string{"dry_run", "murmur2", "only_this_group"}
 
 // checkChange refuses a request that changes something if its parameters are ambiguous.
 func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
@@ -30,6 +30,8 @@ func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
 	switch path.Base(r.Pattern) {
 	case "reset", "retry", "dead-letter": // without a partition they apply to all
 		neverNull = append(neverNull, "partition")
+	case "cancel": // without an id, a position may be that of any message
+		neverNull = append(neverNull, "id", "sequence")
 	}
 	return checkFields(body, neverNull, "settings", "kafka")
 }

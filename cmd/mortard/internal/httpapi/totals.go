@@ -97,3 +97,28 @@ func blockedGroups(c *monitor.Census, sees visibility) (worst []blockedGroup, to
 	})
 	return all[:min(len(all), maxBlockedGroups)], len(all)
 }
+
+// maxOldestJobs bounds the list in a response.
+const maxOldestJobs = 10
+
+type oldestJob struct {
+	Topic     string         `json:"topic" doc:"The work queue's topic"`
+	Group     string         `json:"group" doc:"The work queue's name"`
+	Job       stat.OldestDue `json:"job" doc:"Its job that has been due longest"`
+	LimitedBy string         `json:"limited_by,omitempty" doc:"The setting that holds its jobs back now"`
+}
+
+// oldestJobs returns the work queues with the oldest jobs. It leaves out jobs that wait because their queue is paused.
+func oldestJobs(c *monitor.Census, sees visibility) []oldestJob {
+	var all []oldestJob
+	for name, g := range c.Groups {
+		paused := g.Stall != nil && g.Stall.Reason == stat.StallPaused
+		if g.OldestDue != nil && (g.OldestDue.Running || !paused) && sees(name.Topic, name.Group) {
+			all = append(all, oldestJob{name.Topic, name.Group, *g.OldestDue, g.LimitedBy})
+		}
+	}
+	slices.SortFunc(all, func(a, b oldestJob) int {
+		return cmp.Or(cmp.Compare(b.Job.AgeMs, a.Job.AgeMs), entry{a.Topic, a.Group}.compare(entry{b.Topic, b.Group}))
+	})
+	return all[:min(len(all), maxOldestJobs)]
+}

@@ -92,3 +92,21 @@ func TestRemovalPending_SumsTheShards(t *testing.T) {
 		t.Errorf("%d bytes await removal, want 500", got)
 	}
 }
+
+func TestOldestJobs_LeaveOutHiddenQueuesAndJobsThatWaitInPausedOnes(t *testing.T) {
+	paused := &stat.Stall{Reason: stat.StallPaused}
+	census := &monitor.Census{Groups: map[monitor.Name]monitor.Group{
+		{Topic: "jobs", Group: "idle"}:     {},
+		{Topic: "jobs", Group: "paused"}:   {Stall: paused, OldestDue: &stat.OldestDue{AgeMs: 900}},
+		{Topic: "jobs", Group: "hung"}:     {Stall: paused, OldestDue: &stat.OldestDue{AgeMs: 800, Running: true}},
+		{Topic: "secret", Group: "hidden"}: {OldestDue: &stat.OldestDue{AgeMs: 900}},
+	}}
+	for i := range int64(20) {
+		name := monitor.Name{Topic: "jobs", Group: fmt.Sprint("g", i)}
+		census.Groups[name] = monitor.Group{OldestDue: &stat.OldestDue{AgeMs: i}}
+	}
+	got := oldestJobs(census, seesTopics("jobs"))
+	if len(got) != maxOldestJobs || got[0].Group != "hung" || got[1].Group != "g19" {
+		t.Errorf("got %+v", got)
+	}
+}

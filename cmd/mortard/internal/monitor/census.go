@@ -38,7 +38,10 @@ type Topic struct {
 type Group struct {
 	Due uint64
 	// Stall is nil if the group moves or has no work, and on a follower.
-	Stall        *stat.Stall
+	Stall *stat.Stall
+	// OldestDue and LimitedBy are set only for a work queue, on the leader.
+	OldestDue    *stat.OldestDue
+	LimitedBy    string
 	acknowledged uint64
 }
 
@@ -119,7 +122,9 @@ func (c *Census) include(s *coord.Stats) {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		name := Name{g.Topic, g.Name, strings.HasPrefix(g.State, stat.KafkaStatePrefix)}
-		c.Groups[name] = Group{Due: g.Due, Stall: g.Stall, acknowledged: g.Acknowledged}
+		c.Groups[name] = Group{
+			Due: g.Due, Stall: g.Stall, OldestDue: g.OldestDue, LimitedBy: g.LimitedBy, acknowledged: g.Acknowledged,
+		}
 		c.groupPartitions += len(g.Parts)
 	}
 }

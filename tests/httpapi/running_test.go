@@ -1,0 +1,36 @@
+package httpapi
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestAPI_ShowsALimitedQueuesRunningJobsThroughAFollower(t *testing.T) {
+	t.Parallel()
+	const group, invalid = "topics/jobs/groups/workers", http.StatusUnprocessableEntity
+	const receive = "POST " + group + "/receive?lease_ms=600000"
+	api := startGroupSite(t).api
+	api.header = map[string]string{"User-Agent": "mailer"}
+	api.ok("PUT topics/jobs", `{"partitions":1}`)
+	api.refused("PUT "+group, `{"settings":{"max_in_flight":2}}`, invalid, "work queue")
+	api.refused("PUT "+group, `{"settings":{"shared":true,"max_in_flight":65536}}`, invalid, "use 1 to 65535")
+	api.ok("PUT "+group, `{"settings":{"shared":true,"max_in_flight":2}}`)
+	api.ok("GET "+group+"/running", "", "total=0", "running.#=0")
+	api.ok("POST topics/jobs/messages", `{"messages":[{"value":"first"},{"value":"second"},{"value":"third"}]}`)
+	api.eventually(receive, "messages.0.sequence=1")
+	api.eventually(receive, "messages.0.sequence=2")
+	api.ok(receive+"&wait_ms=100", "", "messages.#=0")
+
+	g := api.eventually("GET "+group+"?node=leader", "limited_by=max_in_flight", "oldest_due.running=true")
+	api.ok("GET "+group+"/running?limit=1", "", "total=2", "running.#=1", "running.0.attempt=1",
+		"running.0.client=mailer", "running.0.member_str="+g.get("members.0.member_str"), "next_partition=0", "next=2")
+	api.ok("GET "+group+"/running?from=2", "", "running.#=1", "running.0.sequence=2", "next=")
+	api.eventually("GET cluster?node=leader", "oldest_jobs.0.group=workers", "oldest_jobs.0.job.sequence=1")
+	api.ok("GET topics/jobs/partitions/0/messages?value_bytes=5", "",
+		"messages.0.truncated=", "messages.1.value=secon", "messages.1.value_bytes=6")
+	api.refused("GET "+group+"/running?limit=1001", "", invalid, "1000")
+	api.refused("GET topics/jobs/groups/nobody/running", "", http.StatusNotFound, "UNKNOWN_GROUP")
+
+	api.ok("PATCH "+group, `{"settings":{"max_in_flight":null}}`)
+	api.eventually(receive, "messages.0.sequence=3", "messages.0.attempt=1")
+}
