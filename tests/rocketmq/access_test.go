@@ -104,8 +104,8 @@ var calls = []struct {
 		_, command := p.telemetry(p.producerSettings())
 		return command.Status
 	}},
-	{"RecallMessage", everyone, pb.Code_NOT_IMPLEMENTED, func(p *peer) *pb.Status {
-		return p.status(p.RecallMessage(p.ctx, &pb.RecallMessageRequest{}))
+	{"RecallMessage", "publisher plain", pb.Code_INTERNAL_SERVER_ERROR, func(p *peer) *pb.Status {
+		return p.recall("x").Status
 	}},
 	{"PullMessage", everyone, pb.Code_NOT_IMPLEMENTED, func(p *peer) *pb.Status {
 		stream, err := p.PullMessage(p.ctx, &pb.PullMessageRequest{})

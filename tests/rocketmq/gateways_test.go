@@ -31,6 +31,7 @@ type httpResult struct {
 	Messages []struct {
 		Receipt  string
 		Sequence int
+		Attempt  int
 	}
 }
 

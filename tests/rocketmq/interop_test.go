@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -159,5 +160,25 @@ func TestInteropClients_PythonRetriesAKafkaMessageThatIsRedrivenToItsGroupAlone(
 	}
 	if seen := cli("sub", "jobs", "--group", "audit", "--exit-empty"); seen != "fail9\nnext\nlast\n" {
 		t.Errorf("the other group saw %q", seen)
+	}
+}
+
+func TestInteropClients_GoRecallsADelayedMessage(t *testing.T) {
+	ctx, clients := inNamespace(t)
+	if clients == nil {
+		return
+	}
+	b := startAnother(t, nil)
+	p := startClient(t, clients, "go", b.addr, "unused")
+	topic := p.Name("delayed")
+	state := reminders(t, native(t, b.Addrs(), ""), topic)
+	_, err := p.Do(ctx, "producer", topic)
+	check(t, err)
+	sent, err := p.Send(ctx, rocketclients.Message{Topic: "delayed", Body: "reminder", Due: time.Now().Add(time.Hour)})
+	check(t, err)
+	recalled, err := p.Do(ctx, "recall", topic)
+	check(t, err)
+	if recalled != sent || state() != "cancelled" {
+		t.Errorf("sent %s and recalled %s; the message is %s", sent, recalled, state())
 	}
 }

@@ -50,7 +50,8 @@ func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest
 	if err := c.Check("RocketMQ SendMessage", need); err != nil {
 		return nil, err
 	}
-	records, err := recordsOf(in.Messages, &c.requests, p.now())
+	now := p.now()
+	records, err := recordsOf(in.Messages, &c.requests, now)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +62,7 @@ func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest
 			entries, err = p.transactions.prepare(ctx, c.caller, topic, records[0])
 		}
 	} else {
-		entries, err = p.publish(ctx, c.caller, topic, records)
+		entries, err = p.publish(ctx, c.caller, topic, records, now)
 	}
 	if err != nil {
 		return nil, explainTopic(topic, err)
@@ -169,7 +170,7 @@ func decompressor(compressed []byte) (io.Reader, error) {
 
 // publish stores the records in order. It returns an error only if it stored none, as far as it knows.
 func (p *publisher) publish(ctx context.Context, who *caller, topic string,
-	records []client.Record,
+	records []client.Record, now time.Time,
 ) (entries []*pb.SendResultEntry, failure error) {
 	s, err := p.producers.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic}, openProducer)
 	if err != nil {
@@ -182,7 +183,10 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 	outcomes, stored := gateway.Publish(ctx, s.Value.producer, who.User(), records, time.Time{}), false
 	for i, o := range outcomes {
 		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
-		stored = stored || o.Err == nil
+		if o.Err == nil {
+			stored = true
+			entries[i].RecallHandle = recallHandleOf(topic, &records[i], o.Result, now)
+		}
 	}
 	failure = gateway.Failure(outcomes)
 	s.Release(failure)

@@ -121,6 +121,7 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	checks := newChecks(s.gateway)
 	transactions := &transactions{gateway.NewPool[*txProducer](s.gateway), checks}
 	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters, o.Now}
+	recaller := &recaller{lookups, o.Now}
 	receiver := newReceiver(stopping, s.gateway, lookups, &s.counters)
 	s.receiver = receiver
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
@@ -128,6 +129,7 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 		"QueryRoute":                      unary(routes.queryRoute),
 		"QueryAssignment":                 unary(routes.queryAssignment),
 		"SendMessage":                     unary(publisher.send),
+		"RecallMessage":                   unary(recaller.recall),
 		"EndTransaction":                  unary(transactions.end),
 		"ReceiveMessage":                  receiver.receive,
 		"AckMessage":                      unary(receiver.ack),

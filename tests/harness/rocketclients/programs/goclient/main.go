@@ -21,6 +21,7 @@ const none = "-"
 type client struct {
 	endpoints, token string
 	producer         rmq.Producer
+	recallHandle     string // of the last message
 }
 
 func main() {
@@ -50,6 +51,8 @@ func (c *client) run(f []string) (id string, err error) {
 	switch f[0] {
 	case "send":
 		return c.send(f[1], f[2], f[3], f[4], f[5], f[6], f[7])
+	case "recall": // only this program has it
+		return c.producer.Recall(context.Background(), f[1], c.recallHandle)
 	case "producer":
 		checker := &rmq.TransactionChecker{Check: func(m *rmq.MessageView) rmq.TransactionResolution {
 			say("checked", string(m.GetBody()))
@@ -112,6 +115,7 @@ func (c *client) send(topic, body, tag, key, group, due, decision string) (strin
 	if err != nil {
 		return "", err
 	}
+	c.recallHandle = receipts[0].RecallHandle
 	return receipts[0].MessageID, nil
 }
 
