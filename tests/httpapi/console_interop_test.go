@@ -150,6 +150,12 @@ func TestInteropConsoleGroups(t *testing.T) {
 	s.api.ok("POST topics/clicks/kafka-groups/"+url.PathEscape(markup)+"/reset", `{"to":"391","create":true}`)
 	s.stickKeyOnce(markup, 30)
 	s.failExports()
+	s.flowAround("videos", "renderers", func() error {
+		<-t.Context().Done()
+		return nil
+	})
+	s.flowAround("invoices", "billers", func() error { return errors.New("the card was declined") })
+	s.api.ok("POST topics/invoices/cancel", `{"partition":0,"sequence":3}`)
 
 	tour := exec.CommandContext(t.Context(), "node", "test/groups.js")
 	tour.Dir = "../../cmd/mortard/internal/console"
@@ -161,6 +167,31 @@ func TestInteropConsoleGroups(t *testing.T) {
 	s.api.ok("GET kafka-groups?node=leader", "", "total=1", "groups.0.group=analytics", "groups.0.lag=0")
 	s.api.eventually("GET topics/jobs/groups/workers?node=leader", "acknowledged=30", "dlq=0")
 	s.api.eventually("GET topics/exports/groups/exporters?node=leader", "due=0", "dlq=13")
+	s.api.ok("GET topics/videos/groups/renderers?node=leader", "", "settings.max_rate_per_minute=600")
+}
+
+// flowAround starts a work queue in which trouble handles the first three jobs, of one key, while others keep flowing.
+func (s groupSite) flowAround(topic, group string, trouble func() error) {
+	s.work(topic, group, true, func(_ context.Context, m *client.Message) error {
+		if string(m.Key) == markup {
+			return trouble()
+		}
+		return nil
+	})
+	ctx := s.t.Context()
+	p, err := s.dial().NewProducer(ctx, topic, client.ProducerOptions{})
+	check(s.t, err)
+	for range 3 {
+		_, err := p.Send(ctx, client.Record{Key: []byte(markup), Value: []byte("value " + markup)})
+		check(s.t, err)
+	}
+	go func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			p.SendAsync(ctx, client.Record{Key: fmt.Append(nil, "customer-", i), Value: []byte("healthy")})
+			time.Sleep(250 * time.Millisecond)
+		}
+	}()
+	s.api.eventually("GET topics/"+topic+"/partitions/0/messages/4/trace", "groups.0.state=acknowledged")
 }
 
 // work creates a topic and a work queue whose retries and leases take an hour, and starts a worker.

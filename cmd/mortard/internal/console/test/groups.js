@@ -166,8 +166,70 @@ async function takeAJobFromItsWorker() {
   await look("take");
   await press("Dead-letter now", modal);
   await announced("It was taken from a worker");
+  await see("an operator gave it up");
+  await follow("Open the dead letter");
+  await see("an operator gave it up", rowOf("exports 0/13"));
+  await look("given-up");
   await open("Overview");
   await see("13", tile("Dead letters"));
+}
+
+/** @param {string} title */
+const cardOf = (title) => main.locator(".card").filter({ has: page.getByRole("heading", { name: title }) });
+
+async function findAHungJobAmongOthers() {
+  await open("Overview");
+  const queue = cardOf("Work queues with old jobs").getByRole("row").filter({ hasText: "renderers" });
+  await see("running", queue);
+  await look("old-jobs");
+  await follow("renderers", queue);
+  await see(`A worker has the oldest job, 0/1 with the key ${MARKUP}`);
+  await see(`value ${MARKUP}`, cardOf("Running"));
+  await see(`key ${MARKUP}`, cardOf("Running"));
+  await look("hung");
+  await tile("Oldest job").getByRole("link").click();
+  await see("in-flight", rowOf("renderers"));
+}
+
+async function limitAQueue() {
+  await follow("renderers");
+  await press("Settings");
+  await modal.getByLabel("In-flight limit").fill("1");
+  await modal.getByLabel("Rate limit").fill("10");
+  await press("Save", modal);
+  await see("such as 10/s or 90/m", modal.getByRole("alert"));
+  await modal.getByLabel("Rate limit").fill("10/s");
+  await look("limits");
+  await press("Save", modal);
+  await see("10/s", cardOf("Settings"));
+  await see("waiting for the queue's in-flight limit of 1");
+  await look("limited");
+}
+
+async function findAStuckKeyAmongOthers() {
+  await open("Overview");
+  await follow("billers", main.getByRole("note").filter({ hasText: "a key is stuck" }));
+  await see(`with the key ${MARKUP}, which has failed 1 time`);
+  await see(`value ${MARKUP}`, rowOf("holds up others"));
+  await look("stuck-among-others");
+  await page.goto(`http://${ADMIN}/ui/#/topics/invoices/partitions/0/messages/3`);
+  await see("no group will start it");
+  await see("cancelled", rowOf("billers"));
+  await look("cancelled");
+}
+
+/** The user operator has only the admin grant. */
+async function seeJobsWithoutTheirContents() {
+  await signIn("operator");
+  await tile("Due").waitFor();
+  for (const [queue, list] of [["videos/renderers", "Running"], ["invoices/billers", "Waiting for a retry"]]) {
+    await page.goto(`http://${ADMIN}/ui/#/groups/${queue}`);
+    await see("Needs the consume grant", cardOf(list));
+    assert.equal(await main.getByText(MARKUP).count(), 0);
+  }
+  await look("contents-denied");
+  await open("Overview");
+  await Promise.all([page.waitForEvent("load"), press("Sign out", page)]);
 }
 
 /** @param {string} name a Kafka group whose page is open */
@@ -247,6 +309,7 @@ async function meetMissingGrants() {
 try {
   await page.goto(`http://${ADMIN}/ui/`);
   await meetMissingGrants();
+  await seeJobsWithoutTheirContents();
   await signIn(TOKEN);
   await resetALaggingKafkaGroup();
   await freeAStuckKey();
@@ -258,6 +321,9 @@ try {
   await manageAShareGroup();
   await createAQueue();
   await purgeATopic();
+  await findAHungJobAmongOthers();
+  await limitAQueue();
+  await findAStuckKeyAmongOthers();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(problems, await page.locator("body").innerText());

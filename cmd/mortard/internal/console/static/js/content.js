@@ -25,6 +25,9 @@ const reasons = {
 /** @param {string} reason */
 export const explain = (reason) => reasons[reason] ?? reason;
 
+/** @param {{reason: string, by_operator?: boolean}} letter */
+export const letterCause = (letter) => (letter.by_operator ? "an operator gave it up" : explain(letter.reason));
+
 /** @param {string} text */
 const escaped = (text) => text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (c) => (c === "\n" ? "\\n" : `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`));
 
@@ -76,23 +79,33 @@ export const messageTable = (topic, messages, ifEmpty, mark) => table(messages, 
   Stored: (m) => preciseTime(m.stored_at),
   Key: (m) => preview(m.key, m.key_base64, { mark }),
   ...(messages.some((m) => m.tag) && { Tag: (/** @type {Message} */ m) => preview(m.tag, undefined) }),
-  Value: (m) => valueButton(original(m), mark, () => dialog({
-    title: `Message ${m.partition}/${m.sequence}`,
-    body: [
-      ...letterOrigin(m),
-      ...contentView(original(m), { Stored: preciseTime(m.stored_at) }),
-      m.truncated && muted(`This is only the start of ${bytes(m.value_bytes ?? 0)}.`),
-      link(messageRoute(topic, m.partition, m.sequence), m.truncated ? "Open the whole message and its trace" : "Trace it through every group"),
-    ],
-  })),
+  Value: (m) => messageButton(topic, m, mark),
 }, ifEmpty, "cards messages");
+
+/**
+ * Returns a preview of a stored message's value that opens the message in a dialog.
+ * @param {string} topic
+ * @param {Message} m
+ * @param {string} [mark]
+ */
+export const messageButton = (topic, m, mark) => valueButton(original(m), mark, () => dialog({
+  title: `Message ${m.partition}/${m.sequence}`,
+  body: [
+    ...letterOrigin(m),
+    ...contentView(original(m), { Stored: preciseTime(m.stored_at) }),
+    m.truncated && muted(`This is only the start of ${bytes(m.value_bytes ?? 0)}.`),
+    link(messageRoute(topic, m.partition, m.sequence),
+      m.truncated ? "Open the whole message and its trace" : "Trace it through every group"),
+  ],
+}));
 
 /**
  * Says where a dead letter came from, and why.
  * @param {Message} m
  */
 export const letterOrigin = ({ dead_letter: l }) => (l ? [
-  h("p", {}, "A dead letter from ", link(path`/topics/${l.topic}`, l.topic), ` after ${plural(l.attempts, "attempt")}; ${explain(l.reason)}.`),
+  h("p", {}, "A dead letter from ", link(path`/topics/${l.topic}`, l.topic),
+    ` after ${plural(l.attempts, "attempt")}; ${letterCause(l)}.`),
   errorView(l.error),
 ] : []);
 

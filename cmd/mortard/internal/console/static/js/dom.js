@@ -178,6 +178,7 @@ export const terms = new Map([
   ["Total lag", "The messages from the oldest unfinished one on, in all partitions. One stuck message keeps it high."],
   ["Ack floor", "The sequence up to which everything is finished."],
   ["In flight", "Delivered, and not yet acknowledged."],
+  ["Oldest job", "How long the oldest unfinished job has been due. Jobs in a delay or a backoff are left out."],
   ["Publish p99", "The time that the broker takes to confirm a publish: 99 of 100 recent ones were faster."],
   ["Dead letters", "Those that are stored and have not been redriven."],
   ["Free disk", "The free space on the fullest data disk."],
@@ -204,7 +205,7 @@ const nameColumns = new Set(["Name", "Topic", "Group", "Client", "Header"]);
  * @param {T[]} rows
  * @param {Record<string, (row: T) => Child>} cells by column title; a title that starts with "#" is a numeric column
  * @param {Node} [ifEmpty]
- * @param {"cards" | "grid" | "cards messages"} [layout] a grid stays a table
+ * @param {"cards" | "grid" | "cards messages" | "cards jobs"} [layout] a grid stays a table
  */
 export function table(rows, cells, ifEmpty, layout = "cards") {
   if (!rows.length && ifEmpty) return ifEmpty;

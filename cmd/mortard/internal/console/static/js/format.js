@@ -82,3 +82,17 @@ export const parseDuration = (text) => parse(text, { ...durationUnits, min: 60e3
 
 /** @param {string} text */
 export const parseBytes = (text) => parse(text, { ...byteUnits, TB: 1e12, GB: 1e9, MB: 1e6, KB: 1e3 }, "use a size with a unit, such as 500MiB or 10GiB.");
+
+/** @param {number} perMinute */
+export const exactRate = (perMinute) => exact(perMinute, { "/s": 60, "/m": 1 });
+
+/**
+ * Returns a rate per minute.
+ * @param {string} text
+ */
+export function parseRate(text) {
+  if (text === "0") return 0;
+  const [, amount, unit] = /^(\d{1,9})\s*\/\s*(s|m|min)$/.exec(text) ?? [];
+  if (!unit) throw new Error("use a whole number per second or per minute, such as 10/s or 90/m.");
+  return Number(amount) * (unit === "s" ? 60 : 1);
+}

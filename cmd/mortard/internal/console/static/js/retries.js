@@ -1,16 +1,16 @@
 // The messages that wait for a retry, and the two ways to end that wait.
 
-import { get, path, Refusal, refusedWith, request } from "./api.js";
-import { errorView, explain, messageRoute } from "./content.js";
-import { badge, button, card, empty, h, link, muted, notice, row, table } from "./dom.js";
+import { path, refusedWith, request } from "./api.js";
+import { errorView, explain } from "./content.js";
+import { badge, button, card, h, muted, notice, row, table } from "./dom.js";
 import { count, plural, time } from "./format.js";
 import { dialog, input } from "./forms.js";
+import { emptyPage, jobLink, jobList } from "./jobs.js";
 import { live } from "./live.js";
 
 /** @import { Child } from "./dom.js" */
+/** @import { JobContents } from "./jobs.js" */
 /** @import { Position, RetryOutcome, RetryPage } from "./types.js" */
-
-const pageSize = 10;
 
 /**
  * @typedef {object} Operation
@@ -62,52 +62,33 @@ export class Retries {
 
   /**
    * Returns a live list, which is absent while nothing waits.
-   * @param {AbortSignal} signal
+   * @param {JobContents} contents
    */
-  list(signal) {
-    /** @type {{from_partition?: number, from?: number}} */
-    let start = {};
-    /** @param {typeof start} to */
-    const turnTo = (to) => {
-      start = to;
-      return list.refresh();
-    };
-    const list = live(signal, async () => {
-      /** @type {RetryPage} */
-      const page = await get(this.route + "/retries", signal, { ...start, limit: pageSize }).catch((error) => {
-        if (!(error instanceof Refusal) || error.status !== 404) throw error;
-        return { total: 0 }; // the leader is of an earlier release, or the page reports that the group is gone
-      });
-      if (!page.total) {
-        start = {};
-        return [];
-      }
-      const next = { from_partition: page.next_partition ?? 0, from: page.next };
-      return [this.#card(page, h("div", { className: "row pager" },
-        page.in_flight > 0 && muted(`Not listed: ${running(page.in_flight)}.`),
-        !!start.from && button("First", () => turnTo({})),
-        !!page.next && button("Next", () => turnTo(next))))];
-    });
-    return list;
+  list(contents) {
+    return jobList(this.route + "/retries", contents.signal,
+      (/** @type {RetryPage} */ page, pager) => this.#card(page, pager, contents));
   }
 
   /**
    * @param {RetryPage} page
-   * @param {Child} pager
+   * @param {Child[]} pager
+   * @param {JobContents} contents
    */
-  #card = (page, pager) => card("",
+  #card = async (page, pager, contents) => card("",
     h("header", {}, h("h2", {}, `Waiting for a retry: ${count(page.total)}`), row(
       button("Retry all now", () => this.#confirm(retry)),
       button("Dead-letter all now", () => this.#confirm(deadLetter), "danger"))),
     table(page.retries, {
-      Message: (r) => row(link(messageRoute(this.topic, r.partition, r.sequence), `${r.partition}/${r.sequence}`),
-        r.blocks_others && badge("holds up others", "warn")),
+      Message: (r) => h("span", { className: "lines" },
+        jobLink(this.topic, r), r.blocks_others && badge("holds up others", "warn")),
+      Value: await contents.column(page.retries),
       "Last failure": (r) => h("span", { className: "wrap" },
         errorView(r.error, {}), muted(`${plural(r.failures, "attempt")}; ${explain(r.last_failure)}`)),
       "Next attempt": (r) => (r.due_at ? time(r.due_at) : "when a worker is free"),
       Actions: this.buttons,
-    }, empty("This page is empty now", "The others are on earlier pages.")),
-    pager);
+    }, emptyPage(), "cards jobs"),
+    h("div", { className: "row pager" },
+      page.in_flight > 0 && muted(`Not listed: ${running(page.in_flight)}.`), ...pager));
 
   /**
    * Opens a dialog that previews an operation and then runs it.

@@ -21,6 +21,7 @@ export interface Cluster {
   removal_pending_bytes?: number;
   rack?: string;
   blocked_groups?: { topic: string; group: string; stall: Stall }[];
+  oldest_jobs?: { topic: string; group: string; job: OldestDue; limited_by?: string }[];
   kafka_cluster?: { replica_group: string; home: string; secondaries: string[]; silent: string[] };
   totals: {
     topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number;
@@ -106,6 +107,8 @@ export interface GroupPatch {
   strategy?: string;
   handover_ms?: number | null;
   max_members?: number | null;
+  max_in_flight?: number | null;
+  max_rate_per_minute?: number | null;
 }
 
 export interface Member {
@@ -135,14 +138,26 @@ export interface Position {
   sequence: number;
 }
 
-export interface RetryPage {
+export interface OldestDue extends Position {
+  age_ms: number;
+  running: boolean;
+}
+
+export interface JobPage {
+  total: number;
+  next_partition?: number;
+  next?: number;
+}
+
+export interface RunningPage extends JobPage {
+  running: (Position & { attempt: number; member?: string | 0; client?: string; lease_until: string })[];
+}
+
+export interface RetryPage extends JobPage {
   retries: (Position & {
     failures: number; last_failure: string; due_at?: string; blocks_others?: boolean; error?: string;
   })[];
-  total: number;
   in_flight: number;
-  next_partition?: number;
-  next?: number;
 }
 
 export interface RetryOutcome {
@@ -163,6 +178,8 @@ export interface Move {
 export interface Group {
   type?: string;
   stall?: Stall;
+  oldest_due?: OldestDue;
+  limited_by?: string;
   group: string;
   topic: string;
   state: string;
@@ -180,6 +197,7 @@ export interface Group {
   settings: {
     paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string;
     retry_delays_ms?: number[]; max_age_ms?: number; idle_expiry_ms?: number; strategy?: string; handover_ms?: number; max_members?: number;
+    max_in_flight?: number; max_rate_per_minute?: number;
   };
   members?: Member[];
   partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string; stall?: Stall }[];
@@ -242,7 +260,7 @@ export interface Message extends Content {
   redriven?: boolean;
   value_bytes?: number;
   truncated?: boolean;
-  dead_letter?: Content & { topic: string; reason: string; attempts: number; error?: string };
+  dead_letter?: Content & { topic: string; reason: string; attempts: number; error?: string; by_operator?: boolean };
 }
 
 export interface MessagePage {
@@ -286,6 +304,7 @@ export interface DeadLetter extends Content {
   source_sequence: number;
   reason: string;
   attempts: number;
+  by_operator?: boolean;
   ended: string;
   error?: string;
   state: string;

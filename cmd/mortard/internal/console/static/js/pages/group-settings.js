@@ -1,6 +1,6 @@
 import { path } from "../api.js";
-import { facts } from "../dom.js";
-import { duration, exactDuration, parseDuration } from "../format.js";
+import { facts, notice } from "../dom.js";
+import { count, duration, exactDuration, exactRate, parseDuration, parseRate } from "../format.js";
 import { choiceEditor, durationEditor, editSettings, numberEditor, textEditor, tightens } from "../settings.js";
 
 /** @import { Group, GroupPatch } from "../types.js" */
@@ -23,6 +23,8 @@ export const groupSettings = ({ settings: s }) => facts("facts", {
   Delivery: s.shared ? `work queue${s.ordered ? ", each key in order" : ""}`
     : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
   Tags: s.tags?.join(", "),
+  "In-flight limit": s.shared && (s.max_in_flight ? count(s.max_in_flight) : "none"),
+  "Rate limit": s.shared && (s.max_rate_per_minute ? exactRate(s.max_rate_per_minute) : "none"),
   Lease: duration(s.lease_ms),
   Attempts: s.max_attempts || "unlimited",
   "Retry delays": retryDelays(s),
@@ -31,6 +33,14 @@ export const groupSettings = ({ settings: s }) => facts("facts", {
   Handover: s.handover_ms && duration(s.handover_ms),
   "Member limit": s.max_members,
 });
+
+/** @param {Group} g */
+export function limitNotice({ limited_by: setting, settings: s }) {
+  if (!setting) return false;
+  const limit = setting === "max_in_flight"
+    ? `in-flight limit of ${count(s.max_in_flight ?? 0)}` : `rate limit of ${exactRate(s.max_rate_per_minute ?? 0)}`;
+  return notice("", `Jobs are waiting for the queue's ${limit}. That uses none of their attempts.`);
+}
 
 /** @param {string} text */
 const list = (text) => text.split(",").map((item) => item.trim()).filter(Boolean);
@@ -52,6 +62,14 @@ export function editGroup(g, done) {
     settings: [
       !s.broadcast && { key: "max_attempts", label: "Attempts", editor: numberEditor(s.max_attempts, "The default"), hint: "Then it is dead-lettered." },
       !s.broadcast && { key: "retry", label: "Retry delays", editor: textEditor(retry ?? "", "exponential", parseRetry), hint: "exponential, rocketmq or 1s, 5m" },
+      s.shared && {
+        key: "max_in_flight", label: "In-flight limit", hint: "Jobs at once, over all workers.",
+        editor: numberEditor(s.max_in_flight, "Unlimited"),
+      },
+      s.shared && {
+        key: "max_rate_per_minute", label: "Rate limit", hint: "Deliveries, such as 10/s or 90/m.",
+        editor: textEditor(s.max_rate_per_minute ? exactRate(s.max_rate_per_minute) : "", "Unlimited", parseRate),
+      },
       { key: "lease_ms", label: "Lease", editor: durationEditor(s.lease_ms, "The default"), hint: "The time to acknowledge." },
       // A tag with a comma or an outer space would not survive the text field.
       !s.tags?.some((tag) => list(tag)[0] !== tag) && { key: "tags", label: "Tags", editor: textEditor(s.tags?.join(", ") ?? "", "All messages", list), hint: "Separated by commas." },

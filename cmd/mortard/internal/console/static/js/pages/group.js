@@ -4,11 +4,12 @@ import { badge, button, card, columns, empty, facts, h, heading, link, muted, no
 import { count, plural } from "../format.js";
 import { confirmDeletion, dialog } from "../forms.js";
 import { History } from "../history.js";
+import { JobContents, oldJobNotice, runningList } from "../jobs.js";
 import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { Retries } from "../retries.js";
 import { stallBadge, stallNotice, stallText } from "../stall.js";
-import { editGroup, groupSettings } from "./group-settings.js";
-import { groupState, lettersLink, totalLag } from "./groups.js";
+import { editGroup, groupSettings, limitNotice } from "./group-settings.js";
+import { groupState, lettersLink, oldestJobAge, totalLag } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -18,7 +19,7 @@ import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 export function groupPage({ path: { topic, group }, signal }) {
   const route = path`/topics/${topic}/groups/${group}`;
   const history = new History(signal, { topic, group });
-  const explain = stallText(topic, signal);
+  const contents = new JobContents(topic, signal);
   const kind = h("span", {}, "Consumer group");
   const actions = row();
   const details = stack();
@@ -41,7 +42,8 @@ export function groupPage({ path: { topic, group }, signal }) {
       button("Settings", () => editGroup(g, summary.refresh)),
       button("Delete", remove, "danger"));
     if (!waiting && !g.settings.broadcast) {
-      waiting = retries.list(signal);
+      waiting = retries.list(contents);
+      if (g.settings.shared) rest.prepend(runningList(group, contents)); // it changes often, so no button follows it
       rest.prepend(waiting);
     }
     const { reason, partition = 0, sequence } = g.stall ?? {};
@@ -50,11 +52,15 @@ export function groupPage({ path: { topic, group }, signal }) {
     return [
       leaderlessNotice(g.stale),
       ...unreachableNotices(g),
-      g.stall && stallNotice(g.stall, await explain(g.stall), unstick),
+      g.stall && stallNotice(g.stall, await stallText(g.stall, contents), unstick),
+      await oldJobNotice(g.oldest_due, contents),
+      limitNotice(g),
       g.type === "share" && h("p", {}, "This work queue belongs to the Kafka share group ", link(path`/kafka-groups/${group}`, group), "."),
-      facts("tiles", {
+      facts(g.settings.shared ? "tiles eight" : "tiles", {
         State: groupState(g), Due: count(g.due), "Total lag": totalLag(g), "In flight": count(g.in_flight),
-        Delayed: g.delayed > 0 && count(g.delayed), Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
+        "Oldest job": g.settings.shared && oldestJobAge(g),
+        Delayed: (g.settings.shared || g.delayed > 0) && count(g.delayed),
+        Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
       facts("facts terms", { Due: terms.get("Due"), "Total lag": terms.get("Total lag") }),
       g.partitions?.[0]?.replica_group && localCharts(),

@@ -1,6 +1,7 @@
 import { get, path } from "../api.js";
+import { messageRoute } from "../content.js";
 import { badge, button, h, heading, link, muted, noneVisible, row, table } from "../dom.js";
-import { count } from "../format.js";
+import { count, duration } from "../format.js";
 import { pagedList } from "../live.js";
 import { stallBadge } from "../stall.js";
 import { createQueue } from "./create-queue.js";
@@ -11,8 +12,15 @@ import { createQueue } from "./create-queue.js";
 /** @param {string} state */
 const stateBadge = (state) => badge(state, state === "stable" ? "good" : state === "empty" ? "" : "warn");
 
-/** @param {Pick<ListedGroup, "state" | "stall">} g */
-export const groupState = (g) => (g.stall ? stallBadge(g.stall) : stateBadge(g.state));
+/** @param {Pick<Group, "state" | "stall" | "limited_by">} g */
+export function groupState(g) {
+  if (g.stall) return stallBadge(g.stall);
+  return g.limited_by ? badge("at its limit") : stateBadge(g.state);
+}
+
+/** @param {Pick<Group, "topic" | "oldest_due">} g */
+export const oldestJobAge = ({ topic, oldest_due: job }) =>
+  (job ? link(messageRoute(topic, job.partition, job.sequence), duration(job.age_ms)) : muted("–"));
 
 /** @param {{type?: string}} g */
 const typeName = ({ type = "native" }) => (type === "native" ? type : `Kafka ${type}`);

@@ -1,5 +1,5 @@
 import { get, path, request, search } from "../api.js";
-import { contentView, errorView, explain, messageRoute, preview, valueButton } from "../content.js";
+import { contentView, errorView, letterCause, messageRoute, preview, valueButton } from "../content.js";
 import { badge, button, card, empty, h, heading, link, muted, notice, row, stack, table, visit } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { dialog, field, form, input, select, submitButton } from "../forms.js";
@@ -64,7 +64,8 @@ export function lettersPage({ path: { group }, query, signal }) {
           l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic,
           muted(time(l.ended))),
         ...replicaGroupColumn(page.dead_letters),
-        Cause: (l) => h("span", { className: "wrap" }, errorView(l.error, { mark }), muted(`${plural(l.attempts, "attempt")}; ${explain(l.reason)}`)),
+        Cause: (l) => h("span", { className: "wrap" },
+          errorView(l.error, { mark }), muted(`${plural(l.attempts, "attempt")}; ${letterCause(l)}`)),
         Value: (l) => h("span", { className: "lines" }, valueButton(l, mark, () => showLetter(l, redriveButton(l, "primary"))), !!(l.key || l.key_base64) && muted("key ", preview(l.key, l.key_base64, { mark }))),
         State: (l) => row(badge(l.state, l.state === "open" ? "bad" : "good"), redriveButton(l)),
       }, empty(page.next ? "Nothing so far" : "No dead letters match", page.next ? "There are more to search." : ""), "cards messages"),
@@ -89,7 +90,11 @@ export function lettersPage({ path: { group }, query, signal }) {
 const showLetter = (l, extra) => dialog({
   extra,
   title: `Dead letter ${l.sequence}`,
-  body: [h("p", {}, `Dead-lettered at ${time(l.ended)} after ${plural(l.attempts, "attempt")}; ${explain(l.reason)}.`), errorView(l.error), ...contentView(l)],
+  body: [
+    h("p", {}, `Dead-lettered at ${time(l.ended)} after ${plural(l.attempts, "attempt")}; ${letterCause(l)}.`),
+    errorView(l.error),
+    ...contentView(l),
+  ],
 });
 
 /**

@@ -1,12 +1,13 @@
 import { get, path, search } from "../api.js";
-import { contentView, errorView, explain, letterOrigin, original } from "../content.js";
+import { contentView, errorView, explain, letterCause, letterOrigin, original } from "../content.js";
 import { badge, card, empty, h, heading, link, noneVisible, notice, row, table } from "../dom.js";
 import { duration, plural, preciseTime, time } from "../format.js";
+import { JobContents } from "../jobs.js";
 import { live } from "../live.js";
 import { Retries } from "../retries.js";
 import { stallText } from "../stall.js";
 
-/** @import { Group, GroupTrace, MessagePage, Visit } from "../types.js" */
+/** @import { Group, GroupTrace, LetterPage, MessagePage, Position, Visit } from "../types.js" */
 /** @import { Tone } from "../dom.js" */
 
 /** @type {Record<string, Tone>} */
@@ -25,11 +26,37 @@ async function holder(topic, g, signal) {
   return g.addr ? `With ${name || "the member"} at ${g.addr}.` : `With ${name || `member ${g.member}`}.`;
 }
 
-/** @param {GroupTrace & {holder: string, why?: Node}} g */
+/**
+ * Returns a function that says how a message's last attempt in a group ended. Only its dead letter records who has
+ * rejected it. That is requested once, since the user may lack the grant.
+ * @param {Position & {topic: string}} at
+ * @param {AbortSignal} signal
+ */
+function failureText(at, signal) {
+  const unknown = "a consumer rejected it, or an operator gave it up";
+  /** @type {Map<string, Promise<string>>} */
+  const causes = new Map();
+  /** @param {GroupTrace} g */
+  async function readCause(g) {
+    /** @type {LetterPage} */
+    const page = await get(path`/dead-letters/${g.group}`, signal, { sequence: g.dead_letter, topic: at.topic });
+    const letter = page.dead_letters.find((l) => l.partition === at.partition && l.source_sequence === at.sequence);
+    return letter ? letterCause(letter) : unknown;
+  }
+  return (/** @type {GroupTrace} */ g) => {
+    if (g.last_failure !== "rejected") return g.last_failure && explain(g.last_failure);
+    if (!g.dead_letter) return unknown;
+    const name = `${g.group}/${g.dead_letter}`;
+    if (!causes.has(name)) causes.set(name, readCause(g).catch(() => unknown));
+    return causes.get(name);
+  };
+}
+
+/** @param {GroupTrace & {holder: string, cause?: string, why?: Node}} g */
 function story(g) {
   const parts = [
     g.holder,
-    g.failures && `Failed ${plural(g.failures, "time")}${g.last_failure ? `: ${explain(g.last_failure)}` : ""}.`,
+    g.failures && `Failed ${plural(g.failures, "time")}${g.cause ? `: ${g.cause}` : ""}.`,
     g.at && `${{ "in-flight": "The lease ends", retrying: "The next attempt is", delayed: "Due" }[g.state] ?? "Ended"} at ${time(g.at)}.`,
     g.behind && "An earlier message of its key is unfinished.",
     g.for_others && "It was redriven for another group only.",
@@ -53,18 +80,23 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
       }),
     ];
   }, { once: true });
-  const whyOf = stallText(topic, signal);
+  const contents = new JobContents(topic, signal);
   const at = { partition: Number(partition), sequence: Number(sequence) };
+  const causeOf = failureText({ topic, ...at }, signal);
   /** @param {GroupTrace} g */
   const unfinished = (g) => g.state === "retrying" || g.state === "in-flight";
   /** @param {GroupTrace} g */
   const actions = (g) => unfinished(g) && new Retries(topic, g.group, trace.refresh).buttons(at);
   /** @type {ReturnType<typeof live>} */
   const trace = live(signal, async () => {
-    /** @type {{groups: GroupTrace[], omitted?: number}} */
-    const { groups, omitted } = await get(route + path`/${sequence}/trace`, signal);
-    const rows = await Promise.all(groups.map(async (g) => ({ ...g, holder: await holder(topic, g, signal), why: g.stall && await whyOf(g.stall) })));
+    /** @type {{groups: GroupTrace[], omitted?: number, cancelled?: boolean}} */
+    const { groups, omitted, cancelled } = await get(route + path`/${sequence}/trace`, signal);
+    const rows = await Promise.all(groups.map(async (g) => ({
+      ...g, holder: await holder(topic, g, signal), cause: await causeOf(g),
+      why: g.stall && await stallText(g.stall, contents),
+    })));
     return [
+      cancelled && notice("", "This message was cancelled, so no group will start it. It stays readable."),
       table(rows, {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
         State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),

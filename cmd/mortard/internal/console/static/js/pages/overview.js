@@ -5,6 +5,7 @@ import {
 } from "../dom.js";
 import { bytes, count, duration, plural, time } from "../format.js";
 import { History } from "../history.js";
+import { jobLink, notableAgeMs } from "../jobs.js";
 import { leaderlessNotice, live } from "../live.js";
 import { cluster, events, health } from "../monitor.js";
 import { listeners, NodeFigures } from "../nodes.js";
@@ -40,6 +41,7 @@ export function overviewPage({ signal }) {
         "Size on disk": bytes(c.totals.disk_bytes),
         Connections: link("/connections", figures.connections(nodes)),
       }),
+      oldestJobs(c),
     ];
   });
   // If the cluster's state cannot be read, the summary shows the error.
@@ -67,8 +69,22 @@ function blockedNotice({ blocked_groups: listed = [], totals }) {
   const more = (totals.blocked_groups ?? 0) - listed.length;
   return listed.length > 0 && notice("warn",
     ...listed.map(({ topic, group, stall }) => h("div", {}, link(path`/groups/${topic}/${group}`, group),
-      ` on ${topic} is not moving: ${stall.detail}. That holds up ${plural(stall.messages, "message")}.`)),
+      ` on ${topic} needs attention: ${stall.detail}. That holds up ${plural(stall.messages, "message")}.`)),
     more > 0 && link("/groups?sort=due", `${plural(more, "more group")} ${more === 1 ? "is" : "are"} blocked.`));
+}
+
+/**
+ * Lists the work queues with an old job. One that hangs changes no count or rate while the others flow.
+ * @param {Cluster} c
+ */
+function oldestJobs({ oldest_jobs: all = [] }) {
+  const old = all.filter(({ job }) => job.age_ms >= notableAgeMs);
+  return old.length > 0 && card("Work queues with old jobs", table(old, {
+    Group: ({ topic, group }) => h("span", {}, link(path`/groups/${topic}/${group}`, group), muted(` on ${topic}`)),
+    Message: ({ topic, job }) => jobLink(topic, job),
+    "#Due for": ({ job }) => duration(job.age_ms),
+    State: (q) => row(badge(q.job.running ? "running" : "waiting"), q.limited_by && badge("queue at its limit")),
+  }));
 }
 
 /**
