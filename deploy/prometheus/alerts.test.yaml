@@ -606,6 +606,76 @@ tests:
           - exp_labels: {severity: warning, instance: bad, topic: t, group: g, reason: no_members}
             exp_annotations: {summary: 'group g of topic t has messages but no consumers'}
 
+  - name: an old job alerts, unless its queue is paused or is draining at its limit
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_oldest_due_seconds', values: '0+60x60'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="healthy"}', values: '20x60'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="hung"}', values: '0+60x60'}
+      - {series: 'mortarmq_group_paused{topic="t", group="hung"}', values: '0x60'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="paused"}', values: '0+60x60'}
+      - {series: 'mortarmq_group_paused{topic="t", group="paused"}', values: '1x60'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="slow"}', values: '0+60x60'}
+      - {series: 'mortarmq_group_lag{topic="t", group="slow"}', values: '9000-10x60'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="draining"}', values: '0+60x60'}
+      - {series: 'mortarmq_group_lag{topic="t", group="draining"}', values: '9000-10x60'}
+      - {series: 'mortarmq_group_limited{topic="t", group="draining", limit="max_in_flight"}', values: '1x30 stale'}
+      - {series: 'mortarmq_group_oldest_due_seconds{topic="t", group="hung-at-limit"}', values: '0+60x60'}
+      - {series: 'mortarmq_group_lag{topic="t", group="hung-at-limit"}', values: '9000x60'}
+      - {series: 'mortarmq_group_limited{topic="t", group="hung-at-limit", limit="max_in_flight"}', values: '1x60'}
+    alert_rule_test:
+      - {alertname: MortarMQOldJob, eval_time: 34m, exp_alerts: []}
+      - alertname: MortarMQOldJob
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: hung}
+            exp_annotations: {summary: 'a job of queue hung on topic t has been due for over 30 minutes'}
+          - exp_labels: {severity: warning, topic: t, group: slow}
+            exp_annotations: {summary: 'a job of queue slow on topic t has been due for over 30 minutes'}
+          - exp_labels: {severity: warning, topic: t, group: hung-at-limit}
+            exp_annotations: {summary: 'a job of queue hung-at-limit on topic t has been due for over 30 minutes'}
+
+  - name: a stuck key alerts with few messages, but a key that a retry frees does not
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_stalled{topic="t", group="stuck", reason="stuck_key"}', values: '1x20'}
+      - {series: 'mortarmq_group_due{topic="t", group="stuck"}', values: '21x20'}
+      - {series: 'mortarmq_group_stalled{topic="t", group="flaky", reason="stuck_key"}', values: '1x8 stale 1x8'}
+    alert_rule_test:
+      - {alertname: MortarMQLag, eval_time: 15m, exp_alerts: []}
+      - alertname: MortarMQGroupBlocked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: stuck, reason: stuck_key}
+            exp_annotations: {summary: 'group stuck of topic t is not moving: stuck_key; see mortarmq groups describe'}
+
+  - name: the tables of ids and cancellations warn before they refuse
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_dedup_table_usage_ratio{instance="bad"}', values: '0.9x10 1x10'}
+      - {series: 'mortarmq_dedup_table_usage_ratio{instance="good"}', values: '0.5x8 0.9 0.9 0.5x10'}
+      - {series: 'mortarmq_dedup_refused_total{instance="bad"}', values: '0x10 5+5x10'}
+      - {series: 'mortarmq_dedup_refused_total{instance="good"}', values: '7x20'}
+      - {series: 'mortarmq_cancel_table_usage_ratio{instance="bad"}', values: '0.9x20'}
+      - {series: 'mortarmq_cancel_table_usage_ratio{instance="good"}', values: '0.5x20'}
+    alert_rule_test:
+      - {alertname: MortarMQIDTableFull, eval_time: 10m, exp_alerts: []}
+      - alertname: MortarMQIDTableFilling
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad is close to its limit of message ids; shorten the dedup windows'}
+      - alertname: MortarMQIDTableFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations: {summary: 'bad refuses messages with new ids; shorten the dedup windows'}
+      - alertname: MortarMQCancelTableFilling
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad is close to its limit of cancellations; set a retention on those topics'}
+
   - name: MortarMQKafkaRefusedBatches fires only where it applies
     interval: 1m
     input_series:

@@ -285,6 +285,36 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'group {{ or $labels.group "(unnamed)" }} of topic {{ or $labels.topic "(unnamed)" }} has messages but no consumers'
+      # Set the age above your longest job. A queue at its limit may have old jobs as long as its lag falls at times.
+      # One hung job keeps the lag from falling, even while the others flow.
+      # Needs: topics
+      - alert: MortarMQOldJob
+        expr: >-
+          mortarmq_group_oldest_due_seconds{group!=""} > 1800
+          unless mortarmq_group_paused == 1
+          unless ignoring (limit) (
+          max_over_time(mortarmq_group_limited[30m]) > 0 and ignoring (limit) resets(mortarmq_group_lag[30m]) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a job of queue {{ $labels.group }} on topic {{ $labels.topic }} has been due for over 30 minutes'
+      - alert: MortarMQIDTableFilling
+        expr: mortarmq_dedup_table_usage_ratio > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is close to its limit of message ids; shorten the dedup windows'
+      - alert: MortarMQIDTableFull
+        expr: increase(mortarmq_dedup_refused_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses messages with new ids; shorten the dedup windows'
+      - alert: MortarMQCancelTableFilling
+        expr: mortarmq_cancel_table_usage_ratio > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is close to its limit of cancellations; set a retention on those topics'
       - alert: MortarMQKafkaRefusedBatches
         expr: rate(mortarmq_kafka_refused_batches_total[5m]) > 0
         for: 10m
