@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"io"
 	"net/http"
+	"strconv"
+	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
 )
@@ -54,8 +56,19 @@ func trimErrors(_ huma.Context, _ string, response any) (any, error) {
 	if p, ok := response.(*huma.ErrorModel); ok {
 		p.Errors = p.Errors[:min(len(p.Errors), maxFieldErrors)]
 		for _, e := range p.Errors {
-			e.Value = nil
+			e.Value, e.Message = nil, spellOutMaximum(e.Message)
 		}
 	}
 	return response, nil
+}
+
+// spellOutMaximum rewrites a limit such as 3.6e+06 in huma's message, since a parameter cannot be given in that form.
+func spellOutMaximum(message string) string {
+	const prefix = "expected number <= "
+	text, found := strings.CutPrefix(message, prefix)
+	limit, err := strconv.ParseFloat(text, 64)
+	if !found || err != nil {
+		return message
+	}
+	return prefix + strconv.FormatFloat(limit, 'f', -1, 64)
 }
