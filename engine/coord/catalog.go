@@ -249,7 +249,7 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 		d.respond(nil, false, c.status.missing(nil))
 		return nil
 	}
-	if isDeadLetterTopic(t.Name) && !c.loops.paused().LetGo(t) {
+	if isDeadLetterTopic(t.Name) && !c.loops.paused().DetachDeadLetterTopic(t) {
 		return fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w",
 			t.Name, protocol.CodeBackpressure)
 	}

@@ -125,7 +125,7 @@ func (c *compaction) tidyQuarantined() (exists bool) {
 			loops.Forget()
 			c.retention.proposeTrim(t, loops.Tidy())
 		default:
-			c.retention.proposeTrim(t, c.loops.paused().TidyParcels())
+			c.retention.proposeTrim(t, c.loops.paused().ReclaimParcels())
 		}
 	}
 	return exists

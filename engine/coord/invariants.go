@@ -66,10 +66,10 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	switch {
 	case isFollower && l.metadataAhead:
 		d.fail("coord.trim_after_plan", s)
-	case end <= max(s.Start, s.Floor), hasNoPlan && end <= s.Trim: // no replacement is needed
-	case end > s.Trim && (isFollower || end > s.Applied):
+	case end <= max(s.Start, s.Unconditional), hasNoPlan && end <= s.Trim: // no replacement is needed
+	case end > s.Trim && (isFollower || end > s.Released):
 		d.fail("coord.trim_is_committed", s)
-	case end > s.Applied && !leaderCompletesTrim:
+	case end > s.Released && !leaderCompletesTrim:
 		d.fail("coord.trim_has_receipt", s)
 	case isFollower && (journal.unfinished || !journal.complete):
 		d.fail("coord.follower_holds_parcels", s)

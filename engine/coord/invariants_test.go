@@ -101,7 +101,7 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 	deletions := 0
 	for combination := range 1 << (fields*fieldBits + flags) {
 		var s trim.State
-		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Floor, &s.Start, &s.Applied, &s.Prepared} {
+		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Unconditional, &s.Start, &s.Released, &s.Prepared} {
 			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
 			combination >>= fieldBits
 		}

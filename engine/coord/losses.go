@@ -56,7 +56,7 @@ func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
 		k := l.key(t, partition)
 		before := max(s.Lost, missing[k])
 		oldest, last := loops.Extent(t.ID, partition)
-		overtaken := s.Overtaken(l.elected()) && !delivery.IsHidden(t.Name)
+		overtaken := s.LacksParcels(l.elected()) && !delivery.IsHidden(t.Name)
 		forgotten := s.Prepared > s.Trim && !l.elected() && !l.knowsParcels(t, partition)
 		if oldest > l.first(t, partition, s) && (forgotten || overtaken && t.Settings.Compacted()) {
 			holes[k], before = oldest, max(before, oldest)

@@ -105,7 +105,7 @@ func (m *membership) configure(g *metadata.Group) {
 	})
 	m.loops.control().GroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
-		m.loops.paused().TellLease(&h.subs[handle].Subscription)
+		m.loops.paused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
 }
 

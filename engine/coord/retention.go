@@ -111,7 +111,7 @@ func (r *retention) check() {
 	}
 	// The timer store keeps only the parcels of delayed messages that are still needed.
 	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.trimming[t.ID] == 0 {
-		r.proposeTrim(t, r.loops.paused().TidyParcels())
+		r.proposeTrim(t, r.loops.paused().ReclaimParcels())
 	}
 	if r.asked == 0 {
 		r.report()

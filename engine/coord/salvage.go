@@ -73,7 +73,7 @@ func (v *salvage) examine(journal int, arriving map[wal.StreamID]wal.Sequence) {
 		}
 		id, known := v.storeIn(journal, storeOf(t))
 		s := l.state(t, row.Partition)
-		if known && row.At > arriving[id] && s.Start <= row.Last && row.Last < s.Leading(false) {
+		if known && row.At > arriving[id] && s.Start <= row.Last && row.Last < s.LeaderFirst(false) {
 			lost[ownerOf(row)] = append(lost[ownerOf(row)], row)
 		}
 	}
@@ -111,10 +111,10 @@ func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 		needed, isLost[row.First] = min(needed, row.First), true
 	}
 	oldest, last := l.loops.paused().Extent(t.ID, k.Partition)
-	first := max(oldest, s.Unreplaced(), s.Lost)
+	first := max(oldest, s.UnconditionalFirst(), s.Lost)
 	for row := range l.loops.paused().ParcelRows(l.place(t.ID, k.Partition), storeOf(t)) {
 		switch {
-		case ownerOf(row) != k || isLost[row.First] || row.Last >= s.Leading(false):
+		case ownerOf(row) != k || isLost[row.First] || row.Last >= s.LeaderFirst(false):
 		case row.Last < needed:
 			first = max(first, row.Last+1)
 		case row.Last > last:
@@ -131,7 +131,7 @@ func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 // receipt returns the receipt that counts in place of a stored one.
 func (v *salvage) receipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.stored == stored {
-		return trim.Receipt{Applied: r.first, Prepared: r.first, Lost: stored.Lost} // unsettled, so it gets committed
+		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost} // unsettled, so it gets committed
 	}
 	delete(v.rewinds, k)
 	return stored

@@ -118,7 +118,7 @@ func (m *membership) respond(e *group.Effect) {
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
 		m.sessions.respond(from, result.AppendOK(m.sessions.buffer()))
-		m.loops.paused().TellLease(&s.Subscription)
+		m.loops.paused().SendLeaseTime(&s.Subscription)
 	default:
 		m.sessions.respondOK(from)
 	}

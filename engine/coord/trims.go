@@ -80,10 +80,10 @@ func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
 		s.Plan = plan
 	}
 	if mutant.Is("trim-on-other-journal") {
-		s.Floor = s.Trim
+		s.Unconditional = s.Trim
 	}
-	if s.Applied > s.Trim && !l.elected() && !l.knowsParcels(t, partition) {
-		s.Applied, s.Prepared = s.Trim, s.Applied // as if that trim had never been committed
+	if s.Released > s.Trim && !l.elected() && !l.knowsParcels(t, partition) {
+		s.Released, s.Prepared = s.Trim, s.Released // as if that trim had never been committed
 	}
 	return s
 }
@@ -125,11 +125,11 @@ func (l *localTrims) elected() bool { return !l.opts.onlyCopy() }
 func (l *localTrims) first(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	switch {
 	case !l.status.standby:
-		return s.Leading(l.elected())
-	case s.Applied > s.Unreplaced() && l.hasParcels(l.place(t.ID, partition)):
-		return max(s.Unreplaced(), min(s.Applied, s.Trim)) // older metadata may lack the parcels' topic
+		return s.LeaderFirst(l.elected())
+	case s.Released > s.UnconditionalFirst() && l.hasParcels(l.place(t.ID, partition)):
+		return max(s.UnconditionalFirst(), min(s.Released, s.Trim)) // older metadata may lack the parcels' topic
 	}
-	return s.Unreplaced()
+	return s.UnconditionalFirst()
 }
 
 func (l *localTrims) hasParcels(journal int) bool {
@@ -150,7 +150,7 @@ func (l *localTrims) hasParcels(journal int) bool {
 func (l *localTrims) show(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	first := l.first(t, partition, s)
 	if first > 1 {
-		l.loops.paused().Begins(t.ID, partition, first)
+		l.loops.paused().SetFirstSequence(t.ID, partition, first)
 	}
 	l.showStart(t, partition, s)
 	return first
@@ -166,9 +166,9 @@ func (l *localTrims) showStart(t *metadata.Topic, partition uint16, s trim.State
 		l.starts[l.key(t, partition)] = uint64(s.Start)
 		l.mu.Unlock()
 	default: // for when compaction is turned on; a pass's receipt can reach a follower before that setting does
-		start.Earliest = s.Unreplaced()
+		start.Earliest = s.UnconditionalFirst()
 	}
-	l.loops.paused().Starts(t.ID, partition, start)
+	l.loops.paused().RaiseLogStart(t.ID, partition, start)
 }
 
 // remove is show, and has the store remove the segments.
@@ -324,12 +324,12 @@ func (l *localTrims) caughtUp() {
 // node. Sequences before first must not be assigned again.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
 	c.trims.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		first := s.Local()
+		first := s.LocalFirst()
 		if c.trims.metadataAhead && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
-			first = max(s.Floor, s.Start, s.Applied)
+			first = max(s.Unconditional, s.Start, s.Released)
 		}
 		_, last := c.pauser.paused().Extent(t.ID, partition)
-		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.Overtaken(false) {
+		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
 			first = s.Trim // no segment is left to serve, and no round is pending; see lossReport
 		}
 		if first > 1 {

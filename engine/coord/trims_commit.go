@@ -58,7 +58,7 @@ func (w *trimWriter) lead() {
 // commit commits and applies moves, which ascend by partition. done is called once, possibly before it returns. After
 // an error some of them may have taken effect.
 func (w *trimWriter) commit(t *metadata.Topic, moves []trim.Move, done func(error)) {
-	conditional := func(m trim.Move) bool { return m.Start < m.First || w.local.state(t, m.Partition).Planned() }
+	conditional := func(m trim.Move) bool { return m.Start < m.First || w.local.state(t, m.Partition).HasPlan() }
 	switch {
 	case len(moves) == 0:
 		done(nil)
@@ -81,7 +81,7 @@ func (w *trimWriter) commit(t *metadata.Topic, moves []trim.Move, done func(erro
 func (w *trimWriter) removal(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
 	m := trim.Move{Partition: partition, First: first}
 	if !delivery.IsHidden(t.Name) { // whose records may have been moved
-		m.Start = w.loops.paused().Vacant(t.ID, partition, first)[0].To
+		m.Start = w.loops.paused().RangesWithoutParcels(t.ID, partition, first)[0].To
 	}
 	return m
 }
@@ -94,14 +94,14 @@ func (w *trimWriter) remove(t *metadata.Topic, found []wal.Beginning, done func(
 		startMatters := t.Settings.Compacted() || s.Lost > s.Start && !delivery.IsHidden(t.Name)
 		if b.First > w.local.first(t, b.Partition, s) || startMatters && b.First > max(s.Start, 1) {
 			moves = append(moves, w.removal(t, b.Partition, b.First))
-			w.loops.paused().Goes(t.ID, b.Partition, b.First)
+			w.loops.paused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
 	}
 	slices.SortFunc(moves, func(a, b trim.Move) int { return cmp.Compare(a.Partition, b.Partition) })
 	w.commit(t, moves, func(err error) {
 		for _, m := range moves {
 			if err != nil && w.exists(t) {
-				w.loops.paused().Stays(t.ID, m.Partition, m.First)
+				w.loops.paused().CancelTrim(t.ID, m.Partition, m.First)
 			}
 		}
 		done(err)
@@ -160,7 +160,7 @@ func (w *trimWriter) enqueue(job *trimJob) {
 func (w *trimWriter) start(job *trimJob) {
 	for _, m := range job.moves {
 		m.Lost = w.lost[w.local.key(job.topic, m.Partition)]
-		job.steps = append(job.steps, w.local.state(job.topic, m.Partition).Steps(m, w.local.elected()))
+		job.steps = append(job.steps, w.local.state(job.topic, m.Partition).CommitSteps(m, w.local.elected()))
 	}
 	w.step(job, 0, nil)
 }
@@ -269,7 +269,7 @@ func (w *trimWriter) tick() (next time.Duration, due bool) {
 func (w *trimWriter) settle() {
 	moves := map[*metadata.Topic][]trim.Move{}
 	w.local.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		if w.lost[w.local.key(t, partition)] != 0 || !s.Settled(w.local.elected()) {
+		if w.lost[w.local.key(t, partition)] != 0 || !s.IsSettled(w.local.elected()) {
 			moves[t] = append(moves[t], trim.Move{Partition: partition})
 		}
 	})

@@ -56,8 +56,8 @@ func (r followerTrim) list() []Beginning {
 	}
 	var conditional, plain []Beginning
 	r.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		key, first, hidden := r.key(t, partition), s.Local(), delivery.IsHidden(t.Name)
-		ranges := r.loops.paused().Vacant(t.ID, partition, first)
+		key, first, hidden := r.key(t, partition), s.LocalFirst(), delivery.IsHidden(t.Name)
+		ranges := r.loops.paused().RangesWithoutParcels(t.ID, partition, first)
 		if mutant.Is("trim-ahead-of-parcels") {
 			ranges[0].To = first
 		} else if t.Settings.Compacted() {

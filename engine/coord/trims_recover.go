@@ -39,10 +39,10 @@ func (l *localTrims) assumePlans() {
 		hasSegments := last >= max(oldest, 1)
 		// In another journal, the first parcel of a partition would have left a receipt.
 		firstDelays := timers && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 && hasSegments
-		replaced := s.Planned() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || firstDelays
-		safe := max(s.Floor, s.Start, copied[k], oldest, 1) // a receipt adds to this
-		if replaced && s.Unreplaced() == s.Trim && safe < s.Trim {
-			l.assumed[k] = trim.Plan{From: safe, To: s.Trim, Floor: safe, Start: s.Start}
+		replaced := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || firstDelays
+		safe := max(s.Unconditional, s.Start, copied[k], oldest, 1) // a receipt adds to this
+		if replaced && s.UnconditionalFirst() == s.Trim && safe < s.Trim {
+			l.assumed[k] = trim.Plan{From: safe, To: s.Trim, Unconditional: safe, Start: s.Start}
 		}
 	})
 }

@@ -40,7 +40,7 @@ func (h *trimHistory) put(journal int, row func(*ledger.Changes, trim.Key)) {
 }
 
 func (h *trimHistory) move(m trim.Move) {
-	for _, s := range h.state.Steps(m, true) {
+	for _, s := range h.state.CommitSteps(m, true) {
 		was := h.state
 		switch h.state = s; {
 		case s.Receipt != was.Receipt:
@@ -73,7 +73,7 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 		run := wal.TestRun{Stream: r.stream, Records: records}
 		c.CommitRound(journal, wal.NewTestRound(pool, 1, wal.RoundNumber(applied[journal]), run))
 		c.Turn()
-		want := max(known[0].Start, min(known[0].Trim, known[1].Applied), 1)
+		want := max(known[0].Start, min(known[0].Trim, known[1].Released), 1)
 		if first, _ := c.pauser.paused().Extent(1, 0); first != want {
 			t.Fatalf("order %b, after %v rounds: the segments begin at %d, want %d", order, applied, first, want)
 		}

@@ -153,10 +153,10 @@ func TestCancel_AFullTableRefusesUntilRetentionFreesARow(t *testing.T) {
 	r.fillTable(ledger.CancelTable, rigTopic, maxCancelRows-1, make([]byte, ledger.CancelValueBytes))
 	r.cancel("", 1, nil)
 	r.cancel("", 9, nil)
-	r.s.Begins(rigTopic, 0, 9)
+	r.s.SetFirstSequence(rigTopic, 0, 9)
 	r.pass(rowSweepInterval)
 	r.cancel("", marksPerRow, protocol.CodeQuotaExceeded)
-	r.s.Begins(rigTopic, 0, 10)
+	r.s.SetFirstSequence(rigTopic, 0, 10)
 	r.pass(rowSweepInterval)
 	r.cancel("", marksPerRow, nil)
 }

@@ -365,7 +365,7 @@ func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	r.turn()
 	for { // EXHAUSTED is proposed, then the dead letter, then DROP
 		letters := r.meta.TopicByName("$dlq.g")
-		if letters != nil && len(r.s.groups[rigGroup].reader0().deadLetters) > 0 && r.s.LetGo(letters) {
+		if letters != nil && len(r.s.groups[rigGroup].reader0().deadLetters) > 0 && r.s.DetachDeadLetterTopic(letters) {
 			t.Fatal("the topic may go though a letter is on its way there")
 		}
 		if len(r.journal.proposals)+len(r.journal.letters) == 0 {
@@ -376,7 +376,7 @@ func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	}
 	r.wantDeadLetters("1 rejected x1")
 	old := r.meta.TopicByName("$dlq.g")
-	if !r.s.LetGo(old) {
+	if !r.s.DetachDeadLetterTopic(old) {
 		t.Fatal("nothing is on its way, and the topic can't go")
 	}
 	r.apply(&metadata.TopicDeleted{Topic: old.ID})
@@ -529,7 +529,7 @@ func TestLetters_SearchEndsWithItsTopic(t *testing.T) {
 	if _, err := r.resetTo(protocol.Reset{To: protocol.ResetEarliest}); err != nil {
 		t.Fatal(err)
 	}
-	if !r.s.LetGo(r.meta.Topic(letters)) {
+	if !r.s.DetachDeadLetterTopic(r.meta.Topic(letters)) {
 		t.Fatal("the topic can't go")
 	}
 	r.deleteTopic(letters)

@@ -31,10 +31,10 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 	})
 }
 
-// LetGo detaches the groups from the dead-letter topic t so that it can be deleted; they recreate it when needed. It
-// changes nothing and reports false while a message is being moved to t. The ledger holds a sequence of t for that
-// message, from which recovery would search for its dead letter, and a recreated topic would not match it.
-func (s *Service) LetGo(t *metadata.Topic) bool {
+// DetachDeadLetterTopic detaches the groups from the dead-letter topic t so that it can be deleted; they recreate it
+// when needed. It changes nothing and reports false while a message is being moved to t. The ledger holds a sequence of
+// t for that message, from which recovery would search for its dead letter, and a recreated topic would not match it.
+func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, d := range s.loops {
 		for key := range d.deadLetters.proposed { // including those of deleted groups
 			if key.deadLetterTopicID == t.ID {

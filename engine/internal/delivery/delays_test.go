@@ -166,7 +166,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	topic, p := r.meta.Topic(rigTopic), r.d.partition(rigTopic, 0)
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
-	for _, b := range r.s.TidyParcels() {
+	for _, b := range r.s.ReclaimParcels() {
 		clear(r.store.letters[r.d.timerStore.timerTopicPartition.topic][:b.First-1])
 	}
 	needed := r.s.Needed(topic, false)
@@ -185,7 +185,7 @@ func (r *timerRig) runRetention(abandon bool) {
 	}
 	if !abandon {
 		r.store.oldest = found[0].First
-		r.s.Begins(rigTopic, 0, found[0].First)
+		r.s.SetFirstSequence(rigTopic, 0, found[0].First)
 		r.s.Expire(rigTopic, 0)
 	}
 }
@@ -320,7 +320,7 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.runRetention(false)
 	r.settle()
-	if store, first := r.d.timerStore.timerTopicPartition, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
+	if store, first := r.d.timerStore.timerTopicPartition, r.s.ReclaimParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}
 	r.crash()

@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TellLease sends a LEASE frame if the subscription has asked for those and its group's lease time differs from the
+// SendLeaseTime sends a LEASE frame if the subscription has asked for those and its group's lease time differs from the
 // last one sent. It needs a pause.
-func (s *Service) TellLease(sub *Subscription) {
+func (s *Service) SendLeaseTime(sub *Subscription) {
 	con := sub.consumer
 	if !sub.Leases || con == nil || con.sub == nil || con.group == nil || con.reportedLease == con.group.opts.Lease {
 		return

@@ -52,9 +52,9 @@ func (p *partition) parcelNeeded(pc *parcel) bool {
 	})
 }
 
-// TidyParcels deletes the rows of unused parcels, and returns the sequences to which the partitions of TimerTopic may
-// be trimmed.
-func (s *Service) TidyParcels() (found []wal.Beginning) {
+// ReclaimParcels deletes the rows of unused parcels, and returns the sequences to which the partitions of TimerTopic
+// may be trimmed.
+func (s *Service) ReclaimParcels() (found []wal.Beginning) {
 	for _, d := range s.loops {
 		if ts := &d.timerStore; ts.timerTopicPartition != nil && d.ledger.err == nil {
 			found = append(found, wal.Beginning{Partition: ts.timerTopicPartition.id, First: ts.collectGarbage()})

@@ -18,7 +18,7 @@ func (r *timerRig) purge(meanwhile func()) {
 	r.s.DropParcels(topic, bounds, func(error) {})
 	meanwhile()
 	r.store.oldest = parts[0].First
-	r.s.Begins(rigTopic, 0, r.store.oldest)
+	r.s.SetFirstSequence(rigTopic, 0, r.store.oldest)
 	r.s.Expire(rigTopic, 0)
 }
 

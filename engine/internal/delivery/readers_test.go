@@ -244,7 +244,7 @@ func (r *sourceRig) prepareTrim(trim string) (commit func()) {
 // trim also forgets the aborted ranges before first, as the broker does.
 func (r *sourceRig) trim(first wal.Sequence) {
 	r.store.oldest, r.aborted.first = first, first
-	r.s.Begins(rigTopic, 0, first)
+	r.s.SetFirstSequence(rigTopic, 0, first)
 }
 
 // startPass begins to compact the messages up to last.

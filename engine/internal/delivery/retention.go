@@ -54,8 +54,8 @@ func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 	return from
 }
 
-// Begins reports that a partition has nothing before first.
-func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
+// SetFirstSequence reports that a partition has nothing before first.
+func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		if p.compacted != nil {
 			p.compacted.Begins(first)
@@ -65,15 +65,15 @@ func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 	}
 }
 
-// Goes reports that the messages before first are about to be removed, so no group may start there.
-func (s *Service) Goes(topic, partition uint16, first wal.Sequence) {
+// AnnounceTrim reports that the messages before first are about to be removed, so no group may start there.
+func (s *Service) AnnounceTrim(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		p.pendingTrim = max(p.pendingTrim, first)
 	}
 }
 
-// Stays undoes Goes after the trim has failed.
-func (s *Service) Stays(topic, partition uint16, first wal.Sequence) {
+// CancelTrim undoes AnnounceTrim after the trim has failed.
+func (s *Service) CancelTrim(topic, partition uint16, first wal.Sequence) {
 	if p := s.knownPartition(topic, partition); p != nil && p.pendingTrim == first {
 		p.pendingTrim = 0
 	}

@@ -9,14 +9,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxVacantRanges is the most ranges that Vacant returns.
-const maxVacantRanges = 8
+// maxReportedRanges is the most ranges that RangesWithoutParcels returns.
+const maxReportedRanges = 8
 
 // Start has the fields Start, Earliest and Lost of a logread.Partition.
 type Start struct{ Removed, Earliest, Lost wal.Sequence }
 
-// Starts raises the start of a partition. Call it after Begins.
-func (s *Service) Starts(topic, partition uint16, to Start) {
+// RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.
+func (s *Service) RaiseLogStart(topic, partition uint16, to Start) {
 	p := s.partition(topic, partition)
 	if p == nil {
 		return
@@ -31,9 +31,9 @@ func (s *Service) Starts(topic, partition uint16, to Start) {
 // Range is the sequences from From up to, but excluding, To.
 type Range struct{ From, To wal.Sequence }
 
-// Vacant returns ranges before first in which a leader's timer store holds no message. The first one begins at 1 and
-// may be empty. The others are the widest gaps between its parcels.
-func (s *Service) Vacant(topic, partition uint16, first wal.Sequence) []Range {
+// RangesWithoutParcels returns ranges before first in which a leader's timer store holds no message. The first one
+// begins at 1 and may be empty. The others are the widest gaps between its parcels.
+func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []Range {
 	list := []Range{{1, first}}
 	if p := s.knownPartition(topic, partition); p != nil {
 		for _, pc := range p.parcelsBetween(0, first) {
@@ -42,7 +42,7 @@ func (s *Service) Vacant(topic, partition uint16, first wal.Sequence) []Range {
 		}
 	}
 	slices.SortStableFunc(list[1:], func(a, b Range) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
-	return list[:min(len(list), maxVacantRanges)]
+	return list[:min(len(list), maxReportedRanges)]
 }
 
 // ParcelRows yields a journal's rows for the parcels in a hidden topic. Followers have them too.

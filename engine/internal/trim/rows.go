@@ -10,8 +10,8 @@ import (
 // The tables have at most one row for each partition:
 //
 //	key      topic u16 | partition u16 | incarnation u64
-//	plan     from u64 | to u64 | floor u64 | start u64
-//	receipt  applied u64 | prepared u64 | lost u64
+//	plan     from u64 | to u64 | unconditional u64 | start u64
+//	receipt  released u64 | prepared u64 | lost u64
 const (
 	PlanTable    ledger.TableID = 14
 	ReceiptTable ledger.TableID = 15
@@ -45,19 +45,19 @@ func ParseKey(key string) Key {
 // Load returns a partition's state. trim is the metadata's first sequence.
 func Load(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
 	s, key := State{Trim: trim}, k.Bytes()
-	decode(plans, key, &s.From, &s.To, &s.Floor, &s.Start)
-	decode(receipts, key, &s.Applied, &s.Prepared, &s.Lost)
+	decode(plans, key, &s.From, &s.To, &s.Unconditional, &s.Start)
+	decode(receipts, key, &s.Released, &s.Prepared, &s.Lost)
 	return s
 }
 
 // Put adds the plan's row to c.
 func (p Plan) Put(c *ledger.Changes, k Key) {
-	c.Put(PlanTable, k.Bytes(), encode(p.From, p.To, p.Floor, p.Start))
+	c.Put(PlanTable, k.Bytes(), encode(p.From, p.To, p.Unconditional, p.Start))
 }
 
 // Put adds the receipt's row to c.
 func (r Receipt) Put(c *ledger.Changes, k Key) {
-	c.Put(ReceiptTable, k.Bytes(), encode(r.Applied, r.Prepared, r.Lost))
+	c.Put(ReceiptTable, k.Bytes(), encode(r.Released, r.Prepared, r.Lost))
 }
 
 func encode(fields ...wal.Sequence) (value []byte) {

@@ -6,7 +6,7 @@
 //  1. The partition's journal records that the parcels are complete (Receipt.Prepared).
 //  2. Journal 0 records that the trim depends on receipts (Plan).
 //  3. The metadata records the trim.
-//  4. The partition's journal releases the segments (Receipt.Applied).
+//  4. The partition's journal releases the segments (Receipt.Released).
 //
 // Plans and receipts are ledger rows, which earlier releases carry along unread. A trim that no plan describes is
 // unconditional: nothing replaces its segments, or an earlier release made it.
@@ -18,16 +18,16 @@ import "github.com/mortarmq/mortarmq/wal"
 type Plan struct {
 	// From and To are the metadata's trim before and after the latest move.
 	From, To wal.Sequence
-	// Floor is the latest unconditional trim.
-	Floor wal.Sequence
+	// Unconditional is the latest unconditional trim.
+	Unconditional wal.Sequence
 	// Start is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
 }
 
 // Receipt is a partition's row in its own journal. It follows the parcels that it refers to.
 type Receipt struct {
-	// Applied is the sequence before which the segments may be removed.
-	Applied wal.Sequence
+	// Released is the sequence before which the segments may be removed.
+	Released wal.Sequence
 	// Prepared, unless 0, is a trim whose parcels are complete. It may never be committed.
 	Prepared wal.Sequence
 	// Lost, unless 0, is the sequence before which messages were lost together with their parcels.
@@ -42,42 +42,42 @@ type State struct {
 	Receipt
 }
 
-// Planned reports whether the partition has a plan.
-func (s State) Planned() bool { return s.From != 0 }
+// HasPlan reports whether the partition has a plan.
+func (s State) HasPlan() bool { return s.From != 0 }
 
 // floor returns the latest unconditional trim. After a catch-up the plan may be ahead of the metadata.
 func (s State) floor() wal.Sequence {
 	if s.Trim <= s.From || s.Trim == s.To {
-		return s.Floor
+		return s.Unconditional
 	}
 	return s.Trim
 }
 
-// Unreplaced returns the sequence before which segments may be removed whatever the partition's journal holds.
-func (s State) Unreplaced() wal.Sequence { return max(s.floor(), s.Start, 1) }
+// UnconditionalFirst returns the sequence before which segments may be removed whatever the partition's journal holds.
+func (s State) UnconditionalFirst() wal.Sequence { return max(s.floor(), s.Start, 1) }
 
-// Local returns the sequence before which this node may remove segments.
-func (s State) Local() wal.Sequence { return max(s.Unreplaced(), s.Applied) }
+// LocalFirst returns the sequence before which this node may remove segments.
+func (s State) LocalFirst() wal.Sequence { return max(s.UnconditionalFirst(), s.Released) }
 
 // moved reports whether the metadata has the plan's trim, and no leader has given it up.
 func (s State) moved() bool { return s.Trim == s.To && s.To != s.From }
 
-// Leading is Local for a leader, which completes a committed trim if it has the parcels. One that a majority has
+// LeaderFirst is LocalFirst for a leader, which completes a committed trim if it has the parcels. One that a majority has
 // elected always has them. Any other may get less than Trim, and serves the segments that it has kept.
-func (s State) Leading(elected bool) wal.Sequence {
+func (s State) LeaderFirst(elected bool) wal.Sequence {
 	if s.Prepared == s.Trim || elected && s.moved() {
-		return max(s.Local(), s.Trim)
+		return max(s.LocalFirst(), s.Trim)
 	}
-	return s.Local()
+	return s.LocalFirst()
 }
 
-// Overtaken reports whether a leader lacks the parcels of the latest trim, and has yet to record that.
-func (s State) Overtaken(elected bool) bool { return s.moved() && s.Leading(elected) < s.Trim }
+// LacksParcels reports whether a leader lacks the parcels of the latest trim, and has yet to record that.
+func (s State) LacksParcels(elected bool) bool { return s.moved() && s.LeaderFirst(elected) < s.Trim }
 
-// Settled reports whether the rows need no further commit. Otherwise a Move that changes nothing settles them.
-func (s State) Settled(elected bool) bool {
-	first := s.Leading(elected)
-	return s.Prepared == 0 && first == s.Local() && first <= s.Trim && (s.To == s.From || s.moved() && first == s.Trim)
+// IsSettled reports whether the rows need no further commit. Otherwise a Move that changes nothing settles them.
+func (s State) IsSettled(elected bool) bool {
+	first := s.LeaderFirst(elected)
+	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim && (s.To == s.From || s.moved() && first == s.Trim)
 }
 
 // Move raises the beginning of a partition. A field that is not above its present value changes nothing.
@@ -89,16 +89,16 @@ type Move struct {
 	Start, Lost wal.Sequence
 }
 
-// Steps returns the state after each of the four commits of a move. One that changes nothing is left out by the caller.
-func (s State) Steps(m Move, elected bool) (steps [4]State) {
-	was := s.Leading(elected)
+// CommitSteps returns the state after each of the four commits of a move. One that changes nothing is left out by the caller.
+func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
+	was := s.LeaderFirst(elected)
 	first := max(was, m.First, m.Start, m.Lost)
-	plan := Plan{From: s.Trim, To: max(s.Trim, first), Floor: s.floor(), Start: max(s.Start, m.Start)}
+	plan := Plan{From: s.Trim, To: max(s.Trim, first), Unconditional: s.floor(), Start: max(s.Start, m.Start)}
 	replaced := first > max(was, plan.Start)
 
 	s.Prepared, s.Lost = 0, max(s.Lost, m.Lost)
-	if was > s.Local() {
-		s.Applied = was
+	if was > s.LocalFirst() {
+		s.Released = was
 	}
 	if replaced {
 		s.Prepared = first
@@ -109,7 +109,7 @@ func (s State) Steps(m Move, elected bool) (steps [4]State) {
 	s.Trim = plan.To
 	steps[2] = s
 	if replaced {
-		s.Applied, s.Prepared = first, 0
+		s.Released, s.Prepared = first, 0
 	}
 	steps[3] = s
 	return steps
