@@ -21,7 +21,7 @@ const (
 
 var be = binary.BigEndian
 
-// Key names a partition across deletions of topics.
+// Key identifies a partition. The incarnation distinguishes topics that have had the same id.
 type Key struct {
 	Topic, Partition uint16
 	Incarnation      uint64
@@ -42,32 +42,33 @@ func ParseKey(key string) Key {
 	return Key{be.Uint16(b), be.Uint16(b[2:]), be.Uint64(b[4:])}
 }
 
-// Load returns a partition's state. trim is the metadata's first sequence.
+// Load reads a partition's state from the tables. trim is its first sequence according to the metadata.
 func Load(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
 	s, key := State{Trim: trim}, k.Bytes()
-	decode(plans, key, &s.From, &s.To, &s.Unconditional, &s.Start)
-	decode(receipts, key, &s.Released, &s.Prepared, &s.Lost)
+	decodeRow(plans, key, &s.From, &s.To, &s.Unconditional, &s.Start)
+	decodeRow(receipts, key, &s.Released, &s.Prepared, &s.Lost)
 	return s
 }
 
 // Put adds the plan's row to c.
 func (p Plan) Put(c *ledger.Changes, k Key) {
-	c.Put(PlanTable, k.Bytes(), encode(p.From, p.To, p.Unconditional, p.Start))
+	c.Put(PlanTable, k.Bytes(), encodeRow(p.From, p.To, p.Unconditional, p.Start))
 }
 
 // Put adds the receipt's row to c.
 func (r Receipt) Put(c *ledger.Changes, k Key) {
-	c.Put(ReceiptTable, k.Bytes(), encode(r.Released, r.Prepared, r.Lost))
+	c.Put(ReceiptTable, k.Bytes(), encodeRow(r.Released, r.Prepared, r.Lost))
 }
 
-func encode(fields ...wal.Sequence) (value []byte) {
+func encodeRow(fields ...wal.Sequence) (value []byte) {
 	for _, f := range fields {
 		value = be.AppendUint64(value, uint64(f))
 	}
 	return value
 }
 
-func decode(t *ledger.Table, key []byte, fields ...*wal.Sequence) {
+// decodeRow leaves the fields unchanged if the row is missing or too short.
+func decodeRow(t *ledger.Table, key []byte, fields ...*wal.Sequence) {
 	if value, _ := t.Get(key); len(value) >= 8*len(fields) {
 		for i, f := range fields {
 			*f = wal.Sequence(be.Uint64(value[8*i:]))

@@ -1,34 +1,65 @@
-// Package trim decides how much of a partition one node may remove.
+// Package trim decides how much of a partition one node may delete.
 //
-// A trim is committed in the metadata, in journal 0. The parcels that replace the trimmed segments are in the
-// partition's own journal, which may lag or be lost. Such a trim therefore takes four commits:
+// A trim deletes the oldest segments of a partition. Retention and purges usually mean to discard their messages, so
+// every node may apply such a trim as soon as it is committed: it is unconditional. Compaction and the timer store
+// still need some of the messages. They first copy those into parcels, which are records of a hidden topic. Their trim
+// is conditional: a node may apply it only if that node holds the parcels.
+//
+// # Why committing the trim is not enough
+//
+// The trim is part of the metadata, in journal 0. The parcels are in the partition's own journal. Each journal is
+// replicated in order, but independently of the others, and one may be lost. So a node can have the trim without the
+// parcels.
+//
+// The leader therefore commits a conditional trim in four steps, after the parcels. Each waits for the previous one:
 //
 //  1. The partition's journal records that the parcels are complete (Receipt.Prepared).
-//  2. Journal 0 records that the trim depends on receipts (Plan).
-//  3. The metadata records the trim.
+//  2. Journal 0 records that the coming trim is conditional (Plan).
+//  3. Journal 0 records the trim in the metadata (State.Trim).
 //  4. The partition's journal releases the segments (Receipt.Released).
 //
-// Plans and receipts are ledger rows, which earlier releases carry along unread. A trim that no plan describes is
-// unconditional: nothing replaces its segments, or an earlier release made it.
+// # Why no node deletes a message before it holds the replacement
+//
+// Whatever prefix of each journal a node has, two things follow from the order within one journal:
+//
+//   - A node that has the trim also has its plan, so it never mistakes a conditional trim for an unconditional one.
+//   - A node that has a receipt also has the parcels that were written before it.
+//
+// State.LocalFirst goes beyond the unconditional trims only as far as the node's own receipt. For example, compaction
+// trims a partition from 1 to 40. A follower that has only journal 0 sees the trim and its plan, but no receipt, so it
+// still begins at 1. It deletes the segments when step 4 arrives, which is after the parcels.
+//
+// A leader may fail between the steps. Its successor completes a trim that reached step 3, provided that it has step 1
+// and hence the parcels. It abandons any other trim and serves the segments; see State.LeaderFirst.
+//
+// # What the caller must check
+//
+// The argument assumes a prefix of each journal. A catch-up breaks that for a while, because its snapshots can bring a
+// receipt before the parcels, or a trim before its plan. So can recovery from a lost journal. Package coord detects
+// these cases and keeps the segments.
+//
+// Plans and receipts are ledger rows, which earlier releases keep without reading them. A trim that such a release has
+// committed has no plan, and counts as unconditional.
 package trim
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Plan is a partition's row in journal 0.
+// Plan marks a partition's latest trim as conditional. It is a row in journal 0, committed before that trim.
 type Plan struct {
-	// From and To are the metadata's trim before and after the latest move.
+	// From and To are State.Trim before and after the latest move. They are equal if that move did not raise it.
 	From, To wal.Sequence
-	// Unconditional is the latest unconditional trim.
+	// Unconditional is the latest trim that was committed without a plan.
 	Unconditional wal.Sequence
 	// Start is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
 }
 
-// Receipt is a partition's row in its own journal. It follows the parcels that it refers to.
+// Receipt shows how far a node holds the parcels of a partition. It is a row in the partition's own journal, committed
+// after those parcels.
 type Receipt struct {
-	// Released is the sequence before which the segments may be removed.
+	// Released is the sequence before which the segments may be deleted.
 	Released wal.Sequence
-	// Prepared, unless 0, is a trim whose parcels are complete. It may never be committed.
+	// Prepared, unless 0, is a trim whose parcels are complete. That trim may never be committed.
 	Prepared wal.Sequence
 	// Lost, unless 0, is the sequence before which messages were lost together with their parcels.
 	Lost wal.Sequence
@@ -36,7 +67,7 @@ type Receipt struct {
 
 // State is what one node has stored about the beginning of a partition.
 type State struct {
-	// Trim is the metadata's first sequence, at least 1.
+	// Trim is the latest committed trim: the partition's first sequence according to the metadata, at least 1.
 	Trim wal.Sequence
 	Plan
 	Receipt
@@ -45,62 +76,76 @@ type State struct {
 // HasPlan reports whether the partition has a plan.
 func (s State) HasPlan() bool { return s.From != 0 }
 
-// floor returns the latest unconditional trim. After a catch-up the plan may be ahead of the metadata.
-func (s State) floor() wal.Sequence {
+// unconditionalTrim returns the latest trim that was committed without a plan.
+func (s State) unconditionalTrim() wal.Sequence {
+	// The plan accounts for the trims up to From, and for To. Trim is below From if a catch-up has brought the plan
+	// ahead of the metadata.
 	if s.Trim <= s.From || s.Trim == s.To {
 		return s.Unconditional
 	}
 	return s.Trim
 }
 
-// UnconditionalFirst returns the sequence before which segments may be removed whatever the partition's journal holds.
-func (s State) UnconditionalFirst() wal.Sequence { return max(s.floor(), s.Start, 1) }
+// UnconditionalFirst returns the sequence before which segments may be deleted, whether or not this node has any
+// parcels.
+func (s State) UnconditionalFirst() wal.Sequence { return max(s.unconditionalTrim(), s.Start, 1) }
 
-// LocalFirst returns the sequence before which this node may remove segments.
+// LocalFirst returns the sequence before which this node may delete segments: their messages need no replacement, or
+// its own receipt has released them.
 func (s State) LocalFirst() wal.Sequence { return max(s.UnconditionalFirst(), s.Released) }
 
-// moved reports whether the metadata has the plan's trim, and no leader has given it up.
-func (s State) moved() bool { return s.Trim == s.To && s.To != s.From }
+// planCommitted reports whether the planned trim has reached the metadata (step 3), and no leader has abandoned it.
+func (s State) planCommitted() bool { return s.Trim == s.To && s.To != s.From }
 
-// LeaderFirst is LocalFirst for a leader, which completes a committed trim if it has the parcels. One that a majority has
-// elected always has them. Any other may get less than Trim, and serves the segments that it has kept.
+// LeaderFirst returns the sequence before which a leader may delete segments. Unlike LocalFirst, it includes a
+// committed trim that lacks only step 4.
+//
+// A leader that a majority has elected holds everything that was committed, including the parcels. A node without peers
+// needs step 1 as proof. Without that, the result can be less than Trim, and it serves the segments that it has kept.
 func (s State) LeaderFirst(elected bool) wal.Sequence {
-	if s.Prepared == s.Trim || elected && s.moved() {
+	if s.Prepared == s.Trim || elected && s.planCommitted() {
 		return max(s.LocalFirst(), s.Trim)
 	}
 	return s.LocalFirst()
 }
 
-// LacksParcels reports whether a leader lacks the parcels of the latest trim, and has yet to record that.
-func (s State) LacksParcels(elected bool) bool { return s.moved() && s.LeaderFirst(elected) < s.Trim }
-
-// IsSettled reports whether the rows need no further commit. Otherwise a Move that changes nothing settles them.
-func (s State) IsSettled(elected bool) bool {
-	first := s.LeaderFirst(elected)
-	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim && (s.To == s.From || s.moved() && first == s.Trim)
+// LacksParcels reports whether a leader has the latest trim without its parcels, and has yet to abandon that trim.
+func (s State) LacksParcels(elected bool) bool {
+	return s.planCommitted() && s.LeaderFirst(elected) < s.Trim
 }
 
-// Move raises the beginning of a partition. A field that is not above its present value changes nothing.
+// IsSettled reports whether the rows and the metadata need no further commit. Otherwise, committing an empty Move
+// completes or abandons the interrupted trim.
+func (s State) IsSettled(elected bool) bool {
+	first := s.LeaderFirst(elected)
+	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim &&
+		(s.To == s.From || s.planCommitted() && first == s.Trim)
+}
+
+// Move is a request to raise the beginning of a partition. A field that is not above its current value has no effect.
 type Move struct {
 	Partition uint16
 	// First is the first sequence that the segments have to keep.
 	First wal.Sequence
-	// Start is Plan.Start, and Lost is Receipt.Lost. Both also raise First.
+	// Start and Lost are the new Plan.Start and Receipt.Lost. Both also raise First.
 	Start, Lost wal.Sequence
 }
 
-// CommitSteps returns the state after each of the four commits of a move. One that changes nothing is left out by the caller.
+// CommitSteps returns the state after each of the four steps of a move, whose parcels must be committed already. The
+// caller skips a step that changes nothing.
 func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
-	was := s.LeaderFirst(elected)
-	first := max(was, m.First, m.Start, m.Lost)
-	plan := Plan{From: s.Trim, To: max(s.Trim, first), Unconditional: s.floor(), Start: max(s.Start, m.Start)}
-	replaced := first > max(was, plan.Start)
+	oldFirst := s.LeaderFirst(elected)
+	first := max(oldFirst, m.First, m.Start, m.Lost)
+	plan := Plan{From: s.Trim, To: max(s.Trim, first), Unconditional: s.unconditionalTrim(),
+		Start: max(s.Start, m.Start)}
+	needsReceipt := first > max(oldFirst, plan.Start)
 
 	s.Prepared, s.Lost = 0, max(s.Lost, m.Lost)
-	if was > s.LocalFirst() {
-		s.Released = was
+	// Step 1 overwrites Prepared, so it also completes an earlier trim that lacks step 4.
+	if oldFirst > s.LocalFirst() {
+		s.Released = oldFirst
 	}
-	if replaced {
+	if needsReceipt {
 		s.Prepared = first
 	}
 	steps[0] = s
@@ -108,7 +153,7 @@ func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
 	steps[1] = s
 	s.Trim = plan.To
 	steps[2] = s
-	if replaced {
+	if needsReceipt {
 		s.Released, s.Prepared = first, 0
 	}
 	steps[3] = s
