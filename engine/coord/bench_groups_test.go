@@ -36,8 +36,7 @@ func BenchmarkGroup_HeartbeatsOfManyGroups(b *testing.B) {
 	}
 }
 
-// BenchmarkGroup_OneOfManyComesAndGoes is a group that is created and deleted beside others: it costs what it has, whatever
-// the others have.
+// BenchmarkGroup_OneOfManyComesAndGoes creates and deletes one group. The cost should not depend on the other groups.
 func BenchmarkGroup_OneOfManyComesAndGoes(b *testing.B) {
 	for _, size := range []struct{ groups, partitions int }{{1, 100}, {1000, 100}, {1, 1000}, {100, 1000}} {
 		b.Run(fmt.Sprintf("groups=%d/partitions=%d", size.groups, size.partitions), func(b *testing.B) {

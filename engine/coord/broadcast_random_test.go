@@ -12,19 +12,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// radio drives a broadcast group through random lives: members that join, leave, lose their connections, come back in time
-// or too late, acknowledge, refuse or forget what they hear, and a broker that dies with part of that committed. Each
-// member has to hear every message from where it began, none twice that it was told is done, and each as its first
-// attempt.
-type radio struct {
-	*airwave
+// broadcastFuzzer drives a broadcast group through random events. Members join, leave, disconnect and return in time or
+// too late. They acknowledge, reject or ignore messages, and the broker crashes with part of that committed. Each
+// member must receive every message from its start, as a first attempt, and none again after a confirmed ACK.
+type broadcastFuzzer struct {
+	*broadcastBench
 	rnd       *rand.Rand
 	step      int
-	listeners []*fan
+	listeners []*modelMember
 }
 
-// fan is a member as the test knows it.
-type fan struct {
+// modelMember is a member as the test knows it.
+type modelMember struct {
 	c      *stubClient
 	member uint64
 	sub    uint16
@@ -36,13 +35,13 @@ type fan struct {
 	asked  map[uint64]protocol.Msg
 }
 
-func (r *radio) fail(format string, args ...any) {
+func (r *broadcastFuzzer) fail(format string, args ...any) {
 	r.t.Helper()
 	r.t.Fatalf("step %d: %s", r.step, fmt.Sprintf(format, args...))
 }
 
 // join makes a new member, or has one come back.
-func (r *radio) join(f *fan) {
+func (r *broadcastFuzzer) join(f *modelMember) {
 	policy := protocol.StartPolicy(r.rnd.IntN(2))
 	member := uint64(0)
 	if f != nil {
@@ -58,7 +57,7 @@ func (r *radio) join(f *fan) {
 		return // enough of them are connected
 	}
 	if f == nil {
-		f = &fan{asked: map[uint64]protocol.Msg{}}
+		f = &modelMember{asked: map[uint64]protocol.Msg{}}
 		for p := range 2 {
 			f.heard[p], f.over[p] = map[uint64]bool{}, map[uint64]bool{}
 			if policy == protocol.StartLatest {
@@ -74,7 +73,7 @@ func (r *radio) join(f *fan) {
 }
 
 // listen takes what came to a member, and confirms its notices.
-func (r *radio) listen(f *fan) {
+func (r *broadcastFuzzer) listen(f *modelMember) {
 	if !f.on {
 		return
 	}
@@ -103,12 +102,12 @@ func (r *radio) listen(f *fan) {
 	r.credit(f)
 }
 
-func (r *radio) credit(f *fan) {
+func (r *broadcastFuzzer) credit(f *modelMember) {
 	r.bench.send(f.c, (&protocol.Credit{SubscriptionID: f.sub, MembershipEpoch: 1 << 30, Mode: protocol.CreditSet, Count: 1000, Bytes: 1 << 20}).AppendFrame(nil))
 }
 
 // settle takes the answers to ACKs and NACKs.
-func (r *radio) settle(f *fan) {
+func (r *broadcastFuzzer) settle(f *modelMember) {
 	for req, m := range f.asked {
 		switch answer, ok := f.c.answers[req]; {
 		case !ok:
@@ -122,8 +121,8 @@ func (r *radio) settle(f *fan) {
 	}
 }
 
-func (r *radio) pick(ok func(*fan) bool) *fan {
-	var all []*fan
+func (r *broadcastFuzzer) pick(ok func(*modelMember) bool) *modelMember {
+	var all []*modelMember
 	for _, f := range r.listeners {
 		if !f.gone && ok(f) {
 			all = append(all, f)
@@ -135,13 +134,13 @@ func (r *radio) pick(ok func(*fan) bool) *fan {
 	return all[r.rnd.IntN(len(all))]
 }
 
-func (r *radio) turnOff(f *fan) {
+func (r *broadcastFuzzer) turnOff(f *modelMember) {
 	r.settle(f)
 	f.on = false
 	clear(f.asked)
 }
 
-func (r *radio) beat() {
+func (r *broadcastFuzzer) beat() {
 	for _, f := range r.listeners {
 		if f.on {
 			r.bench.send(f.c, heartbeat(f.sub, f.member, 1<<30, 0, protocol.MemberActive))
@@ -149,9 +148,9 @@ func (r *radio) beat() {
 	}
 }
 
-// run takes random steps, then has everybody who is still there hear everything.
-func (r *radio) run(steps int) {
-	on := func(f *fan) bool { return f.on }
+// run takes random steps, then lets the remaining members receive every message.
+func (r *broadcastFuzzer) run(steps int) {
+	on := func(f *modelMember) bool { return f.on }
 	for r.step = range steps {
 		switch k := r.rnd.IntN(100); {
 		case k < 30:
@@ -172,7 +171,7 @@ func (r *radio) run(steps int) {
 				r.closeClient(f.c)
 			}
 		case k < 92:
-			if f := r.pick(func(f *fan) bool { return !f.on }); f != nil {
+			if f := r.pick(func(f *modelMember) bool { return !f.on }); f != nil {
 				r.join(f)
 			}
 		case k < 94:
@@ -193,7 +192,7 @@ func (r *radio) run(steps int) {
 	r.end()
 }
 
-func (r *radio) end() {
+func (r *broadcastFuzzer) end() {
 	for _, f := range r.listeners {
 		if !f.gone && !f.on {
 			r.join(f)
@@ -224,7 +223,7 @@ func (r *radio) end() {
 		}
 	}
 	d := r.c.loops
-	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursors != 0 || len(r.c.members.arrivals) != 0 {
+	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursors != 0 || len(r.c.members.startingMembers) != 0 {
 		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.members.reservedCursors)
 	}
 	for _, g := range r.c.stats.build(Everything).Groups {
@@ -238,7 +237,7 @@ func TestBroadcast_RandomLivesHearEverythingOnce(t *testing.T) {
 	seeds := testsize.Pick(t, 30, 300)
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
-			r := &radio{airwave: newAirwave(t), rnd: rand.New(rand.NewPCG(uint64(seed), 11))}
+			r := &broadcastFuzzer{broadcastBench: newBroadcastBench(t), rnd: rand.New(rand.NewPCG(uint64(seed), 11))}
 			r.run(200)
 			if live := r.c.stats.build(Everything).Groups; len(live) > 0 && slices.ContainsFunc(live[0].Members, func(m MemberStats) bool { return m.Lag != 0 }) {
 				t.Errorf("members are behind: %+v", live[0].Members)

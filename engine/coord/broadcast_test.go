@@ -76,7 +76,7 @@ func TestBroadcast_MemberIsLetInWhenItsCursorsAreCommitted(t *testing.T) {
 func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 	for name, end := range map[string]func(*bench){
 		"the log takes nothing": func(b *bench) { b.log.fail = fmt.Errorf("full") },
-		"the journal fails":     func(b *bench) { b.c.LogFailed("write error"); b.c.turn() },
+		"the journal fails":     func(b *bench) { b.c.LogFailed("write error"); b.c.runTurn() },
 	} {
 		b, c := withTopic(t, 2)
 		b.do(c, declareGroup("t", "all", `{"broadcast":true}`, 0))
@@ -90,35 +90,35 @@ func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 			end(b)
 		}
 		b.want(name, c.answers[req], "ERR 0x2003")
-		if n := len(b.c.members.arrivals) + len(b.c.members.byHandle) + len(b.c.sessions.pending) + b.c.members.reservedCursors; n != 0 {
+		if n := len(b.c.members.startingMembers) + len(b.c.members.byHandle) + len(b.c.sessions.parked) + b.c.members.reservedCursors; n != 0 {
 			t.Errorf("%s: something is left", name)
 		}
 	}
 }
 
-// airwave is a coordinator with its real delivery, and a topic of two partitions that messages are published to and read
-// from as if all of them were on disk.
-type airwave struct {
+// broadcastBench is a coordinator with real delivery and a topic of two partitions, whose messages are all read from
+// the store.
+type broadcastBench struct {
 	*bench
 	stored [2][]wal.Record // by partition
 }
 
-func newAirwave(t *testing.T) *airwave {
-	a := &airwave{bench: newBench(t)}
-	a.anyStore.Store = (*airStore)(a)
+func newBroadcastBench(t *testing.T) *broadcastBench {
+	a := &broadcastBench{bench: newBench(t)}
+	a.anyStore.Store = (*broadcastStore)(a)
 	a.deliver()
 	a.do(a.client(), declare("t", 2, 0))
 	return a
 }
 
-// airStore is the airwave as what the coordinator reads from.
-type airStore airwave
+// broadcastStore serves the coordinator's reads from the messages of a broadcastBench.
+type broadcastStore broadcastBench
 
-func (s *airStore) SaveSnapshot(int, wal.SnapshotKind, uint64, []byte) {}
-func (s *airStore) DropTopic(uint16)                                   {}
-func (s *airStore) Expire(int, *wal.Expiry)                            {}
-func (s *airStore) Trim(uint16, uint16, wal.Sequence)                  {}
-func (s *airStore) Read(_ int, req *wal.ReadRequest) {
+func (s *broadcastStore) SaveSnapshot(int, wal.SnapshotKind, uint64, []byte) {}
+func (s *broadcastStore) DropTopic(uint16)                                   {}
+func (s *broadcastStore) Expire(int, *wal.Expiry)                            {}
+func (s *broadcastStore) Trim(uint16, uint16, wal.Sequence)                  {}
+func (s *broadcastStore) Read(_ int, req *wal.ReadRequest) {
 	if records := s.stored[req.Stream.Partition]; int(req.From) <= len(records) {
 		req.Chunk = newChunk(s.t, s.pool, req.Stream, records[req.From-1:])
 	}
@@ -126,13 +126,13 @@ func (s *airStore) Read(_ int, req *wal.ReadRequest) {
 }
 
 // publish publishes n messages to each partition.
-func (a *airwave) publish(n int) {
+func (a *broadcastBench) publish(n int) {
 	a.publishTo(0, n)
 	a.publishTo(1, n)
 	a.commit()
 }
 
-func (a *airwave) publishTo(partition uint16, n int) {
+func (a *broadcastBench) publishTo(partition uint16, n int) {
 	stored := &a.stored[partition]
 	records := make([]wal.Record, n)
 	for i := range records {
@@ -142,23 +142,23 @@ func (a *airwave) publishTo(partition uint16, n int) {
 	}
 	a.round++
 	a.c.CommitRound(0, wal.NewTestRound(a.pool, a.epoch, a.round, wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: 1, Partition: partition}, Records: records}))
-	a.c.turn()
+	a.c.runTurn()
 }
 
 // restart is kill -9 and a new start.
-func (a *airwave) restart() {
+func (a *broadcastBench) restart() {
 	a.t.Helper()
 	a.reopen()
 	a.commit()
 }
 
 // reopen is restart up to the first turn, whose proposals are not committed yet.
-func (a *airwave) reopen() {
+func (a *broadcastBench) reopen() {
 	a.t.Helper()
 	ledger := a.ledger
 	a.log.ledger = nil
 	a.bench.start()
-	a.anyStore.Store = (*airStore)(a)
+	a.anyStore.Store = (*broadcastStore)(a)
 	for i := range ledger {
 		if err := a.c.ReplayLedger(0, &ledger[i]); err != nil {
 			a.t.Fatal(err)
@@ -170,21 +170,21 @@ func (a *airwave) reopen() {
 		}
 	}
 	a.deliver()
-	a.c.turn()
+	a.c.runTurn()
 }
 
-// listener is a member of a broadcast group.
-type listener struct {
-	a      *airwave
+// broadcastMember is a member of a broadcast group.
+type broadcastMember struct {
+	a      *broadcastBench
 	c      *stubClient
 	member uint64
 	sub    uint16
 	heard  []string
 }
 
-func (a *airwave) listen(policy protocol.StartPolicy, member uint64) *listener {
+func (a *broadcastBench) listen(policy protocol.StartPolicy, member uint64) *broadcastMember {
 	a.t.Helper()
-	l := &listener{a: a, c: a.client()}
+	l := &broadcastMember{a: a, c: a.client()}
 	if _, err := fmt.Sscanf(a.do(l.c, broadcastSub("all", policy, member)), "OK SUB sub=%d member=%x", &l.sub, &l.member); err != nil {
 		a.t.Fatalf("SUB: %v", l.c.order)
 	}
@@ -192,8 +192,8 @@ func (a *airwave) listen(policy protocol.StartPolicy, member uint64) *listener {
 	return l
 }
 
-// hear returns what came since the last call, and answers it.
-func (l *listener) hear(answer func(m *protocol.Msg) []byte) string {
+// receive returns the messages that have arrived since the last call, and responds to them.
+func (l *broadcastMember) receive(answer func(m *protocol.Msg) []byte) string {
 	l.a.t.Helper()
 	l.heard = nil
 	for len(l.c.msgs) > 0 {
@@ -225,7 +225,7 @@ func nacked(reason protocol.NackReason) func(m *protocol.Msg) []byte {
 	}
 }
 
-func (l *listener) want(what, got, want string) {
+func (l *broadcastMember) want(what, got, want string) {
 	l.a.t.Helper()
 	if got != want {
 		l.a.t.Errorf("%s: member %x heard %q, want %q", what, l.member, got, want)
@@ -233,15 +233,15 @@ func (l *listener) want(what, got, want string) {
 }
 
 func TestBroadcast_EveryMemberGetsEveryMessageFromWhereItBegan(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	a.publish(1)
 	one := a.listen(protocol.StartEarliest, 0)
 	two := a.listen(protocol.StartLatest, 0)
-	one.want("from the beginning", one.hear(acked), "p0.1#1 p1.1#1")
-	two.want("from now on", two.hear(acked), "")
+	one.want("from the beginning", one.receive(acked), "p0.1#1 p1.1#1")
+	two.want("from now on", two.receive(acked), "")
 	a.publish(1)
-	one.want("both get", one.hear(acked), "p0.2#1 p1.2#1")
-	two.want("both get", two.hear(nil), "p0.2#1 p1.2#1") // and does not acknowledge
+	one.want("both get", one.receive(acked), "p0.2#1 p1.2#1")
+	two.want("both get", two.receive(nil), "p0.2#1 p1.2#1") // and does not acknowledge
 	s := a.c.stats.build(Everything).Groups[0]
 	if s.Published != 6 || s.Acknowledged != 4 || s.InFlight != 2 || s.Waiting != 0 || s.Dropped != 0 || s.Lag != 1 {
 		t.Errorf("stats %+v", s)
@@ -255,24 +255,24 @@ func TestBroadcast_EveryMemberGetsEveryMessageFromWhereItBegan(t *testing.T) {
 }
 
 func TestBroadcast_CursorBelongsToTheMemberAcrossConnectionsAndRestarts(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	one, two := a.listen(0, 0), a.listen(0, 0)
 	a.publish(2)
-	one.want("first", one.hear(nil), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
-	two.want("first", two.hear(acked), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
+	one.want("first", one.receive(nil), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
+	two.want("first", two.receive(acked), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
 	// A lost connection is no failed attempt: there is only one, and the member comes back.
 	a.closeClient(one.c)
 	one = a.listen(0, one.member)
-	one.want("on the next connection", one.hear(acked), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
+	one.want("on the next connection", one.receive(acked), "p0.1#1 p0.2#1 p1.1#1 p1.2#1")
 	a.publish(1)
-	one.want("before the restart", one.hear(acked), "p0.3#1 p1.3#1")
-	two.want("before the restart", two.hear(nil), "p0.3#1 p1.3#1")
+	one.want("before the restart", one.receive(acked), "p0.3#1 p1.3#1")
+	two.want("before the restart", two.receive(nil), "p0.3#1 p1.3#1")
 	a.restart()
 	a.publish(1)
 	one, two = a.listen(0, one.member), a.listen(protocol.StartLatest, two.member)
-	one.want("after the restart", one.hear(acked), "p0.4#1 p1.4#1")
-	two.want("after the restart", two.hear(nil), "p0.3#1 p0.4#1 p1.3#1 p1.4#1")
-	for cur := range a.c.pauser.paused().Cursors() {
+	one.want("after the restart", one.receive(acked), "p0.4#1 p1.4#1")
+	two.want("after the restart", two.receive(nil), "p0.3#1 p0.4#1 p1.3#1 p1.4#1")
+	for cur := range a.c.pauser.ensurePaused().Cursors() {
 		if want := map[uint64]uint64{one.member: 4, two.member: 2}[cur.Key().Member]; uint64(cur.Floor()) != want {
 			t.Errorf("the cursor of %v is at %d, want %d", cur.Key(), cur.Floor(), want)
 		}
@@ -280,24 +280,24 @@ func TestBroadcast_CursorBelongsToTheMemberAcrossConnectionsAndRestarts(t *testi
 }
 
 func TestBroadcast_NoMessageIsTriedTwiceOrDeadLettered(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	one, two := a.listen(0, 0), a.listen(0, 0)
 	for _, reason := range []protocol.NackReason{protocol.NackRetryLater, protocol.NackRetryNow, protocol.NackReject} {
 		a.publish(1)
-		if one.hear(nacked(reason)) == "" || two.hear(acked) == "" {
+		if one.receive(nacked(reason)) == "" || two.receive(acked) == "" {
 			t.Fatal("nothing came")
 		}
 	}
 	a.publish(1)
-	one.want("to be left alone", one.hear(nil), "p0.4#1 p1.4#1")
-	two.hear(acked)
+	one.want("to be left alone", one.receive(nil), "p0.4#1 p1.4#1")
+	two.receive(acked)
 	for range 12 { // until the lease has run out
 		a.advance(3 * time.Second)
-		for _, l := range []*listener{one, two} {
+		for _, l := range []*broadcastMember{one, two} {
 			a.do(l.c, heartbeat(l.sub, l.member, 2, 0, protocol.MemberActive))
 		}
 	}
-	one.want("after everything failed", one.hear(nil), "")
+	one.want("after everything failed", one.receive(nil), "")
 	s := a.c.stats.build(Everything)
 	if g := s.Groups[0]; g.Dropped != 8 || g.DLQ != 0 || g.Acknowledged != 8 || g.Lag != 0 || g.Retries != 0 {
 		t.Errorf("stats %+v", g)
@@ -308,7 +308,7 @@ func TestBroadcast_NoMessageIsTriedTwiceOrDeadLettered(t *testing.T) {
 }
 
 func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	d := a.c.loops
 	cursors := func() int { return len(slices.Collect(d.Cursors())) }
 	one, two := a.listen(0, 0), a.listen(0, 0)
@@ -329,7 +329,7 @@ func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 	a.publish(1)
 	late := a.client()
 	a.want("rejoin", a.do(late, broadcastSub("all", 0, two.member)), "ERR 0x0026")
-	three.want("undisturbed", three.hear(acked), "p0.1#1 p1.1#1")
+	three.want("undisturbed", three.receive(acked), "p0.1#1 p1.1#1")
 	a.want("delete", a.do(late, declareGroup("t", "all", "", protocol.DeclareFlagDelete)), "OK DECLARE")
 	if n := cursors() + len(d.Holders(1, 0)); n != 0 || d.KnowsGroup(1) {
 		t.Errorf("%d things are left after the group's end", n)
@@ -338,10 +338,10 @@ func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 
 // The broker dies between a member's end and its cursors', or before they are made: the next start puts it right.
 func TestBroadcast_StartForgetsCursorsWithoutMemberAndMakesMissingOnes(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	one := a.listen(0, 0)
 	a.publish(1)
-	one.hear(acked)
+	one.receive(acked)
 	ledger := a.ledger
 	a.do(one.c, heartbeat(one.sub, one.member, 1, 0, protocol.MemberLeave))
 	two := a.listen(0, 0)
@@ -360,7 +360,7 @@ func TestBroadcast_StartForgetsCursorsWithoutMemberAndMakesMissingOnes(t *testin
 // The broker dies when the journal with the cursors has committed all that it was given, and the one with the metadata nothing: the
 // next member gets the same id, and must not get cursors that are about to be forgotten.
 func TestBroadcast_MemberWhoseJoiningWasLostLeavesNothingToTheNextOne(t *testing.T) {
-	a := newAirwave(t)
+	a := newBroadcastBench(t)
 	a.want("declare", a.do(a.client(), declareGroup("t", "all", `{"broadcast":true}`, 0)), "OK DECLARE")
 	a.send(a.client(), broadcastSub("all", 0, 0))
 	a.log.pending = nil

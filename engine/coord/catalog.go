@@ -12,31 +12,33 @@ import (
 // catalog serves DECLARE and SET_ROUTE. It creates, changes and deletes topics and their routes, and passes
 // requests about groups to groupCatalog.
 //
-// A method that takes a declaration either returns an error, which its caller responds with, or sees to the response.
+// A method that takes a declaration either returns an error, which its caller responds with, or responds itself, now or
+// later.
 type catalog struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	log       *metaLog
-	store     Store
-	loops     *pauser
-	sessions  *sessions
-	changes   *topicChanges
-	features  *features
-	ids       *topicIDs
-	shares    *shareRules
-	retention *retention
-	members   *membership
-	held      *heldDeliveries
-	groups    *groupCatalog
-	purger    *purger
-	orphans   orphans
+	opts           *Options
+	status         *status
+	meta           *metadata.State
+	log            *metaLog
+	store          Store
+	loops          *loopPauser
+	sessions       *sessions
+	changes        *topicChanges
+	features       *features
+	ids            *topicIDs
+	shares         *shareRules
+	retention      *retention
+	members        *membership
+	heldDeliveries *heldDeliveries
+	groups         *groupCatalog
+	purger         *purger
+	orphans        orphanTopics
 
 	compaction *compaction
 
-	// partitions and routes are what the proposals in flight add to the metadata. They count toward its limits.
-	partitions int
-	routes     metadata.RouteUsage
+	// pendingPartitions and pendingRoutes are what the proposals in flight add to the metadata. They count toward its
+	// limits.
+	pendingPartitions int
+	pendingRoutes     metadata.RouteUsage
 }
 
 func (c *catalog) handleDeclare(from caller, payload []byte) error {
@@ -59,7 +61,7 @@ func (c *catalog) handleDeclare(from caller, payload []byte) error {
 	if err == nil {
 		err = c.declare(d)
 	}
-	d.failOn(err)
+	d.respondIfError(err)
 	return nil
 }
 
@@ -68,47 +70,47 @@ func (c *catalog) handleFinalize(from caller) error {
 		return err
 	}
 	result := protocol.FinalizeResult{Level: c.meta.FeatureLevel()}
-	c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+	c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 	return nil
 }
 
 func (c *catalog) previewFinalize(from caller) error {
-	result, err := c.features.preview()
+	result, err := c.features.previewFinalize()
 	if err == nil {
-		c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 	}
 	return err
 }
 
 func (c *catalog) handleIncarnation(from caller, name string) error {
-	if err := cmp.Or(c.status.readable(), c.shares.checkName(name, from.client)); err != nil {
+	if err := cmp.Or(c.status.checkReadable(), c.shares.checkAccess(name, from.client)); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)
 	if t == nil {
-		return c.status.missing(unknownTopic(name))
+		return c.status.notFoundError(errUnknownTopic(name))
 	}
 	result := protocol.IncarnationResult{Incarnation: c.ids.incarnation(t.ID)}
-	c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+	c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 	return nil
 }
 
 // ensureSystemTopic creates one of the broker's own topics, whose names start with '$', unless it exists with that
 // partition count. done is called once, possibly before this returns; its error wraps a code.
 func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(topic uint16, err error)) {
-	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, system: done}
-	d.failOn(c.declare(d))
+	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, systemDone: done}
+	d.respondIfError(c.declare(d))
 }
 
 // declare carries out a declaration, now or after the topic's change in flight.
 func (c *catalog) declare(d *declaration) error {
-	if err := cmp.Or(c.status.readable(), d.validateName()); err != nil {
+	if err := cmp.Or(c.status.checkReadable(), d.validateName()); err != nil {
 		return err
 	}
-	lookup := d.has(protocol.DeclareFlagLookup)
-	if !lookup && c.changes.byName.wait(d.name, func(error) {
-		if d.awaited() {
-			d.failOn(c.declare(d))
+	lookup := d.hasFlag(protocol.DeclareFlagLookup)
+	if !lookup && c.changes.byName.deferIfInFlight(d.name, func(error) {
+		if d.isAwaited() {
+			d.respondIfError(c.declare(d))
 		}
 	}) {
 		return nil
@@ -121,21 +123,21 @@ func (c *catalog) declare(d *declaration) error {
 		return c.setRoute(d, t)
 	case d.group != nil:
 		return c.groups.declare(d)
-	case d.has(protocol.DeclareFlagDelete):
+	case d.hasFlag(protocol.DeclareFlagDelete):
 		return c.deleteTopic(d, t)
-	case d.has(protocol.DeclareFlagPurge):
-		c.compaction.quick.begin(c.status.now)
+	case d.hasFlag(protocol.DeclareFlagPurge):
+		c.compaction.cleanup.begin(c.status.now)
 		return c.purger.purge(d, t)
-	case d.has(protocol.DeclareFlagGrow):
+	case d.hasFlag(protocol.DeclareFlagGrow):
 		return c.growTopic(d, t)
-	case d.has(protocol.DeclareFlagUpdate):
+	case d.hasFlag(protocol.DeclareFlagUpdate):
 		return c.changeTopic(d, t)
 	case lookup && (t == nil || c.changes.deleting[t.ID]):
-		return c.status.missing(unknownTopic(d.name))
+		return c.status.notFoundError(errUnknownTopic(d.name))
 	case t == nil:
 		return c.createTopic(d)
-	case d.has(protocol.DeclareFlagDescribe):
-		d.describe(t, t.Settings.AppendJSON(nil))
+	case d.hasFlag(protocol.DeclareFlagDescribe):
+		d.respondWithSettings(t, t.Settings.AppendJSON(nil))
 	default:
 		d.respond(t, true, t.CheckSameTopic(d.partitions, d.settings))
 	}
@@ -153,10 +155,10 @@ func (c *catalog) createTopic(d *declaration) error {
 		d.partitions = uint16(c.opts.PartitionDefaultCount)
 	}
 	check := c.meta.CheckCreateTopic
-	if d.system != nil {
+	if d.systemDone != nil {
 		check = c.meta.CheckCreateSystemTopic
 	}
-	err := check(d.name, d.partitions, c.ids.creating, c.partitions)
+	err := check(d.name, d.partitions, c.ids.pendingCreations, c.pendingPartitions)
 	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
 		err = c.retention.checkSupported()
 	}
@@ -167,7 +169,7 @@ func (c *catalog) createTopic(d *declaration) error {
 	if err = cmp.Or(err, c.features.checkTopic(d.settings)); err != nil {
 		return err
 	}
-	id, err := c.ids.next(d.name)
+	id, err := c.ids.nextID(d.name)
 	if err != nil {
 		return err
 	}
@@ -175,14 +177,14 @@ func (c *catalog) createTopic(d *declaration) error {
 	if d.settings != nil {
 		m.Settings = *d.settings
 	}
-	err = c.propose(d, m, func(err error) {
+	err = c.proposeChange(d, m, func(err error) {
 		c.ids.unreserve(id)
-		c.partitions -= int(m.Partitions)
+		c.pendingPartitions -= int(m.Partitions)
 		d.respond(c.meta.Topic(id), false, err)
 	})
 	if err == nil {
 		c.ids.reserve(id)
-		c.partitions += int(m.Partitions)
+		c.pendingPartitions += int(m.Partitions)
 	}
 	return err
 }
@@ -190,7 +192,7 @@ func (c *catalog) createTopic(d *declaration) error {
 // changeTopic updates the settings of t, which is nil if the topic does not exist.
 func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 	if t == nil {
-		return c.status.missing(unknownTopic(d.name))
+		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
 	settings, err := c.updatedSettings(d, t)
 	if err == nil {
@@ -200,9 +202,9 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 		err = c.compaction.checkSettings(d, t, &settings)
 	}
 	if err == nil {
-		err = c.retention.checkSupported() // the mutation came with retention
+		err = c.retention.checkSupported() // a release without retention cannot read this mutation
 	}
-	if err == nil && c.shares.follows(t) {
+	if err == nil && c.shares.isFollower(t) {
 		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
 			d.respond(t, true, nil)
 			return nil
@@ -213,9 +215,9 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 		return err
 	}
 	wasCompacted := t.Settings.Compacted()
-	return c.propose(d, &metadata.TopicChanged{Topic: t.ID, Settings: settings}, func(err error) {
+	return c.proposeChange(d, &metadata.TopicChanged{Topic: t.ID, Settings: settings}, func(err error) {
 		if t.Settings.Compacted() && !wasCompacted {
-			c.retention.trims.keepStarts(t)
+			c.retention.trims.recordLogStarts(t)
 		}
 		c.retention.checkSoon()
 		c.members.enforceKeyLimit(t)
@@ -225,7 +227,7 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 
 // updatedSettings returns the settings that t has after the UPDATE d.
 func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.TopicSettings, error) {
-	if !d.has(protocol.DeclareFlagMerge) {
+	if !d.hasFlag(protocol.DeclareFlagMerge) {
 		return d.settings.Inherit(t.Settings, d.patch), nil
 	}
 	if !d.patch.NamesRetention() {
@@ -246,21 +248,21 @@ func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.T
 // deleteTopic deletes t. Deleting a topic that does not exist (nil) succeeds.
 func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 	if t == nil {
-		d.respond(nil, false, c.status.missing(nil))
+		d.respond(nil, false, c.status.notFoundError(nil))
 		return nil
 	}
-	if isDeadLetterTopic(t.Name) && !c.loops.paused().DetachDeadLetterTopic(t) {
+	if isDeadLetterTopic(t.Name) && !c.loops.ensurePaused().DetachDeadLetterTopic(t) {
 		return fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w",
 			t.Name, protocol.CodeBackpressure)
 	}
-	err := c.propose(d, &metadata.TopicDeleted{Topic: t.ID}, func(err error) {
+	err := c.proposeChange(d, &metadata.TopicDeleted{Topic: t.ID}, func(err error) {
 		delete(c.changes.deleting, t.ID)
 		if err == nil {
 			c.members.removeTopic(t.ID)
-			c.loops.control().TopicDeleted(t.ID)
-			c.retention.forget(t.ID)
-			c.compaction.quick.begin(c.status.now)
-			c.held.forget(t.ID)
+			c.loops.pausedDeliverer().TopicDeleted(t.ID)
+			c.retention.forgetTopic(t.ID)
+			c.compaction.cleanup.begin(c.status.now)
+			c.heldDeliveries.forgetTopic(t.ID)
 			c.store.DropTopic(t.ID)
 			c.retention.recheckHolds(t.Name)
 		}
@@ -273,22 +275,22 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 	return err
 }
 
-// propose is metaLog.propose for a change of d's topic. Later requests for the topic wait until done has run. For a
-// SET_ROUTE the same mutation carries the route, and m may be nil.
-func (c *catalog) propose(d *declaration, m metadata.Mutation, done func(error)) error {
+// proposeChange proposes a change of d's topic; see metaLog.propose. Later requests for the topic wait until done has
+// run. For a SET_ROUTE the same mutation carries the route, and m may be nil.
+func (c *catalog) proposeChange(d *declaration, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
 	if d.route != nil {
 		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m}, d.route.added
 	}
 	err := c.log.propose(m, func(err error) {
-		c.routes.Routes -= added.Routes
-		c.routes.Bytes -= added.Bytes
+		c.pendingRoutes.Routes -= added.Routes
+		c.pendingRoutes.Bytes -= added.Bytes
 		done(err)
 		c.changes.finish(d.name)
 	})
 	if err == nil {
-		c.routes.Routes += added.Routes
-		c.routes.Bytes += added.Bytes
+		c.pendingRoutes.Routes += added.Routes
+		c.pendingRoutes.Bytes += added.Bytes
 		c.changes.byName.begin(d.name)
 	}
 	return err

@@ -69,7 +69,7 @@ func TestDeclare_ExistingMissingAndMismatchedTopics(t *testing.T) {
 	if local, _ := b.c.Registry().Topic(3); local.Durability != protocol.DurabilityLocal {
 		t.Errorf("topic s has durability %v", local.Durability)
 	}
-	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.creating != 0 || b.c.catalog.partitions != 0 || len(b.c.catalog.changes.deleting) != 0 {
+	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.pendingCreations != 0 || b.c.catalog.pendingPartitions != 0 || len(b.c.catalog.changes.deleting) != 0 {
 		t.Errorf("something of the changes is left: %+v", b.c.topics)
 	}
 	if b.want("dropped", b.d.take(), "topic- t1"); len(b.store.dropped) != 1 || b.store.dropped[0] != 1 {
@@ -161,7 +161,7 @@ func TestLogFailed_AnswersEverybodyWhoWaits(t *testing.T) {
 	del := b.send(c, declare("t", 0, protocol.DeclareFlagDelete))
 	b.log.pending = nil
 	b.c.LogFailed("write error")
-	b.c.turn()
+	b.c.runTurn()
 	for _, req := range []uint64{create, behind, newGroup, del} {
 		b.want("waiting", c.answers[req], "ERR 0x2003")
 	}

@@ -6,13 +6,14 @@ type changeQueue[K comparable] map[K][]func(error)
 
 func (q changeQueue[K]) begin(key K) { q[key] = nil }
 
-func (q changeQueue[K]) busy(key K) bool {
+func (q changeQueue[K]) inFlight(key K) bool {
 	_, busy := q[key]
 	return busy
 }
 
-// wait has next called when the change in flight has ended. It reports false, and does nothing, if there is none.
-func (q changeQueue[K]) wait(key K, next func(error)) bool {
+// deferIfInFlight queues next to run when the change in flight has ended. It reports false, and does nothing, if there
+// is none.
+func (q changeQueue[K]) deferIfInFlight(key K, next func(error)) bool {
 	waiting, busy := q[key]
 	if busy {
 		q[key] = append(waiting, next)
@@ -38,7 +39,8 @@ func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
 	}
 }
 
-// topicChanges are the changes of topics that are in flight. Parts check it before they propose anything about a topic.
+// topicChanges are the changes of topics that are in flight. The coordinator's parts check it before they propose
+// anything about a topic.
 type topicChanges struct {
 	byName changeQueue[string]
 	// deleting holds the ids of topics whose deletion is in flight. Nothing about them may be proposed after it.

@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// compactionChecks is how many checks of compaction there are for each of retention.
-const compactionChecks = 3
+// compactionChecksPerRetention is the number of compaction checks in one Options.RetentionEvery.
+const compactionChecksPerRetention = 3
 
 // CompactionStats describes a compacted topic. Only the leader has the numbers.
 type CompactionStats struct {
@@ -46,37 +46,38 @@ type compaction struct {
 	status    *status
 	meta      *metadata.State
 	topics    *port.Topics
-	loops     *pauser
+	loops     *loopPauser
 	changes   *topicChanges
 	features  *features
 	retention *retention
-	do        func(func())                                                             // runs a function on the coordinator's goroutine
-	ensure    func(name string, partitions uint16, done func(topic uint16, err error)) // creates a system topic
-	journals  int
+	post      func(func()) // runs a function on the coordinator's goroutine
+	// ensureTopic creates a system topic unless it exists.
+	ensureTopic func(name string, partitions uint16, done func(topic uint16, err error))
+	journals    int
 
-	next time.Duration // when the next check is due
-	// idle is the registry in which the last check found nothing to do.
-	idle     *port.Registry
-	creating bool
-	// stalls is the result of the last check, by topic id. all has the same for other goroutines.
-	stalls map[uint16]CompactionStall
-	all    atomic.Pointer[[]CompactionStall]
-	// inert has the topics whose cleanup.policy has been logged as having no effect.
-	inert map[string]bool
-	quick quickTidy
+	nextCheckAt time.Duration // when the next check is due
+	// idleRegistry is the registry in which the last check found nothing to compact. Checks resume when it is replaced.
+	idleRegistry  *port.Registry
+	creatingTopic bool
+	// stalls is the result of the last check, by topic id. publishedStalls has the same for other goroutines.
+	stalls          map[uint16]CompactionStall
+	publishedStalls atomic.Pointer[[]CompactionStall]
+	// ignoredPolicyLogged has the topics whose cleanup.policy has been logged as having no effect.
+	ignoredPolicyLogged map[string]bool
+	cleanup             quarantineCleanup
 }
 
 // CompactionStalls returns the topics whose compaction was stalled at the last check. Only the leader knows them. Any
 // goroutine may call it; the result is read-only.
 func (c *Coordinator) CompactionStalls() []CompactionStall {
-	if all := c.compaction.all.Load(); all != nil && !c.stopping.Load() {
+	if all := c.compaction.publishedStalls.Load(); all != nil && !c.stopping.Load() {
 		return *all
 	}
 	return nil
 }
 
-func (c *compaction) interval() time.Duration {
-	return max(c.opts.RetentionEvery/compactionChecks, time.Millisecond)
+func (c *compaction) checkInterval() time.Duration {
+	return max(c.opts.RetentionEvery/compactionChecksPerRetention, time.Millisecond)
 }
 
 // checkSettings returns why a topic may not get the settings s, or nil. t is nil if the topic is new.
@@ -93,77 +94,81 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 		return fmt.Errorf("a dead-letter topic cannot be compacted: %w", protocol.CodeInvalidTopic)
 	case t == nil:
 		return nil
-	case c.retention.trimming[t.ID] > 0:
-		return fmt.Errorf("retention is removing messages of topic %.64q: try again: %w", t.Name, protocol.CodeBackpressure)
+	case c.retention.trimsInFlight[t.ID] > 0:
+		return fmt.Errorf("retention is removing messages of topic %.64q: try again: %w",
+			t.Name, protocol.CodeBackpressure)
 	}
-	return c.loops.paused().Compaction().CheckDelays(t)
+	return c.loops.ensurePaused().Compaction().CheckDelays(t)
 }
 
 // tick runs a check if one is due, and returns when the next one will be.
 func (c *compaction) tick() (next time.Duration, due bool) {
 	next, due = c.tickChecks()
-	if at, tidying := c.quick.tick(c.status.now, c.tidyQuarantined); tidying && (!due || at < next) {
+	if at, tidying := c.cleanup.tick(c.status.now, c.cleanUpQuarantined); tidying && (!due || at < next) {
 		return at, true
 	}
 	return next, due
 }
 
-// tidyQuarantined moves the intact parcels out of the quarantined hidden topics and trims those. It reports whether
+// cleanUpQuarantined moves the intact parcels out of the quarantined hidden topics and trims those. It reports whether
 // there is a hidden topic at all.
-func (c *compaction) tidyQuarantined() (exists bool) {
+func (c *compaction) cleanUpQuarantined() (exists bool) {
 	for _, name := range []string{compact.Topic, delivery.TimerTopic} {
 		t := c.meta.TopicByName(name)
 		if t == nil {
 			continue
 		}
-		exists = true // its store may be about to contain a quarantine
+		exists = true // keep checking: a trim may soon be able to end a quarantine
 		switch {
-		case !c.loops.service.Contained(t.ID) || c.retention.trimming[t.ID] > 0 || c.status.writable() != nil:
+		case !c.loops.service.Contained(t.ID) || c.retention.trimsInFlight[t.ID] > 0 || c.status.checkWritable() != nil:
 		case name == compact.Topic:
-			loops := c.loops.paused().Compaction()
+			loops := c.loops.ensurePaused().Compaction()
 			loops.UseTopic(t.ID)
 			loops.Forget()
 			c.retention.proposeTrim(t, loops.Tidy())
 		default:
-			c.retention.proposeTrim(t, c.loops.paused().ReclaimParcels())
+			c.retention.proposeTrim(t, c.loops.ensurePaused().ReclaimParcels())
 		}
 	}
 	return exists
 }
 
 func (c *compaction) tickChecks() (next time.Duration, due bool) {
-	if c.idle == c.topics.Registry() || c.features.level() < feature.Compaction.Level || c.status.writable() != nil {
+	if c.idleRegistry == c.topics.Registry() || c.features.level() < feature.Compaction.Level ||
+		c.status.checkWritable() != nil {
 		return 0, false
 	}
-	if now := c.status.now; now >= c.next {
-		c.next = now + c.interval()
-		c.check()
+	if now := c.status.now; now >= c.nextCheckAt {
+		c.nextCheckAt = now + c.checkInterval()
+		c.checkAllTopics()
 	}
-	return c.next, c.idle != c.topics.Registry()
+	return c.nextCheckAt, c.idleRegistry != c.topics.Registry()
 }
 
-func (c *compaction) check() {
+// checkAllTopics starts the passes that are due, publishes the stalls, and trims the hidden topic. It first creates
+// that topic if a compacted one needs it.
+func (c *compaction) checkAllTopics() {
 	var compacted []*metadata.Topic
 	for _, t := range c.meta.Topics() {
 		if t.Settings.Compacted() {
 			compacted = append(compacted, t)
 		} else if t.Settings.PolicyCompacts() {
-			c.logInert(t)
+			c.logIgnoredPolicy(t)
 		}
 	}
-	store := c.meta.TopicByName(compact.Topic)
+	parcelTopic := c.meta.TopicByName(compact.Topic)
 	switch {
-	case store != nil:
+	case parcelTopic != nil:
 	case len(compacted) == 0:
-		c.idle = c.topics.Registry()
-		c.publish(nil)
+		c.idleRegistry = c.topics.Registry()
+		c.publishStalls(nil)
 		return
 	default:
-		c.createStore(compacted)
+		c.createParcelTopic(compacted)
 		return
 	}
-	loops := c.loops.paused().Compaction()
-	loops.UseTopic(store.ID)
+	loops := c.loops.ensurePaused().Compaction()
+	loops.UseTopic(parcelTopic.ID)
 	loops.Forget()
 	stalls := map[uint16]CompactionStall{}
 	for _, t := range compacted {
@@ -171,21 +176,21 @@ func (c *compaction) check() {
 			stalls[t.ID] = stall
 		}
 	}
-	c.publish(stalls)
-	if c.retention.trimming[store.ID] == 0 {
-		c.retention.proposeTrim(store, loops.Tidy())
+	c.publishStalls(stalls)
+	if c.retention.trimsInFlight[parcelTopic.ID] == 0 {
+		c.retention.proposeTrim(parcelTopic, loops.Tidy())
 	}
 }
 
-func (c *compaction) createStore(waiting []*metadata.Topic) {
-	if c.creating {
+func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
+	if c.creatingTopic {
 		return
 	}
-	c.creating = true
-	c.ensure(compact.Topic, uint16(c.journals), func(_ uint16, err error) {
-		c.creating = false
+	c.creatingTopic = true
+	c.ensureTopic(compact.Topic, uint16(c.journals), func(_ uint16, err error) {
+		c.creatingTopic = false
 		if err == nil {
-			c.next = 0
+			c.nextCheckAt = 0
 			return
 		}
 		stalls := map[uint16]CompactionStall{}
@@ -193,19 +198,19 @@ func (c *compaction) createStore(waiting []*metadata.Topic) {
 			reason := "its store cannot be created: " + err.Error()
 			stalls[t.ID] = CompactionStall{Topic: t.Name, Partitions: int(t.Partitions), Reason: reason}
 		}
-		c.publish(stalls)
+		c.publishStalls(stalls)
 	})
 }
 
 // checkTopic starts the passes that are due, unless the topic is being changed, purged or trimmed.
 func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
-	undisturbed := c.retention.trimming[t.ID] == 0 && !c.changes.byName.busy(t.Name)
+	mayStartPass := c.retention.trimsInFlight[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
 	for i, p := range parts {
 		var s compact.Stall
 		if t.Settings.Compaction == metadata.Compacting {
-			if undisturbed {
-				p.Check(policy, func() { c.do(func() { c.trim(t, uint16(i), p) }) })
+			if mayStartPass {
+				p.Check(policy, func() { c.post(func() { c.commitPassTrim(t, uint16(i), p) }) })
 			}
 			s = p.Stall()
 		} else {
@@ -217,14 +222,15 @@ func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) C
 		if s.Cause != 0 {
 			stall.Partitions++
 			if stall.Partitions == 1 {
-				stall.Reason, stall.Group = c.explain(s)
+				stall.Reason, stall.Group = c.explainStall(s)
 			}
 		}
 	}
 	return stall
 }
 
-// policyOf keeps the messages of the last interval, so that consumers which keep up get every one.
+// policyOf converts a topic's settings into the policy for one check. Messages of the last check interval are never
+// compacted, so that consumers which keep up get every one.
 func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	times := t.Settings.CompactionTimes()
 	ago := func(ms uint64) uint64 {
@@ -232,14 +238,14 @@ func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 		return now - min(ms, now)
 	}
 	return compact.Policy{
-		NowMs: c.opts.WallMs(), HorizonMs: ago(max(times.MinLagMs, uint64(c.interval().Milliseconds()))),
+		NowMs: c.opts.WallMs(), HorizonMs: ago(max(times.MinLagMs, uint64(c.checkInterval().Milliseconds()))),
 		OverdueMs: ago(times.MaxLagMs), Strict: times.MaxLagMs < metadata.MaxCompactionLagMs,
-		TombstonesMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), Interval: c.interval(),
+		TombstonesMs: ago(times.TombstoneMs), SegmentBytes: uint64(c.opts.SegmentBytes), Interval: c.checkInterval(),
 		Sparse: feature.Level(c.meta.FeatureLevel()) >= feature.SparseBatches.Level,
 	}
 }
 
-func (c *compaction) explain(s compact.Stall) (reason, group string) {
+func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 	switch s.Cause {
 	case compact.Group:
 		if g := c.meta.Group(s.Group); g != nil {
@@ -259,9 +265,10 @@ func (c *compaction) explain(s compact.Stall) (reason, group string) {
 	return "messages arrive faster than they are compacted", ""
 }
 
-// trim commits the trim that ends a pass. Unlike retention's it is not announced, since groups may start before it.
-func (c *compaction) trim(t *metadata.Topic, partition uint16, p *compact.Partition) {
-	c.loops.paused()
+// commitPassTrim commits the trim that ends a pass. Unlike retention's trims it is not announced, because a new group
+// may start before it and read the parcels.
+func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *compact.Partition) {
+	c.loops.ensurePaused()
 	first := p.Propose()
 	if first == 0 {
 		return
@@ -270,16 +277,16 @@ func (c *compaction) trim(t *metadata.Topic, partition uint16, p *compact.Partit
 		p.Proposed(nil)
 		return
 	}
-	c.retention.trimming[t.ID]++
-	c.retention.trims.commit(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
-		c.loops.paused()
+	c.retention.trimsInFlight[t.ID]++
+	c.retention.trims.commitMoves(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
+		c.loops.ensurePaused()
 		p.Proposed(err)
 		c.retention.endTrim(t.ID)
 	})
 }
 
-// publish replaces the stalls, and logs those that are new.
-func (c *compaction) publish(stalls map[uint16]CompactionStall) {
+// publishStalls replaces the stalls, and logs those that are new.
+func (c *compaction) publishStalls(stalls map[uint16]CompactionStall) {
 	if len(stalls) == 0 && len(c.stalls) == 0 {
 		return
 	}
@@ -295,12 +302,12 @@ func (c *compaction) publish(stalls map[uint16]CompactionStall) {
 		}
 	}
 	c.stalls = stalls
-	c.all.Store(&all)
+	c.publishedStalls.Store(&all)
 }
 
-func (c *compaction) logInert(t *metadata.Topic) {
-	if !c.inert[t.Name] {
-		c.inert[t.Name] = true
+func (c *compaction) logIgnoredPolicy(t *metadata.Topic) {
+	if !c.ignoredPolicyLogged[t.Name] {
+		c.ignoredPolicyLogged[t.Name] = true
 		c.opts.Logger.Warn("the topic's cleanup.policy has no effect; to compact it, run mortarmq topics update --compact",
 			logevent.CompactionInert.Attr(), "topic", t.Name)
 	}

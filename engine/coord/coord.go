@@ -96,8 +96,8 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// onlyCopy reports whether no other node has the data.
-func (o *Options) onlyCopy() bool { return !o.Standby || o.Alone }
+// isOnlyCopy reports whether no other node has the data.
+func (o *Options) isOnlyCopy() bool { return !o.Standby || o.Alone }
 
 func (o *Options) setDefaults() {
 	setDefault(&o.TopicIDs, metadata.MaxTopicID)
@@ -158,44 +158,44 @@ type Coordinator struct {
 	store  Store
 
 	// Any goroutine may use these.
-	topics   *port.Topics
-	mailbox  *mailbox
-	loops    *delivery.Service // the methods that need a pause are reached through pauser
-	inboxes  inboxes           // the coordinator's own, then those of the loops
-	clock    *delivery.Clock
-	noRoom   []atomic.Bool // by journal: a NoRoom is queued
-	stopping atomic.Bool   // the broker is closing its connections
+	topics       *port.Topics
+	mailbox      *mailbox
+	loops        *delivery.Service // the methods that need a pause are reached through pauser
+	inboxes      inboxes           // the coordinator's own, then those of the loops
+	clock        *delivery.Clock
+	noRoomQueued []atomic.Bool // by journal: a NoRoom is queued
+	stopping     atomic.Bool   // the broker is closing its connections
 
-	// driving is held by whoever runs a turn: Run's goroutine, except while it sleeps, or a caller of Lend. It guards
+	// turnMu is held by whoever runs a turn: Run's goroutine, except while it sleeps, or a caller of Lend. It guards
 	// everything below that is not atomic.
-	driving    sync.Mutex
-	asleep     bool // Run's goroutine sleeps, until wakeAt at the latest
-	wakeAt     time.Duration
-	resting    bool    // Run will start the next turn within MaxRest
-	concurrent bool    // the loops have goroutines
-	events     []event // those being handled
-	fence      writeFence
+	turnMu          sync.Mutex
+	asleep          bool // Run's goroutine sleeps, until wakeAt at the latest
+	wakeAt          time.Duration
+	resting         bool    // Run will start the next turn within MaxRest
+	loopsConcurrent bool    // the loops have goroutines
+	events          []event // those being handled
+	fence           writeFence
 
-	status      *status
-	meta        *metadata.State
-	pauser      *pauser
-	sessions    *sessions
-	metaLog     *metaLog
-	features    *features
-	ids         *topicIDs
-	trims       *localTrims
-	losses      *lossReport
-	trimWriter  *trimWriter
-	retention   *retention
-	compaction  *compaction
-	members     *membership
-	held        *heldDeliveries
-	subscriber  *subscriber
-	catalog     *catalog
-	definitions *definitions
-	reader      *reader
-	stats       *statsBuilder
-	host        *loopHost
+	status         *status
+	meta           *metadata.State
+	pauser         *loopPauser
+	sessions       *sessions
+	metaLog        *metaLog
+	features       *features
+	ids            *topicIDs
+	trims          *localTrims
+	losses         *lossReport
+	trimWriter     *trimWriter
+	retention      *retention
+	compaction     *compaction
+	members        *membership
+	heldDeliveries *heldDeliveries
+	subscriber     *subscribeHandler
+	catalog        *catalog
+	definitions    *definitionHandler
+	reader         *readHandler
+	stats          *statsBuilder
+	host           *loopHost
 }
 
 // New returns a coordinator for a broker with the given number of journals, before recovery.
@@ -208,10 +208,10 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 			Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger,
 			FollowSteps: opts.FollowClockSteps,
 		},
-		noRoom: make([]atomic.Bool, journals),
-		status: &status{standby: opts.Standby, silenced: make([]bool, journals)},
-		meta:   metadata.NewState(),
-		pauser: &pauser{},
+		noRoomQueued: make([]atomic.Bool, journals),
+		status:       &status{standby: opts.Standby, resyncing: make([]bool, journals)},
+		meta:         metadata.NewState(),
+		pauser:       &loopPauser{},
 	}
 	c.newParts(log)
 	c.newLoops(log)
@@ -219,12 +219,12 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 }
 
 // newParts creates the parts from the bottom up: each receives only earlier ones. The two calls in the other direction
-// are membership's expire and failLog.
+// are membership's expireGroup and failLog.
 func (c *Coordinator) newParts(journals Log) {
-	opts, status, meta, loops, place, do := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.do
+	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
-	shares := &shareRules{opts: opts, meta: meta, writing: map[uint16]bool{}}
-	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, pending: map[uint64]caller{}}
+	shares := &shareRules{opts: opts, meta: meta, definitionInFlight: map[uint16]bool{}}
+	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parked: map[uint64]caller{}}
 	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
 		deletedAt: map[uint16]uint64{}, startedAt: serial.Next()}
 	c.topics = port.NewTopics(opts.ClusterID, log.freedAt)
@@ -235,45 +235,46 @@ func (c *Coordinator) newParts(journals Log) {
 		adopted: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
 
 	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
-		place: place, journals: make([]followedJournal, c.layout.Journals), starts: map[trim.Key]uint64{}}
+		place: place, journals: make([]followedJournal, c.layout.Journals), logStarts: map[trim.Key]uint64{}}
 	c.trims.salvage = newSalvage(c.trims)
 	c.losses = &lossReport{trims: c.trims}
 	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes, local: c.trims,
-		losses: c.losses, do: do, queues: map[*metadata.Topic][]*trimJob{}}
+		losses: c.losses, post: post, queues: map[*metadata.Topic][]*trimJob{}}
 	c.retention = &retention{opts: opts, status: status, meta: meta, trims: c.trimWriter, store: c.store, loops: loops,
-		changes: changes, ids: c.ids, shares: shares, do: do, journals: c.layout.Journals,
-		limits: map[uint16]metadata.Retention{}, trimming: map[uint16]int{},
-		holds: retentionHolds{opts: opts, status: status, meta: meta},
-		held:  heldTrims{opts: opts, status: status, meta: meta, place: place, byTopic: map[uint16][]heldTrim{}}}
+		changes: changes, ids: c.ids, shares: shares, post: post, journals: c.layout.Journals,
+		scannedLimits: map[uint16]metadata.Retention{}, trimsInFlight: map[uint16]int{},
+		groupHolds:  retentionHolds{opts: opts, status: status, meta: meta},
+		unconfirmed: heldTrims{opts: opts, status: status, meta: meta, place: place, byTopic: map[uint16][]heldTrim{}}}
 	c.members = &membership{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		byID: map[uint16]*groupHost{}, byTopic: map[uint16]map[uint16]*groupHost{},
-		byHandle: map[uint64]*subscription{}, starting: changeQueue[uint16]{}}
-	c.held = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members, confirmed: map[uint16]bool{}}
+		byHandle: map[uint64]*subscription{}, startingGroups: changeQueue[uint16]{}}
+	c.heldDeliveries = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members,
+		confirmed: map[uint16]bool{}}
 	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		topicChanges: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
-		do: do, changes: changeQueue[groupKey]{}, reused: map[uint16]bool{}}
-	c.members.expire, c.members.failLog = groups.expire, c.failLog
+		post: post, changes: changeQueue[groupKey]{}, reusedIDs: map[uint16]bool{}}
+	c.members.expireGroup, c.members.failLog = groups.expireIdle, c.failLog
 
-	c.subscriber = &subscriber{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
+	c.subscriber = &subscribeHandler{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
 		members: c.members, groups: groups}
 	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
 		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, shares: shares,
-		retention: c.retention, members: c.members, held: c.held, groups: groups}
+		retention: c.retention, members: c.members, heldDeliveries: c.heldDeliveries, groups: groups}
 	c.catalog.purger = &purger{status: status, meta: meta, loops: loops, changes: changes, retention: c.retention,
-		do: do}
-	c.definitions = &definitions{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
+		post: post}
+	c.definitions = &definitionHandler{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
 		changes: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
-		held: c.held, groups: groups}
-	c.reader = &reader{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops, sessions: c.sessions,
-		changes: changes, ids: c.ids}
+		heldDeliveries: c.heldDeliveries, groups: groups}
+	c.reader = &readHandler{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
+		sessions: c.sessions, changes: changes, ids: c.ids}
 	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
 	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
-		changes: changes, features: c.features, retention: c.retention, do: do, inert: map[string]bool{},
-		ensure: c.catalog.ensureSystemTopic, journals: c.layout.Journals}
+		changes: changes, features: c.features, retention: c.retention, post: post,
+		ignoredPolicyLogged: map[string]bool{}, ensureTopic: c.catalog.ensureSystemTopic, journals: c.layout.Journals}
 	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
 	c.host = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
-		held: c.held, catalog: c.catalog}
+		heldDeliveries: c.heldDeliveries, catalog: c.catalog}
 }
 
 func (c *Coordinator) newLoops(log Log) {
@@ -288,7 +289,7 @@ func (c *Coordinator) newLoops(log Log) {
 		Host: c.host, Topics: c.topics, Log: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
 		Place: c.layout.Place, Sleepers: sleepers, Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts,
 		DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen, TailBytes: o.TailBytes,
-		Seed: o.Seed, Replicated: !o.onlyCopy(), Replica: o.Replica, TinyTimers: o.TinyTimers,
+		Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica, TinyTimers: o.TinyTimers,
 	})
 	c.loops.TimeDeliveries(o.Latency)
 	c.pauser.service, c.pauser.deliverer = c.loops, c.loops
@@ -296,7 +297,7 @@ func (c *Coordinator) newLoops(log Log) {
 	for _, l := range c.loops.Loops() {
 		c.inboxes = append(c.inboxes, l.Inbox())
 	}
-	c.shareState()
+	c.publishStatus()
 }
 
 // Registry returns the current snapshot of the topics. Any goroutine may call it.

@@ -39,12 +39,12 @@ type CutPartition struct {
 
 // Cut takes a cut on the leader. done runs once, on any goroutine, unless the coordinator stops first.
 func (c *Coordinator) Cut(done func(*Cut, error)) {
-	c.mailbox.do(func() {
-		err := c.status.leading()
+	c.mailbox.postFunc(func() {
+		err := c.status.checkLeader()
 		switch {
 		case err != nil:
-		case c.opts.onlyCopy():
-			done(c.cut())
+		case c.opts.isOnlyCopy():
+			done(c.takeCut())
 		default:
 			// A commit proves that no other node has been elected and has acknowledged messages that are missing here.
 			err = c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(err error) {
@@ -52,7 +52,7 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 					done(nil, err)
 					return
 				}
-				c.mailbox.do(func() { done(c.cut()) })
+				c.mailbox.postFunc(func() { done(c.takeCut()) })
 			})
 		}
 		if err != nil {
@@ -61,11 +61,11 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 	})
 }
 
-func (c *Coordinator) cut() (*Cut, error) {
-	if err := c.status.leading(); err != nil {
+func (c *Coordinator) takeCut() (*Cut, error) {
+	if err := c.status.checkLeader(); err != nil {
 		return nil, err
 	}
-	loops := c.pauser.paused()
+	loops := c.pauser.ensurePaused()
 	cut := &Cut{
 		Epoch: uint32(c.status.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),

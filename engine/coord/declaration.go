@@ -11,10 +11,10 @@ import (
 
 // declaration is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It borrows no memory.
 type declaration struct {
-	// A client's request is parked in sessions under ref. The broker's own gets its result through system.
-	sessions *sessions
-	ref      uint64
-	system   func(topic uint16, err error)
+	// A client's request is parked in sessions under ref. The broker's own gets its result through systemDone.
+	sessions   *sessions
+	ref        uint64
+	systemDone func(topic uint16, err error)
 
 	name       string
 	partitions uint16
@@ -26,13 +26,13 @@ type declaration struct {
 	route      *routeChange            // set for a SET_ROUTE
 }
 
-// has reports whether any of the flags is set.
-func (d *declaration) has(flags uint16) bool { return d.flags&flags != 0 }
+// hasFlag reports whether any of the flags is set.
+func (d *declaration) hasFlag(flags uint16) bool { return d.flags&flags != 0 }
 
 // parse reads the group and the settings of a DECLARE.
 func (d *declaration) parse(m *protocol.Declare) (err error) {
-	merge, complete := d.has(protocol.DeclareFlagMerge), d.has(protocol.DeclareFlagSettings)
-	if d.has(protocol.DeclareFlagGroup) {
+	merge, complete := d.hasFlag(protocol.DeclareFlagMerge), d.hasFlag(protocol.DeclareFlagSettings)
+	if d.hasFlag(protocol.DeclareFlagGroup) {
 		d.group = &groupSpec{name: string(m.Group), policy: m.StartPolicy}
 		switch err = protocol.ValidateGroup(m.Group); {
 		case err != nil:
@@ -56,11 +56,11 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 // validateName allows system topics only in lookups and for the broker itself. Dead-letter topics may also be changed.
 func (d *declaration) validateName() error {
 	switch {
-	case d.system == nil && delivery.IsHidden(d.name):
+	case d.systemDone == nil && delivery.IsHidden(d.name):
 		return protocol.ValidateTopic([]byte(d.name))
-	case d.has(protocol.DeclareFlagLookup) || d.group != nil || d.system != nil:
+	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.systemDone != nil:
 		return protocol.ValidateLookup([]byte(d.name))
-	case d.has(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
+	case d.hasFlag(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
 		protocol.DeclareFlagGrow):
 		return protocol.ValidateDelete([]byte(d.name))
 	}
@@ -68,10 +68,10 @@ func (d *declaration) validateName() error {
 }
 
 // client returns who sent the request, or nil if it is the broker's own or already has a response.
-func (d *declaration) client() Client { return d.sessions.pending[d.ref].client }
+func (d *declaration) client() Client { return d.sessions.parked[d.ref].client }
 
-// awaited reports whether the result is still wanted. A freeze may have refused the request.
-func (d *declaration) awaited() bool { return d.system != nil || d.client() != nil }
+// isAwaited reports whether the result is still wanted. A freeze may have refused the request.
+func (d *declaration) isAwaited() bool { return d.systemDone != nil || d.client() != nil }
 
 // respond gives the result, if it is still wanted: err, or else the topic, which may be nil.
 func (d *declaration) respond(t *metadata.Topic, existed bool, err error) {
@@ -79,46 +79,46 @@ func (d *declaration) respond(t *metadata.Topic, existed bool, err error) {
 	if t != nil {
 		result = protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: existed}
 	}
-	if d.system != nil {
-		d.system(result.TopicID, err)
+	if d.systemDone != nil {
+		d.systemDone(result.TopicID, err)
 		return
 	}
-	switch from, ok := d.sessions.take(d.ref); {
+	switch from, ok := d.sessions.unpark(d.ref); {
 	case !ok:
 	case err != nil:
 		d.sessions.refuse(from, err)
 	case d.route != nil:
 		d.sessions.respondOK(from)
 	default:
-		d.sessions.respond(from, result.AppendOK(d.sessions.buffer()))
+		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	}
 }
 
-// failOn responds with err unless it is nil.
-func (d *declaration) failOn(err error) {
+// respondIfError responds with err unless it is nil.
+func (d *declaration) respondIfError(err error) {
 	if err != nil {
 		d.respond(nil, false, err)
 	}
 }
 
-// describe responds with the settings of t or of one of its groups.
-func (d *declaration) describe(t *metadata.Topic, settings []byte) {
-	if from, ok := d.sessions.take(d.ref); ok {
-		result := protocol.DescribeResult{DeclareResult: existing(t), Settings: settings}
-		d.sessions.respond(from, result.AppendOK(d.sessions.buffer()))
+// respondWithSettings responds with the settings of t or of one of its groups.
+func (d *declaration) respondWithSettings(t *metadata.Topic, settings []byte) {
+	if from, ok := d.sessions.unpark(d.ref); ok {
+		result := protocol.DescribeResult{DeclareResult: existingTopicResult(t), Settings: settings}
+		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	}
 }
 
-func existing(t *metadata.Topic) protocol.DeclareResult {
+func existingTopicResult(t *metadata.Topic) protocol.DeclareResult {
 	return protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: true}
 }
 
-func unknownTopic(name string) error {
+func errUnknownTopic(name string) error {
 	return fmt.Errorf("topic %.64q does not exist: create it first (mortarmq topics create NAME): %w",
 		name, protocol.CodeUnknownTopic)
 }
 
-func deletedTopic(id uint16) error {
+func errDeletedTopic(id uint16) error {
 	return fmt.Errorf("topic id %d was deleted: DECLARE the topic again for a new id: %w",
 		id, protocol.CodeUnknownTopic)
 }

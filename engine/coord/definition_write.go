@@ -12,15 +12,16 @@ import (
 // maxDefinitionSteps is the most steps that a target needs: give up the authority, delete, change, stamp.
 const maxDefinitionSteps = 4
 
-// definitionWrite takes a share to a target, one step at a time. Other changes of the topic wait or are refused until
-// it ends.
+// definitionWrite changes a share's settings and groups, one step at a time, until they match a target. Other changes
+// of the topic wait or are refused until it ends.
 type definitionWrite struct {
 	ref    uint64 // of the parked request
 	topic  *metadata.Topic
 	target *metadata.Target
-	// whole: the target is the whole definition, which confirms the held trims up to trim.
-	whole bool
-	trim  uint64
+	// isWhole is set if the target is the whole definition, which confirms the held trims up to the number
+	// confirmedTrim.
+	isWhole       bool
+	confirmedTrim uint64
 	// newGroup is the group of a write with protocol.DefinitionNewGroup.
 	newGroup string
 
@@ -30,8 +31,8 @@ type definitionWrite struct {
 	err     error
 }
 
-// proposed records the result of proposing one of a step's mutations.
-func (w *definitionWrite) proposed(err error) {
+// countProposal records the result of proposing one of a step's mutations.
+func (w *definitionWrite) countProposal(err error) {
 	w.err = cmp.Or(w.err, err)
 	if err == nil {
 		w.pending++
@@ -39,7 +40,7 @@ func (w *definitionWrite) proposed(err error) {
 }
 
 // nextStep proposes a write's next step, or ends the write.
-func (d *definitions) nextStep(w *definitionWrite) {
+func (d *definitionHandler) nextStep(w *definitionWrite) {
 	t := w.topic
 	step := d.meta.NextStep(t, w.target)
 	w.steps++
@@ -61,23 +62,23 @@ func (d *definitions) nextStep(w *definitionWrite) {
 	w.pending++
 	defer done(nil)
 	for _, g := range step.Delete {
-		w.proposed(d.groups.delete(g, done))
+		w.countProposal(d.groups.delete(g, done))
 	}
 	for _, g := range step.Replace { // its members may mean the new group, so they are not told that it is gone
 		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
-		w.proposed(d.groups.deleteWith(g, why, done))
+		w.countProposal(d.groups.deleteWithReason(g, why, done))
 	}
 	for _, g := range step.Create {
 		spec := groupSpec{name: g.Name, policy: protocol.StartEarliest, settings: &g.Settings}
-		w.proposed(d.groups.create(t.ID, &spec, done))
+		w.countProposal(d.groups.create(t.ID, &spec, done))
 	}
 	for _, g := range step.Change {
-		w.proposed(d.groups.change(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
+		w.countProposal(d.groups.changeSettings(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
 	}
 	if step.Settings != nil {
-		w.proposed(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
+		w.countProposal(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
 			if err == nil {
-				d.retention.held.drop(t.ID)
+				d.retention.unconfirmed.dropTopic(t.ID)
 				d.retention.checkSoon()
 				d.members.enforceKeyLimit(t)
 			}
@@ -85,10 +86,10 @@ func (d *definitions) nextStep(w *definitionWrite) {
 		}))
 	}
 	if m := step.Stamp; m != nil {
-		w.proposed(d.log.propose(m, func(err error) {
+		w.countProposal(d.log.propose(m, func(err error) {
 			if err == nil {
 				for _, g := range m.Groups { // they were reservations
-					d.members.configure(d.meta.Group(g.Group))
+					d.members.applySettings(d.meta.Group(g.Group))
 				}
 			}
 			done(err)
@@ -96,13 +97,13 @@ func (d *definitions) nextStep(w *definitionWrite) {
 	}
 }
 
-func (d *definitions) endWrite(w *definitionWrite) {
+func (d *definitionHandler) endWrite(w *definitionWrite) {
 	t := w.topic
-	delete(d.shares.writing, t.ID)
-	if from, ok := d.sessions.take(w.ref); ok {
+	delete(d.shares.definitionInFlight, t.ID)
+	if from, ok := d.sessions.unpark(w.ref); ok {
 		err := w.err
 		if err == nil {
-			d.shares.credit(from.client, t, w.newGroup)
+			d.shares.recordCreator(from.client, t, w.newGroup)
 			err = d.respond(from, definition.Result{Changed: w.changed})
 		}
 		if err != nil {
@@ -110,8 +111,8 @@ func (d *definitions) endWrite(w *definitionWrite) {
 		}
 	}
 	d.changes.finish(t.Name)
-	if w.whole && w.err == nil {
-		d.held.confirm(t)
-		d.retention.confirm(t, w.trim)
+	if w.isWhole && w.err == nil {
+		d.heldDeliveries.confirmTopic(t)
+		d.retention.startConfirmedTrims(t, w.confirmedTrim)
 	}
 }

@@ -11,30 +11,30 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPartLen bounds the write of a part of a definition, which users without an admin grant can send.
-const maxPartLen = 32 << 10
+// maxPartialDefinitionLen bounds the write of a part of a definition, which users without an admin grant can send.
+const maxPartialDefinitionLen = 32 << 10
 
-// definitions serves DEFINITION, which reads and writes a share's copy of its spread topic's settings and groups.
+// definitionHandler serves DEFINITION, which reads and writes a share's copy of its spread topic's settings and groups.
 // Package definition describes the protocol.
-type definitions struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	log       *metaLog
-	sessions  *sessions
-	changes   *topicChanges
-	features  *features
-	shares    *shareRules
-	retention *retention
-	members   *membership
-	held      *heldDeliveries
-	groups    *groupCatalog
+type definitionHandler struct {
+	opts           *Options
+	status         *status
+	meta           *metadata.State
+	log            *metaLog
+	sessions       *sessions
+	changes        *topicChanges
+	features       *features
+	shares         *shareRules
+	retention      *retention
+	members        *membership
+	heldDeliveries *heldDeliveries
+	groups         *groupCatalog
 }
 
-func (d *definitions) handle(from caller, payload []byte) error {
+func (d *definitionHandler) handle(from caller, payload []byte) error {
 	var m protocol.Definition
 	// A leader that is cut off may not have the newest definition, so reads need a writable log as well.
-	if err := cmp.Or(m.Decode(payload), d.status.writable()); err != nil {
+	if err := cmp.Or(m.Decode(payload), d.status.checkWritable()); err != nil {
 		return err
 	}
 	if m.Scope == protocol.DefinitionList {
@@ -52,31 +52,35 @@ func (d *definitions) handle(from caller, payload []byte) error {
 		return fmt.Errorf("this replica group holds no share of a spread topic %.64q: %w",
 			m.Topic, protocol.CodeUnknownTopic)
 	case len(m.Write) > 0:
-		return d.write(from, &m, t, route)
-	case d.shares.writing[t.ID] && m.Scope == protocol.DefinitionWhole:
-		return errBeingDefined(t) // half of a write must not be merged into a definition
+		return d.startWrite(from, &m, t, route)
+	case d.shares.definitionInFlight[t.ID] && m.Scope == protocol.DefinitionWhole:
+		return errDefinitionInProgress(t) // half of a write must not be merged into a definition
 	}
 	if m.Scope == protocol.DefinitionNewGroup {
-		d.shares.credit(from.client, t, m.Group)
+		d.shares.recordCreator(from.client, t, m.Group)
 	}
 	return d.respond(from, definition.Copy{
-		Status: d.statusOf(t, route), Ticket: d.ticket(t), Definition: d.meta.Definition(t, m.Scope, m.Group),
+		Status: d.statusOf(t, route), Ticket: d.currentTicket(t), Definition: d.meta.Definition(t, m.Scope, m.Group),
 	})
 }
 
-func (d *definitions) statusOf(t *metadata.Topic, route *metadata.Route) definition.Status {
+func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) definition.Status {
 	return definition.Status{
 		Topic: t.Name, Route: route.ID, Role: d.shares.role(t), Version: t.Stamp.Version, Digest: d.meta.Digest(t),
 		Storable: d.features.level() >= feature.SpreadDefinitions.Level,
-		Waiting:  d.retention.held.waiting(t.ID) || d.held.waiting(t),
+		Waiting:  d.retention.unconfirmed.isWaiting(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
 	}
 }
 
-func (d *definitions) ticket(t *metadata.Topic) definition.Ticket {
-	return definition.Ticket{Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.held.last}
+// currentTicket identifies the state that a read has seen. A write passes it back, and is stale if that state has
+// changed.
+func (d *definitionHandler) currentTicket(t *metadata.Topic) definition.Ticket {
+	return definition.Ticket{
+		Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmed.lastNumber,
+	}
 }
 
-func (d *definitions) respond(to caller, result any) error {
+func (d *definitionHandler) respond(to caller, result any) error {
 	text, err := json.Marshal(result)
 	if err != nil {
 		return fmt.Errorf("encoding a definition: %w", err)
@@ -90,14 +94,17 @@ func (d *definitions) respond(to caller, result any) error {
 	return nil
 }
 
-// write checks a request to store a definition, and starts carrying it out.
-func (d *definitions) write(from caller, m *protocol.Definition, t *metadata.Topic, r *metadata.Route) error {
+// startWrite checks a request to store a definition, and starts carrying it out.
+func (d *definitionHandler) startWrite(
+	from caller, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
+) error {
 	whole := m.Scope == protocol.DefinitionWhole
 	if err := d.features.require(feature.SpreadDefinitions); err != nil {
 		return err
 	}
-	if !whole && len(m.Write) > maxPartLen {
-		return fmt.Errorf("a part of a definition has at most %d bytes: %w", maxPartLen, protocol.CodeInvalidRoute)
+	if !whole && len(m.Write) > maxPartialDefinitionLen {
+		return fmt.Errorf("a part of a definition has at most %d bytes: %w",
+			maxPartialDefinitionLen, protocol.CodeInvalidRoute)
 	}
 	var w definition.Write
 	if err := json.Unmarshal(m.Write, &w); err != nil {
@@ -107,7 +114,7 @@ func (d *definitions) write(from caller, m *protocol.Definition, t *metadata.Top
 	switch cluster := d.opts.ClusterID(); {
 	case w.Route != r.ID:
 		return fmt.Errorf("the definition belongs to another topic named %.64q: %w", t.Name, protocol.CodeStaleRoute)
-	case w.Appoint != (whole && r.Local == 0), !whole && (r.Local == 0 || !d.shares.follows(t)):
+	case w.Appoint != (whole && r.Local == 0), !whole && (r.Local == 0 || !d.shares.isFollower(t)):
 		return fmt.Errorf("share %d of topic %.64q is %s and does not take this definition: %w",
 			r.Local, t.Name, d.shares.role(t), protocol.CodeRouteConflict)
 	case w.Appoint && r.Shares[0].ClusterID != cluster:
@@ -120,20 +127,21 @@ func (d *definitions) write(from caller, m *protocol.Definition, t *metadata.Top
 	if err != nil {
 		return err
 	}
-	busy := d.groups.changingAnyOf(t.ID) || d.changes.byName.busy(t.Name)
-	if now := d.ticket(t); w.Ticket.Epoch != now.Epoch || w.Ticket.Change != now.Change || busy {
+	busy := d.groups.hasChangeInTopic(t.ID) || d.changes.byName.inFlight(t.Name)
+	if now := d.currentTicket(t); w.Ticket.Epoch != now.Epoch || w.Ticket.Change != now.Change || busy {
 		return d.respond(from, definition.Result{Stale: true})
 	}
 	if w.Definition.Version < t.Stamp.Version {
 		return fmt.Errorf("topic %.64q has version %d of its definition, which is newer than %d: %w",
 			t.Name, t.Stamp.Version, w.Definition.Version, protocol.CodeStaleRoute)
 	}
-	op := &definitionWrite{ref: d.sessions.park(from), topic: t, target: target, whole: whole, trim: w.Ticket.Trim}
+	op := &definitionWrite{ref: d.sessions.park(from), topic: t, target: target, isWhole: whole,
+		confirmedTrim: w.Ticket.Trim}
 	if m.Scope == protocol.DefinitionNewGroup {
 		op.newGroup = m.Group
 	}
 	d.changes.byName.begin(t.Name)
-	d.shares.writing[t.ID] = true
+	d.shares.definitionInFlight[t.ID] = true
 	d.nextStep(op)
 	return nil
 }

@@ -24,7 +24,7 @@ var errCrashed = errors.New("the share has crashed")
 
 // shareBench is a coordinator with real delivery that holds one share of topic "t". It is a definition.Share.
 type shareBench struct {
-	*attic
+	*retentionBench
 	cluster byte
 	// before runs ahead of each DEFINITION. If it returns true, only a part of what that proposes is committed.
 	before func(m *protocol.Definition) (crash bool)
@@ -46,19 +46,19 @@ func newSpreadBench(t *testing.T, shares int, settings string) *spreadBench {
 		})
 	}
 	for i := range shares {
-		b := &shareBench{attic: &attic{airwave: &airwave{bench: newBench(t)}}, cluster: byte(i + 1)}
+		b := &shareBench{retentionBench: &retentionBench{broadcastBench: &broadcastBench{bench: newBench(t)}}, cluster: byte(i + 1)}
 		b.deliver()
 		b.wire()
 		b.enableFeatures()
 		b.want("route", b.ask((&protocol.SetRoute{Route: s.route, Settings: []byte(settings)}).AppendFrame(nil)), "OK")
-		b.answer()
+		b.finishScans()
 		s.shares = append(s.shares, b)
 	}
 	return s
 }
 
 func (b *shareBench) wire() {
-	b.anyStore.Store = atticStore{(*airStore)(b.airwave), b.attic}
+	b.anyStore.Store = retentionStore{(*broadcastStore)(b.broadcastBench), b.retentionBench}
 	b.c.opts.ClusterID = func() [16]byte { return [16]byte{b.cluster} }
 }
 
@@ -91,7 +91,7 @@ func (b *shareBench) ShareDefinition(_ context.Context, m protocol.Definition) (
 	c, batch := &frameClient{stubClient: b.client()}, GetBatch()
 	batch.Add(c, 1, protocol.OpDefinition, m.AppendFrame(nil)[protocol.HeaderSize:])
 	b.c.Submit(batch)
-	b.c.turn()
+	b.c.runTurn()
 	if crash {
 		for _, r := range b.log.pending[:min(len(b.log.pending), 1)] {
 			b.seq++
@@ -192,13 +192,13 @@ func TestFollower_TrimsOnlyWhatWasFoundBeforeAConfirmation(t *testing.T) {
 	s := newSpreadBench(t, 2, oneMinute).settle()
 	first, b := s.shares[0], s.shares[1]
 	first.publish(6)
-	if first.look(4); first.removed() == "" {
+	if first.runCheck(4); first.removed() == "" {
 		t.Error("the authority waits for a confirmation")
 	}
 	b.publish(6)
 	b.before = func(m *protocol.Definition) bool {
 		if len(m.Write) > 0 { // the authority has been read already
-			b.look(4)
+			b.runCheck(4)
 		}
 		return false
 	}
@@ -220,9 +220,9 @@ func TestFollower_KeepsWhatAChangeThatItMissedProtects(t *testing.T) {
 		b := s.shares[1]
 		b.want("the change", s.shares[0].ask(change), "OK")
 		b.restart()
-		b.answer()
+		b.finishScans()
 		b.publish(6)
-		b.look(7)
+		b.runCheck(7)
 		s.settle().want(want)
 		if s.settle(); b.removed() != "" {
 			t.Errorf("%s: removed %s", want, b.removed())
@@ -237,14 +237,14 @@ func TestFollower_ReportsRetentionThatWaits(t *testing.T) {
 	b.c.opts.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	b.publish(6)
 	for range 3 {
-		b.look(4)
+		b.runCheck(4)
 	}
 	wait, records := b.c.stats.build(Everything).Topics[0].RetentionWait, string(logevent.RetentionUnconfirmed)
 	if wait < time.Minute || b.c.UnconfirmedShares() != 1 || strings.Count(log.String(), records) != 1 {
 		t.Errorf("has waited %v, %d shares, log:\n%s", wait, b.c.UnconfirmedShares(), &log)
 	}
 	s.settle()
-	b.answer()
+	b.finishScans()
 	if wait := b.c.stats.build(Everything).Topics[0].RetentionWait; wait != 0 || b.c.UnconfirmedShares() != 0 {
 		t.Errorf("after the confirmation it has waited %v, %d shares", wait, b.c.UnconfirmedShares())
 	}
@@ -390,14 +390,14 @@ func TestDefinition_RefusesWritesThatDoNotFitTheShare(t *testing.T) {
 		{1, fresh, body(`{"name":"other","id":1,"settings":{}}`), "0x0084"},
 		{1, whole, body(`{"name":"g","id":10,"settings":{}}`), "0x0084"},
 		{1, whole, body(`{"name":"g","id":1,"settings":{"colour":1}}`), "0x2002"},
-		{1, fresh, body("") + strings.Repeat(" ", maxPartLen), "0x0084"},
+		{1, fresh, body("") + strings.Repeat(" ", maxPartialDefinitionLen), "0x0084"},
 	} {
 		m := protocol.Definition{Scope: c.scope, Topic: "t", Group: "g", Write: []byte(c.write)}
 		s.shares[0].want(fmt.Sprintf("%.80s", c.write), s.shares[c.share].ask(m.AppendFrame(nil)), "ERR "+c.want)
 	}
 	// Whoever may only create a group cannot delete it.
 	b := s.shares[1]
-	ticket := b.c.definitions.ticket(b.c.meta.Topic(1))
+	ticket := b.c.definitions.currentTicket(b.c.meta.Topic(1))
 	m := protocol.Definition{Scope: fresh, Topic: "t", Group: "g", Write: fmt.Appendf(nil,
 		`{"route":"1","ticket":{"epoch":%d,"change":%d},"definition":{"version":9}}`, ticket.Epoch, ticket.Change)}
 	if result, err := b.ShareDefinition(t.Context(), m); err != nil || string(result) != "{}" {

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// handle passes an event to the part that it concerns.
-func (c *Coordinator) handle(ev *event) {
+// handleEvent passes an event to the part that it concerns.
+func (c *Coordinator) handleEvent(ev *event) {
 	switch ev.kind {
 	case evBatch:
 		c.handleBatch(ev.batch)
@@ -17,39 +17,39 @@ func (c *Coordinator) handle(ev *event) {
 		case c.status.deposed:
 			ev.round.Release()
 		case c.status.standby:
-			c.follow(ev.journal, ev.round)
+			c.followRound(ev.journal, ev.round)
 		default:
 			c.handleRound(ev.journal, ev.round)
 		}
-	case evWake:
-		c.attend()
-	case evNoRoom:
-		c.journalFull(ev.journal, ev.text)
-	case evRead:
-		c.pauser.paused().ReadDone(ev.read)
+	case evPauseRequested:
+		c.runPausedWork()
+	case evJournalFull:
+		c.onJournalFull(ev.journal, ev.text)
+	case evReadDone:
+		c.pauser.ensurePaused().ReadDone(ev.read)
 	case evClosed:
 		c.handleClosed(ev.client)
 	case evInterrupt:
-		c.pauser.paused().Interrupt(ev.client)
+		c.pauser.ensurePaused().Interrupt(ev.client)
 	case evRefused:
-		c.pauser.paused().Refused(ev.id, ev.text)
-	case evDo:
+		c.pauser.ensurePaused().Refused(ev.id, ev.text)
+	case evCall:
 		ev.do()
 	}
 }
 
 // handleRound gives a round to delivery first, because a topic's deletion comes after its messages in the same round.
 func (c *Coordinator) handleRound(journal int, r *wal.Round) {
-	c.pauser.paused().Round(journal, r)
+	c.pauser.ensurePaused().Round(journal, r)
 	for i := range r.Entries {
 		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
-			if err := c.metaLog.commit(r, e); err != nil {
+			if err := c.metaLog.applyCommitted(r, e); err != nil {
 				c.Quarantine(err.Error())
-				c.metaLog.failPending(c.status.readable())
+				c.metaLog.failPending(c.status.checkReadable())
 			}
 		}
 	}
-	c.attend()
+	c.runPausedWork()
 	r.Release()
 }
 
@@ -67,14 +67,14 @@ func (c *Coordinator) handleBatch(b *Batch) {
 			if err := c.handleRequest(r, payload); err != nil {
 				c.sessions.refuse(callerOf(r), err)
 			}
-			if c.status.frozen != "" { // the request must not wait for a commit
-				c.sessions.refuseParked(c.sessions.lastRef, c.status.writable())
-				c.members.refuseJoiner(c.subscriber.lastHandle, c.status.writable())
+			if c.status.frozenReason != "" { // the request must not wait for a commit
+				c.sessions.refuseParked(c.sessions.lastRef, c.status.checkWritable())
+				c.members.refuseJoiner(c.subscriber.lastHandle, c.status.checkWritable())
 			}
 		}
 	}
 	for i := range b.Reads {
-		c.pauser.paused().Read(&b.Reads[i])
+		c.pauser.ensurePaused().Read(&b.Reads[i])
 	}
 	c.mailbox.backlog.Done(b)
 }
@@ -96,20 +96,20 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	case protocol.OpControlAck:
 		return c.members.handleControlAck(from, payload)
 	case protocol.OpTrace: // every step needs a pause, because it reads the metadata and partitions of several loops
-		c.pauser.paused().Trace(r, payload, func(step func()) {
-			c.mailbox.do(func() {
-				c.pauser.paused()
+		c.pauser.ensurePaused().Trace(r, payload, func(step func()) {
+			c.mailbox.postFunc(func() {
+				c.pauser.ensurePaused()
 				step()
 			})
 		})
 	case protocol.OpRetries:
-		c.pauser.paused().Retries(r, payload)
+		c.pauser.ensurePaused().Retries(r, payload)
 	case protocol.OpTransfer: // a cluster node handles it itself
 		c.sessions.respondErr(from, protocol.CodeTransferRefused,
 			"this is a standalone broker, so there is no other node to transfer the leadership to")
 	default:
 		if owner := port.OwnerOf(r.Op); owner == port.Loop || owner == port.PausedLoop {
-			c.pauser.paused().Request(r, payload)
+			c.pauser.ensurePaused().Request(r, payload)
 			break
 		}
 		c.sessions.respondErr(from, protocol.CodeInternal, "diagnostic: coord-op")
@@ -125,10 +125,10 @@ func (c *Coordinator) handleClosed(client Client) {
 		return
 	}
 	if len(ss.subs) > 0 {
-		c.pauser.paused().ForgetClient(client)
+		c.pauser.ensurePaused().ForgetClient(client)
 	}
 	if c.loops.Transactions().AnswersChecks(client) {
-		c.pauser.paused().Transactions().ForgetProducer(client)
+		c.pauser.ensurePaused().Transactions().ForgetProducer(client)
 	}
 	c.members.disconnect(ss)
 	c.sessions.remove(client)

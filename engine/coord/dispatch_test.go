@@ -40,7 +40,7 @@ func TestDeclare_ReturnsTheResultTypeOfItsFlags(t *testing.T) {
 // deliver puts the real delivery in the stub's place.
 func (b *bench) deliver() {
 	b.c.pauser.deliverer = b.c.loops
-	b.c.pauser.control().Recovered()
+	b.c.pauser.pausedDeliverer().Recovered()
 }
 
 // publish commits n messages to partition 0 of a topic, as a shard would.
@@ -68,7 +68,7 @@ func TestRouter_AllocatesNothingPerRequest(t *testing.T) {
 			router.Add(c, 1, protocol.OpAck, ack)
 		}
 		router.Submit()
-		b.c.turn()
+		b.c.runTurn()
 	})
 	// The pool may lose a batch to a garbage collection now and then.
 	if perRun > 4 {

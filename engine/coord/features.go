@@ -17,8 +17,8 @@ type features struct {
 	meta   *metadata.State
 	log    *metaLog
 
-	persisted atomic.Uint32 // the level that every node has persisted
-	proposing bool
+	persistedLevel atomic.Uint32 // the level that every node has persisted
+	proposing      bool
 }
 
 // FeatureLevel returns the feature level of the replayed metadata. Call it before Run; afterwards Stats has the level.
@@ -27,18 +27,18 @@ func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 // LevelPersisted reports that every node has persisted a feature level, so that a leader may finalize it. Any goroutine
 // may call it.
 func (c *Coordinator) LevelPersisted(level uint16) {
-	if c.features.persisted.Swap(uint32(level)) < uint32(level) {
-		c.mailbox.do(func() {}) // every turn calls proposeLevel
+	if c.features.persistedLevel.Swap(uint32(level)) < uint32(level) {
+		c.mailbox.postFunc(func() {}) // every turn calls proposeLevel
 	}
 }
 
 // level returns the finalized feature level. Nothing of a higher level may be proposed.
 func (f *features) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
 
-// require is feature.Level.Require for a request. The error is retriable if the level is about to be committed, as it
-// is just after a new broker starts.
+// require returns an error unless the finalized level includes a feature. The error is retriable if that level is about
+// to be committed, as it is just after a new broker starts.
 func (f *features) require(need feature.Feature) error {
-	if f.level() < need.Level && feature.Level(f.persisted.Load()) >= need.Level {
+	if f.level() < need.Level && feature.Level(f.persistedLevel.Load()) >= need.Level {
 		return fmt.Errorf("feature level %d is still being committed; try again: %w",
 			need.Level, protocol.CodeBackpressure)
 	}
@@ -86,7 +86,7 @@ func (f *features) checkGroup(s *metadata.GroupSettings) error {
 
 // proposeLevel finalizes the persisted level if it is new. A refused proposal is repeated in a later turn.
 func (f *features) proposeLevel() {
-	level := uint16(f.persisted.Load())
+	level := uint16(f.persistedLevel.Load())
 	if level <= f.meta.FeatureLevel() || f.proposing {
 		return
 	}
@@ -101,7 +101,7 @@ func (f *features) proposeLevel() {
 // finalize returns nil once the newest level is committed. It keeps no state: the client repeats its request until
 // then, on this leader or the next.
 func (f *features) finalize() error {
-	if err := f.status.writable(); err != nil || f.opts.RaiseLevel == nil {
+	if err := f.status.checkWritable(); err != nil || f.opts.RaiseLevel == nil {
 		return err
 	}
 	target, err := f.opts.RaiseLevel()
@@ -115,10 +115,10 @@ func (f *features) finalize() error {
 		target, protocol.CodeBackpressure)
 }
 
-// preview runs the checks of finalize, and changes nothing.
-func (f *features) preview() (protocol.FinalizePreview, error) {
+// previewFinalize runs the checks of finalize, and changes nothing.
+func (f *features) previewFinalize() (protocol.FinalizePreview, error) {
 	result := protocol.FinalizePreview{Level: f.meta.FeatureLevel(), Target: f.meta.FeatureLevel()}
-	if err := f.status.writable(); err != nil || f.opts.CheckLevel == nil {
+	if err := f.status.checkWritable(); err != nil || f.opts.CheckLevel == nil {
 		return result, err
 	}
 	target, err := f.opts.CheckLevel()

@@ -17,16 +17,16 @@ const FencedText = port.FencedText
 // without a quorum. Clients, including released ones, then keep their messages, retry and look for another leader.
 type writeFence struct {
 	on atomic.Bool
-	// stalled is the other reason to be frozen: the text of the last Freeze.
-	stalled string
+	// stallReason is the other reason to be frozen: the text of the last Freeze.
+	stallReason string
 }
 
-// reason returns why the coordinator is frozen, or "".
-func (f *writeFence) reason() string {
+// frozenReason returns why the coordinator is frozen, or "".
+func (f *writeFence) frozenReason() string {
 	if f.on.Load() {
-		return cmp.Or(f.stalled, FencedText)
+		return cmp.Or(f.stallReason, FencedText)
 	}
-	return f.stalled
+	return f.stallReason
 }
 
 // Fenced reports whether publishes must be refused. Any goroutine may call it.
@@ -35,8 +35,8 @@ func (c *Coordinator) Fenced() bool { return c.fence.on.Load() }
 // SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an
 // error the change may still commit.
 func (c *Coordinator) SetFence(on bool, done func(error)) {
-	c.mailbox.do(func() {
-		err := cmp.Or(c.status.leading(), c.features.require(feature.WriteFence))
+	c.mailbox.postFunc(func() {
+		err := cmp.Or(c.status.checkLeader(), c.features.require(feature.WriteFence))
 		if err == nil {
 			err = c.metaLog.propose(&metadata.WriteFence{On: on}, func(err error) {
 				if err == nil {
@@ -51,7 +51,8 @@ func (c *Coordinator) SetFence(on bool, done func(error)) {
 	})
 }
 
-// applyFence follows the metadata, after recovery and after each change.
+// applyFence sets or lifts the write fence to match the metadata. It runs after recovery and after each change of the
+// fence.
 func (c *Coordinator) applyFence() {
 	on := c.meta.Fenced()
 	if c.fence.on.Swap(on) == on {
@@ -63,5 +64,5 @@ func (c *Coordinator) applyFence() {
 	} else {
 		c.opts.Logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
 	}
-	c.freeze(c.fence.stalled)
+	c.freeze(c.fence.stallReason)
 }

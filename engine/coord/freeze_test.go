@@ -14,7 +14,7 @@ func TestFreeze_AnswersWhoWaitsForTheMetadata(t *testing.T) {
 	d := b.client()
 	freeze := func(text string) {
 		b.c.Freeze(text)
-		b.c.turn()
+		b.c.runTurn()
 	}
 	before := []uint64{b.send(d, declare("new", 1, 0)), b.send(d, declare("new", 0, protocol.DeclareFlagDelete)), b.send(d, sub("g", 1)), b.send(d, sub("h", 1))}
 	freeze("no quorum")
@@ -28,11 +28,11 @@ func TestFreeze_AnswersWhoWaitsForTheMetadata(t *testing.T) {
 	b.want("what was created", b.do(d, declare("new", 0, protocol.DeclareFlagLookup)), "OK DECLARE id=2")
 	b.advance(10 * time.Second)
 	for id, h := range b.c.members.byID {
-		if n := len(h.m.Members()); n != 0 {
+		if n := len(h.machine.Members()); n != 0 {
 			t.Errorf("group %d has %d members that nobody knows of", id, n)
 		}
 	}
-	if n := len(b.c.sessions.pending) + len(b.c.members.byHandle); n != 0 {
+	if n := len(b.c.sessions.parked) + len(b.c.members.byHandle); n != 0 {
 		t.Errorf("%d requests or subscriptions are left", n)
 	}
 }
@@ -62,7 +62,7 @@ func TestFreeze_WhatIsNotKnownMayExistElsewhere(t *testing.T) {
 		b.want(r.what, b.do(b.client(), r.frame), r.otherwise)
 	}
 	b.c.Freeze("no quorum")
-	b.c.turn()
+	b.c.runTurn()
 	for _, r := range requests {
 		b.want(r.what+" without a quorum", b.do(b.client(), r.frame), "ERR 0x2003 no quorum")
 	}

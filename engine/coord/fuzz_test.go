@@ -121,7 +121,7 @@ func (r *scriptRunner) step(kind byte, payload []byte) {
 		r.c.Submit(c.request(op, payload))
 		r.sent = append(r.sent, sentRequest{c, c.next, op})
 	}
-	if r.c.turn(); kind&stepPipelined == 0 {
+	if r.c.runTurn(); kind&stepPipelined == 0 {
 		r.settle()
 	}
 }
@@ -132,7 +132,7 @@ func (r *scriptRunner) settle() {
 		if r.commit(); !r.c.Queued() {
 			return
 		}
-		r.c.turn()
+		r.c.runTurn()
 	}
 	r.t.Fatal("the coordinator never becomes idle")
 }

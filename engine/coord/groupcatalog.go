@@ -18,20 +18,21 @@ type groupCatalog struct {
 	status       *status
 	meta         *metadata.State
 	log          *metaLog
-	loops        *pauser
+	loops        *loopPauser
 	sessions     *sessions
 	topicChanges *topicChanges
 	features     *features
 	shares       *shareRules
 	retention    *retention
 	members      *membership
-	do           func(func()) // runs a function on the coordinator's goroutine
+	post         func(func()) // runs a function on the coordinator's goroutine
 
 	changes changeQueue[groupKey]
-	// creating counts the groups whose creation is in flight. reused holds those of their ids that deleted groups had.
-	creating   int
-	reused     map[uint16]bool
-	lastReused uint16
+	// pendingCreations counts the groups whose creation is in flight. reusedIDs holds those of their ids that once
+	// belonged to deleted groups.
+	pendingCreations int
+	reusedIDs        map[uint16]bool
+	lastReused       uint16
 }
 
 type groupKey struct {
@@ -39,66 +40,67 @@ type groupKey struct {
 	topic uint16
 }
 
-// declare carries out the DECLARE of a group, now or after the group's change in flight. It sees to the response
+// declare carries out the DECLARE of a group, now or after the group's change in flight. It responds to the request
 // unless it returns an error.
 func (c *groupCatalog) declare(d *declaration) error {
 	t := c.meta.TopicByName(d.name)
 	if t == nil || c.topicChanges.deleting[t.ID] {
-		return c.status.missing(unknownTopic(d.name))
+		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
 	if err := t.CheckSameTopic(d.partitions, nil); err != nil {
 		return err
 	}
-	if c.changes.wait(groupKey{d.group.name, t.ID}, func(err error) {
-		if err == nil && d.awaited() {
+	if c.changes.deferIfInFlight(groupKey{d.group.name, t.ID}, func(err error) {
+		if err == nil && d.isAwaited() {
 			err = c.declare(d)
 		}
-		d.failOn(err)
+		d.respondIfError(err)
 	}) {
 		return nil
 	}
 	g := c.meta.GroupByName(d.group.name, t.ID)
 	done := func(err error) { d.respond(t, g != nil, err) }
 	switch {
-	case d.has(protocol.DeclareFlagDelete) && g == nil:
-		done(c.status.missing(nil))
-	case d.has(protocol.DeclareFlagDelete):
+	case d.hasFlag(protocol.DeclareFlagDelete) && g == nil:
+		done(c.status.notFoundError(nil))
+	case d.hasFlag(protocol.DeclareFlagDelete):
 		if err := c.shares.checkDeletion(t, g); err != nil {
 			return err
 		}
 		return c.delete(g, done)
-	case g == nil && d.has(protocol.DeclareFlagUpdate|protocol.DeclareFlagLookup):
-		return c.status.missing(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
+	case g == nil && d.hasFlag(protocol.DeclareFlagUpdate|protocol.DeclareFlagLookup):
+		return c.status.notFoundError(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
 			"create it or subscribe first: %w", d.group.name, d.name, protocol.CodeUnknownGroup))
 	case g == nil:
 		return c.createAndStart(t.ID, d.group, done)
-	case d.has(protocol.DeclareFlagUpdate):
+	case d.hasFlag(protocol.DeclareFlagUpdate):
 		return c.update(d, t, g, done)
-	case d.has(protocol.DeclareFlagDescribe):
-		d.describe(t, g.Settings.AppendJSON(nil))
+	case d.hasFlag(protocol.DeclareFlagDescribe):
+		d.respondWithSettings(t, g.Settings.AppendJSON(nil))
 	default:
-		if !d.has(protocol.DeclareFlagLookup) {
-			c.members.used(g.ID)
-			c.shares.credit(d.client(), t, g.Name)
+		if !d.hasFlag(protocol.DeclareFlagLookup) {
+			c.members.markUsed(g.ID)
+			c.shares.recordCreator(d.client(), t, g.Name)
 		}
-		done(c.checkSame(d.group, g))
+		done(c.checkSameSettings(d.group, g))
 	}
 	return nil
 }
 
-// checkSame checks the settings of w, if it has any, against those of an existing group.
-func (c *groupCatalog) checkSame(w *groupSpec, g *metadata.Group) error {
-	if w.settings == nil {
+// checkSameSettings checks the settings of spec, if it has any, against those of an existing group.
+func (c *groupCatalog) checkSameSettings(spec *groupSpec, g *metadata.Group) error {
+	if spec.settings == nil {
 		return nil
 	}
-	s := w.settings.Inherit(&g.Settings, w.patch)
-	return cmp.Or(c.features.checkGroup(w.settings), g.CheckSameGroup(&s))
+	s := spec.settings.Inherit(&g.Settings, spec.patch)
+	return cmp.Or(c.features.checkGroup(spec.settings), g.CheckSameGroup(&s))
 }
 
-// createAndStart is createForClient, but calls done only when the group's start is committed as well.
-func (c *groupCatalog) createAndStart(topic uint16, w *groupSpec, done func(error)) error {
-	return c.createForClient(topic, w, func(err error) {
-		g := c.meta.GroupByName(w.name, topic)
+// createAndStart creates a group for a client, and calls done once the start positions of its cursors are committed
+// too.
+func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(error)) error {
+	return c.createForClient(topic, spec, func(err error) {
+		g := c.meta.GroupByName(spec.name, topic)
 		if err != nil || g == nil {
 			done(err)
 			return
@@ -112,31 +114,32 @@ func (c *groupCatalog) createAndStart(topic uint16, w *groupSpec, done func(erro
 	})
 }
 
-// createForClient is create with the checks that only a client's request needs.
-func (c *groupCatalog) createForClient(topic uint16, w *groupSpec, done func(error)) error {
-	if err := c.shares.checkNewGroup(c.meta.Topic(topic), w.policy); err != nil {
+// createForClient creates a group, after the checks that only a client's request needs.
+func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(error)) error {
+	if err := c.shares.checkNewGroup(c.meta.Topic(topic), spec.policy); err != nil {
 		return err
 	}
-	if w.settings != nil {
-		if err := cmp.Or(c.features.checkGroup(w.settings), metadata.CheckNewTags(w.settings.Tags, nil)); err != nil {
+	if spec.settings != nil {
+		if err := cmp.Or(c.features.checkGroup(spec.settings),
+			metadata.CheckNewTags(spec.settings.Tags, nil)); err != nil {
 			return err
 		}
 	}
-	return c.create(topic, w, done)
+	return c.create(topic, spec, done)
 }
 
-func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) error {
-	if err := c.meta.CheckCreateGroup(w.name, topic, c.creating, c.members.reservedCursors); err != nil {
+func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) error {
+	if err := c.meta.CheckCreateGroup(spec.name, topic, c.pendingCreations, c.members.reservedCursors); err != nil {
 		return err
 	}
 	id, err := c.nextID()
 	if err != nil {
 		return err
 	}
-	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: w.policy, Name: w.name}
-	m.Settings.Broadcast, m.Settings.Shared = w.broadcast, w.shared
-	if w.settings != nil {
-		m.Settings = *w.settings
+	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: spec.policy, Name: spec.name}
+	m.Settings.Broadcast, m.Settings.Shared = spec.broadcast, spec.shared
+	if spec.settings != nil {
+		m.Settings = *spec.settings
 	}
 	if err := cmp.Or(c.features.checkGroup(&m.Settings), c.checkLimits(topic, &m.Settings)); err != nil {
 		return err
@@ -147,25 +150,25 @@ func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) erro
 	}
 	created := func() error {
 		if c.topicChanges.deleting[topic] {
-			return deletedTopic(topic) // the group is about to go with it
+			return errDeletedTopic(topic) // the group is about to go with it
 		}
-		c.members.host(c.meta.Group(id))
-		c.loops.control().GroupCreated(id, topic, m.Policy)
+		c.members.hostGroup(c.meta.Group(id))
+		c.loops.pausedDeliverer().GroupCreated(id, topic, m.Policy)
 		c.members.awaitStart(id)
 		return nil
 	}
-	err = c.propose(groupKey{w.name, topic}, m, created, func(err error) {
-		c.creating--
-		delete(c.reused, id)
+	err = c.proposeChange(groupKey{spec.name, topic}, m, created, func(err error) {
+		c.pendingCreations--
+		delete(c.reusedIDs, id)
 		c.members.reservedCursors -= cursors
 		done(err)
 	})
 	if err != nil {
 		return err
 	}
-	c.creating++
+	c.pendingCreations++
 	if id <= c.meta.LastGroup() {
-		c.reused[id], c.lastReused = true, id
+		c.reusedIDs[id], c.lastReused = true, id
 	}
 	c.members.reservedCursors += cursors
 	return nil
@@ -184,8 +187,8 @@ func (c *groupCatalog) nextID() (uint16, error) {
 		// Member ids contain the group's, so the same ones should not be reused after every restart.
 		c.lastReused = uint16(c.meta.MutationID())
 	}
-	id := c.meta.FreeGroup(c.creating-len(c.reused), c.lastReused, func(id uint16) bool {
-		return c.reused[id] || c.loops.control().KnowsGroup(id)
+	id := c.meta.FreeGroup(c.pendingCreations-len(c.reusedIDs), c.lastReused, func(id uint16) bool {
+		return c.reusedIDs[id] || c.loops.pausedDeliverer().KnowsGroup(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",
@@ -197,12 +200,12 @@ func (c *groupCatalog) nextID() (uint16, error) {
 // update carries out a client's UPDATE. It calls done at once if a follower share has nothing to change.
 func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
 	var s metadata.GroupSettings
-	if !d.has(protocol.DeclareFlagMerge) {
+	if !d.hasFlag(protocol.DeclareFlagMerge) {
 		s = d.group.settings.Inherit(&g.Settings, d.group.patch)
 	} else if s, err = g.Settings.Merge(d.group.patch); err != nil {
 		return err
 	}
-	if c.shares.follows(t) && s.Equal(&g.Settings) {
+	if c.shares.isFollower(t) && s.Equal(&g.Settings) {
 		done(nil)
 		return nil
 	}
@@ -210,43 +213,45 @@ func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Gro
 	if err != nil {
 		return err
 	}
-	return c.change(g, &s, done)
+	return c.changeSettings(g, &s, done)
 }
 
-func (c *groupCatalog) change(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
+func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
 	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroup(s), c.checkLimits(g.Topic, s)); err != nil {
 		return err
 	}
-	return c.propose(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
-		c.members.configure(g)
+	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
+		c.members.applySettings(g)
 		return nil
 	}, done)
 }
 
 func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
 	why := fmt.Errorf("group %.64q was deleted: SUB again to recreate it: %w", g.Name, protocol.CodeUnknownGroup)
-	return c.deleteWith(g, why, done)
+	return c.deleteWithReason(g, why, done)
 }
 
-// deleteWith deletes a group. Its members get the error why at once, because nothing about them may be proposed later.
-func (c *groupCatalog) deleteWith(g *metadata.Group, why error, done func(error)) error {
-	err := c.propose(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
-		c.members.remove(g.ID)
+// deleteWithReason deletes a group. Its members get the error why at once, because nothing about them may be proposed
+// later.
+func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(error)) error {
+	err := c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
+		c.members.removeGroup(g.ID)
 		c.retention.recheckHolds(c.meta.Topic(g.Topic).Name)
 		return nil
 	}, done)
 	if err == nil {
-		c.members.close(g.ID, why)
+		c.members.closeGroup(g.ID, why)
 	}
 	return err
 }
 
-// expire deletes a group that has been idle for its idle_expiry_ms. If it cannot now, the state machine asks again.
-func (c *groupCatalog) expire(id uint16, idle time.Duration) {
+// expireIdle deletes a group that has been idle for its idle_expiry_ms. If it cannot now, the state machine asks again.
+func (c *groupCatalog) expireIdle(id uint16, idle time.Duration) {
 	g := c.meta.Group(id)
 	t := c.meta.Topic(g.Topic)
 	// A change may remove the expiry, and the first member of a starting group may be waiting.
-	if c.changes.busy(groupKey{g.Name, t.ID}) || c.members.starting.busy(id) || c.shares.checkDeletion(t, g) != nil {
+	if c.changes.inFlight(groupKey{g.Name, t.ID}) || c.members.startingGroups.inFlight(id) ||
+		c.shares.checkDeletion(t, g) != nil {
 		return
 	}
 	_ = c.delete(g, func(err error) { // a metadata log that refuses writes is reported elsewhere
@@ -257,8 +262,11 @@ func (c *groupCatalog) expire(id uint16, idle time.Duration) {
 	})
 }
 
-// propose proposes a change of a group. After the commit, committed runs first, then done, then the waiting requests.
-func (c *groupCatalog) propose(key groupKey, m metadata.Mutation, committed func() error, done func(error)) error {
+// proposeChange proposes a change of a group. After the commit, committed runs first, then done, then the waiting
+// requests.
+func (c *groupCatalog) proposeChange(
+	key groupKey, m metadata.Mutation, committed func() error, done func(error),
+) error {
 	err := c.log.propose(m, func(err error) {
 		waiting := c.changes.end(key)
 		if err == nil {
@@ -273,8 +281,8 @@ func (c *groupCatalog) propose(key groupKey, m metadata.Mutation, committed func
 	return err
 }
 
-// changingAnyOf reports whether a group of the topic has a change in flight.
-func (c *groupCatalog) changingAnyOf(topic uint16) bool {
+// hasChangeInTopic reports whether a group of the topic has a change in flight.
+func (c *groupCatalog) hasChangeInTopic(topic uint16) bool {
 	for key := range c.changes {
 		if key.topic == topic {
 			return true

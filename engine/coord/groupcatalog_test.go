@@ -52,13 +52,13 @@ func TestDeclareGroup_CreatesFindsChangesAndDeletes(t *testing.T) {
 		b.want(step.what+", delivery", b.d.take(), step.delivery)
 	}
 	b.want("no topic", b.do(c, declareGroup("x", "g", "", 0)), "ERR 0x0008")
-	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.creating + b.c.members.reservedCursors; n != 0 {
+	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.pendingCreations + b.c.members.reservedCursors; n != 0 {
 		t.Errorf("%d changes are left over", n)
 	}
 }
 
-// Each look at a topic takes a group of its own: their ids must not run out. One of which a ledger has a cursor still is left alone, and
-// so is one that is being given out.
+// Tools create a temporary group for each read, so group ids must be reused. An id is skipped while a ledger has a
+// cursor for it, or while it is being assigned.
 func TestDeclareGroup_TakesIDsOfDeletedGroupsWhenAllWereUsed(t *testing.T) {
 	b, c := withTopic(t, 1)
 	for _, name := range []string{"a", "b", "c", "d"} { // 1 to 4
@@ -147,8 +147,8 @@ func TestDeleteGroup_BehindTheDeletionOfItsTopicIsRefused(t *testing.T) {
 	b.send(c, declare("t", 0, protocol.DeclareFlagDelete))
 	b.want("delete", c.answers[b.send(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete))], "")
 	b.commit()
-	if b.c.status.quarantined != "" {
-		t.Fatal(b.c.status.quarantined)
+	if b.c.status.quarantineReason != "" {
+		t.Fatal(b.c.status.quarantineReason)
 	}
 	b.want("afterwards", b.do(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete)), "ERR 0x0008")
 }
@@ -168,8 +168,8 @@ func TestSub_SettingsMakeTheGroupOrMustBeItsOwn(t *testing.T) {
 // owners tells who owns each partition, members numbered from 0.
 func (b *bench) owners(group uint16) string {
 	var s strings.Builder
-	first := b.c.members.byID[group].m.Members()[0].ID
-	for _, p := range b.c.members.byID[group].m.Parts() {
+	first := b.c.members.byID[group].machine.Members()[0].ID
+	for _, p := range b.c.members.byID[group].machine.Parts() {
 		fmt.Fprintf(&s, "%d", p.Owner-first)
 	}
 	return s.String()
@@ -219,7 +219,7 @@ func TestDeclare_PipelinedChangesOfOneNameDoNotQueueAgainAndAgain(t *testing.T) 
 			batch.Add(c, c.next, protocol.OpDeclare, frame[protocol.HeaderSize:])
 		}
 		b.c.Submit(batch)
-		b.c.turn()
+		b.c.runTurn()
 		b.records = nil // or committing takes longer than what is tested
 		for len(b.log.pending) > 0 {
 			b.commit()

@@ -38,10 +38,10 @@ func TestIdleExpiry_DeletesOnTimeAndNeverEarly(t *testing.T) {
 		"a day of downtime": {func(b *bench, _ *stubClient) { b.now += 24 * time.Hour; b.start() }, time.Minute},
 		"an hour without a quorum": {func(b *bench, _ *stubClient) {
 			b.c.Freeze("no quorum")
-			b.c.turn()
+			b.c.runTurn()
 			b.now += time.Hour
 			b.c.Freeze("")
-			b.c.turn()
+			b.c.runTurn()
 		}, 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestIdleExpiry_DeletesOnTimeAndNeverEarly(t *testing.T) {
 			tc.event(b, c)
 			groupsAfter := func(d time.Duration) int {
 				b.now += d
-				b.c.turn()
+				b.c.runTurn()
 				b.commit()
 				return len(b.c.meta.Groups())
 			}

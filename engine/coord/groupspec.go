@@ -17,8 +17,8 @@ type groupSpec struct {
 	broadcast, shared bool
 }
 
-// specOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
-func specOf(m *protocol.Sub) (*groupSpec, error) {
+// groupSpecOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
+func groupSpecOf(m *protocol.Sub) (*groupSpec, error) {
 	w := &groupSpec{name: string(m.Group), policy: m.StartPolicy}
 	w.broadcast, w.shared = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
 	if m.Flags&protocol.SubFlagSettings == 0 {

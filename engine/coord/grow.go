@@ -22,29 +22,29 @@ type FixedCountClient interface {
 // depends only on the topic's id and its own number.
 func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 	if t == nil {
-		return c.status.missing(unknownTopic(d.name))
+		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
-	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.partitions, c.members.reservedCursors)
+	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.pendingPartitions, c.members.reservedCursors)
 	if err != nil {
 		return err
 	}
-	result := protocol.GrowResult{DeclareResult: existing(t), Added: d.partitions - t.Partitions}
+	result := protocol.GrowResult{DeclareResult: existingTopicResult(t), Added: d.partitions - t.Partitions}
 	result.Partitions = d.partitions
 	respond := func(err error) {
-		d.failOn(err)
-		if from, awaited := c.sessions.take(d.ref); awaited {
-			c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+		d.respondIfError(err)
+		if from, awaited := c.sessions.unpark(d.ref); awaited {
+			c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 		}
 	}
 	if result.Added > 0 {
 		err = c.checkGrowth(d, t)
 	}
-	if err != nil || result.Added == 0 || d.has(protocol.DeclareFlagDryRun) {
+	if err != nil || result.Added == 0 || d.hasFlag(protocol.DeclareFlagDryRun) {
 		respond(err)
 		return nil
 	}
-	err = c.propose(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitions}, func(err error) {
-		c.partitions -= int(result.Added)
+	err = c.proposeChange(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitions}, func(err error) {
+		c.pendingPartitions -= int(result.Added)
 		c.members.reservedCursors -= cursors
 		if err == nil {
 			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
@@ -54,13 +54,13 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 		respond(err)
 	})
 	if err == nil {
-		c.partitions += int(result.Added)
+		c.pendingPartitions += int(result.Added)
 		c.members.reservedCursors += cursors
 	}
 	return err
 }
 
-// checkGrowth has the checks that need more than the metadata.
+// checkGrowth returns why the feature level, a broadcast group or an outdated client rules out more partitions, or nil.
 func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
 	if err := c.features.require(feature.AddedPartitions); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
 				g.Name, len(g.Members), group.MaxBroadcastAssignments, protocol.CodeInvalidPartitions)
 		}
 	}
-	if c.opts.FixedCountUser == nil || d.has(protocol.DeclareFlagForce) {
+	if c.opts.FixedCountUser == nil || d.hasFlag(protocol.DeclareFlagForce) {
 		return nil
 	}
 	if who := c.opts.FixedCountUser(t.ID, t.Name); who != "" {
@@ -95,13 +95,13 @@ func (m *membership) growTopic(t *metadata.Topic) {
 		case !ok || !old.AssumesFixedCount():
 		case s.open:
 			m.endSub(s, protocol.CodeUnknownMember, text, true)
-			m.sessionClosed(s)
+			m.notifySessionClosed(s)
 		default:
 			m.refuseJoiner(handle, fmt.Errorf("%s: %w", text, protocol.CodeOutdatedClient))
 		}
 	}
-	for _, h := range m.ofTopic(t.ID) {
-		m.loops.paused().GroupGrown(h.id)
+	for _, h := range m.groupsOfTopic(t.ID) {
+		m.loops.ensurePaused().GroupGrown(h.id)
 		m.step(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
 	}
 }

@@ -3,23 +3,25 @@ package coord
 import "time"
 
 const (
-	// After a deletion or a purge, quarantined hidden topics are tidied every quickTidyEvery, for at most quickTidyFor.
-	// The regular checks do whatever remains.
-	quickTidyEvery = 100 * time.Millisecond
-	quickTidyFor   = 30 * time.Second
+	// After a deletion or a purge, quarantined hidden topics are cleaned up at this interval, for at most this
+	// duration. The regular checks do whatever remains.
+	quarantineCleanupInterval = 100 * time.Millisecond
+	quarantineCleanupDuration = 30 * time.Second
 )
 
-// quickTidy paces the extra checks that end a hidden topic's quarantine once its damaged messages are gone. That takes
-// several steps, and backups are refused until the last one.
-type quickTidy struct{ next, until time.Duration }
+// quarantineCleanup paces the extra checks that end a hidden topic's quarantine once its damaged messages are gone.
+// That takes several steps, and backups are refused until the last one.
+type quarantineCleanup struct{ next, until time.Duration }
 
-func (q *quickTidy) begin(now time.Duration) { q.next, q.until = now, now+quickTidyFor }
+func (q *quarantineCleanup) begin(now time.Duration) {
+	q.next, q.until = now, now+quarantineCleanupDuration
+}
 
-// tick calls tidy if it is due, and returns when it is due again. It ends early if tidy returns false.
-func (q *quickTidy) tick(now time.Duration, tidy func() bool) (next time.Duration, due bool) {
+// tick calls cleanUp if it is due, and returns when it is due again. It ends early if cleanUp returns false.
+func (q *quarantineCleanup) tick(now time.Duration, cleanUp func() bool) (next time.Duration, due bool) {
 	if now >= q.next && now < q.until {
-		q.next = now + quickTidyEvery
-		if !tidy() {
+		q.next = now + quarantineCleanupInterval
+		if !cleanUp() {
 			q.until = 0
 		}
 	}

@@ -33,7 +33,7 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 	if !c.mailbox.Detouring() && !slices.ContainsFunc(r.Entries, isMetadata) {
 		return c.loops.Loops()[journal].CommitRound(r)
 	}
-	if !c.mailbox.post(event{kind: evRound, journal: journal, round: r}) {
+	if !c.mailbox.postBarrier(event{kind: evRound, journal: journal, round: r}) {
 		r.Release()
 	}
 	return true
@@ -42,7 +42,7 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 // Interrupt ends a client's waiting PULLs, because another request arrived after them. Submit earlier requests first.
 func (c *Coordinator) Interrupt(client Client) {
 	if c.mailbox.Detouring() {
-		c.mailbox.post(event{kind: evInterrupt, client: client})
+		c.mailbox.postBarrier(event{kind: evInterrupt, client: client})
 		return
 	}
 	c.loops.Home(client).Interrupt(client)
@@ -55,7 +55,7 @@ func (c *Coordinator) Nudge() {
 	}
 }
 
-// NudgeJournal is Nudge for the rounds of one journal.
+// NudgeJournal wakes one journal's delivery loop for the rounds that CommitRound has queued.
 func (c *Coordinator) NudgeJournal(journal int) { c.loops.Loops()[journal].Inbox().Nudge() }
 
 // Written reports that a journal's rounds up to n are in their segments.
@@ -91,7 +91,7 @@ func (c *Coordinator) SaveLeases() <-chan error {
 
 // Refused reports that a proposed message was not stored and will not be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
-	c.mailbox.post(event{kind: evRefused, id: proposal, text: reason})
+	c.mailbox.postBarrier(event{kind: evRefused, id: proposal, text: reason})
 }
 
 // Stats returns a snapshot of the state that q asks for.
@@ -102,7 +102,7 @@ func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 			result <- c.stats.build(q)
 		}
 	}
-	if !c.mailbox.queue.Push(event{kind: evDo, do: build}) { // not a barrier
+	if !c.mailbox.queue.Push(event{kind: evCall, do: build}) { // not a barrier
 		return nil, ErrClosed
 	}
 	select {

@@ -22,10 +22,10 @@ type segmentDeletion struct {
 // applyCommitted deletes segments because of the trims in this node's own journals, which s describes.
 func (d segmentDeletion) applyCommitted(s trim.State) {
 	l := d.trims
-	if !l.ids.journalAgrees(d.topic.ID, d.partition) {
+	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
 		d.fail("coord.trim_matches_incarnation", s)
 	}
-	if l.opts.onlyCopy() && d.first > s.Start && l.salvage.holds[l.key(d.topic, d.partition)] != 0 {
+	if l.opts.isOnlyCopy() && d.first > s.Start && l.salvage.lossEnds[l.partitionKey(d.topic, d.partition)] != 0 {
 		d.fail("coord.trim_spares_salvage", s)
 	}
 	d.assertDeletableBefore(d.first, s)
@@ -37,7 +37,7 @@ func (d segmentDeletion) applyCommitted(s trim.State) {
 func (d segmentDeletion) applyReported(from wal.Sequence) {
 	l := d.trims
 	if from > 1 {
-		d.assertDeletableBefore(from, l.state(d.topic, d.partition))
+		d.assertDeletableBefore(from, l.correctedState(d.topic, d.partition))
 	}
 	if !l.status.standby {
 		d.fail("coord.only_follower_trims_early", from)
@@ -49,8 +49,8 @@ func (d segmentDeletion) applyReported(from wal.Sequence) {
 // the sequence before which the leader has removed everything.
 func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
-	for row := range l.loops.paused().ParcelRows(l.place(d.topic.ID, d.partition), d.topic.Name) {
-		if row.At < d.first && row.Last >= removedBefore[ownerOf(row)] && l.topicOf(ownerOf(row)) != nil {
+	for row := range l.loops.ensurePaused().ParcelRows(l.place(d.topic.ID, d.partition), d.topic.Name) {
+		if row.At < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
 			d.fail("coord.trim_spares_parcels", row)
 		}
 	}
@@ -62,7 +62,7 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
 	isFollower, journal := l.status.standby, &l.journals[l.place(d.topic.ID, d.partition)]
 	hasNoPlan := s.Trim > s.From && s.Trim != s.To
-	leaderCompletesTrim := !isFollower && (s.Prepared == s.Trim || !l.opts.onlyCopy())
+	leaderCompletesTrim := !isFollower && (s.Prepared == s.Trim || !l.opts.isOnlyCopy())
 	switch {
 	case isFollower && l.metadataAhead:
 		d.fail("coord.trim_after_plan", s)
@@ -71,7 +71,7 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 		d.fail("coord.trim_is_committed", s)
 	case end > s.Released && !leaderCompletesTrim:
 		d.fail("coord.trim_has_receipt", s)
-	case isFollower && (journal.unfinished || !journal.complete):
+	case isFollower && (journal.catchingUp || !journal.parcelsComplete):
 		d.fail("coord.follower_holds_parcels", s)
 	}
 }

@@ -52,19 +52,19 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 		}},
 		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAhead = true }},
 		{"coord.follower_holds_parcels", func(d *segmentDeletion, _ *trim.State) {
-			d.trims.journals[1].unfinished = true
+			d.trims.journals[1].catchingUp = true
 		}},
 		{"coord.trim_matches_incarnation", func(d *segmentDeletion, _ *trim.State) {
 			d.trims.ids.adopted[1] = d.trims.ids.adopted[1].With(map[uint16]uint64{1: 9})
 		}},
 		{"coord.trim_spares_salvage", func(d *segmentDeletion, _ *trim.State) {
 			leadAlone(d.trims)
-			d.trims.salvage.holds[trim.Key{Topic: 1}] = 40
+			d.trims.salvage.lossEnds[trim.Key{Topic: 1}] = 40
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			l, store := newCompactedFollower(t)
-			d, s := segmentDeletion{l, l.meta.Topic(1), 0, 40}, l.state(l.meta.Topic(1), 0)
+			d, s := segmentDeletion{l, l.meta.Topic(1), 0, 40}, l.correctedState(l.meta.Topic(1), 0)
 			d.applyCommitted(s)
 			tc.breakState(&d, &s)
 			invarianttest.Want(t, tc.name, func() { d.applyCommitted(s) })
@@ -101,16 +101,18 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 	deletions := 0
 	for combination := range 1 << (fields*fieldBits + flags) {
 		var s trim.State
-		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Unconditional, &s.Start, &s.Released, &s.Prepared} {
+		for _, field := range [fields]*wal.Sequence{&s.Trim, &s.From, &s.To, &s.Unconditional, &s.Start, &s.Released,
+			&s.Prepared} {
 			*field = wal.Sequence(combination%(1<<fieldBits) + 1)
 			combination >>= fieldBits
 		}
 		j := &l.journals[1]
-		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAhead, &j.complete, &j.unfinished} {
+		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAhead, &j.parcelsComplete,
+			&j.catchingUp} {
 			*flag = combination>>i&1 == 1
 		}
 		store.trimmed = store.trimmed[:0]
-		l.remove(l.meta.Topic(1), 0, s)
+		l.removeSegments(l.meta.Topic(1), 0, s)
 		deletions += len(store.trimmed)
 	}
 	if deletions == 0 {

@@ -10,34 +10,34 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// kafkaHomeKey orders the changes of the kafkahome.State among the changes of topics. No topic has this name.
+// kafkaHomeKey is the key in topicChanges that serializes the changes of the kafkahome.State. No topic has this name.
 const kafkaHomeKey = "$kafka home"
 
-// KafkaHomeEdit derives a replica group's next part in a Kafka cluster. It runs on the coordinator's goroutine, and
+// KafkaHomeEdit computes a replica group's new role in a Kafka cluster. It runs on the coordinator's goroutine, and
 // must neither block nor modify what its argument refers to.
 type KafkaHomeEdit = func(kafkahome.State) (kafkahome.State, error)
 
 // ChangeKafkaHome commits an edit. done runs once, on any goroutine, unless the coordinator stops first. After an error
 // of the log the change may still commit.
 func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
-	c.mailbox.do(func() { c.catalog.changeKafkaHome(edit, done) })
+	c.mailbox.postFunc(func() { c.catalog.changeKafkaHome(edit, done) })
 }
 
 // AdoptTopic makes a plain topic of the home the only share of a valid route. done is as for ChangeKafkaHome.
 func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
-	c.mailbox.do(func() { c.catalog.adoptTopic(r, false, done) })
+	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, false, done) })
 }
 
 // CheckAdoption runs the checks of AdoptTopic, and changes nothing.
 func (c *Coordinator) CheckAdoption(r protocol.TopicRoute, done func(error)) {
-	c.mailbox.do(func() { c.catalog.adoptTopic(r, true, done) })
+	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, true, done) })
 }
 
 func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
-	if c.changes.byName.wait(kafkaHomeKey, func(error) { c.changeKafkaHome(edit, done) }) {
+	if c.changes.byName.deferIfInFlight(kafkaHomeKey, func(error) { c.changeKafkaHome(edit, done) }) {
 		return
 	}
-	if err := cmp.Or(c.status.leading(), c.features.require(feature.KafkaHome)); err != nil {
+	if err := cmp.Or(c.status.checkLeader(), c.features.require(feature.KafkaHome)); err != nil {
 		done(err)
 		return
 	}
@@ -61,22 +61,25 @@ func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error
 	d := &declaration{
 		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
 		route: &routeChange{wanted: r, adopts: true, dryRun: dryRun},
-		system: func(_ uint16, err error) {
+		systemDone: func(_ uint16, err error) {
 			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil && !dryRun {
-				c.members.endUnrouted(t)
+				c.members.endUnroutedSubs(t)
 			}
 			done(err)
 		},
 	}
-	err := c.status.leading()
+	err := c.status.checkLeader()
 	if err == nil {
 		err = c.declare(d)
 	}
-	d.failOn(err)
+	d.respondIfError(err)
 }
 
-// endUnrouted ends the subscriptions that began while t was being adopted. They take it for the whole topic.
-func (m *membership) endUnrouted(t *metadata.Topic) {
+// endUnroutedSubs ends the subscriptions that began while t was being adopted. Their clients would mistake the share
+// for the whole topic.
+func (m *membership) endUnroutedSubs(t *metadata.Topic) {
 	route := m.meta.Routes().Find(t.Name)
-	m.endRefused(t, protocol.CodeSpreadTopic, func(s *subscription) error { return port.CheckShare(route, s.client) })
+	m.endSubsFailing(t, protocol.CodeSpreadTopic, func(s *subscription) error {
+		return port.CheckShare(route, s.client)
+	})
 }

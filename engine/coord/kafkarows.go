@@ -13,13 +13,13 @@ import (
 
 // The tables of Kafka groups, in the ledger of journal 0. The Kafka listener defines their rows.
 const (
-	kafkaTable        ledger.TableID = 3 // offsets
+	kafkaOffsetsTable ledger.TableID = 3 // offsets
 	kafkaMembersTable ledger.TableID = 8
 	kafkaGroupsTable  ledger.TableID = 9
 )
 
-// maxEssentialRows is the largest write, in bytes, that a nearly full disk still takes.
-const maxEssentialRows = 256 << 10
+// maxEssentialWriteBytes is the largest write, in bytes, that a nearly full disk still takes.
+const maxEssentialWriteBytes = 256 << 10
 
 // Row is a row of a Table. Value is never modified. In a write, a nil Value deletes the row.
 type Row struct {
@@ -40,14 +40,14 @@ func (c *Coordinator) KafkaMembers() Table { return Table{c.loops.Loops()[0], ka
 // It may be written from feature.KafkaGroupTypes on.
 func (c *Coordinator) KafkaGroups() Table { return Table{c.loops.Loops()[0], kafkaGroupsTable} }
 
-// WriteKafkaRows is Table.Write for the offsets of Kafka groups.
+// WriteKafkaRows stores offsets of Kafka groups; see Table.Write.
 func (c *Coordinator) WriteKafkaRows(rows []Row, done func(error)) {
-	Table{c.loops.Loops()[0], kafkaTable}.Write(rows, done)
+	Table{c.loops.Loops()[0], kafkaOffsetsTable}.Write(rows, done)
 }
 
-// KafkaRows is Table.Rows for the offsets of Kafka groups.
+// KafkaRows returns the committed offsets of Kafka groups; see Table.Rows.
 func (c *Coordinator) KafkaRows(ctx context.Context) ([]Row, error) {
-	return Table{c.loops.Loops()[0], kafkaTable}.Rows(ctx)
+	return Table{c.loops.Loops()[0], kafkaOffsetsTable}.Rows(ctx)
 }
 
 // Write stores rows atomically, after those of earlier calls for any table. It does not block, and done must not block
@@ -73,7 +73,7 @@ func (t Table) Write(rows []Row, done func(error)) {
 			w.Changes.Put(t.id, []byte(r.Key), r.Value)
 		}
 	}
-	w.Essential = w.Changes.Len() <= maxEssentialRows
+	w.Essential = w.Changes.Len() <= maxEssentialWriteBytes
 	write := func() {
 		if err := t.loop.Write(w); err != nil {
 			finish(err)

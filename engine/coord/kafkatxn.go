@@ -20,7 +20,7 @@ type KafkaTxStats struct {
 	Committed, Aborted, TimedOut uint64
 }
 
-// KafkaTxStats needs no pause of the loops. Any goroutine may call it.
+// KafkaTxStats returns the statistics of Kafka transactions without pausing the loops. Any goroutine may call it.
 func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 	return KafkaTxStats(c.loops.KafkaTransactions().Stats())
 }

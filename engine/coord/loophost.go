@@ -10,14 +10,14 @@ import (
 
 // loopHost implements delivery.Host and delivery.Withholder.
 type loopHost struct {
-	opts    *Options
-	status  *status
-	meta    *metadata.State
-	mailbox *mailbox
-	loops   *pauser
-	ids     *topicIDs
-	held    *heldDeliveries
-	catalog *catalog
+	opts           *Options
+	status         *status
+	meta           *metadata.State
+	mailbox        *mailbox
+	loops          *loopPauser
+	ids            *topicIDs
+	heldDeliveries *heldDeliveries
+	catalog        *catalog
 
 	trouble atomic.Pointer[string] // see Coordinator.Trouble
 }
@@ -26,12 +26,12 @@ func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
 	return h.ids.adopted[journal].Of(topic)
 }
 
-func (h *loopHost) RequestPause()                    { h.mailbox.queue.Push(event{kind: evWake}) }
+func (h *loopHost) RequestPause()                    { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
 func (h *loopHost) ReadDone(req *wal.ReadRequest)    { h.mailbox.readDone(req) }
 func (h *loopHost) Troubled(text string)             { h.trouble.Store(&text) }
 func (h *loopHost) Meta() *metadata.State            { return h.meta }
-func (h *loopHost) Writable() error                  { return h.status.writable() }
-func (h *loopHost) Withholds(g *metadata.Group) bool { return h.held.holds(g) }
+func (h *loopHost) Writable() error                  { return h.status.checkWritable() }
+func (h *loopHost) Withholds(g *metadata.Group) bool { return h.heldDeliveries.holdsGroup(g) }
 
 func (h *loopHost) CannotFollow(journal int, err error) {
 	h.Troubled("this node failed to apply committed records and cannot become leader: see its log")
@@ -41,7 +41,7 @@ func (h *loopHost) CannotFollow(journal int, err error) {
 
 func (h *loopHost) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
 	h.catalog.ensureSystemTopic(name, partitions, func(topic uint16, err error) {
-		h.loops.paused()
+		h.loops.ensurePaused()
 		done(topic, err)
 	})
 }

@@ -40,16 +40,17 @@ type deliverer interface {
 	GroupStats(g *delivery.GroupStats)
 }
 
-// pauser gives the coordinator exclusive access to the delivery loops. The first use in a turn pauses them until the
-// turn ends, so a turn that does not need them, as for heartbeats, does not disturb them.
-type pauser struct {
+// loopPauser gives the coordinator exclusive access to the delivery loops. The first use in a turn pauses them until
+// the turn ends, so a turn that does not need them, as for heartbeats, does not disturb them.
+type loopPauser struct {
 	service   *delivery.Service
 	deliverer deliverer // service, except in tests
-	// caughtUp: the loops are paused and have handled everything that was queued before the current events.
+	// caughtUp is set while the loops are paused and have handled everything that was queued before the current events.
 	caughtUp bool
 }
 
-func (p *pauser) paused() *delivery.Service {
+// ensurePaused pauses the delivery loops for the rest of the turn, and returns their service.
+func (p *loopPauser) ensurePaused() *delivery.Service {
 	if !p.caughtUp {
 		p.caughtUp = true
 		p.service.Pause()
@@ -57,9 +58,9 @@ func (p *pauser) paused() *delivery.Service {
 	return p.service
 }
 
-// control is paused for the methods of deliverer.
-func (p *pauser) control() deliverer {
-	p.paused()
+// pausedDeliverer pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
+func (p *loopPauser) pausedDeliverer() deliverer {
+	p.ensurePaused()
 	return p.deliverer
 }
 
@@ -71,31 +72,32 @@ func (c *Coordinator) resumeLoops() {
 	}
 }
 
-// attend continues the work that waits for ledger records or spans loops.
-func (c *Coordinator) attend() {
-	c.pauser.paused().Attend()
+// runPausedWork continues the work that needs the loops paused, because it waits for ledger records or spans several
+// loops.
+func (c *Coordinator) runPausedWork() {
+	c.pauser.ensurePaused().Attend()
 	c.members.checkStarts()
-	c.trims.attend()
+	c.trims.applyChangedRows()
 }
 
-// shareState copies the status to the loops. It must follow every change of the fields that it reads.
-func (c *Coordinator) shareState() {
+// publishStatus copies the status to the loops. It must follow every change of the fields that it reads.
+func (c *Coordinator) publishStatus() {
 	s := c.status
 	st := delivery.State{
 		Epoch: s.epoch, Standby: s.standby, Detached: s.deposed || s.standbyErr != nil,
-		Quarantined: s.quarantined != "", Frozen: s.frozen,
+		Quarantined: s.quarantineReason != "", Frozen: s.frozenReason,
 	}
-	if s.logFailed != "" {
-		st.Failed = journalFailed
+	if s.logFailure != "" {
+		st.Failed = journalFailedText
 	}
-	c.pauser.paused().SetState(st)
+	c.pauser.ensurePaused().SetState(st)
 }
 
 // runLoops gives each loop a goroutine, if the options ask for that. stop waits for them after ctx has ended.
 func (c *Coordinator) runLoops(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	for journal := range c.opts.LoopSleepers {
-		c.concurrent = true
+		c.loopsConcurrent = true
 		wg.Go(func() {
 			if c.opts.LoopStarted != nil {
 				c.opts.LoopStarted(journal)
@@ -105,7 +107,7 @@ func (c *Coordinator) runLoops(ctx context.Context) (stop func()) {
 	}
 	return func() {
 		wg.Wait()
-		c.concurrent = false
+		c.loopsConcurrent = false
 	}
 }
 

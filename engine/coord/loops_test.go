@@ -124,7 +124,7 @@ func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 	}
 	w.queue(heartbeat(1, firstMember, 1, 1, protocol.MemberActive), declare("t", 0, protocol.DeclareFlagLookup))
 	detoured := w.c.mailbox.Detouring()
-	if w.c.ownTurn(); detoured || w.c.Queued() {
+	if w.c.runOwnTurn(); detoured || w.c.Queued() {
 		t.Error("a heartbeat or a lookup disturbed the loops")
 	}
 }
@@ -149,20 +149,20 @@ func TestLoops_APullEndsAfterTheMessagesOfAllLoops(t *testing.T) {
 	for name, end := range map[string]func(*twoLoops){
 		"interrupted":             func(w *twoLoops) { w.c.Interrupt(w.cl) },
 		"interrupted on a detour": func(w *twoLoops) { w.c.Freeze(""); w.c.Interrupt(w.cl) },
-		"expired":                 func(w *twoLoops) { w.c.turn(); w.now += 4 * time.Second },
+		"expired":                 func(w *twoLoops) { w.c.runTurn(); w.now += 4 * time.Second },
 	} {
 		w := newTwoLoops(t, 0, 0)
 		w.stream(0, 1)
 		w.cl.order = nil
 		w.queue(longPull)
 		end(w)
-		w.c.turn()
+		w.c.runTurn()
 		w.want(name, strings.Join(w.cl.order, ", "), "MSG, MSG, OK PULL")
 	}
 }
 
 func TestLoops_KeepAConnectionsOrderWithTheCoordinator(t *testing.T) {
-	for name, ahead := range map[string]func(*twoLoops){"the loops run first": (*twoLoops).loopsOnly, "the coordinator runs first": func(w *twoLoops) { w.c.ownTurn() }} {
+	for name, ahead := range map[string]func(*twoLoops){"the loops run first": (*twoLoops).loopsOnly, "the coordinator runs first": func(w *twoLoops) { w.c.runOwnTurn() }} {
 		w := newTwoLoops(t, protocol.SubFlagStream, 0)
 		ms := w.stream(0, 1)
 		before := w.queue(acked(&ms[1]))
@@ -184,7 +184,7 @@ func TestLoops_ARoundAfterDeposeConfirmsNothing(t *testing.T) {
 	req := w.queue(acked(&w.stream(1)[0]))
 	w.c.Depose("another node leads")
 	w.loopsOnly()
-	w.c.turn()
+	w.c.runTurn()
 	w.want("ACK", w.cl.answers[req], "ERR 0x6002")
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Loss says that a partition lacks messages that compaction or the timer store may have kept.
+// Loss reports that a partition has lost messages that compaction or the timer store may have meant to keep.
 type Loss struct {
 	Topic     string
 	Partition uint16
@@ -19,10 +19,10 @@ type Loss struct {
 	Before uint64
 }
 
-// lossReport has the losses that this node found when it began to lead.
+// lossReport lists the lost messages that this node discovered when it became leader.
 type lossReport struct {
-	trims *localTrims
-	all   atomic.Pointer[[]Loss]
+	trims     *localTrims
+	published atomic.Pointer[[]Loss]
 }
 
 // Losses returns the partitions that have lost messages and have not been purged since. Only the leader knows them. Any
@@ -30,64 +30,66 @@ type lossReport struct {
 func (c *Coordinator) Losses() []Loss { return c.losses.list() }
 
 func (r *lossReport) list() []Loss {
-	if all := r.all.Load(); all != nil {
+	if all := r.published.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-// find compares the trims with what recovery has found, before they are shown to readers. It returns the new holes:
-// partitions that have neither the segments nor the parcels before some sequence.
-func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
-	l, loops := r.trims, r.trims.loops.paused()
+// findLosses compares the trims with what recovery has found, and logs and publishes the losses. It must run before
+// readers learn of the trims. It returns the holes that receipts have yet to record: for each such partition, the
+// sequence before which it has neither segments nor parcels.
+func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
+	l, loops := r.trims, r.trims.loops.ensurePaused()
 	holes = map[trim.Key]wal.Sequence{}
 	missing := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
 		for _, row := range loops.LostParcels(journal) {
-			k := ownerOf(row)
-			if t := l.topicOf(k); t != nil && row.Last < l.first(t, k.Partition, l.state(t, k.Partition)) {
+			k := parcelOwner(row)
+			if t := l.topicOf(k); t != nil &&
+				row.Last < l.firstToKeep(t, k.Partition, l.correctedState(t, k.Partition)) {
 				missing[k] = max(missing[k], row.Last+1)
 			}
 		}
 	}
 	var all []Loss
-	clear(l.salvage.holds)
-	l.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		k := l.key(t, partition)
-		before := max(s.Lost, missing[k])
+	clear(l.salvage.lossEnds)
+	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		k := l.partitionKey(t, partition)
+		lostBefore := max(s.Lost, missing[k])
 		oldest, last := loops.Extent(t.ID, partition)
-		overtaken := s.LacksParcels(l.elected()) && !delivery.IsHidden(t.Name)
-		forgotten := s.Prepared > s.Trim && !l.elected() && !l.knowsParcels(t, partition)
-		if oldest > l.first(t, partition, s) && (forgotten || overtaken && t.Settings.Compacted()) {
-			holes[k], before = oldest, max(before, oldest)
+		lacksParcels := s.LacksParcels(l.hasOtherCopies()) && !delivery.IsHidden(t.Name)
+		parcelsUnreadable := s.Prepared > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition)
+		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || lacksParcels && t.Settings.Compacted()) {
+			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
-		if before > s.Start && !l.elected() && !delivery.IsHidden(t.Name) {
-			l.salvage.holds[k] = before
-			if !t.Settings.Compacted() && before > s.Lost { // the timer store's rows do not record a loss
-				holes[k] = before
+		if lostBefore > s.Start && !l.hasOtherCopies() && !delivery.IsHidden(t.Name) {
+			l.salvage.lossEnds[k] = lostBefore
+			if !t.Settings.Compacted() && lostBefore > s.Lost { // the timer store's rows do not record a loss
+				holes[k] = lostBefore
 			}
 		}
-		if overtaken && last+1 < s.Trim {
-			before = max(before, s.Trim)
+		if lacksParcels && last+1 < s.Trim {
+			lostBefore = max(lostBefore, s.Trim)
 		}
-		if before > s.Start {
-			all = append(all, Loss{t.Name, partition, uint64(before)})
+		if lostBefore > s.Start {
+			all = append(all, Loss{t.Name, partition, uint64(lostBefore)})
 			l.opts.Logger.Error("messages are lost: this node has neither their segments nor their compacted or delayed copies",
-				logevent.MessagesLost.Attr(), "topic", t.Name, "partition", partition, "before", uint64(before))
+				logevent.MessagesLost.Attr(), "topic", t.Name, "partition", partition, "before", uint64(lostBefore))
 		}
 	})
-	r.all.Store(&all)
+	r.published.Store(&all)
 	return holes
 }
 
-// prune drops the losses of what has been removed anyway.
-func (r *lossReport) prune() {
+// dropRemoved forgets the losses whose messages have since been purged, have expired or were deleted.
+func (r *lossReport) dropRemoved() {
 	if len(r.list()) == 0 {
 		return
 	}
-	r.trims.salvage.release()
-	r.all.Store(new(slices.DeleteFunc(slices.Clone(r.list()), func(loss Loss) bool {
+	r.trims.salvage.releaseFiles()
+	r.published.Store(new(slices.DeleteFunc(slices.Clone(r.list()), func(loss Loss) bool {
 		t := r.trims.meta.TopicByName(loss.Topic)
-		return t == nil || uint64(r.trims.state(t, loss.Partition).Start) >= loss.Before
+		return t == nil || uint64(r.trims.correctedState(t, loss.Partition).Start) >= loss.Before
 	})))
 }

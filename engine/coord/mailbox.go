@@ -12,8 +12,9 @@ import (
 
 // mailbox is the coordinator's inbox. Any goroutine may use it. It implements port.Inboxes.
 //
-// Rounds and requests normally go straight to their delivery loop. They take a detour through this inbox while it
-// holds a barrier, such as a CONTROL_ACK, a metadata round or Depose. port.Router gives the rules.
+// Rounds and requests normally go straight to their delivery loop. They are diverted through this inbox while it holds
+// a barrier: an event that they must not overtake, such as a CONTROL_ACK, a metadata round or Depose. port.Router gives
+// the rules.
 type mailbox struct {
 	queue    *mpsc.Queue[event]
 	loops    []*delivery.Loop
@@ -26,13 +27,13 @@ type eventKind uint8
 const (
 	evBatch eventKind = iota
 	evRound
-	evWake
-	evNoRoom
-	evRead
+	evPauseRequested
+	evJournalFull
+	evReadDone
 	evClosed
 	evInterrupt
 	evRefused
-	evDo // any event that is rare enough to afford a closure
+	evCall // any event that is rare enough to afford a closure
 )
 
 // event is one item of the inbox.
@@ -52,18 +53,18 @@ type event struct {
 // ErrClosed is returned by calls that need the coordinator's goroutine after it has ended.
 var ErrClosed = errors.New("the coordinator has stopped")
 
-// post queues a barrier and reports false if the coordinator has ended.
-func (m *mailbox) post(ev event) bool {
+// postBarrier queues a barrier and reports false if the coordinator has ended.
+func (m *mailbox) postBarrier(ev event) bool {
 	m.barriers.Add(1)
 	ev.barrier = true
 	return m.queue.Push(ev)
 }
 
-// do runs f on the coordinator's goroutine, as a barrier.
-func (m *mailbox) do(f func()) { m.post(event{kind: evDo, do: f}) }
+// postFunc runs f on the coordinator's goroutine, as a barrier.
+func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, do: f}) }
 
 func (m *mailbox) readDone(req *wal.ReadRequest) {
-	if !m.post(event{kind: evRead, read: req}) {
+	if !m.postBarrier(event{kind: evReadDone, read: req}) {
 		delivery.Discard(req)
 	}
 }

@@ -23,24 +23,24 @@ type membership struct {
 	status   *status
 	meta     *metadata.State
 	log      *metaLog
-	loops    *pauser
+	loops    *loopPauser
 	sessions *sessions
-	// expire asks for the deletion of an idle group. failLog declares the metadata log unusable.
-	expire  func(group uint16, idle time.Duration)
-	failLog func(reason string)
+	// expireGroup asks for the deletion of an idle group. failLog declares the metadata log unusable.
+	expireGroup func(group uint16, idle time.Duration)
+	failLog     func(reason string)
 
-	byID     map[uint16]*groupHost
-	byTopic  map[uint16]map[uint16]*groupHost // by topic and id
-	byHandle map[uint64]*subscription         // live subscriptions, and those whose SUB waits
-	due      hostHeap
-	// starting holds the groups whose start is not committed yet. startOrder lists them, and some that have started,
-	// in order of creation.
-	starting   changeQueue[uint16]
-	startOrder []uint16
-	arrivals   []arrival
+	byID      map[uint16]*groupHost
+	byTopic   map[uint16]map[uint16]*groupHost // by topic and id
+	byHandle  map[uint64]*subscription         // live subscriptions, and those whose SUB waits
+	deadlines deadlineHeap
+	// startingGroups holds the groups whose start is not committed yet. startOrder lists them, and some that have
+	// started, in order of creation.
+	startingGroups  changeQueue[uint16]
+	startOrder      []uint16
+	startingMembers []startingMember
 	// reservedCursors counts the cursors of proposed groups and of joining broadcast members toward the limit.
 	reservedCursors int
-	fx              []group.Effects // free effect lists
+	freeEffects     []group.Effects // free effect lists
 }
 
 // groupHost holds the state machine of one group.
@@ -48,15 +48,15 @@ type groupHost struct {
 	id        uint16
 	topic     uint16
 	broadcast bool
-	m         *group.Machine
+	machine   *group.Machine
 	subs      map[uint64]*subscription // of its members and joiners, by handle
 	deadline  time.Duration            // when the machine wants a Tick
-	index     int                      // in the heap; -1 without a deadline
+	heapIndex int                      // in the heap; -1 without a deadline
 	// batch numbers the machine's proposals, so that the outcome of one is not taken for that of a later one.
 	batch uint64
-	// handoverTimeouts is GroupStats.HandoverTimeouts; none is logged before quietUntil.
+	// handoverTimeouts is GroupStats.HandoverTimeouts; none is logged before nextLogAt.
 	handoverTimeouts uint64
-	quietUntil       time.Duration
+	nextLogAt        time.Duration
 }
 
 const (
@@ -68,8 +68,8 @@ const (
 	handoverLogEvery = time.Minute
 )
 
-// host starts a group's machine from the metadata.
-func (m *membership) host(g *metadata.Group) {
+// hostGroup starts a group's machine from the metadata.
+func (m *membership) hostGroup(g *metadata.Group) {
 	st := group.State{
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		LastOwnership: g.LastOwnership, LastMember: g.LastMember,
@@ -82,9 +82,9 @@ func (m *membership) host(g *metadata.Group) {
 		st.Parts[i] = group.PartState{Owner: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Target: p.Target}
 	}
 	s := &g.Settings
-	h := &groupHost{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, index: -1}
-	h.m = group.New(m.status.now, group.Options{
-		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: strategy(s.Strategy),
+	h := &groupHost{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
+	h.machine = group.New(m.status.now, group.Options{
+		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: assignmentStrategy(s.Strategy),
 		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(m.status.epoch) << noticeBaseShift,
 		Broadcast: s.Broadcast, Shared: s.Shared, Handover: s.Handover, IdleExpiry: m.idleExpiry(g),
 		Share: m.shareOf(g.Topic),
@@ -96,62 +96,62 @@ func (m *membership) host(g *metadata.Group) {
 	m.reschedule(h)
 }
 
-// configure applies a group's committed settings.
-func (m *membership) configure(g *metadata.Group) {
+// applySettings applies a group's committed settings.
+func (m *membership) applySettings(g *metadata.Group) {
 	h := m.byID[g.ID]
 	m.step(h, &group.Event{
-		Kind: group.Configure, Strategy: strategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
+		Kind: group.Configure, Strategy: assignmentStrategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
 		Handover: g.Settings.Handover, IdleExpiry: m.idleExpiry(g),
 	})
-	m.loops.control().GroupConfigured(g.ID)
+	m.loops.pausedDeliverer().GroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
-		m.loops.paused().SendLeaseTime(&h.subs[handle].Subscription)
+		m.loops.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
 }
 
-// used restarts a group's idle time.
-func (m *membership) used(id uint16) {
+// markUsed restarts a group's idle time.
+func (m *membership) markUsed(id uint16) {
 	if h := m.byID[id]; h != nil {
 		m.step(h, &group.Event{Kind: group.Used})
 	}
 }
 
-// close ends the members and joiners of a group whose deletion is proposed. why wraps the code that they get.
-func (m *membership) close(id uint16, why error) {
+// closeGroup ends the members and joiners of a group whose deletion is proposed. why wraps the code that they get.
+func (m *membership) closeGroup(id uint16, why error) {
 	code, _ := protocol.CodeOf(why)
-	if m.starting.busy(id) {
+	if m.startingGroups.inFlight(id) {
 		m.endStart(id, why)
 	}
 	m.step(m.byID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
 }
 
-// remove forgets a group whose deletion is committed.
-func (m *membership) remove(id uint16) {
+// removeGroup forgets a group whose deletion is committed.
+func (m *membership) removeGroup(id uint16) {
 	h := m.byID[id]
 	delete(m.byID, id)
 	if delete(m.byTopic[h.topic], id); len(m.byTopic[h.topic]) == 0 {
 		delete(m.byTopic, h.topic)
 	}
-	if h.index >= 0 {
-		heap.Remove(&m.due, h.index)
+	if h.heapIndex >= 0 {
+		heap.Remove(&m.deadlines, h.heapIndex)
 	}
-	m.loops.control().GroupDeleted(id)
+	m.loops.pausedDeliverer().GroupDeleted(id)
 }
 
 func (m *membership) closeTopic(t *metadata.Topic) {
-	for _, h := range m.ofTopic(t.ID) {
-		m.close(h.id, fmt.Errorf("topic %s was deleted: %w", t.Name, protocol.CodeUnknownTopic))
+	for _, h := range m.groupsOfTopic(t.ID) {
+		m.closeGroup(h.id, fmt.Errorf("topic %s was deleted: %w", t.Name, protocol.CodeUnknownTopic))
 	}
 }
 
 func (m *membership) removeTopic(topic uint16) {
-	for _, h := range m.ofTopic(topic) {
-		m.remove(h.id)
+	for _, h := range m.groupsOfTopic(topic) {
+		m.removeGroup(h.id)
 	}
 }
 
-// ofTopic returns a topic's groups, sorted by id.
-func (m *membership) ofTopic(topic uint16) []*groupHost {
+// groupsOfTopic returns a topic's groups, sorted by id.
+func (m *membership) groupsOfTopic(topic uint16) []*groupHost {
 	return slices.SortedFunc(maps.Values(m.byTopic[topic]), func(a, b *groupHost) int { return int(a.id) - int(b.id) })
 }
 
@@ -179,7 +179,7 @@ func (m *membership) idleExpiry(g *metadata.Group) time.Duration {
 	return g.Settings.IdleExpiry
 }
 
-func strategy(s metadata.Strategy) group.Strategy {
+func assignmentStrategy(s metadata.Strategy) group.Strategy {
 	switch s {
 	case metadata.StrategyAveragely:
 		return group.Averagely
@@ -193,84 +193,84 @@ func strategy(s metadata.Strategy) group.Strategy {
 // step gives a group one event and carries out the effects.
 func (m *membership) step(h *groupHost, ev *group.Event) {
 	var fx group.Effects
-	if n := len(m.fx); n > 0 {
-		fx, m.fx = m.fx[n-1], m.fx[:n-1]
+	if n := len(m.freeEffects); n > 0 {
+		fx, m.freeEffects = m.freeEffects[n-1], m.freeEffects[:n-1]
 	}
-	h.m.Step(m.status.now, ev, &fx)
+	h.machine.Step(m.status.now, ev, &fx)
 	for i := 0; i < len(fx.List); i++ { // a refused proposal appends further effects
-		m.effect(h, &fx.List[i], &fx)
+		m.applyEffect(h, &fx.List[i], &fx)
 	}
 	fx.Reset()
-	m.fx = append(m.fx, fx)
+	m.freeEffects = append(m.freeEffects, fx)
 	m.reschedule(h)
 }
 
-func (m *membership) effect(h *groupHost, e *group.Effect, fx *group.Effects) {
+func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effects) {
 	s := m.byHandle[e.Session]
 	switch e.Kind {
 	case group.Propose:
-		if !m.propose(h, e.Changes) {
-			h.m.Step(m.status.now, &group.Event{Kind: group.Refused}, fx)
+		if !m.proposeChanges(h, e.Changes) {
+			h.machine.Step(m.status.now, &group.Event{Kind: group.Refused}, fx)
 		}
 	case group.Answer:
 		m.respond(e)
 	case group.Send:
 		if s != nil {
-			m.sessions.push(s.client, e.Notice.AppendFrame(m.sessions.buffer()))
+			m.sessions.push(s.client, e.Notice.AppendFrame(m.sessions.frameBuffer()))
 		}
 	case group.Confirmed:
 		if s != nil {
-			m.loops.paused()
+			m.loops.ensurePaused()
 			s.AssignmentEpoch = e.AssignmentEpoch
 		}
 	case group.Install:
 		if s != nil {
-			m.loops.control().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
+			m.loops.pausedDeliverer().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		m.loops.control().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		m.loops.pausedDeliverer().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		m.loops.control().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		m.loops.pausedDeliverer().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			m.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		m.loops.control().MemberGone(h.id, e.Member)
+		m.loops.pausedDeliverer().MemberGone(h.id, e.Member)
 	case group.Overdue:
-		m.handoverTimedOut(h, e)
+		m.onHandoverTimeout(h, e)
 	case group.Expire:
-		m.expire(h.id, h.m.Idle(m.status.now))
+		m.expireGroup(h.id, h.machine.Idle(m.status.now))
 	}
 }
 
-func (m *membership) handoverTimedOut(h *groupHost, e *group.Effect) {
+func (m *membership) onHandoverTimeout(h *groupHost, e *group.Effect) {
 	h.handoverTimeouts++
-	if m.status.real < h.quietUntil {
+	if m.status.realNow < h.nextLogAt {
 		return
 	}
-	h.quietUntil = m.status.real + handoverLogEvery
+	h.nextLogAt = m.status.realNow + handoverLogEvery
 	m.opts.Logger.Warn("partition handover timed out; its unfinished messages are redelivered to the new owner",
 		logevent.HandoverTimedOut.Attr(), "group", m.meta.Group(h.id).Name, "topic", m.meta.Topic(h.topic).Name,
 		"partition", e.Partition, "member", e.Member, "total", h.handoverTimeouts)
 }
 
-// propose appends a batch of a machine's changes to the metadata log. It reports false if the log refuses them.
-func (m *membership) propose(h *groupHost, changes []group.Change) bool {
+// proposeChanges appends a batch of a machine's changes to the metadata log. It reports false if the log refuses them.
+func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 	h.batch++
 	batch := h.batch
 	for i := range changes {
 		ch := &changes[i]
 		if mutant.Is("notice-before-commit") {
-			m.arrive(h, ch, batch)
+			m.startMemberCursors(h, ch, batch)
 		}
-		err := m.log.propose(mutation(h.id, ch), func(err error) {
+		err := m.log.propose(mutationOf(h.id, ch), func(err error) {
 			switch {
 			case err != nil:
 				m.refuseBatch(h, batch)
 			case h.batch != batch || mutant.Is("notice-before-commit"):
 			case h.broadcast && ch.Kind == group.Joined:
-				m.arrive(h, ch, batch)
+				m.startMemberCursors(h, ch, batch)
 			default:
 				m.step(h, &group.Event{Kind: group.Committed})
 			}
@@ -295,7 +295,7 @@ func (m *membership) refuseBatch(h *groupHost, batch uint64) {
 	}
 }
 
-func mutation(id uint16, ch *group.Change) metadata.Mutation {
+func mutationOf(id uint16, ch *group.Change) metadata.Mutation {
 	switch ch.Kind {
 	case group.Joined:
 		return &metadata.MemberJoined{Group: id, Member: ch.Member, MembershipEpoch: ch.MembershipEpoch}
@@ -318,17 +318,17 @@ func mutation(id uint16, ch *group.Change) metadata.Mutation {
 // tick steps the groups whose deadline has passed, and returns the next deadline.
 func (m *membership) tick() (next time.Duration, due bool) {
 	if mutant.Is("notice-before-commit") {
-		m.admitArrivals()
+		m.admitStartedMembers()
 	}
-	for len(m.due) > 0 {
-		h := m.due[0]
+	for len(m.deadlines) > 0 {
+		h := m.deadlines[0]
 		if h.deadline > m.status.now {
 			return h.deadline, true
 		}
 		for _, s := range h.subs {
 			if s.Member != 0 {
 				at := s.LastOp() + s.ExtraSilence() // the session timeout counts from here
-				h.m.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
+				h.machine.Step(m.status.now, &group.Event{Kind: group.Touch, Member: s.Member, At: at}, nil)
 			}
 		}
 		m.step(h, &group.Event{Kind: group.Tick})
@@ -338,45 +338,45 @@ func (m *membership) tick() (next time.Duration, due bool) {
 
 // reschedule updates a group's place in the heap.
 func (m *membership) reschedule(h *groupHost) {
-	switch at, ok := h.m.Deadline(); {
+	switch at, ok := h.machine.Deadline(); {
 	case m.byID[h.id] != h:
-	case !ok && h.index >= 0:
-		heap.Remove(&m.due, h.index)
+	case !ok && h.heapIndex >= 0:
+		heap.Remove(&m.deadlines, h.heapIndex)
 	case !ok:
-	case h.index < 0:
+	case h.heapIndex < 0:
 		h.deadline = at
-		heap.Push(&m.due, h)
+		heap.Push(&m.deadlines, h)
 	case at != h.deadline:
 		h.deadline = at
-		heap.Fix(&m.due, h.index)
+		heap.Fix(&m.deadlines, h.heapIndex)
 	}
 }
 
-// hostHeap is a heap.Interface that orders groups by deadline, then by id.
-type hostHeap []*groupHost
+// deadlineHeap is a heap.Interface that orders groups by deadline, then by id.
+type deadlineHeap []*groupHost
 
-func (x hostHeap) Len() int { return len(x) }
+func (x deadlineHeap) Len() int { return len(x) }
 
-func (x hostHeap) Less(i, j int) bool {
+func (x deadlineHeap) Less(i, j int) bool {
 	return cmp.Or(cmp.Compare(x[i].deadline, x[j].deadline), cmp.Compare(x[i].id, x[j].id)) < 0
 }
 
-func (x hostHeap) Swap(i, j int) {
+func (x deadlineHeap) Swap(i, j int) {
 	x[i], x[j] = x[j], x[i]
-	x[i].index, x[j].index = i, j
+	x[i].heapIndex, x[j].heapIndex = i, j
 }
 
-func (x *hostHeap) Push(v any) {
+func (x *deadlineHeap) Push(v any) {
 	h := v.(*groupHost)
-	h.index = len(*x)
+	h.heapIndex = len(*x)
 	*x = append(*x, h)
 }
 
-func (x *hostHeap) Pop() any {
+func (x *deadlineHeap) Pop() any {
 	old := *x
 	h := old[len(old)-1]
 	old[len(old)-1] = nil
 	*x = old[:len(old)-1]
-	h.index = -1
+	h.heapIndex = -1
 	return h
 }

@@ -21,15 +21,16 @@ type metaLog struct {
 	store  Store
 	topics *port.Topics
 
-	lastID    uint64
-	pending   []proposal // in log order
-	unflushed bool       // the journals have not been woken for the last proposal
-	readOnly  string     // why the log refused the last proposal, or ""
-	value     []byte     // scratch
+	lastID         uint64
+	pending        []proposal // in log order
+	unflushed      bool       // the journals have not been woken for the last proposal
+	readOnlyReason string     // why the log refused the last proposal, or ""
+	encodeBuffer   []byte     // scratch
 	// records and bytes measure the log after its last snapshot.
 	records int
 	bytes   int64
-	// deletedAt orders each topic id's last deletion among the connections. startedAt stands in for earlier deletions.
+	// deletedAt has the serial number of each topic id's last deletion, which shows whether a connection is older than
+	// that. startedAt is used for deletions before this start.
 	deletedAt map[uint16]uint64
 	startedAt uint64
 }
@@ -43,32 +44,33 @@ type proposal struct {
 // propose appends a mutation to the log. done is called once, later: with nil when the mutation has been applied, or
 // with the reason why it never will be. If propose returns an error, which wraps a response code, done is not called.
 func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
-	if err := l.admit(m); err != nil {
+	if err := l.checkCanPropose(m); err != nil {
 		return err
 	}
-	l.value = metadata.AppendMutation(l.value[:0], m)
+	l.encodeBuffer = metadata.AppendMutation(l.encodeBuffer[:0], m)
 	l.unflushed = true
-	if err := l.log.ProposeMetadata(l.lastID+1, l.value); err != nil {
-		if l.readOnly == "" {
+	if err := l.log.ProposeMetadata(l.lastID+1, l.encodeBuffer); err != nil {
+		if l.readOnlyReason == "" {
 			l.opts.Logger.Error("the metadata log refused a write", logevent.MetadataWriteRefused.Attr(),
 				"mutation", m.Type(), "err", err)
 		}
-		l.readOnly = err.Error()
+		l.readOnlyReason = err.Error()
 		return fmt.Errorf("the metadata log is temporarily read-only: %w", protocol.CodeMetadataReadOnly)
 	}
-	l.readOnly = ""
+	l.readOnlyReason = ""
 	l.lastID++
 	l.pending = append(l.pending, proposal{l.lastID, done})
 	return nil
 }
 
-// admit is status.writable, except that the write fence lets through mutations that start an epoch or lift the fence.
-func (l *metaLog) admit(m metadata.Mutation) error {
+// checkCanPropose returns why a mutation may not be proposed, or nil. The write fence lets through those that start an
+// epoch or change the fence.
+func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
-	if exempt && l.status.frozen == FencedText && l.status.logFailed == "" {
-		return l.status.readable()
+	if exempt && l.status.frozenReason == FencedText && l.status.logFailure == "" {
+		return l.status.checkReadable()
 	}
-	return l.status.writable()
+	return l.status.checkWritable()
 }
 
 // flush wakes the journals for what was proposed.
@@ -88,16 +90,16 @@ func (l *metaLog) failPending(err error) {
 	}
 }
 
-// commit applies an entry of committed records on the leader and completes their proposals.
-func (l *metaLog) commit(r *wal.Round, e *wal.Entry) error {
+// applyCommitted applies an entry of committed records on the leader and completes their proposals.
+func (l *metaLog) applyCommitted(r *wal.Round, e *wal.Entry) error {
 	data := r.Data(e)
 	var rec wal.Record
 	for range e.Count {
 		data = data[wal.PeekRecord(data, &rec):]
-		if l.status.quarantined != "" {
+		if l.status.quarantineReason != "" {
 			return nil
 		}
-		if err := l.apply(&rec); err != nil {
+		if err := l.applyRecord(&rec); err != nil {
 			return err
 		}
 		if p := l.pending; len(p) > 0 && p[0].id == rec.ProducerSeq {
@@ -111,8 +113,8 @@ func (l *metaLog) commit(r *wal.Round, e *wal.Entry) error {
 	return nil
 }
 
-// apply applies one committed record.
-func (l *metaLog) apply(rec *wal.Record) error {
+// applyRecord applies one committed record.
+func (l *metaLog) applyRecord(rec *wal.Record) error {
 	m, err := metadata.DecodeMutation(rec.Value)
 	if err != nil {
 		return fmt.Errorf("metadata record %d: %w", rec.Sequence, err)
@@ -122,12 +124,12 @@ func (l *metaLog) apply(rec *wal.Record) error {
 	}
 	l.records++
 	l.bytes += int64(wal.RecordSize(len(rec.Key), len(rec.Value)))
-	l.publish(m)
+	l.updateRegistry(m)
 	return nil
 }
 
-// publish updates the registry after a mutation.
-func (l *metaLog) publish(m metadata.Mutation) {
+// updateRegistry updates the registry after a mutation.
+func (l *metaLog) updateRegistry(m metadata.Mutation) {
 	switch m := m.(type) {
 	case *metadata.TopicCreated:
 		l.topics.Update(l.meta, m.Topic)
@@ -158,7 +160,7 @@ func (l *metaLog) publish(m metadata.Mutation) {
 func (l *metaLog) freedAt(id uint16) uint64 { return max(l.deletedAt[id], l.startedAt) }
 
 func (l *metaLog) snapshotIfDue() {
-	if l.status.silenced[0] || l.records < l.opts.MetadataSnapshotRecords && l.bytes < l.opts.MetadataSnapshotBytes {
+	if l.status.resyncing[0] || l.records < l.opts.MetadataSnapshotRecords && l.bytes < l.opts.MetadataSnapshotBytes {
 		return
 	}
 	l.records, l.bytes = 0, 0

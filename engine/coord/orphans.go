@@ -9,45 +9,45 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// orphans are the topics that have messages on a node without peers, but whose creation its metadata lacks. Each is
-// created under a new name. Merely skipping its id would make it count as deleted, and remove its files.
-type orphans struct {
+// orphanTopics are the topics that have messages on a node without peers, but whose creation its metadata lacks. Each
+// is created under a new name. Merely skipping its id would make it count as deleted, and remove its files.
+type orphanTopics struct {
 	catalog *catalog
-	// partitions has the count of each one, by id, unless its creation is in flight or committed.
+	// partitions has the partition count of each orphan, by id, unless its creation is in flight or committed.
 	partitions map[uint16]uint16
 	// reused has those with a released id. No topic may get such an id until every journal has its incarnation.
 	reused map[uint16]uint16
 }
 
-// findOrphans runs when the node begins to lead.
-func findOrphans(c *catalog) orphans {
-	if !c.opts.onlyCopy() {
-		return orphans{}
+// findOrphans lists the orphaned topics when the node becomes leader.
+func findOrphans(c *catalog) orphanTopics {
+	if !c.opts.isOnlyCopy() {
+		return orphanTopics{}
 	}
 	fresh := func(topic, _ uint16) bool { return c.opts.Alone && topic > c.meta.LastTopic() }
 	released := func(topic, partition uint16) bool {
 		return c.meta.TopicDeleted(topic) && !c.meta.IncarnationDeleted(topic, c.ids.incarnation(topic)) &&
-			c.ids.journalAgrees(topic, partition)
+			c.ids.incarnationMatches(topic, partition)
 	}
-	return orphans{c, c.loops.paused().KeepOrphans(fresh), c.loops.paused().KeepOrphans(released)}
+	return orphanTopics{c, c.loops.ensurePaused().KeepOrphans(fresh), c.loops.ensurePaused().KeepOrphans(released)}
 }
 
-// adoptReused runs when released ids have become usable.
-func (o orphans) adoptReused() {
+// adoptReused adopts the orphans with released ids, once those ids have become usable.
+func (o orphanTopics) adoptReused() {
 	maps.Copy(o.partitions, o.reused)
 	clear(o.reused)
-	_ = o.adopt() // the next creation of a topic repeats a failure
+	_ = o.adopt() // after a failure, the next creation of a topic tries again
 }
 
-// adopt proposes their creation. It must succeed before any other topic is proposed.
-func (o orphans) adopt() error {
+// adopt proposes the creation of the orphans. It must succeed before any other topic is proposed.
+func (o orphanTopics) adopt() error {
 	for _, id := range slices.Sorted(maps.Keys(o.partitions)) {
 		c := o.catalog
 		m := &metadata.TopicCreated{Topic: id, Partitions: o.partitions[id], Name: fmt.Sprint("recovered-", id)}
-		for n := 2; c.meta.TopicByName(m.Name) != nil || c.changes.byName.busy(m.Name); n++ {
+		for n := 2; c.meta.TopicByName(m.Name) != nil || c.changes.byName.inFlight(m.Name); n++ {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
-		err := c.propose(&declaration{name: m.Name}, m, func(err error) {
+		err := c.proposeChange(&declaration{name: m.Name}, m, func(err error) {
 			if delete(c.ids.reserved, id); err != nil {
 				o.partitions[id] = m.Partitions
 				return

@@ -11,8 +11,9 @@ import (
 )
 
 // traffic is random clients over the coordinator: topics and groups come and go while members do, commits are late and
-// partial, the log refuses, the broker restarts. Whatever happens, the log must fold (what is proposed is valid in the
-// order in which it is proposed), and every request of a connection that stays open is answered exactly once.
+// partial, the log refuses, the broker restarts. Whatever happens, the log must apply cleanly (what is proposed is
+// valid in the order in which it is proposed), and every request of a connection that stays open is answered exactly
+// once.
 type traffic struct {
 	*bench
 	rng     *rand.Rand
@@ -58,7 +59,7 @@ func (x *traffic) subscribe(c *trafficClient) {
 
 func (x *traffic) heartbeat(c *trafficClient) {
 	id := uint16(x.rng.IntN(4))
-	s := x.c.members.find(c.stubClient, id)
+	s := x.c.members.touchSub(c.stubClient, id)
 	if s == nil {
 		x.ask(c, heartbeat(id, 1, 1, 1, protocol.MemberActive))
 		return
@@ -97,7 +98,7 @@ func (x *traffic) commitSome() {
 	x.records = append(x.records, records...)
 	x.round++
 	x.c.CommitRound(0, wal.NewTestRound(x.pool, x.epoch, x.round, wal.TestRun{Stream: wal.StreamID{Kind: wal.Metadata}, Records: records}))
-	x.c.turn()
+	x.c.runTurn()
 }
 
 func (x *traffic) step(opts func(*Options)) {
@@ -125,24 +126,24 @@ func (x *traffic) step(opts func(*Options)) {
 	case r < 64 && len(x.clients) > 0:
 		at := x.rng.IntN(len(x.clients))
 		x.c.Closed(x.clients[at].stubClient)
-		x.c.turn()
+		x.c.runTurn()
 		x.clients = append(x.clients[:at], x.clients[at+1:]...)
 	case r < 65 && x.rng.IntN(4) == 0:
 		x.clients = nil
 		x.start(opts)
 	case r < 66:
 		x.log.failAt = 1 // of the next batch of proposals, the first
-		x.c.turn()
+		x.c.runTurn()
 		x.ask(x.pick(), declare(name, 2, 0))
 		x.log.fail, x.log.failAt = nil, 0
 	case r < 90:
 		x.commitSome()
 	default:
 		x.now += time.Duration(x.rng.IntN(1200)) * time.Millisecond
-		x.c.turn()
+		x.c.runTurn()
 	}
-	if x.c.status.quarantined != "" {
-		x.t.Fatalf("the log does not fold: %s", x.c.status.quarantined)
+	if x.c.status.quarantineReason != "" {
+		x.t.Fatalf("the log does not fold: %s", x.c.status.quarantineReason)
 	}
 }
 
@@ -157,9 +158,9 @@ func (x *traffic) settle() {
 		x.closeClient(c.stubClient)
 	}
 	x.advance(11 * time.Second)
-	if n := len(x.c.members.byHandle) + len(x.c.sessions.pending) + len(x.c.sessions.byID) + len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) + len(x.c.members.starting) +
-		x.c.catalog.groups.creating + x.c.members.reservedCursors +
-		x.c.ids.creating + x.c.catalog.partitions + len(x.c.metaLog.pending); n != 0 {
+	if n := len(x.c.members.byHandle) + len(x.c.sessions.parked) + len(x.c.sessions.byID) + len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) + len(x.c.members.startingGroups) +
+		x.c.catalog.groups.pendingCreations + x.c.members.reservedCursors +
+		x.c.ids.pendingCreations + x.c.catalog.pendingPartitions + len(x.c.metaLog.pending); n != 0 {
 		x.t.Fatalf("%d things are left over", n)
 	}
 	for _, g := range x.c.meta.Groups() {

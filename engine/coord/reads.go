@@ -10,13 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// reader handles the reads that any healthy node serves; see port.IsRead. They open no session and write nothing.
-type reader struct {
+// readHandler handles the reads that any healthy node serves; see port.IsRead. They open no session and write nothing.
+type readHandler struct {
 	opts     *Options
 	status   *status
 	meta     *metadata.State
 	topics   *port.Topics
-	loops    *pauser
+	loops    *loopPauser
 	sessions *sessions
 	changes  *topicChanges
 	ids      *topicIDs
@@ -25,35 +25,35 @@ type reader struct {
 var errUnknownHere = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
 
 // handle serves a read, or returns the error to respond with.
-func (r *reader) handle(req *Request, payload []byte) error {
+func (r *readHandler) handle(req *Request, payload []byte) error {
 	switch from := callerOf(req); req.Op {
 	case protocol.OpDeclare:
-		return r.locate(from, payload)
+		return r.handleLocate(from, payload)
 	case protocol.OpRoute:
-		return r.queryRoutes(from, payload)
+		return r.handleRouteQuery(from, payload)
 	case protocol.OpSub:
-		return r.unsettled(from, payload)
+		return r.handleFollowerSub(from, payload)
 	default:
-		r.loops.paused().Request(req, payload)
+		r.loops.ensurePaused().Request(req, payload)
 		return nil
 	}
 }
 
 // role returns this node's role, or why it serves no reads. The node may not have published yet that the coordinator
 // leads or is frozen.
-func (r *reader) role() (protocol.NodeRole, error) {
+func (r *readHandler) role() (protocol.NodeRole, error) {
 	switch role, readable := r.opts.Replica.Role(); {
-	case !r.status.standby && r.status.frozen == "":
-		return protocol.NodeLeading, r.status.readable()
-	case !readable || r.status.standbyErr != nil || r.status.quarantined != "":
+	case !r.status.standby && r.status.frozenReason == "":
+		return protocol.NodeLeading, r.status.checkReadable()
+	case !readable || r.status.standbyErr != nil || r.status.quarantineReason != "":
 		return 0, fmt.Errorf("%s: %w", delivery.NotReadableText, protocol.CodeCatchupRequired)
 	default:
 		return max(role, protocol.NodeFollowing), nil
 	}
 }
 
-// locate serves a DECLARE with LOCATE.
-func (r *reader) locate(from caller, payload []byte) error {
+// handleLocate serves a DECLARE with LOCATE.
+func (r *readHandler) handleLocate(from caller, payload []byte) error {
 	var m protocol.Declare
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (r *reader) locate(from caller, payload []byte) error {
 	case t == nil && role != protocol.NodeLeading:
 		return errUnknownHere
 	case t == nil || r.changes.deleting[t.ID]:
-		return r.status.missing(unknownTopic(name))
+		return r.status.notFoundError(errUnknownTopic(name))
 	}
 	result := protocol.LocateResult{
 		TopicID: uint32(t.ID), Incarnation: r.ids.incarnation(t.ID), Partitions: t.Partitions, Role: role,
@@ -78,12 +78,13 @@ func (r *reader) locate(from caller, payload []byte) error {
 	if r.opts.Replica != nil {
 		result.Addrs = *r.opts.Replica.Addrs.Load()
 	}
-	r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+	r.sessions.respond(from, result.AppendOK(r.sessions.frameBuffer()))
 	return nil
 }
 
-// unsettled serves a SUB with FOLLOWER.
-func (r *reader) unsettled(from caller, payload []byte) error {
+// handleFollowerSub serves a SUB with FOLLOWER. A node without a leader responds with the ranges that the group has not
+// finished.
+func (r *readHandler) handleFollowerSub(from caller, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -106,26 +107,26 @@ func (r *reader) unsettled(from caller, payload []byte) error {
 		return err
 	}
 	for p := range t.Partitions {
-		if !r.ids.journalAgrees(t.ID, p) {
+		if !r.ids.incarnationMatches(t.ID, p) {
 			return errUnknownHere
 		}
 	}
 	g := r.meta.GroupByName(string(m.Group), t.ID)
-	if why := needsLeader(g, &m); why != "" {
+	if why := whyLeaderIsNeeded(g, &m); why != "" {
 		return fmt.Errorf("group %q cannot be read without a leader: %s; restore a majority of the nodes: %w",
 			m.Group, why, protocol.CodeReadOnlyDegraded)
 	}
 	if !g.Settings.Broadcast {
 		m.MemberID = 0
 	}
-	result := protocol.UnsettledResult{Ranges: r.loops.paused().UnsettledRanges(g.ID, m.MemberID, *t)}
+	result := protocol.UnsettledResult{Ranges: r.loops.ensurePaused().UnsettledRanges(g.ID, m.MemberID, *t)}
 	r.opts.Replica.Detached.Add(1)
-	r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+	r.sessions.respond(from, result.AppendOK(r.sessions.frameBuffer()))
 	return nil
 }
 
-// needsLeader returns why a group's guarantees cannot be kept without a leader, or "". g may be nil.
-func needsLeader(g *metadata.Group, m *protocol.Sub) string {
+// whyLeaderIsNeeded returns why a group's guarantees cannot be kept without a leader, or "". g may be nil.
+func whyLeaderIsNeeded(g *metadata.Group, m *protocol.Sub) string {
 	switch {
 	case g == nil:
 		return "this node does not know it"
@@ -148,8 +149,8 @@ func needsLeader(g *metadata.Group, m *protocol.Sub) string {
 	}
 }
 
-// queryRoutes serves a ROUTE.
-func (r *reader) queryRoutes(from caller, payload []byte) error {
+// handleRouteQuery serves a ROUTE.
+func (r *readHandler) handleRouteQuery(from caller, payload []byte) error {
 	var m protocol.RouteQuery
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -163,20 +164,20 @@ func (r *reader) queryRoutes(from caller, payload []byte) error {
 	case m.List:
 		result = routePage(r.meta.Routes().After(m.Topic))
 	case isDeadLetterTopic(m.Topic):
-		result.Groups, err = port.ShareHolders(r.meta.Routes()), r.checkNotCopy(nil)
+		result.Groups, err = port.ShareHolders(r.meta.Routes()), r.checkNotRestoredCopy(nil)
 	case route != nil:
-		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, r.checkNotCopy(route)
+		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, r.checkNotRestoredCopy(route)
 	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
 		err = errUnknownHere
 	}
 	if err == nil {
-		r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+		r.sessions.respond(from, result.AppendOK(r.sessions.frameBuffer()))
 	}
 	return err
 }
 
-// checkNotCopy keeps a restored copy from sending its clients to the original deployment. route may be nil.
-func (r *reader) checkNotCopy(route *metadata.Route) error {
+// checkNotRestoredCopy keeps a restored copy from sending its clients to the original deployment. route may be nil.
+func (r *readHandler) checkNotRestoredCopy(route *metadata.Route) error {
 	cluster := r.opts.ClusterID()
 	foreign := route != nil && route.Local != metadata.NoShare && route.Shares[route.Local].ClusterID != cluster
 	switch {

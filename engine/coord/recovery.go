@@ -13,11 +13,11 @@ import (
 // Quarantine stops serving the metadata, because its log cannot be trusted, until an operator repairs it and restarts
 // the broker. Recovery may call it before Run; afterwards only the coordinator does.
 func (c *Coordinator) Quarantine(reason string) {
-	if c.status.quarantined != "" {
+	if c.status.quarantineReason != "" {
 		return
 	}
-	c.status.quarantined = reason
-	c.shareState()
+	c.status.quarantineReason = reason
+	c.publishStatus()
 	c.opts.Logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(),
 		"reason", reason)
 	c.topics.Quarantine(reason)
@@ -35,10 +35,10 @@ func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
 
 // ReplayMetadata applies one record of the metadata log. r is borrowed. An error quarantines the metadata.
 func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
-	if c.status.quarantined != "" {
-		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.status.quarantined))
+	if c.status.quarantineReason != "" {
+		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.status.quarantineReason))
 	}
-	err := c.metaLog.apply(r)
+	err := c.metaLog.applyRecord(r)
 	if err != nil {
 		c.Quarantine(err.Error())
 	}
@@ -47,22 +47,22 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 
 // RestoreLedger starts a journal's ledger from a cursor snapshot, which is borrowed, of the events up to position.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
-	return c.pauser.paused().Restore(journal, position, snapshot)
+	return c.pauser.ensurePaused().Restore(journal, position, snapshot)
 }
 
 // ReplayLedger applies one record of a journal's ledger. r is borrowed.
 func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
-	return c.pauser.paused().Replay(journal, r)
+	return c.pauser.ensurePaused().Replay(journal, r)
 }
 
 // SetBounds reports which committed records of a partition recovery found.
 func (c *Coordinator) SetBounds(topic, partition uint16, first, last wal.Sequence) {
-	c.pauser.paused().Bounds(topic, partition, first, last)
+	c.pauser.ensurePaused().Bounds(topic, partition, first, last)
 }
 
 // SetDamaged reports, after SetBounds, that a partition is quarantined, so its end is uncertain.
 func (c *Coordinator) SetDamaged(topic, partition uint16) {
-	c.pauser.paused().Damaged(topic, partition)
+	c.pauser.ensurePaused().Damaged(topic, partition)
 }
 
 // CheckIDs verifies, between the last replay and Recovered, that the metadata has assigned every topic id with messages
@@ -70,7 +70,7 @@ func (c *Coordinator) SetDamaged(topic, partition uint16) {
 // ids would be assigned twice, and cursors would be mistaken for those of deleted groups.
 func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	const advice = "restore the newest metadata, or the whole data directory from one backup"
-	if c.status.quarantined != "" {
+	if c.status.quarantineReason != "" {
 		return nil
 	}
 	for journal, table := range c.ids.adopted {
@@ -84,7 +84,7 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 			"it is older than the data; "+advice+"; to start empty, move the directory away",
 			wal.ErrCorrupt, lastTopic, c.meta.LastTopic())
 	}
-	for cur := range c.pauser.paused().Cursors() {
+	for cur := range c.pauser.ensurePaused().Cursors() {
 		if k := cur.Key(); k.Group > c.meta.LastGroup() || k.Topic > c.meta.LastTopic() {
 			return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has assigned only group ids "+
 				"up to %d and topic ids up to %d: it is older than the ledger; "+advice,
@@ -99,38 +99,40 @@ func (c *Coordinator) LastTopic() uint16 { return c.meta.LastTopic() }
 
 // TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id; false in quarantine.
 func (c *Coordinator) TopicDeleted(id uint16) bool {
-	return c.status.quarantined == "" && c.meta.TopicDeleted(id)
+	return c.status.quarantineReason == "" && c.meta.TopicDeleted(id)
 }
 
 // Epoch sets the leader epoch that this start has opened.
 func (c *Coordinator) Epoch(e wal.Epoch) {
 	c.status.epoch = e
-	c.shareState()
+	c.publishStatus()
 }
 
 // RestoreTail takes over a reference to a committed round that recovery could not write to its segments because the
 // disk is full. Consumers get its messages from memory. Call it between Recovered and Run, in journal order.
 func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
-	c.pauser.paused().RestoreTail(journal, r)
+	c.pauser.ensurePaused().RestoreTail(journal, r)
 	r.Release()
 }
 
 // Recovered ends recovery, after the last replay. Messages that were in flight return without using an attempt.
 func (c *Coordinator) Recovered() error {
 	c.readClocks()
-	if c.status.quarantined != "" {
+	if c.status.quarantineReason != "" {
 		return nil // the groups are unknown, so no cursor may be taken for that of a deleted one
 	}
 	c.topics.Load(c.meta)
 	c.catalog.orphans = findOrphans(c.catalog)
-	c.trimWriter.lead()
+	c.trimWriter.becomeLeader()
 	for _, g := range c.meta.Groups() {
-		c.members.host(g)
+		c.members.hostGroup(g)
 	}
-	c.pauser.control().Recovered()
-	c.trims.each(func(t *metadata.Topic, partition uint16, _ trim.State) { c.pauser.paused().Expire(t.ID, partition) })
+	c.pauser.pausedDeliverer().Recovered()
+	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, _ trim.State) {
+		c.pauser.ensurePaused().Expire(t.ID, partition)
+	})
 	for _, g := range c.meta.Groups() {
-		if !c.pauser.control().GroupStarted(g.ID) {
+		if !c.pauser.pausedDeliverer().GroupStarted(g.ID) {
 			c.members.awaitStart(g.ID)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
 	request := &protocol.Declare{Topic: bytes.Clone(m.Topic), Group: bytes.Clone(m.Group), Reset: m.Reset}
 	resume := func(err error) {
-		c.do(func() {
+		c.post(func() {
 			if err == nil {
 				err = c.reset(from, request)
 			}
@@ -21,7 +21,7 @@ func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
 			}
 		})
 	}
-	if c.loops.paused().AwaitAcknowledged(resume) {
+	if c.loops.ensurePaused().AwaitAcknowledged(resume) {
 		return nil
 	}
 	return c.reset(from, request)
@@ -29,32 +29,34 @@ func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
 
 func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
 	moves := m.Reset.Options&protocol.ResetDryRun == 0
-	allowed := c.status.readable
+	allowed := c.status.checkReadable
 	if moves {
-		allowed = c.status.writable
+		allowed = c.status.checkWritable
 	}
 	name := string(m.Topic)
-	if err := cmp.Or(allowed(), protocol.ValidateLookup(m.Topic), c.shares.checkName(name, from.client)); err != nil {
+	if err := cmp.Or(allowed(), protocol.ValidateLookup(m.Topic), c.shares.checkAccess(name, from.client)); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(name)
 	if t == nil || c.topicChanges.deleting[t.ID] {
-		return c.status.missing(unknownTopic(name))
+		return c.status.notFoundError(errUnknownTopic(name))
 	}
 	g := c.meta.GroupByName(string(m.Group), t.ID)
 	if g == nil || c.members.byID[g.ID] == nil {
-		return c.status.missing(fmt.Errorf("topic %.64q has no group %.64q: 'mortarmq groups list' lists them: %w",
+		return c.status.notFoundError(fmt.Errorf(
+			"topic %.64q has no group %.64q: 'mortarmq groups list' lists them: %w",
 			m.Topic, m.Group, protocol.CodeUnknownGroup))
 	}
-	if n := len(c.members.byID[g.ID].m.Members()); n > 0 && moves && m.Reset.Options&protocol.ResetForce == 0 {
+	if n := len(c.members.byID[g.ID].machine.Members()); n > 0 && moves && m.Reset.Options&protocol.ResetForce == 0 {
 		return fmt.Errorf("the group has members (%d): stop them first, or use --force to reset it while they run: %w",
 			n, protocol.CodeGroupExistsMismatch)
 	}
 	if moves {
-		c.members.used(g.ID)
+		c.members.markUsed(g.ID)
 	}
-	result := protocol.ResetResult{DeclareResult: existing(t), Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
-	c.loops.control().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
+	result := protocol.ResetResult{DeclareResult: existingTopicResult(t),
+		Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
+	c.loops.pausedDeliverer().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.sessions.refuse(from, err)
 			return
@@ -63,7 +65,7 @@ func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
 			c.retention.recheckHolds(name)
 		}
 		result.Positions = positions
-		c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 	})
 	return nil
 }

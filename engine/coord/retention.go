@@ -18,9 +18,9 @@ const (
 	MinRetention = metadata.MinRetentionMs * time.Millisecond
 	MaxRetention = metadata.MaxRetentionMs * time.Millisecond
 
-	// Segments are removed whole, so a quiet partition starts a new one after 1/rollShare of the retention time, or
-	// after a third of RetentionEvery if that is longer.
-	rollShare = 8
+	// Segments are removed whole, so a quiet partition starts a new one after 1/rollsPerRetention of the retention
+	// time, or after a third of RetentionEvery if that is longer.
+	rollsPerRetention = 8
 )
 
 // retention removes old messages. The leader asks its stores which segments exceed a topic's limits and proposes a
@@ -32,19 +32,19 @@ type retention struct {
 	meta     *metadata.State
 	trims    *trimWriter
 	store    Store
-	loops    *pauser
+	loops    *loopPauser
 	changes  *topicChanges
 	ids      *topicIDs
 	shares   *shareRules
-	do       func(func()) // runs a function on the coordinator's goroutine
+	post     func(func()) // runs a function on the coordinator's goroutine
 	journals int
 
-	next     time.Duration                 // when the next check is due
-	asked    int                           // outstanding responses of stores
-	limits   map[uint16]metadata.Retention // by topic: what the stores were asked with
-	trimming map[uint16]int                // by topic: trims that are being prepared or committed
-	holds    retentionHolds
-	held     heldTrims
+	nextCheckAt   time.Duration                 // when the next check is due
+	pendingScans  int                           // outstanding responses of stores
+	scannedLimits map[uint16]metadata.Retention // by topic: the limits of the scans in progress
+	trimsInFlight map[uint16]int                // by topic: trims that are being prepared or committed
+	groupHolds    retentionHolds
+	unconfirmed   heldTrims
 
 	afterTrims map[uint16]func() // by topic; see whenNotTrimming
 }
@@ -66,20 +66,20 @@ func (r *retention) checkSupported() error {
 		"this node started: upgrade all nodes first, or try again in a few minutes: %w", protocol.CodeMetadataReadOnly)
 }
 
-func (r *retention) checkSoon() { r.next = 0 }
+func (r *retention) checkSoon() { r.nextCheckAt = 0 }
 
 // recheckHolds brings the next check forward after a deletion or a reset that may have ended a hold.
 func (r *retention) recheckHolds(topic string) {
-	if len(r.holds.byTopic[topic]) > 0 {
+	if len(r.groupHolds.byTopic[topic]) > 0 {
 		r.checkSoon()
 	}
 }
 
-// forget drops the state of a deleted topic, so that a check in progress cannot trim the next topic with its id.
-func (r *retention) forget(topic uint16) {
-	delete(r.limits, topic)
-	r.held.drop(topic)
-	r.trims.topicDeleted()
+// forgetTopic drops the state of a deleted topic, so that a check in progress cannot trim the next topic with its id.
+func (r *retention) forgetTopic(topic uint16) {
+	delete(r.scannedLimits, topic)
+	r.unconfirmed.dropTopic(topic)
+	r.trims.onTopicDeleted()
 }
 
 // tick starts a check if one is due, and returns when the next one will be.
@@ -87,73 +87,78 @@ func (r *retention) tick() (next time.Duration, due bool) {
 	now := r.status.now
 	switch {
 	case r.meta.Limited() == 0 && r.meta.TopicByName(delivery.TimerTopic) == nil:
-		r.report()
+		r.publishHolds()
 		return 0, false
-	case r.status.writable() != nil:
+	case r.status.checkWritable() != nil:
 		return 0, false
 	case !r.opts.KnowRetention():
 		return now + r.opts.RetentionEvery, true
-	case now >= r.next:
-		r.next = now + r.opts.RetentionEvery
-		if r.asked == 0 {
-			r.check()
+	case now >= r.nextCheckAt:
+		r.nextCheckAt = now + r.opts.RetentionEvery
+		if r.pendingScans == 0 {
+			r.startCheck()
 		}
 	}
-	return r.next, true
+	return r.nextCheckAt, true
 }
 
-func (r *retention) check() {
+// startCheck looks for expired messages in every topic that has limits and is not being trimmed or deleted.
+func (r *retention) startCheck() {
 	for _, t := range r.meta.Topics() {
 		limits := r.limitsOf(t)
-		if limits.Limited() && t.Settings.Deletes() && r.trimming[t.ID] == 0 && !r.changes.deleting[t.ID] {
-			r.askStores(t, limits)
+		if limits.Limited() && t.Settings.Deletes() && r.trimsInFlight[t.ID] == 0 && !r.changes.deleting[t.ID] {
+			r.scanStores(t, limits)
 		}
 	}
 	// The timer store keeps only the parcels of delayed messages that are still needed.
-	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.trimming[t.ID] == 0 {
-		r.proposeTrim(t, r.loops.paused().ReclaimParcels())
+	if t := r.meta.TopicByName(delivery.TimerTopic); t != nil && r.trimsInFlight[t.ID] == 0 {
+		r.proposeTrim(t, r.loops.ensurePaused().ReclaimParcels())
 	}
-	if r.asked == 0 {
-		r.report()
+	if r.pendingScans == 0 {
+		r.publishHolds()
 	}
 }
 
-// report ends a check by publishing what keeps messages from being removed.
-func (r *retention) report() {
-	r.held.report()
-	r.holds.publish()
+// publishHolds ends a check by publishing what keeps messages from being removed.
+func (r *retention) publishHolds() {
+	r.unconfirmed.reportOverdue()
+	r.groupHolds.publish()
 }
 
-// askStores asks every store which segments exceed a topic's limits.
-func (r *retention) askStores(t *metadata.Topic, limits metadata.Retention) {
-	needed := r.loops.paused().Needed(t, limits.Unread)
+// scanStores asks every store which segments exceed a topic's limits.
+func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
+	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
 	if needed == nil {
 		return
 	}
-	r.limits[t.ID] = limits
+	r.scannedLimits[t.ID] = limits
 	now := r.opts.AgingMs(time.Duration(limits.Ms) * time.Millisecond)
-	ask := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now, KeepDelayed: !limits.Unread}
-	ask.Done = func(e *wal.Expiry) { r.do(func() { r.storeResponded(e) }) }
+	request := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now,
+		KeepDelayed: !limits.Unread}
+	request.Done = func(e *wal.Expiry) { r.post(func() { r.onScanDone(e) }) }
 	if limits.Ms > 0 && limits.Ms < now {
-		ask.BeforeMs = now - limits.Ms
-		ask.RollMs = now - min(max(limits.Ms/rollShare, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
+		request.BeforeMs = now - limits.Ms
+		request.RollMs = now -
+			min(max(limits.Ms/rollsPerRetention, uint64(r.opts.RetentionEvery.Milliseconds()/3)), now)
 	}
-	if r.loops.paused().TimersEnabled() {
-		ask.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
+	if r.loops.ensurePaused().TimersEnabled() {
+		request.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
-	if expired := r.loops.paused().ExpireParcels(t, &ask); !r.changes.byName.busy(t.Name) {
+	if expired := r.loops.ensurePaused().ExpireParcels(t, &request); !r.changes.byName.inFlight(t.Name) {
 		r.proposeTrim(t, expired)
 	}
 	for journal := range r.journals {
-		e := ask
-		r.asked++
+		e := request
+		r.pendingScans++
 		r.store.Expire(journal, &e)
 	}
 }
 
-func (r *retention) storeResponded(e *wal.Expiry) {
-	r.asked--
-	t, limits := r.meta.Topic(e.Topic), r.limits[e.Topic]
+// onScanDone handles a store's list of expired segments. It records which groups hold some of them back, and starts to
+// trim the rest. A follower share first waits for a confirmation.
+func (r *retention) onScanDone(e *wal.Expiry) {
+	r.pendingScans--
+	t, limits := r.meta.Topic(e.Topic), r.scannedLimits[e.Topic]
 	if t != nil { // after a lost journal, a store may have added partitions that the metadata lacks
 		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return b.Partition >= t.Partitions })
 		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return d.Partition >= t.Partitions })
@@ -163,65 +168,67 @@ func (r *retention) storeResponded(e *wal.Expiry) {
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		r.holds.attribute(r.loops.paused().Holders(e.Topic, rest[0].Partition), rest[:n])
+		r.groupHolds.chargeGroups(r.loops.ensurePaused().Holders(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
-	if r.asked == 0 {
-		clear(r.limits)
-		r.report()
+	if r.pendingScans == 0 {
+		clear(r.scannedLimits)
+		r.publishHolds()
 	}
 	switch {
 	case len(e.Found) == 0 || !r.mayTrim(t, limits):
-	case r.shares.follows(t):
-		r.held.hold(t, e, limits)
+	case r.shares.isFollower(t):
+		r.unconfirmed.holdTrim(t, e, limits)
 	default:
 		r.startTrim(t, e, limits)
 	}
 }
 
-// confirm carries out a share's held trims up to the given number.
-func (r *retention) confirm(t *metadata.Topic, upTo uint64) {
-	if !r.held.waiting(t.ID) || r.trimming[t.ID] > 0 {
+// startConfirmedTrims starts a share's held trims up to the given number, unless the topic is being trimmed already.
+func (r *retention) startConfirmedTrims(t *metadata.Topic, upTo uint64) {
+	if !r.unconfirmed.isWaiting(t.ID) || r.trimsInFlight[t.ID] > 0 {
 		return
 	}
-	if r.held.wait(t.ID) > 0 {
+	if r.unconfirmed.overdueWait(t.ID) > 0 {
 		r.checkSoon() // more has expired meanwhile
 	}
-	for _, h := range r.held.take(t.ID, upTo) {
+	for _, h := range r.unconfirmed.takeUpTo(t.ID, upTo) {
 		r.startTrim(t, h.expiry, h.limits)
 	}
 }
 
-// startTrim sets aside the delayed messages in the segments that a store has found, and then proposes the trim.
+// startTrim copies the delayed messages out of the expired segments into parcels, and then proposes the trim.
 func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
 	if !r.mayTrim(t, limits) {
 		return
 	}
-	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.paused().TimersEnabled() {
+	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimersEnabled() {
 		return // the feature level was raised meanwhile, which changes the meaning of Needed
 	}
 	id, incarnation := t.ID, r.ids.incarnation(t.ID)
-	r.trimming[id]++
-	r.loops.paused().KeepDelayed(e, func(found []wal.Beginning) {
-		r.do(func() {
+	r.trimsInFlight[id]++
+	r.loops.ensurePaused().KeepDelayed(e, func(found []wal.Beginning) {
+		r.post(func() {
 			r.endTrim(id)
 			if t := r.meta.Topic(id); r.ids.incarnation(id) == incarnation && r.mayTrim(t, limits) {
-				r.proposeTrim(t, r.unneeded(t, limits, found))
+				r.proposeTrim(t, r.withoutNeeded(t, limits, found))
 			}
 		})
 	})
 }
 
-// proposeTrim commits those of found that move a partition's beginning. The next check repeats a failure.
+// proposeTrim commits the trims in found that move a partition's beginning. If that fails, the next check finds them
+// again.
 func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
-	r.trimming[t.ID]++
-	r.trims.remove(t, found, func(error) { r.endTrim(t.ID) })
+	r.trimsInFlight[t.ID]++
+	r.trims.commitRemoval(t, found, func(error) { r.endTrim(t.ID) })
 }
 
 // whenNotTrimming calls f, now or in a later turn, when no trim of a topic is being prepared or committed. The caller
-// holds the topic's change, so there is one caller at a time, and only a pass that is running can begin a trim.
+// must have begun a change of the topic. That excludes other callers, and any new trim except that of a running
+// compaction pass.
 func (r *retention) whenNotTrimming(topic uint16, f func()) {
-	if r.trimming[topic] == 0 {
+	if r.trimsInFlight[topic] == 0 {
 		f()
 		return
 	}
@@ -232,25 +239,26 @@ func (r *retention) whenNotTrimming(topic uint16, f func()) {
 }
 
 func (r *retention) endTrim(topic uint16) {
-	r.trimming[topic]--
-	if r.trimming[topic] == 0 {
-		delete(r.trimming, topic)
+	r.trimsInFlight[topic]--
+	if r.trimsInFlight[topic] == 0 {
+		delete(r.trimsInFlight, topic)
 		if f := r.afterTrims[topic]; f != nil {
 			delete(r.afterTrims, topic)
-			r.do(func() { r.whenNotTrimming(topic, f) }) // a pass may end meanwhile
+			r.post(func() { r.whenNotTrimming(topic, f) }) // a pass may end meanwhile
 		}
 	}
 }
 
-// mayTrim reports whether what was found under limits still applies to t, which may be nil.
+// mayTrim reports whether a trim that was computed under limits may still be proposed for t, which may be nil.
 func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 	return t != nil && r.status.isLeader() && !r.changes.deleting[t.ID] && r.opts.KnowRetention() &&
-		!r.changes.byName.busy(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
+		!r.changes.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
 }
 
-// unneeded returns those of found that take nothing from a group. A group may have been reset or created meanwhile.
-func (r *retention) unneeded(t *metadata.Topic, limits metadata.Retention, found []wal.Beginning) []wal.Beginning {
-	needed := r.loops.paused().Needed(t, limits.Unread)
+// withoutNeeded drops from found the trims that would delete a message that a group needs. A group may have been reset
+// or created since the scan.
+func (r *retention) withoutNeeded(t *metadata.Topic, limits metadata.Retention, found []wal.Beginning) []wal.Beginning {
+	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
 	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
 		return needed == nil || needed[b.Partition] != 0 && b.First > needed[b.Partition]
 	})

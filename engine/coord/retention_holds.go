@@ -42,47 +42,47 @@ type retentionHolds struct {
 	status *status
 	meta   *metadata.State
 
-	found   map[uint16]RetentionHold   // by group, during a retention check
-	byTopic map[string][]RetentionHold // of the last complete check
-	all     atomic.Pointer[[]RetentionHold]
-	logged  map[[2]string]time.Duration // when, by topic and group
+	collected map[uint16]RetentionHold   // by group, during a retention check
+	byTopic   map[string][]RetentionHold // of the last complete check
+	published atomic.Pointer[[]RetentionHold]
+	loggedAt  map[[2]string]time.Duration // when, by topic and group
 }
 
 // RetentionHolds returns the groups that held retention back at the last check, most bytes first. Only the leader knows
 // them. Any goroutine may call it; the result is read-only.
 func (c *Coordinator) RetentionHolds() []RetentionHold {
-	if all := c.retention.holds.all.Load(); all != nil && !c.stopping.Load() {
+	if all := c.retention.groupHolds.published.Load(); all != nil && !c.stopping.Load() {
 		return *all
 	}
 	return nil
 }
 
-// attribute charges the segments that a store had to keep in one partition to the groups that need them.
-func (x *retentionHolds) attribute(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
+// chargeGroups charges the segments that a store had to keep in one partition to the groups that need them.
+func (x *retentionHolds) chargeGroups(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
 	bytesFrom := make([]uint64, len(held)+1)
 	for i, seg := range slices.Backward(held) {
 		bytesFrom[i] = bytesFrom[i+1] + uint64(seg.Bytes)
 	}
-	if x.found == nil {
-		x.found = make(map[uint16]RetentionHold)
+	if x.collected == nil {
+		x.collected = make(map[uint16]RetentionHold)
 	}
 	for id, from := range needed {
 		if i := sort.Search(len(held), func(i int) bool { return held[i].Next > from }); i < len(held) {
-			h := x.found[id]
+			h := x.collected[id]
 			h.Messages += uint64(held[len(held)-1].Next - from)
 			h.Bytes += bytesFrom[i]
-			x.found[id] = h
+			x.collected[id] = h
 		}
 	}
 }
 
 // publish replaces the previous check's result with what this one found.
 func (x *retentionHolds) publish() {
-	if len(x.found) == 0 && len(x.byTopic) == 0 {
+	if len(x.collected) == 0 && len(x.byTopic) == 0 {
 		return
 	}
 	var all []RetentionHold
-	for id, h := range x.found {
+	for id, h := range x.collected {
 		if g := x.meta.Group(id); g != nil {
 			h.Topic, h.Group, h.Members = x.meta.Topic(g.Topic).Name, g.Name, len(g.Members)
 			all = append(all, h)
@@ -91,26 +91,27 @@ func (x *retentionHolds) publish() {
 	slices.SortFunc(all, func(a, b RetentionHold) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
 	})
-	x.found, x.byTopic = nil, make(map[string][]RetentionHold)
+	x.collected, x.byTopic = nil, make(map[string][]RetentionHold)
 	for _, h := range all {
 		x.byTopic[h.Topic] = append(x.byTopic[h.Topic], h)
 	}
-	x.all.Store(&all)
-	x.log(all)
+	x.published.Store(&all)
+	x.logHolds(all)
 }
 
-func (x *retentionHolds) log(all []RetentionHold) {
-	if x.logged == nil {
-		x.logged = make(map[[2]string]time.Duration)
+// logHolds warns about up to maxHoldLogs of the holds that have not been logged recently.
+func (x *retentionHolds) logHolds(all []RetentionHold) {
+	if x.loggedAt == nil {
+		x.loggedAt = make(map[[2]string]time.Duration)
 	}
-	maps.DeleteFunc(x.logged, func(_ [2]string, at time.Duration) bool { return x.status.real-at >= holdLogEvery })
+	maps.DeleteFunc(x.loggedAt, func(_ [2]string, at time.Duration) bool { return x.status.realNow-at >= holdLogEvery })
 	left := maxHoldLogs
 	for _, h := range all {
 		key := [2]string{h.Topic, h.Group}
-		if _, recent := x.logged[key]; recent {
+		if _, recent := x.loggedAt[key]; recent {
 			continue
 		}
-		x.logged[key] = x.status.real
+		x.loggedAt[key] = x.status.realNow
 		x.opts.Logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group",
 			logevent.RetentionHeld.Attr(),
 			"topic", h.Topic, "group", h.Group, "messages", h.Messages, "bytes", h.Bytes, "members", h.Members)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
-	a := newAttic(t, "keep")
+	a := newRetentionBench(t, "keep")
 	var log bytes.Buffer
 	a.c.opts.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	a.publish(10)
@@ -24,7 +24,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 			Reset: protocol.Reset{To: protocol.ResetSequence, Value: next, Partition: protocol.AnyPartition}}
 		req := a.send(c, m.AppendFrame(nil))
 		for range 20 { // the search for delayed messages takes several turns
-			a.c.turn()
+			a.c.runTurn()
 			a.commit()
 		}
 		a.want("reset", c.answers[req], "OK RESET")
@@ -34,7 +34,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 		for _, e := range a.expiries {
 			e.Held = []wal.HeldSegment{{Next: 4, Bytes: 100}, {Next: 7, Bytes: 20}, {Partition: 1, Next: 3, Bytes: 3}}
 		}
-		a.answer()
+		a.finishScans()
 		if all, topic := a.c.RetentionHolds(), a.c.stats.build(Everything).Topics[0].RetentionHolds; !slices.Equal(all, want) || !slices.Equal(topic, want) {
 			t.Errorf("holds %#v, of the topic %#v, want %#v", all, topic, want)
 		}

@@ -11,26 +11,26 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// attic is a coordinator with its real delivery and a topic of two partitions that keeps its messages for a minute. The test answers what
-// is asked of the store, and reads messages as if all that were not removed were on disk.
-type attic struct {
-	*airwave
+// retentionBench is a coordinator with real delivery and a topic of two partitions that keeps its messages for a
+// minute. The test responds to the store's requests.
+type retentionBench struct {
+	*broadcastBench
 	expiries []*wal.Expiry
 	trimmed  []string
 	first    [2]wal.Sequence
 }
 
-type atticStore struct {
-	*airStore
-	a *attic
+type retentionStore struct {
+	*broadcastStore
+	a *retentionBench
 }
 
-func (s atticStore) Expire(_ int, e *wal.Expiry) { s.a.expiries = append(s.a.expiries, e) }
-func (s atticStore) Trim(topic, partition uint16, first wal.Sequence) {
+func (s retentionStore) Expire(_ int, e *wal.Expiry) { s.a.expiries = append(s.a.expiries, e) }
+func (s retentionStore) Trim(topic, partition uint16, first wal.Sequence) {
 	s.a.trimmed = append(s.a.trimmed, fmt.Sprintf("%d/%d from %d", topic, partition, first))
 	s.a.first[partition] = first
 }
-func (s atticStore) Read(_ int, req *wal.ReadRequest) {
+func (s retentionStore) Read(_ int, req *wal.ReadRequest) {
 	a, p := s.a, req.Stream.Partition
 	if from := max(req.From, a.first[p], 1); int(from) <= len(a.stored[p]) {
 		req.Chunk = newChunk(a.t, a.pool, req.Stream, a.stored[p][from-1:])
@@ -38,32 +38,32 @@ func (s atticStore) Read(_ int, req *wal.ReadRequest) {
 	a.c.ReadDone(req)
 }
 
-func newAttic(t *testing.T, unread string) *attic {
-	a := &attic{airwave: newAirwave(t)}
-	a.anyStore.Store = atticStore{(*airStore)(a.airwave), a}
+func newRetentionBench(t *testing.T, unread string) *retentionBench {
+	a := &retentionBench{broadcastBench: newBroadcastBench(t)}
+	a.anyStore.Store = retentionStore{(*broadcastStore)(a.broadcastBench), a}
 	a.c.opts.TailBytes = 1
 	a.set(t, fmt.Sprintf(`{"retention_ms":60000,"retention_unread":%q}`, unread))
-	a.answer()
+	a.finishScans()
 	return a
 }
 
-func (a *attic) set(t *testing.T, settings string) {
+func (a *retentionBench) set(t *testing.T, settings string) {
 	t.Helper()
 	d := protocol.Declare{Topic: []byte("t"), Flags: protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate, Settings: []byte(settings)}
 	a.want("SET", a.do(a.client(), d.AppendFrame(nil)), "OK DECLARE id=1")
 }
 
-// answer ends what was asked of the store: nothing has expired.
-func (a *attic) answer() {
+// finishScans completes the pending scans of the store without finding anything expired.
+func (a *retentionBench) finishScans() {
 	for _, e := range a.expiries {
 		e.Done(e)
 	}
 	a.expiries = nil
-	a.c.turn()
+	a.c.runTurn()
 }
 
-// look has the coordinator ask what has expired, and answers that partition 0 can begin with first.
-func (a *attic) look(first wal.Sequence) *wal.Expiry {
+// runCheck runs a retention check, in which the store reports that partition 0 can begin with first.
+func (a *retentionBench) runCheck(first wal.Sequence) *wal.Expiry {
 	a.t.Helper()
 	a.trimmed, a.expiries = nil, nil
 	a.advance(DefaultRetentionEvery)
@@ -75,13 +75,13 @@ func (a *attic) look(first wal.Sequence) *wal.Expiry {
 		e.Found = []wal.Beginning{{Partition: 0, First: first}}
 	}
 	e.Done(e)
-	a.c.turn()
+	a.c.runTurn()
 	a.commit()
 	return e
 }
 
 // read subscribes to the topic as a member of a group.
-func (a *attic) read(group string) *stubClient {
+func (a *retentionBench) read(group string) *stubClient {
 	a.t.Helper()
 	c := a.client()
 	m := protocol.Sub{Group: []byte(group), TopicID: 1, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}
@@ -89,10 +89,10 @@ func (a *attic) read(group string) *stubClient {
 	return c
 }
 
-func (a *attic) removed() string { return strings.Join(a.trimmed, ", ") }
+func (a *retentionBench) removed() string { return strings.Join(a.trimmed, ", ") }
 
 func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
-	a := newAttic(t, "keep")
+	a := newRetentionBench(t, "keep")
 	a.publish(6)
 	l := a.read("g")
 	a.confirm(l)
@@ -101,18 +101,18 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 			a.do(l, acked(m))
 		}
 	}
-	e := a.look(6)
+	e := a.runCheck(6)
 	if e.Topic != 1 || e.Needed[0] != 4 || a.removed() != "" {
 		t.Errorf("asked for %+v, removed %q", e, a.removed())
 	}
-	a.look(4)
+	a.runCheck(4)
 	if a.removed() != "1/0 from 4" || a.c.meta.Topic(1).First(0) != 4 {
 		t.Errorf("removed %q, it begins with %d", a.removed(), a.c.meta.Topic(1).First(0))
 	}
-	if a.look(4); a.removed() != "" {
+	if a.runCheck(4); a.removed() != "" {
 		t.Errorf("removed %q once more", a.removed())
 	}
-	// A new group begins behind that, and so does one that goes back.
+	// A new group starts after the removed messages, and so does one that is reset.
 	other := a.read("other")
 	a.confirm(other)
 	for i := range other.msgs {
@@ -127,7 +127,7 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 	// A restart tells the store again.
 	a.trimmed = nil
 	a.reopen()
-	a.anyStore.Store = atticStore{(*airStore)(a.airwave), a}
+	a.anyStore.Store = retentionStore{(*broadcastStore)(a.broadcastBench), a}
 	a.c.Begin()
 	if a.removed() != "1/0 from 4" {
 		t.Errorf("after a restart: %q", a.removed())
@@ -135,10 +135,10 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 }
 
 func TestRetention_RemovesWhatNobodyHasReadIfAsked(t *testing.T) {
-	a := newAttic(t, "delete")
+	a := newRetentionBench(t, "delete")
 	a.publish(6)
 	a.read("g") // and never confirms that it has anything
-	if e := a.look(5); e.Needed[0] != 0 || a.removed() != "1/0 from 5" {
+	if e := a.runCheck(5); e.Needed[0] != 0 || a.removed() != "1/0 from 5" {
 		t.Errorf("asked for %+v, removed %q", e, a.removed())
 	}
 	l := a.read("g")
@@ -157,14 +157,14 @@ func TestRetention_RemovesWhatNobodyHasReadIfAsked(t *testing.T) {
 }
 
 func TestRetention_LooksOnlyWhereSomethingIsLimited(t *testing.T) {
-	a := newAttic(t, "keep")
+	a := newRetentionBench(t, "keep")
 	a.publish(2)
 	a.set(t, `{}`)
 	a.advance(10 * DefaultRetentionEvery)
 	if len(a.expiries) != 0 {
 		t.Errorf("the store was asked %d times", len(a.expiries))
 	}
-	if next, due := a.c.turn(); due && next < a.now+time.Hour {
+	if next, due := a.c.runTurn(); due && next < a.now+time.Hour {
 		t.Errorf("something is due in %v", next-a.now)
 	}
 	a.set(t, `{"retention_bytes":1}`)

@@ -25,7 +25,7 @@ func (c *catalog) handleSetRoute(from caller, payload []byte) error {
 	var m protocol.SetRoute
 	err := m.Decode(payload)
 	if err == nil {
-		err = cmp.Or(m.Route.Validate(), c.status.readable(), c.features.require(feature.SpreadTopics))
+		err = cmp.Or(m.Route.Validate(), c.status.checkReadable(), c.features.require(feature.SpreadTopics))
 	}
 	var settings metadata.TopicSettings
 	if err == nil && len(m.Settings) > 0 {
@@ -36,7 +36,7 @@ func (c *catalog) handleSetRoute(from caller, payload []byte) error {
 	}
 	d := &declaration{sessions: c.sessions, ref: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
 	d.route = &routeChange{wanted: m.Route}
-	d.failOn(c.declare(d))
+	d.respondIfError(c.declare(d))
 	return nil
 }
 
@@ -62,11 +62,11 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 	case t != nil && next.Local == metadata.NoShare:
 		return c.deleteTopic(d, t)
 	}
-	return c.propose(d, nil, func(err error) { d.respond(nil, false, err) })
+	return c.proposeChange(d, nil, func(err error) { d.respond(nil, false, err) })
 }
 
 func (c *catalog) planRoute(change *routeChange) error {
-	err := c.status.writable() // even if nothing changes: a leader that is cut off may not have the newest route
+	err := c.status.checkWritable() // even if nothing changes: a leader that is cut off may not have the newest route
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (c *catalog) planRoute(change *routeChange) error {
 	}
 	change.planned, err = plan(&change.wanted, cluster)
 	if change.planned != nil {
-		change.added, err = c.meta.CheckRouteRoom(change.planned, c.routes)
+		change.added, err = c.meta.CheckRouteRoom(change.planned, c.pendingRoutes)
 	}
 	return err
 }

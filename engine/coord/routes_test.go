@@ -57,8 +57,8 @@ func TestSetRoute_AndAPlainTopicTakeTurnsForAName(t *testing.T) {
 		b.commit()
 		b.want("the first", client.answers[first], "OK")
 		b.want("the second", client.answers[second], c.want)
-		if b.c.catalog.routes != (metadata.RouteUsage{}) {
-			t.Errorf("%+v still count as proposed", b.c.catalog.routes)
+		if b.c.catalog.pendingRoutes != (metadata.RouteUsage{}) {
+			t.Errorf("%+v still count as proposed", b.c.catalog.pendingRoutes)
 		}
 	}
 }

@@ -11,22 +11,22 @@ import (
 // MaxRest is how long Run sleeps at most while something is due later.
 const MaxRest = delivery.MaxRest
 
-// maxPasses bounds how often one turn goes back for what was queued meanwhile.
-const maxPasses = 8
+// maxDrainsPerTurn bounds how often one turn drains the inboxes, which may fill again while it runs.
+const maxDrainsPerTurn = 8
 
 // Run is the coordinator's goroutine. When ctx is done it handles what is queued, refuses what comes later and returns
 // nil. It returns an error only if the coordinator cannot continue.
 func (c *Coordinator) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, c.opts.Sleeper.Wake)()
-	c.driving.Lock()
-	defer c.driving.Unlock()
+	c.turnMu.Lock()
+	defer c.turnMu.Unlock()
 	c.Begin()
 	stopLoops, inbox := c.runLoops(ctx), c.inboxes
-	if c.concurrent {
+	if c.loopsConcurrent {
 		inbox = inbox[:1]
 	}
 	for {
-		next, due := c.turn()
+		next, due := c.runTurn()
 		c.clock.Rest(&c.resting, due)
 		c.metaLog.flush()
 		if ctx.Err() != nil {
@@ -40,13 +40,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		timeout := time.Duration(-1)
 		c.wakeAt = wal.Never
 		if due {
-			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.real), 0), MaxRest)
+			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.realNow), 0), MaxRest)
 			c.wakeAt = next
 		}
 		c.asleep = true
-		c.driving.Unlock()
+		c.turnMu.Unlock()
 		c.opts.Sleeper.Sleep(timeout)
-		c.driving.Lock()
+		c.turnMu.Lock()
 		c.asleep = false
 		inbox.Awake()
 	}
@@ -65,38 +65,38 @@ func (c *Coordinator) Lend() {
 }
 
 func (c *Coordinator) turnInline() {
-	early := false
-	if c.driving.TryLock() {
+	dueEarlier := false
+	if c.turnMu.TryLock() {
 		if c.asleep {
-			next, due := c.turn()
+			next, due := c.runTurn()
 			c.metaLog.unflushed = false
-			early = due && next < c.wakeAt
+			dueEarlier = due && next < c.wakeAt
 		}
-		c.driving.Unlock()
+		c.turnMu.Unlock()
 	}
-	if early {
+	if dueEarlier {
 		c.mailbox.queue.Rouse() // to shorten its sleep
 	} else {
 		c.mailbox.queue.Nudge() // for what is queued without a wake-up
 	}
 }
 
-// Begin precedes the first turn.
+// Begin applies the recovered trims and starts to lead or to follow. Call it before the first turn.
 func (c *Coordinator) Begin() {
 	c.readClocks()
-	c.trims.reapply()
+	c.trims.reapplyAll()
 	if c.status.standby {
 		c.topics.Load(c.meta)
-		c.trims.follow(c.host.RequestPause)
-		c.pauser.paused().KafkaTransactions().Follow()
+		c.trims.watchRows(c.host.RequestPause)
+		c.pauser.ensurePaused().KafkaTransactions().Follow()
 		return
 	}
-	c.proposeLeader()
+	c.proposeLeaderChange()
 }
 
 // Turn handles everything that is queued or due, and returns the time until something is due next; negative: never.
 func (c *Coordinator) Turn() (next time.Duration) {
-	at, due := c.turn()
+	at, due := c.runTurn()
 	c.metaLog.flush()
 	if !due || at == wal.Never {
 		return -1
@@ -104,14 +104,14 @@ func (c *Coordinator) Turn() (next time.Duration) {
 	return max(at-c.status.now, 0)
 }
 
-// End follows the last Turn. It handles what is queued and refuses what comes later.
+// End handles what is queued and refuses what comes later. Call it after the last Turn.
 func (c *Coordinator) End() {
 	for _, in := range c.inboxes {
 		in.Close()
 	}
-	c.turn()
+	c.runTurn()
 	c.metaLog.flush()
-	c.pauser.paused().Close()
+	c.pauser.ensurePaused().Close()
 	c.resumeLoops()
 }
 
@@ -131,18 +131,18 @@ func (c *Coordinator) Inbox() interface {
 // wait while a delivery loop's or an event loop's thread writes to the disk. Any goroutine may call it.
 func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
 
-func (c *Coordinator) readClocks() { c.status.real, c.status.now, _ = c.clock.Read() }
+func (c *Coordinator) readClocks() { c.status.realNow, c.status.now, _ = c.clock.Read() }
 
-// turn handles everything that is queued or due, and returns when something is due next. Delivery loops without
+// runTurn handles everything that is queued or due, and returns when something is due next. Delivery loops without
 // goroutines take their turns here, in journal order.
-func (c *Coordinator) turn() (next time.Duration, due bool) {
-	for range maxPasses {
-		if next, due = c.ownTurn(); c.concurrent {
+func (c *Coordinator) runTurn() (next time.Duration, due bool) {
+	for range maxDrainsPerTurn {
+		if next, due = c.runOwnTurn(); c.loopsConcurrent {
 			break
 		}
 		for _, l := range c.loops.Loops() {
-			if at := l.Step(); at != wal.Never && (!due || at-c.status.real+c.status.now < next) {
-				next, due = at-c.status.real+c.status.now, true
+			if at := l.Step(); at != wal.Never && (!due || at-c.status.realNow+c.status.now < next) {
+				next, due = at-c.status.realNow+c.status.now, true
 			}
 		}
 		if !c.Queued() {
@@ -152,18 +152,18 @@ func (c *Coordinator) turn() (next time.Duration, due bool) {
 	return next, due
 }
 
-// ownTurn is turn without the delivery loops.
-func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
+// runOwnTurn handles the coordinator's own events and timers, and returns when the next timer is due.
+func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	defer c.sessions.flush()
 	defer c.resumeLoops()
 	c.loops.HostPulse.Beat()
 	c.readClocks()
-	c.receive()
+	c.handleQueuedEvents()
 	if !c.status.isLeader() {
 		return c.trims.tick()
 	}
 	c.features.proposeLevel()
-	c.ids.recycle()
+	c.ids.recycleIDs()
 	next, due = c.members.tick()
 	if at, settling := c.trimWriter.tick(); settling && (!due || at < next) {
 		next, due = at, true
@@ -174,20 +174,20 @@ func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
 	if at, compacting := c.compaction.tick(); compacting && (!due || at < next) {
 		next, due = at, true
 	}
-	if at, holding := c.held.tick(); holding && (!due || at < next) {
+	if at, holding := c.heldDeliveries.tick(); holding && (!due || at < next) {
 		next, due = at, true
 	}
-	return next, due && c.status.frozen == ""
+	return next, due && c.status.frozenReason == ""
 }
 
-// receive handles the queued events. It goes back for input that took a detour while it waited for a pause. Left for
-// the next turn, that input would cause another pause, and so on for as long as the load lasts.
-func (c *Coordinator) receive() {
-	for range maxPasses {
+// handleQueuedEvents drains the inbox. It drains it again if input for the loops was diverted here during a pause. Left
+// for the next turn, that input would cause another pause, and so on for as long as the load lasts.
+func (c *Coordinator) handleQueuedEvents() {
+	for range maxDrainsPerTurn {
 		c.events, c.pauser.caughtUp = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
 			c.loops.HostPulse.Beat()
-			if c.handle(&c.events[i]); c.events[i].barrier {
+			if c.handleEvent(&c.events[i]); c.events[i].barrier {
 				c.mailbox.barriers.Add(-1)
 			}
 		}

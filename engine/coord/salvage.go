@@ -11,18 +11,19 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// salvage protects what is left of lost parcels on a node without peers. Their messages may still be in the partition's
-// segments, in its kept files, or in older parcels.
+// salvage protects the remaining copies of messages whose parcels a node without peers has lost. They may still be in
+// the partition's segments, in the files that a catch-up has set aside, or in older parcels.
 type salvage struct {
 	trims *localTrims
-	// rewinds has the partitions that serve their segments again, until their receipts say so.
+	// rewinds lists the partitions that serve their segments again, until a new receipt records that.
 	rewinds map[trim.Key]rewind
-	// holds has the end of each loss. The partition and its parcels keep their files until its start gets there.
-	holds map[trim.Key]wal.Sequence
+	// lossEnds has the sequence after each partition's lost messages. The partition and its hidden topic keep their
+	// files until its log start reaches that sequence.
+	lossEnds map[trim.Key]wal.Sequence
 }
 
 func newSalvage(l *localTrims) salvage {
-	return salvage{trims: l, rewinds: map[trim.Key]rewind{}, holds: map[trim.Key]wal.Sequence{}}
+	return salvage{trims: l, rewinds: map[trim.Key]rewind{}, lossEnds: map[trim.Key]wal.Sequence{}}
 }
 
 // rewind overrides a stored receipt with an earlier beginning.
@@ -31,66 +32,71 @@ type rewind struct {
 	first  wal.Sequence
 }
 
-// FindLostParcels follows the last replay and SetJournalLost. pending, which is borrowed, has the rounds of all
-// journals that are not applied yet. It reports whether parcels are lost that the segments cannot stand in for.
+// FindLostParcels makes a node without peers serve the messages of lost parcels from their segments again. It reports
+// whether that is impossible for any of them. Call it after the last replay and SetJournalLost. pending, which is
+// borrowed, has the rounds of all journals that are not applied yet.
 func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
-	if c.trims.elected() || c.status.quarantined != "" {
+	if c.trims.hasOtherCopies() || c.status.quarantineReason != "" {
 		return false
 	}
-	arriving := map[wal.StreamID]wal.Sequence{}
+	pendingLast := map[wal.StreamID]wal.Sequence{}
 	for _, r := range pending {
 		for i := range r.Entries {
-			arriving[r.Entries[i].Stream] = r.Entries[i].Last()
+			pendingLast[r.Entries[i].Stream] = r.Entries[i].Last()
 		}
 	}
 	for journal := range c.trims.journals {
-		c.trims.salvage.examine(journal, arriving)
+		c.trims.salvage.salvageJournal(journal, pendingLast)
 	}
-	return len(c.trims.salvage.holds) > 0
+	return len(c.trims.salvage.lossEnds) > 0
 }
 
 // Salvageable reports, after FindLostParcels, whether a partition's files may have messages of lost parcels.
 func (c *Coordinator) Salvageable(topic, partition uint16) bool {
-	return c.trims.salvage.held(c.meta.Topic(topic), partition)
+	return c.trims.salvage.keepsFiles(c.meta.Topic(topic), partition)
 }
 
-// storeOf returns the name of the hidden topic that has a topic's parcels.
-func storeOf(t *metadata.Topic) string {
+// parcelTopicOf returns the name of the hidden topic that has a topic's parcels.
+func parcelTopicOf(t *metadata.Topic) string {
 	if t.Settings.Compacted() {
 		return compact.Topic
 	}
 	return delivery.TimerTopic
 }
 
-// examine rewinds or holds each partition of a journal that has lost a parcel in use.
-func (v *salvage) examine(journal int, arriving map[wal.StreamID]wal.Sequence) {
+// salvageJournal finds the partitions of a journal that have lost a parcel in use. Each is rewound to its segments if
+// possible, and otherwise keeps its files. pendingLast has each stream's last record in the rounds that are not applied
+// yet.
+func (v *salvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
 	l := v.trims
 	lost := map[trim.Key][]compact.Row{}
-	for _, row := range l.loops.paused().MissingParcels(journal) {
-		t := l.topicOf(ownerOf(row))
+	for _, row := range l.loops.ensurePaused().MissingParcels(journal) {
+		t := l.topicOf(parcelOwner(row))
 		if t == nil {
 			continue
 		}
-		id, known := v.storeIn(journal, storeOf(t))
-		s := l.state(t, row.Partition)
-		if known && row.At > arriving[id] && s.Start <= row.Last && row.Last < s.LeaderFirst(false) {
-			lost[ownerOf(row)] = append(lost[ownerOf(row)], row)
+		id, known := v.hiddenStream(journal, parcelTopicOf(t))
+		s := l.correctedState(t, row.Partition)
+		if known && row.At > pendingLast[id] && s.Start <= row.Last && row.Last < s.LeaderFirst(false) {
+			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
 	}
-	if len(lost) > 0 { // applies the floors: segments whose aborted ranges are forgotten cannot be served again
-		l.loops.paused().KafkaTransactions().Follow()
+	// Segments cannot be served again once their aborted transactions are forgotten. Follow moves each partition's
+	// first sequence past those.
+	if len(lost) > 0 {
+		l.loops.ensurePaused().KafkaTransactions().Follow()
 	}
 	for k, rows := range lost {
 		if !v.tryRewind(k, rows) {
 			for _, row := range rows {
-				v.holds[k] = max(v.holds[k], row.Last+1)
+				v.lossEnds[k] = max(v.lossEnds[k], row.Last+1)
 			}
 		}
 	}
 }
 
-// storeIn returns a journal's partition of a hidden topic.
-func (v *salvage) storeIn(journal int, hidden string) (wal.StreamID, bool) {
+// hiddenStream returns a journal's partition of a hidden topic.
+func (v *salvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) {
 	if t := v.trims.meta.TopicByName(hidden); t != nil {
 		for i := range t.Partitions {
 			if v.trims.place(t.ID, i) == journal {
@@ -105,16 +111,16 @@ func (v *salvage) storeIn(journal int, hidden string) (wal.StreamID, bool) {
 // intact parcels that go out of use.
 func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	l, t := v.trims, v.trims.topicOf(k)
-	s := l.state(t, k.Partition)
+	s := l.correctedState(t, k.Partition)
 	needed, isLost := lost[0].First, map[wal.Sequence]bool{}
 	for _, row := range lost {
 		needed, isLost[row.First] = min(needed, row.First), true
 	}
-	oldest, last := l.loops.paused().Extent(t.ID, k.Partition)
+	oldest, last := l.loops.ensurePaused().Extent(t.ID, k.Partition)
 	first := max(oldest, s.UnconditionalFirst(), s.Lost)
-	for row := range l.loops.paused().ParcelRows(l.place(t.ID, k.Partition), storeOf(t)) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.place(t.ID, k.Partition), parcelTopicOf(t)) {
 		switch {
-		case ownerOf(row) != k || isLost[row.First] || row.Last >= s.LeaderFirst(false):
+		case parcelOwner(row) != k || isLost[row.First] || row.Last >= s.LeaderFirst(false):
 		case row.Last < needed:
 			first = max(first, row.Last+1)
 		case row.Last > last:
@@ -124,39 +130,43 @@ func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	if first > max(needed, s.Start) || first > last {
 		return false
 	}
-	v.rewinds[k] = rewind{l.stored(t, k.Partition).Receipt, first}
+	v.rewinds[k] = rewind{l.storedState(t, k.Partition).Receipt, first}
 	return true
 }
 
-// receipt returns the receipt that counts in place of a stored one.
-func (v *salvage) receipt(k trim.Key, stored trim.Receipt) trim.Receipt {
+// effectiveReceipt returns the receipt of a partition's rewind, or else the stored one. It drops the rewind once the
+// stored receipt has changed.
+func (v *salvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.stored == stored {
-		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost} // unsettled, so it gets committed
+		// Prepared makes the state unsettled, so the leader commits a new receipt.
+		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost}
 	}
 	delete(v.rewinds, k)
 	return stored
 }
 
-// held reports whether a partition keeps the files that only parcels replace.
-func (v *salvage) held(t *metadata.Topic, partition uint16) bool {
+// keepsFiles reports whether a partition must keep its files because they may hold lost messages. That includes the
+// hidden partition with the parcels of a partition that has a loss.
+func (v *salvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 	l := v.trims
 	if !delivery.IsHidden(t.Name) {
-		return v.holds[l.key(t, partition)] != 0
+		return v.lossEnds[l.partitionKey(t, partition)] != 0
 	}
-	return slices.ContainsFunc(slices.Collect(maps.Keys(v.holds)), func(k trim.Key) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(v.lossEnds)), func(k trim.Key) bool {
 		owner := l.topicOf(k)
-		return owner != nil && storeOf(owner) == t.Name && l.place(k.Topic, k.Partition) == l.place(t.ID, partition)
+		return owner != nil && parcelTopicOf(owner) == t.Name &&
+			l.place(k.Topic, k.Partition) == l.place(t.ID, partition)
 	})
 }
 
-// release ends the holds whose ranges have been purged, have expired or were deleted.
-func (v *salvage) release() {
-	l, before := v.trims, len(v.holds)
-	maps.DeleteFunc(v.holds, func(k trim.Key, end wal.Sequence) bool {
+// releaseFiles stops keeping files for lost messages that have since been purged, have expired or were deleted.
+func (v *salvage) releaseFiles() {
+	l, before := v.trims, len(v.lossEnds)
+	maps.DeleteFunc(v.lossEnds, func(k trim.Key, end wal.Sequence) bool {
 		t := l.topicOf(k)
-		return t == nil || l.state(t, k.Partition).Start >= end
+		return t == nil || l.correctedState(t, k.Partition).Start >= end
 	})
-	if len(v.holds) < before && l.status.isLeader() {
-		l.reapply()
+	if len(v.lossEnds) < before && l.status.isLeader() {
+		l.reapplyAll()
 	}
 }

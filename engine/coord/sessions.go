@@ -12,20 +12,20 @@ import (
 type sessions struct {
 	opts *Options
 
-	byID  map[uint64]*session
-	last  *session // of the last lookup
-	dirty []*session
-	// pending holds the requests that wait for their response, by reference.
-	pending map[uint64]caller
+	byID      map[uint64]*session
+	lastUsed  *session // of the last lookup
+	unflushed []*session
+	// parked holds the requests that wait for their response, by reference.
+	parked  map[uint64]caller
 	lastRef uint64
 	frame   []byte // scratch
 }
 
 // session is the state of one connection.
 type session struct {
-	client Client
-	subs   []*subscription // by subscription id - 1; a free slot is nil
-	dirty  bool            // it is in sessions.dirty
+	client     Client
+	subs       []*subscription // by subscription id - 1; a free slot is nil
+	needsFlush bool            // it is in sessions.unflushed
 }
 
 // caller identifies a request that needs a response.
@@ -43,52 +43,52 @@ func (s *sessions) open(client Client) *session {
 	if ss := s.lookup(client); ss != nil {
 		return ss
 	}
-	s.last = &session{client: client}
-	s.byID[client.ID()] = s.last
-	return s.last
+	s.lastUsed = &session{client: client}
+	s.byID[client.ID()] = s.lastUsed
+	return s.lastUsed
 }
 
 // lookup returns a client's session, or nil.
 func (s *sessions) lookup(client Client) *session {
-	if s.last != nil && s.last.client == client {
-		return s.last
+	if s.lastUsed != nil && s.lastUsed.client == client {
+		return s.lastUsed
 	}
 	ss := s.byID[client.ID()]
 	if ss != nil {
-		s.last = ss
+		s.lastUsed = ss
 	}
 	return ss
 }
 
 func (s *sessions) remove(client Client) {
 	delete(s.byID, client.ID())
-	s.last = nil
+	s.lastUsed = nil
 }
 
 // park returns a reference to a request that may have to wait for its response.
 func (s *sessions) park(from caller) uint64 {
 	s.lastRef++
-	s.pending[s.lastRef] = from
+	s.parked[s.lastRef] = from
 	return s.lastRef
 }
 
-// take removes a parked request. It reports false if the request already has a response, as after a freeze.
-func (s *sessions) take(ref uint64) (caller, bool) {
-	from, ok := s.pending[ref]
-	delete(s.pending, ref)
+// unpark removes a parked request. It reports false if the request already has a response, as after a freeze.
+func (s *sessions) unpark(ref uint64) (caller, bool) {
+	from, ok := s.parked[ref]
+	delete(s.parked, ref)
 	return from, ok
 }
 
 // refuseParked refuses a parked request, unless it is a SUB; see membership.refuseJoiner.
 func (s *sessions) refuseParked(ref uint64, err error) {
-	if from, ok := s.pending[ref]; ok && from.sub == nil {
-		delete(s.pending, ref)
+	if from, ok := s.parked[ref]; ok && from.sub == nil {
+		delete(s.parked, ref)
 		s.refuse(from, err)
 	}
 }
 
-// buffer returns the memory in which to build the frame for the next respond or push.
-func (s *sessions) buffer() []byte { return s.frame[:0] }
+// frameBuffer returns the memory in which to build the frame for the next respond or push.
+func (s *sessions) frameBuffer() []byte { return s.frame[:0] }
 
 func (s *sessions) respond(to caller, frame []byte) {
 	s.frame = frame
@@ -102,11 +102,13 @@ func (s *sessions) push(client Client, frame []byte) {
 	s.flushLater(client)
 }
 
-func (s *sessions) respondOK(to caller) { s.respond(to, protocol.AppendOKEmpty(s.buffer(), to.op)) }
+func (s *sessions) respondOK(to caller) {
+	s.respond(to, protocol.AppendOKEmpty(s.frameBuffer(), to.op))
+}
 
 // respondErr responds with an ERR frame. An empty text stands for the code's default text.
 func (s *sessions) respondErr(to caller, code protocol.ErrorCode, text string) {
-	s.respond(to, protocol.AppendErr(s.buffer(), code, to.op, text))
+	s.respond(to, protocol.AppendErr(s.frameBuffer(), code, to.op, text))
 }
 
 // refuse responds with the code that err wraps, and then closes the connection if the code demands it.
@@ -117,7 +119,7 @@ func (s *sessions) refuse(to caller, err error) {
 			"op", to.op, "err", err)
 		s.respondErr(to, protocol.CodeInternal, "diagnostic: coord-code")
 	case code.Closes():
-		s.frame = protocol.AppendErr(s.buffer(), code, to.op, port.ErrorText(err, code))
+		s.frame = protocol.AppendErr(s.frameBuffer(), code, to.op, port.ErrorText(err, code))
 		to.client.CompleteLast(to.req, s.frame)
 		s.flushLater(to.client)
 	default:
@@ -129,20 +131,20 @@ func (s *sessions) refuse(to caller, err error) {
 func (s *sessions) flushLater(client Client) {
 	if ss := s.lookup(client); ss == nil {
 		client.Flush()
-	} else if !ss.dirty {
-		ss.dirty = true
-		s.dirty = append(s.dirty, ss)
+	} else if !ss.needsFlush {
+		ss.needsFlush = true
+		s.unflushed = append(s.unflushed, ss)
 	}
 }
 
 // flush hands the turn's frames to the sockets.
 func (s *sessions) flush() {
-	for i, ss := range s.dirty {
-		ss.dirty = false
+	for i, ss := range s.unflushed {
+		ss.needsFlush = false
 		ss.client.Flush()
-		s.dirty[i] = nil
+		s.unflushed[i] = nil
 	}
-	s.dirty = s.dirty[:0]
+	s.unflushed = s.unflushed[:0]
 }
 
 // maxSubscriptions bounds the subscriptions of one connection, including ended ones that it has not closed.

@@ -130,7 +130,7 @@ func TestNewGroupSettings_AreNotStoredBeforeFinalize(t *testing.T) {
 
 // The owner drops the messages that it has not started. Their leases must not cost attempts while its handler finishes.
 func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
-	a := &attic{airwave: newAirwave(t)}
+	a := &retentionBench{broadcastBench: newBroadcastBench(t)}
 	a.enableFeatures()
 	a.do(a.client(), declareGroup("t", "g", `{"lease_ms":1000}`, 0))
 	a.do(a.client(), declareGroup("t", "g", `{"handover_ms":3000}`, merge))

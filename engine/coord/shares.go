@@ -14,8 +14,8 @@ import (
 type shareRules struct {
 	opts *Options
 	meta *metadata.State
-	// writing holds the topics with a definitionWrite in progress.
-	writing map[uint16]bool
+	// definitionInFlight holds the topics with a definitionWrite in progress.
+	definitionInFlight map[uint16]bool
 }
 
 // GroupCreator is an optional interface of a Client whose creation of a group gives it rights over that group.
@@ -23,18 +23,19 @@ type GroupCreator interface {
 	CreatedGroup(topic, group string)
 }
 
-// checkName is port.CheckShare for a request that has the topic's name.
-func (s *shareRules) checkName(name string, client Client) error {
+// checkAccess returns an error if the named topic is a share that the client may not use; see port.CheckShare.
+func (s *shareRules) checkAccess(name string, client Client) error {
 	return port.CheckShare(s.meta.Routes().Find(name), client)
 }
 
-// checkDeclaration is port.CheckShare for a DECLARE.
+// checkDeclaration returns an error if a DECLARE would delete a spread topic, or names a share that its client may not
+// use.
 func (s *shareRules) checkDeclaration(d *declaration) error {
 	r := s.meta.Routes().Find(d.name)
 	switch {
 	case r == nil || d.route != nil:
 		return nil
-	case d.group == nil && d.has(protocol.DeclareFlagDelete):
+	case d.group == nil && d.hasFlag(protocol.DeclareFlagDelete):
 		return fmt.Errorf("topic %.64q is spread over replica groups: delete it with mortarctl: %w",
 			d.name, protocol.CodeSpreadTopic)
 	}
@@ -54,15 +55,15 @@ func (s *shareRules) role(t *metadata.Topic) definition.Role {
 	return t.Stamp.Role(s.opts.ClusterID())
 }
 
-func (s *shareRules) follows(t *metadata.Topic) bool { return s.role(t) == definition.Follower }
+func (s *shareRules) isFollower(t *metadata.Topic) bool { return s.role(t) == definition.Follower }
 
 // checkChange returns why a client may not change a topic's settings or groups here, or nil. The refusal is retriable:
 // a client that sends its request to every share succeeds once the authority's change has arrived.
 func (s *shareRules) checkChange(t *metadata.Topic) error {
 	switch {
-	case s.writing[t.ID]:
-		return errBeingDefined(t)
-	case !s.follows(t):
+	case s.definitionInFlight[t.ID]:
+		return errDefinitionInProgress(t)
+	case !s.isFollower(t):
 		return nil
 	}
 	return fmt.Errorf("this share of topic %.64q takes its settings and consumer groups from replica group %q, "+
@@ -70,33 +71,34 @@ func (s *shareRules) checkChange(t *metadata.Topic) error {
 		t.Name, s.meta.Routes().Find(t.Name).Shares[0].Group, protocol.CodeBackpressure)
 }
 
-// checkNewGroup is checkChange for the creation of a group. A follower may reserve the position of a group that starts
-// at the latest messages.
+// checkNewGroup returns why a client may not create a group here, or nil. A follower share may reserve the position of
+// a group that starts at the latest messages.
 func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolicy) error {
-	if policy == protocol.StartLatest && !s.writing[t.ID] {
+	if policy == protocol.StartLatest && !s.definitionInFlight[t.ID] {
 		return nil
 	}
 	return s.checkChange(t)
 }
 
-// checkDeletion is checkChange for the deletion of a group. A reservation belongs to this share alone.
+// checkDeletion returns why a client may not delete a group here, or nil. A follower share may delete a reservation,
+// which belongs to it alone.
 func (s *shareRules) checkDeletion(t *metadata.Topic, g *metadata.Group) error {
-	if t.Reserves(g) && !s.writing[t.ID] {
+	if t.Reserves(g) && !s.definitionInFlight[t.ID] {
 		return nil
 	}
 	return s.checkChange(t)
 }
 
-// credit counts a client that asks a follower for a new group as its creator, as long as nobody has joined the group.
-// The controller may have been faster than the client.
-func (s *shareRules) credit(client Client, t *metadata.Topic, group string) {
+// recordCreator counts a client that asks a follower for a new group as its creator, as long as nobody has joined the
+// group. The controller may have been faster than the client.
+func (s *shareRules) recordCreator(client Client, t *metadata.Topic, group string) {
 	creator, ok := client.(GroupCreator)
-	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.follows(t) {
+	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.isFollower(t) {
 		creator.CreatedGroup(t.Name, group)
 	}
 }
 
-func errBeingDefined(t *metadata.Topic) error {
+func errDefinitionInProgress(t *metadata.Topic) error {
 	return fmt.Errorf("this share of topic %.64q is receiving its definition; try again: %w",
 		t.Name, protocol.CodeBackpressure)
 }

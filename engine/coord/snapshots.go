@@ -17,14 +17,14 @@ var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the led
 
 // Snapshot calls done, on the coordinator's goroutine, with the state after all rounds given to CommitRound so far.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.mailbox.post(event{kind: evDo, do: func() { done(c.snapshots(journal)) }}) {
+	if !c.mailbox.postBarrier(event{kind: evCall, do: func() { done(c.takeSnapshots(journal)) }}) {
 		done(Snapshots{}, ErrClosed)
 	}
 }
 
-func (c *Coordinator) snapshots(journal int) (Snapshots, error) {
-	cursors, position, ok := c.pauser.paused().Snapshot(journal)
-	if !ok || c.status.quarantined != "" || c.status.standbyErr != nil {
+func (c *Coordinator) takeSnapshots(journal int) (Snapshots, error) {
+	cursors, position, ok := c.pauser.ensurePaused().Snapshot(journal)
+	if !ok || c.status.quarantineReason != "" || c.status.standbyErr != nil {
 		return Snapshots{}, errNoSnapshots
 	}
 	return Snapshots{cursors, position, c.meta.AppendSnapshot(nil), c.meta.MutationID()}, nil

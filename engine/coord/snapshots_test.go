@@ -5,31 +5,31 @@ import (
 	"testing"
 )
 
-// What a coordinator knows of a journal that is being filled from another node is neither handed on nor written down: it is older
-// than the files. Of another journal both go on, so that two nodes can fill one for each other.
+// The state of a journal that is being resynced is older than its files, so it is neither sent nor saved. That of other
+// journals still is, so that two nodes can each resync one journal from the other.
 func TestSnapshots_AreRefusedOfAJournalThatIsBeingFilled(t *testing.T) {
 	for _, filled := range []int{0, 1} {
-		a, store := newAirwave(t), &stubStore{}
+		a, store := newBroadcastBench(t), &stubStore{}
 		a.do(a.client(), declareGroup("t", "g", "", 0))
 		c := New(Options{Standby: true}, a.log, store, func(uint16, uint16) int { return 0 }, 2)
 		for journal := range 2 {
 			if err := c.ReplayLedger(journal, &a.ledger[0]); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := c.snapshots(journal); err != nil {
+			if _, err := c.takeSnapshots(journal); err != nil {
 				t.Fatalf("of journal %d: %v", journal, err)
 			}
 		}
 		c.Silence(filled)
 		c.Turn()
-		if _, err := c.snapshots(filled); !errors.Is(err, errNoSnapshots) {
+		if _, err := c.takeSnapshots(filled); !errors.Is(err, errNoSnapshots) {
 			t.Errorf("of journal %d, which is being filled: %v", filled, err)
 		}
-		if _, err := c.snapshots(1 - filled); err != nil {
+		if _, err := c.takeSnapshots(1 - filled); err != nil {
 			t.Errorf("of journal %d, while journal %d is being filled: %v", 1-filled, filled, err)
 		}
-		served := c.lead(1)
-		if !errors.Is(served, errSilenced) {
+		served := c.becomeLeader(1)
+		if !errors.Is(served, errResyncing) {
 			t.Errorf("it leads: %v", served)
 		}
 		c.metaLog.records = c.opts.MetadataSnapshotRecords

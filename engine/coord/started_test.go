@@ -9,7 +9,7 @@ import (
 // ledgerCommitted is what a loop reports when a ledger record commits while the coordinator waits for one.
 func (b *bench) ledgerCommitted() {
 	b.c.host.RequestPause()
-	b.c.turn()
+	b.c.runTurn()
 }
 
 func TestSub_IsAnsweredWhenTheGroupsStartIsCommitted(t *testing.T) {
@@ -34,7 +34,7 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		end  func(b *bench, c *stubClient)
 		want string
 	}{
-		"failed journal": {func(b *bench, _ *stubClient) { b.c.LogFailed("write error"); b.c.turn() }, "ERR 0x2003"},
+		"failed journal": {func(b *bench, _ *stubClient) { b.c.LogFailed("write error"); b.c.runTurn() }, "ERR 0x2003"},
 		"deleted topic":  {func(b *bench, c *stubClient) { b.do(c, declare("t", 0, protocol.DeclareFlagDelete)) }, "ERR 0x0008"},
 	} {
 		b, cl := withTopic(t, 1)
@@ -43,7 +43,7 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		b.commit()
 		c.end(b, cl)
 		b.want(name, cl.answers[req], c.want)
-		if len(b.c.members.starting)+len(b.c.members.byHandle)+len(b.c.sessions.pending) != 0 {
+		if len(b.c.members.startingGroups)+len(b.c.members.byHandle)+len(b.c.sessions.parked) != 0 {
 			t.Errorf("%s: something is left over", name)
 		}
 	}

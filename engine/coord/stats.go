@@ -9,15 +9,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Query says what a picture of the state is to have. Nothing is delivered while it is taken, and topics and groups may have many
-// partitions, so who asks for less disturbs less.
+// Query selects what Stats includes. Delivery pauses while the statistics are collected, so ask only for what is
+// needed.
 type Query struct {
-	// Topics and Groups ask for these.
+	// Topics and Groups include the statistics of topics and of groups.
 	Topics, Groups bool
 	// Unsettled asks for GroupPartitionStats.Unsettled, which may be long.
 	Unsettled bool
-	// Topic and Group are names: where they are not empty the picture has that topic only, the groups that read it, and the
-	// groups of that name.
+	// Topic, unless empty, selects only that topic and its groups. Group, unless empty, selects only the groups of that
+	// name.
 	Topic, Group string
 	// Filter, if not nil, limits the topics and groups further.
 	Filter *Filter
@@ -29,18 +29,18 @@ type Filter struct {
 	Keep func(topic, group string) bool
 }
 
-func (q *Query) keeps(topic, group string) bool {
+func (q *Query) selects(topic, group string) bool {
 	return (q.Topic == "" || q.Topic == topic) && (q.Filter == nil || q.Filter.Keep(topic, group))
 }
 
 // Everything asks for all topics and groups.
 var Everything = Query{Topics: true, Groups: true}
 
-// Stats is a picture of the coordinator's state at one moment; nobody changes it afterwards. Topics, groups, members and
-// partitions are sorted by id. A standby coordinator reports the committed state as far as it has received it. Only the
-// leader knows who is connected, and what was confirmed without a record.
+// Stats is an immutable snapshot of the coordinator's state. Topics, groups, members and partitions are sorted by id. A
+// standby coordinator reports the committed state as far as it has received it. Only the leader knows who is connected,
+// and what was confirmed without a record.
 type Stats struct {
-	// Epoch is the leader epoch, MutationID the last metadata mutation folded.
+	// Epoch is the leader epoch, MutationID the last metadata mutation applied.
 	Epoch      uint32
 	MutationID uint64
 	// FeatureLevel is the finalized feature level.
@@ -78,9 +78,9 @@ type TopicStats struct {
 	CreatedEpoch uint32
 	// Durability is what a publish that does not ask for one gets: "memory", "local" or "quorum".
 	Durability string
-	// Retention is for how long it keeps messages.
+	// Retention has the limits on the age and size of what it keeps.
 	Retention metadata.Retention
-	// Index: it has an index by key and message id.
+	// Index reports whether it has an index by key and message id.
 	Index bool
 	// MaxKeyBytes is 0 unless it allows keys above protocol.MaxKeyLen.
 	MaxKeyBytes uint16
@@ -97,8 +97,8 @@ type TopicStats struct {
 	// dead-letter topic.
 	Produced, ProducedBytes uint64
 	Delivered, Dropped, DLQ uint64
-	// TimerSpans counts the ranges in which groups have delayed messages waiting, and TimerStored the delayed messages that are kept before
-	// the partitions' FirstSeq. Both are 0 on a follower.
+	// TimerSpans counts the ranges in which groups have delayed messages waiting, and TimerStored the delayed messages
+	// that are kept before the partitions' FirstSeq. Both are 0 on a follower.
 	TimerSpans, TimerStored uint64
 	// Messages counts what is stored, including the messages that compaction and the timer store keep, and those of
 	// aborted transactions.
@@ -132,7 +132,8 @@ type ParcelShare struct {
 	Fraction float64
 }
 
-// PartitionStats describes one partition of a topic: its messages are FirstSeq to LastSeq, 0 where it never had any. Depth is the largest one of its groups.
+// PartitionStats describes one partition of a topic. Its messages are FirstSeq to LastSeq, both 0 if it never had any.
+// Depth is the largest backlog among its groups.
 type PartitionStats struct {
 	FirstSeq, LastSeq uint64
 	Depth             uint64
@@ -144,7 +145,8 @@ type GroupStats struct {
 	Name    string
 	TopicID uint16
 	Topic   string
-	// State is "empty" (no members), "rebalancing" (an assignment is not fully installed), "stable", "paused" or "deleting".
+	// State is "empty" (no members), "rebalancing" (an assignment is not fully installed), "stable", "paused" or
+	// "deleting".
 	State           string
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -152,12 +154,14 @@ type GroupStats struct {
 	// Lag is the largest depth of its partitions, InFlight the number of messages under a lease, Waiting that of
 	// messages not delivered yet, waiting for their next attempt or for their dead letter.
 	Lag, InFlight, Waiting uint64
-	// Delayed are those of Waiting whose time, set by the publisher, has not come, as far as the group has come to them.
+	// Delayed counts the messages in Waiting that the group has reached and whose publisher's delay has not passed.
 	Delayed uint64
-	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high: a delayed message counts as
-	// due if it was stored before this process started and the group has not reached it. For a partly due span it is an estimate of at least 1.
+	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high: a delayed message
+	// counts as due if it was stored before this process started and the group has not reached it. For a partly due
+	// span it is an estimate of at least 1.
 	Due uint64
-	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node began to lead.
+	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node
+	// began to lead.
 	HandoverTimeouts uint64
 	// Idle is how long the group has been without members and unused, as far as this leader has seen.
 	Idle time.Duration
@@ -186,15 +190,15 @@ type GroupStats struct {
 type MemberStats struct {
 	ID        uint64
 	Connected bool
-	// Addr is where a connected member is; empty while standing by.
+	// Addr is the address of a connected member. It is empty on a follower.
 	Addr string
 	// Client is the name that a connected member's client has given itself, and User whom it has authenticated as.
 	Client, User string
 	// AssignmentEpoch is that of the group's target, InstalledEpoch what the member has confirmed.
 	AssignmentEpoch uint32
 	InstalledEpoch  uint32
-	// OwnershipEpoch is the highest of the partitions it owns, 0 without any; Lag the largest depth of them. A member of a
-	// broadcast group owns all of them.
+	// OwnershipEpoch is the highest of the partitions it owns, 0 without any; Lag the largest depth of them. A member
+	// of a broadcast group owns all of them.
 	OwnershipEpoch uint64
 	Lag            uint64
 	// InFlight is how many messages the member holds, in a shared group and on the leader only.
@@ -203,14 +207,14 @@ type MemberStats struct {
 
 // GroupSettings are the settings that apply to a group, its own or the broker's.
 type GroupSettings struct {
-	// Strategy is "sticky", "averagely" or "circle", Retry "exponential", "rocketmq" or "list"; both are empty in a broadcast
-	// group, which has neither.
+	// Strategy is "sticky", "averagely" or "circle", Retry "exponential", "rocketmq" or "list"; both are empty in a
+	// broadcast group, which has neither.
 	Strategy, Retry    string
 	Broadcast, Ordered bool
 	// StartLatest reports that the group started after the newest message instead of at the oldest.
 	StartLatest bool
-	// MaxAttempts is how many attempts a message gets, 0 for no maximum, RetryDelays the time before the second, third, ...
-	// of them; the last one repeats. Exponential ones get some jitter.
+	// MaxAttempts is how many attempts a message gets, 0 for no maximum, RetryDelays the time before the second, third,
+	// ... of them; the last one repeats. Exponential ones get some jitter.
 	MaxAttempts int
 	RetryDelays []time.Duration
 	Lease       time.Duration
@@ -226,8 +230,8 @@ type GroupSettings struct {
 	Tags           []string
 }
 
-// GroupPartitionStats describes one partition for one group. Member is 0 where nobody owns it. In a broadcast group, where
-// every member does, AckFloor is the lowest, Lag the largest of the members', and InFlight their sum.
+// GroupPartitionStats describes one partition for one group. Member is 0 where nobody owns it. In a broadcast group,
+// where every member does, AckFloor is the lowest, Lag the largest of the members', and InFlight their sum.
 type GroupPartitionStats struct {
 	Member         uint64
 	OwnershipEpoch uint64

@@ -16,12 +16,12 @@ type statsBuilder struct {
 	status      *status
 	meta        *metadata.State
 	log         *metaLog
-	loops       *pauser
+	loops       *loopPauser
 	sessions    *sessions
 	changes     *topicChanges
 	retention   *retention
 	members     *membership
-	definitions *definitions
+	definitions *definitionHandler
 }
 
 func (b *statsBuilder) build(q Query) *Stats {
@@ -30,24 +30,24 @@ func (b *statsBuilder) build(q Query) *Stats {
 		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
 	defer func() { // last, so that the loops keep running while names are compared
-		s.E2E = Quantiles(b.loops.paused().EndToEnd())
-		s.Transactions = TxStats(b.loops.paused().Transactions().Stats())
-		s.KafkaTransactions = KafkaTxStats(b.loops.paused().KafkaTransactions().Stats())
-		s.Jobs = JobStats(b.loops.paused().JobStats())
+		s.E2E = Quantiles(b.loops.ensurePaused().EndToEnd())
+		s.Transactions = TxStats(b.loops.ensurePaused().Transactions().Stats())
+		s.KafkaTransactions = KafkaTxStats(b.loops.ensurePaused().KafkaTransactions().Stats())
+		s.Jobs = JobStats(b.loops.ensurePaused().JobStats())
 	}()
-	if b.status.quarantined != "" {
-		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantined
+	if b.status.quarantineReason != "" {
+		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantineReason
 		return s
 	}
-	if reason := cmp.Or(b.status.logFailed, b.log.readOnly); reason != "" {
+	if reason := cmp.Or(b.status.logFailure, b.log.readOnlyReason); reason != "" {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
 	for _, t := range b.candidateTopics(&q) {
-		if !delivery.IsHidden(t.Name) && q.keeps(t.Name, "") {
+		if !delivery.IsHidden(t.Name) && q.selects(t.Name, "") {
 			if len(s.Topics) == 0 {
-				b.loops.paused().CountParcels(b.meta, b.status.real)
+				b.loops.ensurePaused().CountParcels(b.meta, b.status.realNow)
 			}
-			s.Topics = append(s.Topics, b.topic(t))
+			s.Topics = append(s.Topics, b.topicStats(t))
 		}
 	}
 	if b.status.standby {
@@ -55,8 +55,8 @@ func (b *statsBuilder) build(q Query) *Stats {
 		return s
 	}
 	for _, g := range b.candidateGroups(&q) {
-		if h := b.members.byID[g.ID]; h != nil && b.wanted(g, &q) {
-			s.Groups = append(s.Groups, b.group(g, h, &q))
+		if h := b.members.byID[g.ID]; h != nil && b.selectsGroup(g, &q) {
+			s.Groups = append(s.Groups, b.groupStats(g, h, &q))
 		}
 	}
 	return s
@@ -76,7 +76,7 @@ func (b *statsBuilder) candidateTopics(q *Query) []*metadata.Topic {
 	return nil
 }
 
-// candidateGroups is candidateTopics for groups.
+// candidateGroups returns the groups that q may select.
 func (b *statsBuilder) candidateGroups(q *Query) []*metadata.Group {
 	if !q.Groups {
 		return nil
@@ -92,26 +92,26 @@ func (b *statsBuilder) candidateGroups(q *Query) []*metadata.Group {
 	return nil
 }
 
-func (b *statsBuilder) wanted(g *metadata.Group, q *Query) bool {
-	return q.Groups && (q.Group == "" || q.Group == g.Name) && q.keeps(b.meta.Topic(g.Topic).Name, g.Name)
+func (b *statsBuilder) selectsGroup(g *metadata.Group, q *Query) bool {
+	return q.Groups && (q.Group == "" || q.Group == g.Name) && q.selects(b.meta.Topic(g.Topic).Name, g.Name)
 }
 
-func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
+func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 	ts := TopicStats{
 		ID: t.ID, Incarnation: b.meta.Incarnations().Of(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active",
 		CreatedEpoch: t.CreatedEpoch, Durability: t.Settings.EffectiveDurability().String(),
-		Retention: b.retention.limitsOf(t), RetentionHolds: b.retention.holds.byTopic[t.Name],
-		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka, Import: t.Settings.Import,
-		Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
+		Retention: b.retention.limitsOf(t), RetentionHolds: b.retention.groupHolds.byTopic[t.Name],
+		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka,
+		Import: t.Settings.Import, Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
 	}
 	if ts.Route != nil {
-		ts.Definition, ts.RetentionWait = b.definitions.statusOf(t, ts.Route), b.retention.held.wait(t.ID)
+		ts.Definition, ts.RetentionWait = b.definitions.statusOf(t, ts.Route), b.retention.unconfirmed.overdueWait(t.ID)
 	}
 	if b.changes.deleting[t.ID] {
 		ts.State = "deleting"
 	}
 	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
-	b.loops.paused().TopicStats(&n)
+	b.loops.ensurePaused().TopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
 	ts.Compaction, ts.Messages = b.compaction.statsOf(t, n.Compaction), n.Messages
@@ -121,27 +121,27 @@ func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
 		if trims := b.retention.trims.local; t.Settings.Compacted() {
-			ts.LogStarts = append(ts.LogStarts, trims.logStart(trims.key(t, uint16(i))))
+			ts.LogStarts = append(ts.LogStarts, trims.logStart(trims.partitionKey(t, uint16(i))))
 		}
 	}
 	return ts
 }
 
-// group describes a group on the leader.
-func (b *statsBuilder) group(g *metadata.Group, h *groupHost, q *Query) GroupStats {
-	gs := b.newGroup(g)
-	gs.HandoverTimeouts, gs.Idle = h.handoverTimeouts, h.m.Idle(b.status.now)
-	gs.MembershipEpoch, gs.AssignmentEpoch = h.m.Epochs()
-	for i, p := range h.m.Parts() {
+// groupStats describes a group on the leader.
+func (b *statsBuilder) groupStats(g *metadata.Group, h *groupHost, q *Query) GroupStats {
+	gs := b.newGroupStats(g)
+	gs.HandoverTimeouts, gs.Idle = h.handoverTimeouts, h.machine.Idle(b.status.now)
+	gs.MembershipEpoch, gs.AssignmentEpoch = h.machine.Epochs()
+	for i, p := range h.machine.Parts() {
 		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed}
 	}
-	members := h.m.Members()
+	members := h.machine.Members()
 	switch {
 	case b.changes.deleting[g.Topic]:
 		gs.State = "deleting"
 	case len(members) == 0:
 		gs.State = "empty"
-	case !h.m.Settled():
+	case !h.machine.Settled():
 		gs.State = "rebalancing"
 	}
 	clients := make(map[uint64]Client, len(h.subs))
@@ -173,7 +173,7 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 		topics[s.Topics[i].ID] = &s.Topics[i]
 	}
 	for _, g := range b.meta.Groups() {
-		t, wanted := topics[g.Topic], b.wanted(g, q)
+		t, wanted := topics[g.Topic], b.selectsGroup(g, q)
 		if t == nil && !wanted {
 			continue
 		}
@@ -191,7 +191,7 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 
 // standbyGroup describes a group from the metadata and the ledgers alone.
 func (b *statsBuilder) standbyGroup(g *metadata.Group, q *Query) GroupStats {
-	gs := b.newGroup(g)
+	gs := b.newGroupStats(g)
 	gs.MembershipEpoch, gs.AssignmentEpoch = g.MembershipEpoch, g.AssignmentEpoch
 	for i, p := range g.Parts {
 		installed := p.Owner == p.Target
@@ -214,7 +214,7 @@ func (b *statsBuilder) standbyGroup(g *metadata.Group, q *Query) GroupStats {
 	return gs
 }
 
-func (b *statsBuilder) newGroup(g *metadata.Group) GroupStats {
+func (b *statsBuilder) newGroupStats(g *metadata.Group) GroupStats {
 	return GroupStats{
 		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: b.meta.Topic(g.Topic).Name, State: "stable",
 		Settings: b.groupSettings(g), Parts: make([]GroupPartitionStats, len(g.Parts)),
@@ -233,15 +233,15 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
 	if b.status.standby {
-		b.loops.paused().StandbyStats(&n)
+		b.loops.ensurePaused().StandbyStats(&n)
 	} else {
-		b.loops.control().GroupStats(&n)
+		b.loops.pausedDeliverer().GroupStats(&n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()
 	}
 	if q.Unsettled {
-		b.loops.paused().Unsettled(&n)
+		b.loops.ensurePaused().Unsettled(&n)
 	}
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries

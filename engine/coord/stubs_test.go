@@ -319,7 +319,7 @@ type bench struct {
 	ids      uint64
 
 	ledgerSeq wal.Sequence
-	// records are all that was committed, for a restart, ledger what was of the ledger.
+	// records and ledger keep the committed records of the metadata and of the ledger, for a restart.
 	records, ledger []wal.Record
 }
 
@@ -351,7 +351,7 @@ func (b *bench) start(change ...func(*Options)) {
 	if err := b.c.Recovered(); err != nil {
 		b.t.Fatal(err)
 	}
-	b.c.proposeLeader()
+	b.c.proposeLeaderChange()
 	b.commit()
 	b.d.take()
 }
@@ -369,7 +369,7 @@ func (b *bench) send(c *stubClient, frame []byte) uint64 {
 		b.t.Fatal(err)
 	}
 	b.c.Submit(c.request(op, payload))
-	b.c.turn()
+	b.c.runTurn()
 	return c.next
 }
 
@@ -406,7 +406,7 @@ func (b *bench) commit() {
 		}
 		b.round++
 		b.c.CommitRound(0, wal.NewTestRound(b.pool, b.epoch, b.round, runs...))
-		b.c.turn()
+		b.c.runTurn()
 	}
 }
 
@@ -415,11 +415,11 @@ func (b *bench) advance(d time.Duration) {
 	b.t.Helper()
 	end := b.now + d
 	for range 10_000 {
-		next, due := b.c.turn()
+		next, due := b.c.runTurn()
 		b.commit()
 		if !due || next > end {
 			b.now = end
-			b.c.turn()
+			b.c.runTurn()
 			b.commit()
 			return
 		}
@@ -430,7 +430,7 @@ func (b *bench) advance(d time.Duration) {
 
 func (b *bench) closeClient(c *stubClient) {
 	b.c.Closed(c)
-	b.c.turn()
+	b.c.runTurn()
 	b.commit()
 }
 

@@ -18,14 +18,16 @@ const (
 )
 
 var (
-	errNobodyToRejoin = fmt.Errorf("REJOIN needs a member's id: SUB without REJOIN: %w", protocol.CodeUnknownMember)
+	errRejoinWithoutMember = fmt.Errorf("REJOIN needs a member's id: SUB without REJOIN: %w",
+		protocol.CodeUnknownMember)
 	// A member that was disconnected when its group was deleted must learn of that, and not recreate the group.
 	errNoGroupToRejoin = fmt.Errorf("the group was deleted: SUB without REJOIN creates a new one: %w",
 		protocol.CodeUnknownGroup)
 )
 
-// subscriber serves SUB. It checks the request, has the group created if necessary, and passes it on to membership.
-type subscriber struct {
+// subscribeHandler serves SUB. It checks the request, has the group created if necessary, and passes it on to
+// membership.
+type subscribeHandler struct {
 	opts    *Options
 	status  *status
 	meta    *metadata.State
@@ -38,7 +40,7 @@ type subscriber struct {
 }
 
 // handle starts a SUB. Unless it returns an error, the response follows the commit.
-func (b *subscriber) handle(from caller, payload []byte) error {
+func (b *subscribeHandler) handle(from caller, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -54,45 +56,45 @@ func (b *subscriber) handle(from caller, payload []byte) error {
 		return err
 	}
 	if m.Flags&protocol.SubFlagRejoin != 0 && m.MemberID == 0 {
-		return errNobodyToRejoin
+		return errRejoinWithoutMember
 	}
-	w, err := specOf(&m)
+	spec, err := groupSpecOf(&m)
 	if err != nil {
 		return err
 	}
 	s := b.newSub(from, &m)
-	if err := b.members.add(s); err != nil {
+	if err := b.members.addSub(s); err != nil {
 		return err
 	}
-	if err = b.enroll(s, w); err != nil {
+	if err = b.joinGroup(s, spec); err != nil {
 		b.members.dropSub(s)
 	}
 	return err
 }
 
 // checkTopic returns why a topic cannot be subscribed to, or nil.
-func (b *subscriber) checkTopic(id uint16) error {
-	if err := b.status.readable(); err != nil {
+func (b *subscribeHandler) checkTopic(id uint16) error {
+	if err := b.status.checkReadable(); err != nil {
 		return err
 	}
 	switch t := b.meta.Topic(id); {
 	case b.meta.TopicDeleted(id):
-		return deletedTopic(id)
+		return errDeletedTopic(id)
 	case t == nil || delivery.IsHidden(t.Name):
-		return b.status.missing(fmt.Errorf("topic id %d does not exist: "+
+		return b.status.notFoundError(fmt.Errorf("topic id %d does not exist: "+
 			"create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
 	case b.changes.deleting[id]:
-		return b.status.missing(deletedTopic(id))
+		return b.status.notFoundError(errDeletedTopic(id))
 	}
 	return nil
 }
 
-func (b *subscriber) newSub(from caller, m *protocol.Sub) *subscription {
+func (b *subscribeHandler) newSub(from caller, m *protocol.Sub) *subscription {
 	b.lastHandle++
 	credit := b.opts.CreditInitialCount
 	return &subscription{
 		client: from.client, req: from.req, handle: b.lastHandle,
-		rejoin: m.MemberID, consumer: m.ConsumerID, policy: m.StartPolicy,
+		rejoinMember: m.MemberID, consumerID: m.ConsumerID, policy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
 			Stream: m.Flags&protocol.SubFlagStream != 0, Batches: m.Flags&protocol.SubFlagBatches != 0,
@@ -107,49 +109,50 @@ func (b *subscriber) newSub(from caller, m *protocol.Sub) *subscription {
 	}
 }
 
-// enroll joins a subscription to its group. It starts over after waiting for the group's creation or another change.
-func (b *subscriber) enroll(s *subscription, w *groupSpec) error {
+// joinGroup joins a subscription to its group. It starts over after waiting for the group's creation or another change.
+func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 	if err := b.checkTopic(s.Topic); err != nil {
 		return err
 	}
 	if err := checkKeyLimit(b.meta.Topic(s.Topic), s); err != nil {
 		return err
 	}
-	again := func(err error) {
-		if s.gone {
+	retry := func(err error) {
+		if s.abandoned {
 			return
 		}
 		if err == nil {
-			err = b.enroll(s, w)
+			err = b.joinGroup(s, spec)
 		}
 		if err != nil {
 			b.members.refuseSub(s, err)
 		}
 	}
-	if b.groups.changes.wait(groupKey{w.name, s.Topic}, again) {
+	if b.groups.changes.deferIfInFlight(groupKey{spec.name, s.Topic}, retry) {
 		return nil
 	}
-	g := b.meta.GroupByName(w.name, s.Topic)
+	g := b.meta.GroupByName(spec.name, s.Topic)
 	if g == nil {
-		if err := w.checkShared(nil); err != nil {
+		if err := spec.checkShared(nil); err != nil {
 			return err
 		}
-		if s.rejoin != 0 {
-			return b.status.missing(errNoGroupToRejoin)
+		if s.rejoinMember != 0 {
+			return b.status.notFoundError(errNoGroupToRejoin)
 		}
-		return b.groups.createForClient(s.Topic, w, again)
+		return b.groups.createForClient(s.Topic, spec, retry)
 	}
-	if err := cmp.Or(g.CheckSameKind(w.broadcast), w.checkShared(g), b.groups.checkSame(w, g)); err != nil {
+	if err := cmp.Or(g.CheckSameKind(spec.broadcast), spec.checkShared(g),
+		b.groups.checkSameSettings(spec, g)); err != nil {
 		return err
 	}
-	if w.broadcast && s.rejoin == 0 {
+	if spec.broadcast && s.rejoinMember == 0 {
 		if err := b.members.reserveCursors(s, len(g.Parts)); err != nil {
 			return err
 		}
 	}
 	b.members.whenStarted(g.ID, func(err error) {
 		switch {
-		case s.gone:
+		case s.abandoned:
 			b.members.freeCursors(s)
 		case err != nil:
 			b.members.refuseSub(s, err)

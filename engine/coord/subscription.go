@@ -16,24 +16,24 @@ import (
 type subscription struct {
 	// Subscription is shared with the delivery loops once it is open, and then changes only while they are paused.
 	delivery.Subscription
-	client   Client
-	handle   uint64               // never reused; the group's machine knows the subscription by it
-	req      uint64               // the SUB, until it has a response
-	rejoin   uint64               // the member that it wants to be again, or 0
-	consumer uint64               // protocol.Sub.ConsumerID
-	policy   protocol.StartPolicy // where a member of a broadcast group starts
-	cursors  int                  // its part of membership.reservedCursors
-	open     bool                 // the SUB has succeeded, and delivery knows it
-	gone     bool                 // its connection has closed, or its SUB was refused while it waited
+	client          Client
+	handle          uint64               // never reused; the group's machine knows the subscription by it
+	req             uint64               // the SUB, until it has a response
+	rejoinMember    uint64               // the member that it wants to be again, or 0
+	consumerID      uint64               // protocol.Sub.ConsumerID
+	policy          protocol.StartPolicy // where a member of a broadcast group starts
+	reservedCursors int                  // its part of membership.reservedCursors
+	open            bool                 // the SUB has succeeded, and delivery knows it
+	abandoned       bool                 // its connection has closed, or its SUB was refused while it waited
 }
 
 func (s *subscription) caller() caller {
 	return caller{client: s.client, req: s.req, op: protocol.OpSub, sub: s}
 }
 
-// find returns the open subscription that a request names, or nil, and counts the request as a sign of life. The
+// touchSub returns the open subscription that a request names, or nil, and counts the request as a sign of life. The
 // subscription may have ended.
-func (m *membership) find(client Client, id uint16) *subscription {
+func (m *membership) touchSub(client Client, id uint16) *subscription {
 	ss := m.sessions.lookup(client)
 	if ss == nil || id == 0 || int(id) > len(ss.subs) {
 		return nil
@@ -46,8 +46,8 @@ func (m *membership) find(client Client, id uint16) *subscription {
 	return s
 }
 
-// add registers the subscription of a new SUB.
-func (m *membership) add(s *subscription) error {
+// addSub registers the subscription of a new SUB.
+func (m *membership) addSub(s *subscription) error {
 	if !m.sessions.open(s.client).addSub(s) {
 		return fmt.Errorf("the connection has reached the limit of %d subscriptions: %w",
 			maxSubscriptions, protocol.CodeQuotaExceeded)
@@ -61,36 +61,36 @@ func (m *membership) reserveCursors(s *subscription, n int) error {
 	if err := m.meta.CheckCursors(n, m.reservedCursors); err != nil {
 		return err
 	}
-	s.cursors = n
+	s.reservedCursors = n
 	m.reservedCursors += n
 	return nil
 }
 
 func (m *membership) freeCursors(s *subscription) {
-	m.reservedCursors -= s.cursors
-	s.cursors = 0
+	m.reservedCursors -= s.reservedCursors
+	s.reservedCursors = 0
 }
 
 // join asks a group's machine to admit a subscription.
 func (m *membership) join(s *subscription, id uint16) {
 	h := m.byID[id]
 	if h == nil { // it was created while its topic's deletion was in flight, and then the journal failed
-		m.refuseSub(s, deletedTopic(s.Topic))
+		m.refuseSub(s, errDeletedTopic(s.Topic))
 		return
 	}
 	s.Group = id
 	h.subs[s.handle] = s
-	h.m.SetShare(m.shareOf(h.topic))
-	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumer, Ref: m.sessions.park(s.caller())}
-	if s.rejoin != 0 {
-		ev.Kind, ev.Member = group.Rejoin, s.rejoin
+	h.machine.SetShare(m.shareOf(h.topic))
+	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumerID, Ref: m.sessions.park(s.caller())}
+	if s.rejoinMember != 0 {
+		ev.Kind, ev.Member = group.Rejoin, s.rejoinMember
 	}
 	m.step(h, &ev)
 }
 
 // respond sends a machine's response to a SUB or HEARTBEAT.
 func (m *membership) respond(e *group.Effect) {
-	from, ok := m.sessions.take(e.Ref)
+	from, ok := m.sessions.unpark(e.Ref)
 	if !ok {
 		return
 	}
@@ -99,14 +99,14 @@ func (m *membership) respond(e *group.Effect) {
 		m.freeCursors(s)
 	}
 	switch {
-	case s != nil && s.gone:
+	case s != nil && s.abandoned:
 	case e.Code != 0:
 		if s != nil {
 			m.dropSub(s)
 		}
-		if err := m.status.writable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
-			m.sessions.refuse(from, err) // which says why
-		} else if err := m.status.missing(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
+		if err := m.status.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
+			m.sessions.refuse(from, err) // this error includes the reason
+		} else if err := m.status.notFoundError(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
 			m.sessions.refuse(from, err) // a REJOIN: the member may have joined at another leader
 		} else {
 			m.sessions.respondErr(from, e.Code, e.Text)
@@ -114,11 +114,11 @@ func (m *membership) respond(e *group.Effect) {
 	case s != nil:
 		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.open = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
 		s.Touch(m.status.now)
-		m.loops.control().OpenSub(&s.Subscription)
+		m.loops.pausedDeliverer().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
-		m.sessions.respond(from, result.AppendOK(m.sessions.buffer()))
-		m.loops.paused().SendLeaseTime(&s.Subscription)
+		m.sessions.respond(from, result.AppendOK(m.sessions.frameBuffer()))
+		m.loops.ensurePaused().SendLeaseTime(&s.Subscription)
 	default:
 		m.sessions.respondOK(from)
 	}
@@ -129,7 +129,7 @@ func (m *membership) handleHeartbeat(from caller, payload []byte) error {
 	if err := hb.Decode(payload); err != nil {
 		return err
 	}
-	switch s := m.find(from.client, hb.SubscriptionID); {
+	switch s := m.touchSub(from.client, hb.SubscriptionID); {
 	case s == nil:
 		m.sessions.respondErr(from, protocol.CodeUnknownMember,
 			fmt.Sprintf("the connection has no subscription %d: SUB first", hb.SubscriptionID))
@@ -159,7 +159,7 @@ func (m *membership) handleControlAck(from caller, payload []byte) error {
 	m.sessions.respondOK(from)
 	if h := m.byID[ack.GroupID]; h != nil {
 		// The connection may have several members in the group, but the notice went to one.
-		if s := m.byHandle[h.m.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
+		if s := m.byHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
 			s.Touch(m.status.now)
 			m.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
 		}
@@ -178,8 +178,8 @@ func (m *membership) refuseSub(s *subscription, err error) {
 // owns nothing and never connects.
 func (m *membership) refuseJoiner(handle uint64, err error) {
 	if s := m.byHandle[handle]; s != nil && !s.open {
-		s.gone = true
-		m.sessionClosed(s)
+		s.abandoned = true
+		m.notifySessionClosed(s)
 		m.dropSub(s)
 		m.sessions.refuse(s.caller(), err)
 	}
@@ -191,16 +191,16 @@ func (m *membership) disconnect(ss *session) {
 		if s == nil || s.Ended != 0 {
 			continue
 		}
-		s.gone, s.Ended, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
+		s.abandoned, s.Ended, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
 		if s.open {
-			m.loops.control().CloseSub(&s.Subscription, false)
+			m.loops.pausedDeliverer().CloseSub(&s.Subscription, false)
 		}
-		m.detach(s)
-		m.sessionClosed(s)
+		m.detachSub(s)
+		m.notifySessionClosed(s)
 	}
 }
 
-func (m *membership) sessionClosed(s *subscription) {
+func (m *membership) notifySessionClosed(s *subscription) {
 	if h := m.byID[s.Group]; h != nil {
 		m.step(h, &group.Event{Kind: group.SessionClosed, Session: s.handle})
 	}
@@ -208,34 +208,34 @@ func (m *membership) sessionClosed(s *subscription) {
 
 // endSub ends a subscription whose member is gone while its connection is not. A code of 0 is a LEAVE.
 func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text string, graceful bool) {
-	m.loops.paused()
+	m.loops.ensurePaused()
 	s.Ended, s.EndedText = code, text
 	if code == 0 {
 		s.Ended, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
 	if s.open {
-		m.loops.control().CloseSub(&s.Subscription, graceful)
+		m.loops.pausedDeliverer().CloseSub(&s.Subscription, graceful)
 	}
 	if code == 0 {
 		m.dropSub(s)
 	} else {
-		m.detach(s)
+		m.detachSub(s)
 	}
 }
 
 // dropSub detaches a subscription and frees its id.
 func (m *membership) dropSub(s *subscription) {
-	m.detach(s)
+	m.detachSub(s)
 	if s.open {
-		m.loops.paused().ForgetSub(&s.Subscription)
+		m.loops.ensurePaused().ForgetSub(&s.Subscription)
 	}
 	if ss := m.sessions.lookup(s.client); ss != nil && int(s.ID) <= len(ss.subs) && ss.subs[s.ID-1] == s {
 		ss.subs[s.ID-1] = nil
 	}
 }
 
-// detach removes a subscription from its group. The connection may still name it.
-func (m *membership) detach(s *subscription) {
+// detachSub removes a subscription from its group. The connection may still name it.
+func (m *membership) detachSub(s *subscription) {
 	delete(m.byHandle, s.handle)
 	if h := m.byID[s.Group]; h != nil {
 		delete(h.subs, s.handle)
@@ -255,11 +255,11 @@ func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 // enforceKeyLimit ends the subscriptions that the settings of t rule out. It runs in the same pause as the change,
 // before a long key can reach a delivery loop.
 func (m *membership) enforceKeyLimit(t *metadata.Topic) {
-	m.endRefused(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
+	m.endSubsFailing(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
 }
 
-// endRefused ends the subscriptions to t for which check returns an error, which wraps code.
-func (m *membership) endRefused(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
+// endSubsFailing ends the subscriptions to t for which check returns an error, which wraps code.
+func (m *membership) endSubsFailing(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
 	for _, handle := range slices.Sorted(maps.Keys(m.byHandle)) {
 		s := m.byHandle[handle]
 		if s == nil || s.Topic != t.ID {
@@ -269,7 +269,7 @@ func (m *membership) endRefused(t *metadata.Topic, code protocol.ErrorCode, chec
 			m.refuseJoiner(handle, err)
 		} else if err != nil {
 			m.endSub(s, code, port.ErrorText(err, code), true)
-			m.sessionClosed(s)
+			m.notifySessionClosed(s)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestSub_JoinsAndReceivesItsPartitions(t *testing.T) {
 	b.confirm(c)
 	b.want("delivery", b.d.take(), "own 1 p0 e1; own 1 p1 e2")
 	b.want("heartbeat", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "OK HEARTBEAT")
-	s := b.c.members.find(c, 1)
+	s := b.c.members.touchSub(c, 1)
 	if s.Member != firstMember || s.MembershipEpoch != 1 || s.AssignmentEpoch != 1 {
 		t.Fatalf("subscription %+v", s)
 	}
@@ -80,8 +80,8 @@ func TestSub_Refusals(t *testing.T) {
 		b.do(c, frame)
 		b.want(what, c.last, "ERR 0x0003 ")
 	}
-	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.pending) != 0 {
-		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.byHandle), len(b.c.sessions.pending))
+	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.parked) != 0 {
+		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.byHandle), len(b.c.sessions.parked))
 	}
 }
 
@@ -137,7 +137,7 @@ func TestSub_ManyAtOnceShareTheGroupsCreation(t *testing.T) {
 		b.confirm(e)
 	}
 	owners := map[uint64]int{}
-	for _, p := range b.c.members.byID[1].m.Parts() {
+	for _, p := range b.c.members.byID[1].machine.Parts() {
 		if !p.Installed {
 			t.Errorf("partition not installed: %+v", p)
 		}
@@ -152,16 +152,16 @@ func TestSub_ClosedWhileWaitingLeavesNothing(t *testing.T) {
 	b, c := withTopic(t, 1)
 	b.send(c, sub("g", 1)) // waits for the group
 	b.c.Closed(c)
-	b.c.turn()
+	b.c.runTurn()
 	b.commit()
 	d := b.client()
 	b.send(d, sub("g", 1)) // waits for its membership
 	b.c.Closed(d)
-	b.c.turn()
+	b.c.runTurn()
 	b.commit()
 	b.advance(5 * time.Second)
-	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.pending) != 0 || len(b.c.sessions.byID) != 0 || len(b.c.members.byID[1].subs) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.pending), len(b.c.sessions.byID))
+	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.parked) != 0 || len(b.c.sessions.byID) != 0 || len(b.c.members.byID[1].subs) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.parked), len(b.c.sessions.byID))
 	}
 	if n := len(b.c.meta.Group(1).Members); n != 0 {
 		t.Errorf("%d members are left", n)
@@ -178,8 +178,8 @@ func TestSub_ChurnLeaksNothing(t *testing.T) {
 		b.closeClient(c)
 	}
 	b.advance(4 * time.Second)
-	if len(b.c.members.byHandle)+len(b.c.sessions.pending)+len(b.c.sessions.byID)+len(b.c.members.byID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.pending), len(b.c.sessions.byID))
+	if len(b.c.members.byHandle)+len(b.c.sessions.parked)+len(b.c.sessions.byID)+len(b.c.members.byID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.parked), len(b.c.sessions.byID))
 	}
 }
 
@@ -264,7 +264,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.do(c, sub("g", 1))
 	b.confirm(c)
 	b.advance(9 * time.Second)
-	b.c.members.find(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
+	b.c.members.touchSub(c, 1) // what delivery does for each PULL, ACK, NACK and CREDIT
 	b.advance(9 * time.Second)
 	if len(b.c.meta.Group(1).Members) != 1 {
 		t.Fatal("a member that sends operations was removed")
@@ -273,7 +273,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.advance(2 * time.Second)
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=false; close 1 graceful=false ended=0x0026")
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x0026 the member sent nothing")
-	if s := b.c.members.find(c, 1); s == nil || s.Ended != protocol.CodeUnknownMember {
+	if s := b.c.members.touchSub(c, 1); s == nil || s.Ended != protocol.CodeUnknownMember {
 		t.Errorf("delivery finds %+v", s)
 	}
 }
@@ -282,13 +282,13 @@ func TestNotice_IsRepeatedAndItsSilenceRemovesTheMember(t *testing.T) {
 	b, c := withTopic(t, 1)
 	b.do(c, sub("g", 1))
 	for range 3 {
-		b.c.members.find(c, 1)
+		b.c.members.touchSub(c, 1)
 		b.advance(3 * time.Second)
 	}
 	if len(c.pushed) != 10 || c.pushed[9] != c.pushed[0] {
 		t.Errorf("%d notices", len(c.pushed))
 	}
-	b.c.members.find(c, 1)
+	b.c.members.touchSub(c, 1)
 	b.advance(time.Second)
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 0, protocol.MemberActive)), "ERR 0x0026 the member did not confirm")
 }
@@ -385,11 +385,11 @@ func TestSubmit_BeyondTheBoundGetsBackpressure(t *testing.T) {
 	over.Add(c, 5, protocol.OpAck, nil)
 	b.c.Submit(over)
 	b.want("over", c.answers[5], "ERR 0x4001")
-	b.c.turn()
+	b.c.runTurn()
 	after := GetBatch()
 	after.Add(c, 6, protocol.OpControlAck, (&protocol.ControlAck{}).AppendFrame(nil)[5:])
 	b.c.Submit(after)
-	b.c.turn()
+	b.c.runTurn()
 	b.want("after", c.answers[6], "OK CONTROL_ACK")
 }
 

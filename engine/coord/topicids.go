@@ -32,23 +32,23 @@ type topicIDs struct {
 	adopted []incarnation.Table
 	// announced is the newest incarnation sent to the journals, and ready the newest that all have committed.
 	announced, ready uint64
-	pending          int  // journals that have yet to commit announced
-	checked          bool // the metadata's table has not changed since it was compared with announced
+	pendingJournals  int  // journals that have yet to commit announced
+	tableChecked     bool // the metadata's table has not changed since it was compared with announced
 	releasing        bool // a release is in flight
-	starved          bool // a request found no id
-	// creating counts the topics whose creation is in flight, and reserved holds their ids.
-	creating int
-	reserved map[uint16]bool
-	// lastOrphan is the highest id that orphans.adopt has proposed.
+	exhausted        bool // a request found no id
+	// pendingCreations counts the topics whose creation is in flight, and reserved holds their ids.
+	pendingCreations int
+	reserved         map[uint16]bool
+	// lastOrphan is the highest id that orphanTopics.adopt has proposed.
 	lastOrphan uint16
 }
 
-// reserveShare is the fraction of all ids below which the supply is refilled.
-const reserveShare = 16
+// Deleted ids are released for reuse when at most 1/idReserveDivisor of all ids remain available.
+const idReserveDivisor = 16
 
-// next picks the id for a new topic. The error wraps a response code.
-func (a *topicIDs) next(name string) (uint16, error) {
-	if fresh := int(max(a.meta.LastTopic(), a.lastOrphan)) + a.creating + 1; fresh <= a.opts.TopicIDs {
+// nextID picks the id for a new topic. The error wraps a response code.
+func (a *topicIDs) nextID(name string) (uint16, error) {
+	if fresh := int(max(a.meta.LastTopic(), a.lastOrphan)) + a.pendingCreations + 1; fresh <= a.opts.TopicIDs {
 		return uint16(fresh), nil
 	}
 	if err := feature.Level(a.meta.FeatureLevel()).Require(feature.IDReuse); err != nil {
@@ -63,38 +63,38 @@ func (a *topicIDs) next(name string) (uint16, error) {
 		return 0, fmt.Errorf("none of the %d topic ids is free for this name: delete another topic: %w",
 			a.opts.TopicIDs, protocol.CodeQuotaExceeded)
 	}
-	a.starved = a.pending == 0 && !a.releasing
+	a.exhausted = a.pendingJournals == 0 && !a.releasing
 	return 0, fmt.Errorf("the ids of deleted topics are being prepared for reuse; try again: %w",
 		protocol.CodeBackpressure)
 }
 
 func (a *topicIDs) reserve(id uint16) {
-	a.creating++
+	a.pendingCreations++
 	a.reserved[id] = true
 }
 
 func (a *topicIDs) unreserve(id uint16) {
-	a.creating--
+	a.pendingCreations--
 	delete(a.reserved, id)
 }
 
-// recycle keeps the supply of ids filled. It runs in every turn of a leader.
-func (a *topicIDs) recycle() {
-	if a.recycler == nil || a.releasing || a.pending > 0 || a.status.quarantined != "" {
+// recycleIDs keeps the supply of ids filled. It runs in every turn of a leader.
+func (a *topicIDs) recycleIDs() {
+	if a.recycler == nil || a.releasing || a.pendingJournals > 0 || a.status.quarantineReason != "" {
 		return
 	}
-	if !a.checked {
-		a.checked = true
+	if !a.tableChecked {
+		a.tableChecked = true
 		// A new leader announces again, because its predecessor may not have finished.
 		if table := a.meta.Incarnations(); table.Newest() > a.announced {
-			a.announced, a.pending = table.Newest(), len(a.adopted)
+			a.announced, a.pendingJournals = table.Newest(), len(a.adopted)
 			a.recycler.Announce(table)
 			return
 		}
 	}
 	deleted, released := a.meta.SpareTopicIDs()
 	supply := max(a.opts.TopicIDs-int(a.meta.LastTopic()), 0) + released
-	if low := supply <= a.opts.TopicIDs/reserveShare && deleted > 2*supply; deleted == 0 || !low && !a.starved {
+	if low := supply <= a.opts.TopicIDs/idReserveDivisor && deleted > 2*supply; deleted == 0 || !low && !a.exhausted {
 		return
 	}
 	// Only the older half: every node removed those files long ago, so followers hardly pause at the announcement.
@@ -102,15 +102,15 @@ func (a *topicIDs) recycle() {
 	a.releasing = a.log.propose(m, func(err error) {
 		a.releasing = false
 		if err == nil {
-			a.starved, a.checked = false, false
+			a.exhausted, a.tableChecked = false, false
 			a.opts.Logger.Info("released ids of deleted topics for reuse", logevent.IDsReleased.Attr(), "ids", m.Count)
 		}
 	}) == nil
 }
 
-func (a *topicIDs) restore(journal int, table incarnation.Table) incarnation.Table {
+func (a *topicIDs) restoreTable(journal int, table incarnation.Table) incarnation.Table {
 	// Without other nodes, a topic is created only after all journals have adopted its incarnation.
-	if a.opts.onlyCopy() && a.status.quarantined == "" {
+	if a.opts.isOnlyCopy() && a.status.quarantineReason == "" {
 		lost := map[uint16]uint64{}
 		for _, t := range a.meta.Topics() {
 			if inc := a.incarnation(t.ID); inc > table.Of(t.ID) {
@@ -125,17 +125,17 @@ func (a *topicIDs) restore(journal int, table incarnation.Table) incarnation.Tab
 
 func (a *topicIDs) incarnation(topic uint16) uint64 { return a.meta.Incarnations().Of(topic) }
 
-// journalAgrees reports whether an id means the same topic in the metadata and in a partition's journal. On a leader
-// it always does.
-func (a *topicIDs) journalAgrees(topic, partition uint16) bool {
+// incarnationMatches reports whether an id means the same topic in the metadata and in a partition's journal. On a
+// leader it always does.
+func (a *topicIDs) incarnationMatches(topic, partition uint16) bool {
 	return a.adopted[a.place(topic, partition)].Of(topic) == a.incarnation(topic)
 }
 
 // IncarnationsCommitted reports, on any goroutine, that one more journal has committed the table of Recycler.Announce.
 func (c *Coordinator) IncarnationsCommitted() {
-	c.mailbox.do(func() {
-		c.ids.pending--
-		if c.ids.pending == 0 {
+	c.mailbox.postFunc(func() {
+		c.ids.pendingJournals--
+		if c.ids.pendingJournals == 0 {
 			c.ids.ready = c.ids.announced
 			c.catalog.orphans.adoptReused()
 		}
@@ -144,19 +144,19 @@ func (c *Coordinator) IncarnationsCommitted() {
 
 // IncarnationsAdopted reports, in order with CommitRound, that a journal's next rounds use the incarnations in table.
 func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
-	c.mailbox.do(func() {
-		c.pauser.paused() // the loops read the table
+	c.mailbox.postFunc(func() {
+		c.pauser.ensurePaused() // the loops read the table
 		changed := c.ids.adopted[journal].Diff(table)
 		c.ids.adopted[journal] = table
 		for _, id := range changed {
-			c.pauser.paused().TopicDropped(journal, id)
+			c.pauser.ensurePaused().TopicDropped(journal, id)
 			// On a follower the metadata may be ahead: apply what it already knows of the new topics.
 			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
 				c.ids.recycler.DropIncarnation(journal, id, inc)
 			}
 		}
 		if c.status.standby {
-			c.trims.reapply()
+			c.trims.reapplyAll()
 		}
 	})
 }
@@ -164,12 +164,12 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 // RestoreIncarnations sets a journal's table after the last replay and returns the table to use. That differs only if
 // the journal lost its dedup snapshot and there is no other node to resync from.
 func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
-	return c.ids.restore(journal, table)
+	return c.ids.restoreTable(journal, table)
 }
 
-// IncarnationDeleted is TopicDeleted for one incarnation of an id.
+// IncarnationDeleted reports whether the topic that had this incarnation of an id is known to be deleted.
 func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
-	if c.status.quarantined != "" || c.opts.onlyCopy() && c.meta.Topic(id) != nil {
+	if c.status.quarantineReason != "" || c.opts.isOnlyCopy() && c.meta.Topic(id) != nil {
 		return false
 	}
 	return c.meta.IncarnationDeleted(id, inc)

@@ -14,47 +14,51 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// trimRetry is how soon a follower looks again for parcels that it lacked, and a leader repeats a failed commit.
-const trimRetry = time.Second
+// trimRetryInterval is how soon a follower checks again for missing parcels, and a leader retries a failed trim.
+const trimRetryInterval = time.Second
 
-// localTrims carries out committed trims on this node, as far as it has what replaces their segments. See package trim.
+// localTrims applies committed trims on this node. It deletes segments only if the node holds the parcels that replace
+// them; package trim explains the rules.
 type localTrims struct {
 	opts   *Options
 	status *status
 	meta   *metadata.State
 	store  Store
-	loops  *pauser
+	loops  *loopPauser
 	ids    *topicIDs
 	place  Placement
 
 	journals []followedJournal
-	// retryAt is when a follower repeats the trims that it has put off, or 0.
+	// retryAt is when a follower retries the trims that wait for parcels, or 0.
 	retryAt time.Duration
-	// metadataAhead: the metadata's snapshot may have trims whose plans have not been applied yet.
+	// metadataAhead is set while the metadata's snapshot may contain trims whose plans have not been applied yet. Those
+	// would look unconditional.
 	metadataAhead bool
-	// assumed stands in for the plans that were lost with journal 0, until new ones are committed.
-	assumed map[trim.Key]trim.Plan
-	salvage salvage
+	// assumedPlans replaces the plans that were lost with journal 0, until new ones are committed.
+	assumedPlans map[trim.Key]trim.Plan
+	salvage      salvage
 
-	mu     sync.RWMutex
-	starts map[trim.Key]uint64 // see Coordinator.LogStart
+	mu        sync.RWMutex
+	logStarts map[trim.Key]uint64 // see Coordinator.LogStart
 }
 
-// followedJournal is what a follower tracks of one journal. Its delivery loop appends to changed.
+// followedJournal is what a follower tracks about one journal in order to apply trims.
 type followedJournal struct {
-	changed []trim.Key
-	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep
-	// both in step. checked: that was found not to be so, until the next retry.
-	complete, checked bool
-	// unfinished: its catch-up has not ended, so it may lack anything. See Coordinator.CatchupEnded.
-	unfinished bool
+	// changedPartitions lists the partitions whose plan or receipt has changed. The journal's delivery loop appends to
+	// it.
+	changedPartitions []trim.Key
+	// parcelsComplete is set once every parcel row has its record. Only a catch-up's snapshot can be ahead of the
+	// records, so it stays true. parcelsChecked prevents another search for missing records before the next retry.
+	parcelsComplete, parcelsChecked bool
+	// catchingUp is set until the journal's catch-up ends. Meanwhile any record may be missing.
+	catchingUp bool
 }
 
-func (l *localTrims) key(t *metadata.Topic, partition uint16) trim.Key {
+func (l *localTrims) partitionKey(t *metadata.Topic, partition uint16) trim.Key {
 	return trim.Key{Topic: t.ID, Partition: partition, Incarnation: l.ids.incarnation(t.ID)}
 }
 
-// topicOf returns nil unless the metadata has the partition.
+// topicOf returns the topic of a partition, or nil if the metadata lacks that partition or incarnation.
 func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
 	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions && k.Incarnation == l.ids.incarnation(t.ID) {
 		return t
@@ -62,122 +66,138 @@ func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
 	return nil
 }
 
-func (l *localTrims) stored(t *metadata.Topic, partition uint16) trim.State {
-	loops := l.loops.paused().Loops()
-	own := loops[0]
+// storedState reads a partition's trim, plan and receipt as this node has stored them.
+func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State {
+	loops := l.loops.ensurePaused().Loops()
+	partitionLoop := loops[0]
 	if len(loops) > 1 {
-		own = loops[l.place(t.ID, partition)]
+		partitionLoop = loops[l.place(t.ID, partition)]
 	}
-	return trim.Load(l.key(t, partition), wal.Sequence(t.First(partition)),
-		loops[0].Table(trim.PlanTable), own.Table(trim.ReceiptTable))
+	return trim.Load(l.partitionKey(t, partition), wal.Sequence(t.First(partition)),
+		loops[0].Table(trim.PlanTable), partitionLoop.Table(trim.ReceiptTable))
 }
 
-// state is stored, corrected for what this node has lost.
-func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
-	s := l.stored(t, partition)
-	s.Receipt = l.salvage.receipt(l.key(t, partition), s.Receipt)
-	if plan := l.assumed[l.key(t, partition)]; s.From < plan.To {
+// correctedState returns the stored state, corrected for the plans, parcels and metadata that this node has lost.
+func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.State {
+	s := l.storedState(t, partition)
+	s.Receipt = l.salvage.effectiveReceipt(l.partitionKey(t, partition), s.Receipt)
+	if plan := l.assumedPlans[l.partitionKey(t, partition)]; s.From < plan.To {
 		s.Plan = plan
 	}
 	if mutant.Is("trim-on-other-journal") {
 		s.Unconditional = s.Trim
 	}
-	if s.Released > s.Trim && !l.elected() && !l.knowsParcels(t, partition) {
+	// The partition's journal is ahead of the metadata, and no peer can supply the rest.
+	if s.Released > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
 		s.Released, s.Prepared = s.Trim, s.Released // as if that trim had never been committed
 	}
 	return s
 }
 
-// knowsParcels reports whether metadata that lags behind a partition's journal has what it takes to serve its parcels.
-func (l *localTrims) knowsParcels(t *metadata.Topic, partition uint16) bool {
+// canServeParcels reports whether the metadata has the hidden topic and the settings that reading a partition's parcels
+// requires. It may not if it lags behind the partition's journal.
+func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
 	if t.Settings.Compacted() || t.Name == compact.Topic {
 		return l.meta.TopicByName(compact.Topic) != nil
 	}
-	for row := range l.loops.paused().ParcelRows(l.place(t.ID, partition), compact.Topic) {
-		if ownerOf(row) == l.key(t, partition) {
+	// A compaction parcel means that the metadata has missed the change that turned compaction on.
+	for row := range l.loops.ensurePaused().ParcelRows(l.place(t.ID, partition), compact.Topic) {
+		if parcelOwner(row) == l.partitionKey(t, partition) {
 			return false
 		}
 	}
 	return l.meta.TopicByName(delivery.TimerTopic) != nil
 }
 
-func ownerOf(row compact.Row) trim.Key {
+// parcelOwner returns the partition whose messages a parcel holds.
+func parcelOwner(row compact.Row) trim.Key {
 	return trim.Key{Topic: row.Topic, Partition: row.Partition, Incarnation: row.Incarnation}
 }
 
-// each visits the partitions that have been trimmed, or were about to be.
-func (l *localTrims) each(visit func(*metadata.Topic, uint16, trim.State)) {
-	if l.status.quarantined != "" {
+// forEachTrimmed visits the partitions that have a trim, a plan or a receipt. It skips those whose journal is at
+// another incarnation of the topic, and all of them while the metadata is quarantined.
+func (l *localTrims) forEachTrimmed(visit func(*metadata.Topic, uint16, trim.State)) {
+	if l.status.quarantineReason != "" {
 		return
 	}
 	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if s := l.state(t, i); s != (trim.State{Trim: 1}) && l.ids.journalAgrees(t.ID, i) {
+			if s := l.correctedState(t, i); s != (trim.State{Trim: 1}) && l.ids.incarnationMatches(t.ID, i) {
 				visit(t, i, s)
 			}
 		}
 	}
 }
 
-func (l *localTrims) elected() bool { return !l.opts.onlyCopy() }
+// hasOtherCopies reports whether this node has peers. If so, it can lead only when a majority elects it.
+func (l *localTrims) hasOtherCopies() bool { return !l.opts.isOnlyCopy() }
 
-// first returns the sequence before which this node needs no segments.
-func (l *localTrims) first(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
+// firstToKeep returns the sequence before which this node needs no segments.
+func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
 	switch {
 	case !l.status.standby:
-		return s.LeaderFirst(l.elected())
-	case s.Released > s.UnconditionalFirst() && l.hasParcels(l.place(t.ID, partition)):
+		return s.LeaderFirst(l.hasOtherCopies())
+	case s.Released > s.UnconditionalFirst() && l.hasAllParcels(l.place(t.ID, partition)):
 		return max(s.UnconditionalFirst(), min(s.Released, s.Trim)) // older metadata may lack the parcels' topic
 	}
 	return s.UnconditionalFirst()
 }
 
-func (l *localTrims) hasParcels(journal int) bool {
+// hasAllParcels reports whether a follower has the record of every parcel in a journal. If one is missing after the
+// catch-up has ended, it schedules a retry.
+func (l *localTrims) hasAllParcels(journal int) bool {
 	j := &l.journals[journal]
-	if j.unfinished {
+	if j.catchingUp {
 		return false
 	}
-	if !j.complete && !j.checked {
-		j.checked, j.complete = true, len(l.loops.paused().MissingParcels(journal)) == 0
+	if !j.parcelsComplete && !j.parcelsChecked {
+		j.parcelsChecked, j.parcelsComplete = true, len(l.loops.ensurePaused().MissingParcels(journal)) == 0
 	}
-	if !j.complete && l.retryAt == 0 {
-		l.retryAt = l.status.now + trimRetry
+	if !j.parcelsComplete && l.retryAt == 0 {
+		l.retryAt = l.status.now + trimRetryInterval
 	}
-	return j.complete
+	return j.parcelsComplete
 }
 
-// show tells readers where a partition begins, and returns the result of first.
-func (l *localTrims) show(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
-	first := l.first(t, partition, s)
+// publishStart tells readers where a partition's segments and its log begin. It returns the first sequence that the
+// segments must keep.
+func (l *localTrims) publishStart(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
+	first := l.firstToKeep(t, partition, s)
 	if first > 1 {
-		l.loops.paused().SetFirstSequence(t.ID, partition, first)
+		l.loops.ensurePaused().SetFirstSequence(t.ID, partition, first)
 	}
-	l.showStart(t, partition, s)
+	l.publishLogStart(t, partition, s)
 	return first
 }
 
-func (l *localTrims) showStart(t *metadata.Topic, partition uint16, s trim.State) {
+// publishLogStart tells readers how far a partition's messages were removed by retention and purges, or were lost.
+func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim.State) {
 	start := delivery.Start{Removed: s.Start, Lost: s.Lost}
 	switch {
 	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level: // a leader of level 3 would not keep it
 	case t.Settings.Compacted():
 		start.Earliest = s.Start
 		l.mu.Lock()
-		l.starts[l.key(t, partition)] = uint64(s.Start)
+		l.logStarts[l.partitionKey(t, partition)] = uint64(s.Start)
 		l.mu.Unlock()
-	default: // for when compaction is turned on; a pass's receipt can reach a follower before that setting does
+	// Compaction may be turned on later, and a pass's receipt can reach a follower before that setting does. So the
+	// receipt must not count here.
+	default:
 		start.Earliest = s.UnconditionalFirst()
 	}
-	l.loops.paused().RaiseLogStart(t.ID, partition, start)
+	l.loops.ensurePaused().RaiseLogStart(t.ID, partition, start)
 }
 
-// remove is show, and has the store remove the segments.
-func (l *localTrims) remove(t *metadata.Topic, partition uint16, s trim.State) {
+// removeSegments tells readers where a partition begins, then deletes the segments that this node no longer needs. A
+// follower does neither while plans may be missing.
+func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.State) {
 	if l.metadataAhead && l.status.standby {
 		return
 	}
-	first := l.show(t, partition, s)
-	if !l.elected() && (l.status.standby || l.salvage.held(t, partition)) { // the losses are known once it leads
+	first := l.publishStart(t, partition, s)
+	// Without peers, the segments may be the last copy of lost parcels. Such a node knows all its losses only once it
+	// leads.
+	if !l.hasOtherCopies() && (l.status.standby || l.salvage.keepsFiles(t, partition)) {
 		first = s.Start
 	}
 	if first > 1 {
@@ -185,17 +205,18 @@ func (l *localTrims) remove(t *metadata.Topic, partition uint16, s trim.State) {
 	}
 }
 
-// apply follows a commit that may have moved a partition's beginning.
-func (l *localTrims) apply(t *metadata.Topic, partition uint16) {
-	if !l.ids.journalAgrees(t.ID, partition) {
+// applyTrim applies a commit that may have moved a partition's beginning. On a leader, the groups also drop their
+// unfinished messages that were removed.
+func (l *localTrims) applyTrim(t *metadata.Topic, partition uint16) {
+	if !l.ids.incarnationMatches(t.ID, partition) {
 		return
 	}
-	if l.remove(t, partition, l.state(t, partition)); !l.status.standby {
-		l.loops.paused().Expire(t.ID, partition)
+	if l.removeSegments(t, partition, l.correctedState(t, partition)); !l.status.standby {
+		l.loops.ensurePaused().Expire(t.ID, partition)
 	}
 }
 
-// applyMutation follows a trim in the metadata.
+// applyMutation applies a trim that has been committed in the metadata.
 func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 	t := l.meta.Topic(m.Topic)
 	if t == nil {
@@ -204,20 +225,22 @@ func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 	l.opts.Logger.Debug("retention removed messages", logevent.RetentionRemoved.Attr(),
 		"topic", t.Name, "partitions", len(m.Parts))
 	for _, p := range m.Parts {
-		l.apply(t, p.Partition)
+		l.applyTrim(t, p.Partition)
 	}
 }
 
-// reapply repeats every trim, because a store may have stopped before it had removed everything.
-func (l *localTrims) reapply() { l.each(l.remove) }
+// reapplyAll applies every trim again. Some may have been postponed, or a store may have stopped before it had deleted
+// everything.
+func (l *localTrims) reapplyAll() { l.forEachTrimmed(l.removeSegments) }
 
-// follow has a follower's loops call wake when rows have changed. attend must follow.
-func (l *localTrims) follow(wake func()) {
-	for i, loop := range l.loops.paused().Loops() {
+// watchRows makes a follower's delivery loops call wake when a plan or a receipt changes. The coordinator must then
+// call applyChangedRows.
+func (l *localTrims) watchRows(wake func()) {
+	for i, loop := range l.loops.ensurePaused().Loops() {
 		j := &l.journals[i]
 		changed := func(key string, _ []byte) {
-			j.changed = append(j.changed, trim.ParseKey(key))
-			if len(j.changed) == 1 {
+			j.changedPartitions = append(j.changedPartitions, trim.ParseKey(key))
+			if len(j.changedPartitions) == 1 {
 				wake()
 			}
 		}
@@ -226,48 +249,48 @@ func (l *localTrims) follow(wake func()) {
 	}
 }
 
-// lead ends follow.
-func (l *localTrims) lead() {
-	for i, loop := range l.loops.paused().Loops() {
-		l.journals[i].changed = nil
+// stopWatchingRows undoes watchRows when the node becomes leader.
+func (l *localTrims) stopWatchingRows() {
+	for i, loop := range l.loops.ensurePaused().Loops() {
+		l.journals[i].changedPartitions = nil
 		loop.Table(trim.PlanTable).Watch(nil)
 		loop.Table(trim.ReceiptTable).Watch(nil)
 	}
 	l.retryAt = 0
 }
 
-// attend applies the rows that have changed on a follower.
-func (l *localTrims) attend() {
-	l.loops.paused()
+// applyChangedRows applies the trims of the partitions whose plan or receipt has changed on a follower.
+func (l *localTrims) applyChangedRows() {
+	l.loops.ensurePaused()
 	for i := range l.journals {
-		changed := l.journals[i].changed
-		l.journals[i].changed = nil
+		changed := l.journals[i].changedPartitions
+		l.journals[i].changedPartitions = nil
 		for _, k := range changed {
 			if t := l.topicOf(k); t == nil {
-				l.forget(k)
-			} else if l.status.quarantined == "" {
-				l.apply(t, k.Partition)
+				l.forgetLogStart(k)
+			} else if l.status.quarantineReason == "" {
+				l.applyTrim(t, k.Partition)
 			}
 		}
 	}
 }
 
-// tick repeats the trims that a follower has put off, and returns when it is due again.
+// tick retries the trims that a follower has postponed, and returns when it is due again.
 func (l *localTrims) tick() (next time.Duration, due bool) {
 	if l.retryAt != 0 && l.status.now >= l.retryAt {
 		l.retryAt = 0
 		for i := range l.journals {
-			l.journals[i].checked = false
+			l.journals[i].parcelsChecked = false
 		}
-		l.reapply()
+		l.reapplyAll()
 	}
 	return l.retryAt, l.retryAt != 0
 }
 
-func (l *localTrims) forget(k trim.Key) {
+func (l *localTrims) forgetLogStart(k trim.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.starts, k)
+	delete(l.logStarts, k)
 }
 
 // LogStart returns the sequence before which retention and purges have removed the messages of a compacted partition.
@@ -279,14 +302,14 @@ func (c *Coordinator) LogStart(t *Topic, partition uint16) uint64 {
 func (l *localTrims) logStart(k trim.Key) uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return max(l.starts[k], 1)
+	return max(l.logStarts[k], 1)
 }
 
 // SetUnapplied reports, after the last replay, what a cluster node has not applied. pending, which is borrowed, has the
 // rounds of journal 0 that are not known to be committed. unfinished marks the journals with an interrupted catch-up.
 func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 	for i := range c.trims.journals {
-		c.trims.journals[i].unfinished = unfinished[i]
+		c.trims.journals[i].catchingUp = unfinished[i]
 	}
 	c.trims.metadataAhead = unfinished[0]
 	var rec wal.Record
@@ -303,32 +326,32 @@ func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 // CatchupEnded reports that a journal that SetUnapplied has marked as unfinished is complete. A node knows that only
 // once it has reopened the engine. Any goroutine may call it.
 func (c *Coordinator) CatchupEnded(journal int) {
-	c.mailbox.do(func() {
-		c.trims.journals[journal].unfinished = false
-		if journal == 0 { // its source took the snapshots of the metadata and of the plans together
+	c.mailbox.postFunc(func() {
+		c.trims.journals[journal].catchingUp = false
+		if journal == 0 { // the sender took the snapshots of the metadata and of the plans together
 			c.trims.metadataAhead = false
 		}
-		c.trims.reapply()
+		c.trims.reapplyAll()
 	})
 }
 
-// caughtUp reports that the rounds of journal 0 have reached the metadata's snapshot.
-func (l *localTrims) caughtUp() {
+// onPlansCaughtUp applies the postponed trims once the rounds of journal 0 have reached the metadata's snapshot.
+func (l *localTrims) onPlansCaughtUp() {
 	if l.metadataAhead {
 		l.metadataAhead = false
-		l.reapply()
+		l.reapplyAll()
 	}
 }
 
 // EachTrimmed calls do, after the last replay, for every partition that no longer begins with its first message on this
 // node. Sequences before first must not be assigned again.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
-	c.trims.each(func(t *metadata.Topic, partition uint16, s trim.State) {
+	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		first := s.LocalFirst()
 		if c.trims.metadataAhead && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
 			first = max(s.Unconditional, s.Start, s.Released)
 		}
-		_, last := c.pauser.paused().Extent(t.ID, partition)
+		_, last := c.pauser.ensurePaused().Extent(t.ID, partition)
 		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
 			first = s.Trim // no segment is left to serve, and no round is pending; see lossReport
 		}

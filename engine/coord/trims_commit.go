@@ -13,31 +13,32 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxTrimmed bounds the partitions of one commit, at up to 52 bytes each.
-const maxTrimmed = 2048
+// maxTrimsPerCommit bounds the partitions of one commit, at up to 52 bytes each.
+const maxTrimsPerCommit = 2048
 
 // trimWriter commits a leader's trims, in the steps that package trim describes.
 type trimWriter struct {
 	status  *status
 	meta    *metadata.State
 	log     *metaLog
-	loops   *pauser
+	loops   *loopPauser
 	changes *topicChanges
 	local   *localTrims
 	losses  *lossReport
-	do      func(func()) // runs a function on the coordinator's goroutine
+	post    func(func()) // runs a function on the coordinator's goroutine
 
 	// queues has the jobs of each topic. The first one is running.
 	queues map[*metadata.Topic][]*trimJob
-	// lost has the holes that have yet to be recorded.
-	lost map[trim.Key]wal.Sequence
-	// tidy: no move was interrupted and no topic deleted since the last call of settle. settleAt paces those calls.
-	tidy     bool
-	settleAt time.Duration
-	level    uint16 // the feature level at the last tick
+	// unrecordedLosses has the end of each loss that no receipt records yet.
+	unrecordedLosses map[trim.Key]wal.Sequence
+	// allSettled is false while there may be interrupted moves, or rows of deleted topics. settleInterrupted then runs
+	// at nextSettleAt.
+	allSettled   bool
+	nextSettleAt time.Duration
+	featureLevel uint16 // the feature level at the last tick
 }
 
-// trimJob is a batch of moves in one topic, by partition.
+// trimJob is a batch of moves in one topic, sorted by partition.
 type trimJob struct {
 	topic *metadata.Topic
 	moves []trim.Move
@@ -45,98 +46,102 @@ type trimJob struct {
 	done  func(error)
 }
 
-// lead shows readers where the partitions begin, and what they have lost, when the node begins to lead.
-func (w *trimWriter) lead() {
-	w.local.lead()
-	w.lost, w.level = w.losses.find(), w.meta.FeatureLevel()
-	w.local.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		s.Lost = max(s.Lost, w.lost[w.local.key(t, partition)])
-		w.local.show(t, partition, s)
+// becomeLeader looks for lost messages, then tells readers where each partition begins and what it has lost.
+func (w *trimWriter) becomeLeader() {
+	w.local.stopWatchingRows()
+	w.unrecordedLosses, w.featureLevel = w.losses.findLosses(), w.meta.FeatureLevel()
+	w.local.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		s.Lost = max(s.Lost, w.unrecordedLosses[w.local.partitionKey(t, partition)])
+		w.local.publishStart(t, partition, s)
 	})
 }
 
-// commit commits and applies moves, which ascend by partition. done is called once, possibly before it returns. After
-// an error some of them may have taken effect.
-func (w *trimWriter) commit(t *metadata.Topic, moves []trim.Move, done func(error)) {
-	conditional := func(m trim.Move) bool { return m.Start < m.First || w.local.state(t, m.Partition).HasPlan() }
+// commitMoves commits and applies moves, which are sorted by partition. done is called once, possibly before it
+// returns. After an error some of them may have taken effect.
+func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func(error)) {
+	needsPlan := func(m trim.Move) bool { return m.Start < m.First || w.local.correctedState(t, m.Partition).HasPlan() }
 	switch {
 	case len(moves) == 0:
 		done(nil)
-	case len(moves) > maxTrimmed:
-		w.commit(t, moves[:maxTrimmed], func(err error) {
+	case len(moves) > maxTrimsPerCommit:
+		w.commitMoves(t, moves[:maxTrimsPerCommit], func(err error) {
 			if err != nil {
 				done(err)
 				return
 			}
-			w.do(func() { w.commit(t, moves[maxTrimmed:], done) })
+			w.post(func() { w.commitMoves(t, moves[maxTrimsPerCommit:], done) })
 		})
-	case t.Settings.Compacted() || len(w.queues[t]) > 0 || slices.ContainsFunc(moves, conditional):
-		w.enqueue(&trimJob{topic: t, moves: moves, done: done})
+	case t.Settings.Compacted() || len(w.queues[t]) > 0 || slices.ContainsFunc(moves, needsPlan):
+		w.enqueueJob(&trimJob{topic: t, moves: moves, done: done})
 	default:
 		w.commitUnconditional(t, moves, done)
 	}
 }
 
-// removal returns the move for retention or a purge, which leave nothing before first but the timer store's parcels.
-func (w *trimWriter) removal(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
+// removalMove returns the move with which retention or a purge removes the messages before first. Its Start ends at the
+// oldest parcel of the timer store, whose delayed messages remain.
+func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
 	m := trim.Move{Partition: partition, First: first}
-	if !delivery.IsHidden(t.Name) { // whose records may have been moved
-		m.Start = w.loops.paused().RangesWithoutParcels(t.ID, partition, first)[0].To
+	if !delivery.IsHidden(t.Name) { // a hidden topic's records may have been moved, not discarded
+		m.Start = w.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)[0].To
 	}
 	return m
 }
 
-// remove is commit for the removal of what lies before some beginnings. New groups start after them at once.
-func (w *trimWriter) remove(t *metadata.Topic, found []wal.Beginning, done func(error)) {
+// commitRemoval commits the removal of the messages before each beginning in found, unless they are gone already. It
+// announces the trims first, so that no new group starts among those messages.
+func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, done func(error)) {
 	var moves []trim.Move
 	for _, b := range found {
-		s := w.local.state(t, b.Partition)
+		s := w.local.correctedState(t, b.Partition)
 		startMatters := t.Settings.Compacted() || s.Lost > s.Start && !delivery.IsHidden(t.Name)
-		if b.First > w.local.first(t, b.Partition, s) || startMatters && b.First > max(s.Start, 1) {
-			moves = append(moves, w.removal(t, b.Partition, b.First))
-			w.loops.paused().AnnounceTrim(t.ID, b.Partition, b.First)
+		if b.First > w.local.firstToKeep(t, b.Partition, s) || startMatters && b.First > max(s.Start, 1) {
+			moves = append(moves, w.removalMove(t, b.Partition, b.First))
+			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
 	}
 	slices.SortFunc(moves, func(a, b trim.Move) int { return cmp.Compare(a.Partition, b.Partition) })
-	w.commit(t, moves, func(err error) {
+	w.commitMoves(t, moves, func(err error) {
 		for _, m := range moves {
-			if err != nil && w.exists(t) {
-				w.loops.paused().CancelTrim(t.ID, m.Partition, m.First)
+			if err != nil && w.topicExists(t) {
+				w.loops.ensurePaused().CancelTrim(t.ID, m.Partition, m.First)
 			}
 		}
 		done(err)
 	})
 }
 
-// keepStarts stores the starts of a topic whose compaction has just been turned on.
-func (w *trimWriter) keepStarts(t *metadata.Topic) {
+// recordLogStarts commits the log starts of a topic whose compaction has just been turned on. From now on, its segments
+// can begin after its log does.
+func (w *trimWriter) recordLogStarts(t *metadata.Topic) {
 	var moves []trim.Move
 	for i := range t.Partitions {
-		if first := w.local.first(t, i, w.local.state(t, i)); first > 1 {
+		if first := w.local.firstToKeep(t, i, w.local.correctedState(t, i)); first > 1 {
 			moves = append(moves, trim.Move{Partition: i, Start: first})
 		}
 	}
-	w.commit(t, moves, func(error) {}) // without them readers see a gap at the beginning
+	w.commitMoves(t, moves, func(error) {}) // without them readers see a gap at the beginning
 }
 
-func (w *trimWriter) exists(t *metadata.Topic) bool {
+func (w *trimWriter) topicExists(t *metadata.Topic) bool {
 	return w.meta.Topic(t.ID) == t && !w.changes.deleting[t.ID]
 }
 
-// check returns why nothing may be proposed for a topic, or nil.
-func (w *trimWriter) check(t *metadata.Topic) error {
-	if !w.exists(t) {
-		return unknownTopic(t.Name)
+// checkCanPropose returns why nothing may be proposed for a topic, or nil.
+func (w *trimWriter) checkCanPropose(t *metadata.Topic) error {
+	if !w.topicExists(t) {
+		return errUnknownTopic(t.Name)
 	}
-	return cmp.Or(w.status.leading(), w.status.writable())
+	return cmp.Or(w.status.checkLeader(), w.status.checkWritable())
 }
 
+// commitUnconditional commits moves that need no plan or receipt, as one mutation of the metadata.
 func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, done func(error)) {
 	m := &metadata.TopicTrimmed{Topic: t.ID}
 	for _, move := range moves {
 		m.Parts = append(m.Parts, metadata.TrimmedPart{Partition: move.Partition, First: uint64(move.First)})
 	}
-	err := w.check(t)
+	err := w.checkCanPropose(t)
 	if err == nil {
 		err = w.log.propose(m, func(err error) {
 			if err == nil {
@@ -150,159 +155,165 @@ func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, d
 	}
 }
 
-func (w *trimWriter) enqueue(job *trimJob) {
+func (w *trimWriter) enqueueJob(job *trimJob) {
 	w.queues[job.topic] = append(w.queues[job.topic], job)
 	if len(w.queues[job.topic]) == 1 {
-		w.start(job)
+		w.startJob(job)
 	}
 }
 
-func (w *trimWriter) start(job *trimJob) {
+func (w *trimWriter) startJob(job *trimJob) {
 	for _, m := range job.moves {
-		m.Lost = w.lost[w.local.key(job.topic, m.Partition)]
-		job.steps = append(job.steps, w.local.state(job.topic, m.Partition).CommitSteps(m, w.local.elected()))
+		m.Lost = w.unrecordedLosses[w.local.partitionKey(job.topic, m.Partition)]
+		job.steps = append(job.steps,
+			w.local.correctedState(job.topic, m.Partition).CommitSteps(m, w.local.hasOtherCopies()))
 	}
-	w.step(job, 0, nil)
+	w.commitStep(job, 0, nil)
 }
 
-// step commits the difference between the stored states and those after a step, and continues with the next one.
-func (w *trimWriter) step(job *trimJob, n int, err error) {
+// commitStep commits what step n, counted from 0, changes in the partitions of a job, and then continues with the next
+// step. err is the outcome of the previous one.
+func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 	t := job.topic
 	if err != nil || n == len(job.steps[0]) {
-		w.finish(job, err)
+		w.finishJob(job, err)
 		return
 	}
-	if err := w.check(t); err != nil {
-		w.finish(job, err)
+	if err := w.checkCanPropose(t); err != nil {
+		w.finishJob(job, err)
 		return
 	}
 	writes, mutation := make([]port.Write, len(w.local.journals)), &metadata.TopicTrimmed{Topic: t.ID}
 	for i, m := range job.moves {
-		switch key, was, s := w.local.key(t, m.Partition), w.local.state(t, m.Partition), job.steps[i][n]; {
-		case s.Receipt != was.Receipt:
+		switch key, current, s := w.local.partitionKey(t, m.Partition),
+			w.local.correctedState(t, m.Partition), job.steps[i][n]; {
+		case s.Receipt != current.Receipt:
 			s.Receipt.Put(&writes[w.local.place(t.ID, m.Partition)].Changes, key)
-		case s.Plan != was.Plan:
+		case s.Plan != current.Plan:
 			s.Plan.Put(&writes[0].Changes, key)
-		case s.Trim > was.Trim:
+		case s.Trim > current.Trim:
 			mutation.Parts = append(mutation.Parts, metadata.TrimmedPart{Partition: m.Partition, First: uint64(s.Trim)})
 		}
 	}
-	next := func(err error) { w.step(job, n+1, err) }
+	next := func(err error) { w.commitStep(job, n+1, err) }
 	if len(mutation.Parts) == 0 {
-		w.write(writes, next)
+		w.commitWrites(writes, next)
 	} else if err := w.log.propose(mutation, next); err != nil {
 		next(err)
 	}
 }
 
-// write commits each journal's write unless it is empty, and calls done with the first error.
-func (w *trimWriter) write(writes []port.Write, done func(error)) {
+// commitWrites commits each journal's write unless it is empty, and calls done with the first error.
+func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 	var failure error
-	open := 1
-	ended := func(err error) {
+	// The extra count keeps done from running before every write has been proposed.
+	outstanding := 1
+	onWriteDone := func(err error) {
 		failure = cmp.Or(failure, err)
-		if open--; open == 0 {
+		if outstanding--; outstanding == 0 {
 			done(failure)
 		}
 	}
-	for journal, loop := range w.loops.paused().Loops() {
+	for journal, loop := range w.loops.ensurePaused().Loops() {
 		write := &writes[journal]
 		if write.Changes.Len() == 0 {
 			continue
 		}
-		open++
+		outstanding++
 		write.Essential = true
 		write.Done = func(r *port.Refusal) {
 			var err error
 			if r != nil {
 				err = r
 			}
-			w.do(func() { ended(err) })
+			w.post(func() { onWriteDone(err) })
 		}
 		if err := loop.Write(write); err != nil {
-			ended(err)
+			onWriteDone(err)
 		}
 	}
-	ended(nil)
+	onWriteDone(nil)
 }
 
-// finish applies whatever the job has committed, and starts the topic's next one.
-func (w *trimWriter) finish(job *trimJob, err error) {
+// finishJob applies whatever the job has committed, and starts the topic's next one.
+func (w *trimWriter) finishJob(job *trimJob, err error) {
 	t := job.topic
 	for _, m := range job.moves {
-		if w.meta.Topic(t.ID) == t && w.status.leading() == nil {
-			w.local.apply(t, m.Partition)
+		if w.meta.Topic(t.ID) == t && w.status.checkLeader() == nil {
+			w.local.applyTrim(t, m.Partition)
 		}
 		if err == nil {
-			delete(w.lost, w.local.key(t, m.Partition))
+			delete(w.unrecordedLosses, w.local.partitionKey(t, m.Partition))
 		}
 	}
-	w.tidy = w.tidy && err == nil
-	w.losses.prune()
+	w.allSettled = w.allSettled && err == nil
+	w.losses.dropRemoved()
 	job.done(err)
 	w.queues[t] = w.queues[t][1:]
 	if len(w.queues[t]) == 0 {
 		delete(w.queues, t)
 	} else {
-		w.do(func() { w.start(w.queues[t][0]) })
+		w.post(func() { w.startJob(w.queues[t][0]) })
 	}
 }
 
-// tick precedes the checks of retention and compaction, which drop the parcels of interrupted moves. It returns when it
-// is due again.
+// tick settles interrupted moves, and returns when it is due again. It must run before the checks of retention and
+// compaction, which drop the parcels of such moves.
 func (w *trimWriter) tick() (next time.Duration, due bool) {
-	if level := w.meta.FeatureLevel(); level != w.level {
-		w.level = level
-		w.local.each(w.local.showStart)
+	if level := w.meta.FeatureLevel(); level != w.featureLevel {
+		w.featureLevel = level
+		w.local.forEachTrimmed(w.local.publishLogStart)
 	}
-	if w.tidy || w.status.writable() != nil {
+	if w.allSettled || w.status.checkWritable() != nil {
 		return 0, false
 	}
-	if w.status.now >= w.settleAt {
-		w.tidy, w.settleAt = true, w.status.now+trimRetry
-		w.settle()
+	if w.status.now >= w.nextSettleAt {
+		w.allSettled, w.nextSettleAt = true, w.status.now+trimRetryInterval
+		w.settleInterrupted()
 	}
-	return w.settleAt, !w.tidy
+	return w.nextSettleAt, !w.allSettled
 }
 
-// settle completes or gives up interrupted moves, and deletes the rows of deleted topics.
-func (w *trimWriter) settle() {
+// settleInterrupted completes or abandons interrupted moves, records new losses, and deletes the rows of deleted
+// topics.
+func (w *trimWriter) settleInterrupted() {
 	moves := map[*metadata.Topic][]trim.Move{}
-	w.local.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		if w.lost[w.local.key(t, partition)] != 0 || !s.IsSettled(w.local.elected()) {
+	w.local.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		if w.unrecordedLosses[w.local.partitionKey(t, partition)] != 0 || !s.IsSettled(w.local.hasOtherCopies()) {
 			moves[t] = append(moves[t], trim.Move{Partition: partition})
 		}
 	})
 	for _, t := range w.meta.Topics() {
-		for batch := range slices.Chunk(moves[t], maxTrimmed) {
-			w.enqueue(&trimJob{topic: t, moves: batch, done: func(error) {}})
+		for batch := range slices.Chunk(moves[t], maxTrimsPerCommit) {
+			w.enqueueJob(&trimJob{topic: t, moves: batch, done: func(error) {}})
 		}
 	}
-	w.deleteGarbage()
+	w.deleteStaleRows()
 }
 
-func (w *trimWriter) deleteGarbage() {
+// deleteStaleRows deletes up to maxTrimsPerCommit plans and receipts of partitions that no longer exist.
+func (w *trimWriter) deleteStaleRows() {
 	writes, deleted := make([]port.Write, len(w.local.journals)), 0
-	for journal, loop := range w.loops.paused().Loops() {
+	for journal, loop := range w.loops.ensurePaused().Loops() {
 		for _, table := range []ledger.TableID{trim.PlanTable, trim.ReceiptTable} {
 			for row := range loop.Table(table).All() {
 				switch k := trim.ParseKey(row); {
 				case w.local.topicOf(k) != nil:
-				case deleted == maxTrimmed:
-					w.tidy = false
+				case deleted == maxTrimsPerCommit:
+					w.allSettled = false
 				default:
 					deleted++
 					writes[journal].Changes.Delete(table, []byte(row))
-					w.local.forget(k)
+					w.local.forgetLogStart(k)
 				}
 			}
 		}
 	}
-	w.write(writes, func(err error) { w.tidy = w.tidy && err == nil })
+	w.commitWrites(writes, func(err error) { w.allSettled = w.allSettled && err == nil })
 }
 
-// topicDeleted has the topic's rows deleted, if there may be any.
-func (w *trimWriter) topicDeleted() {
-	w.losses.prune()
-	w.tidy = w.tidy && w.loops.paused().Loops()[0].Table(trim.PlanTable).Len() == 0
+// onTopicDeleted forgets the topic's losses, and schedules the deletion of its rows if there may be any.
+func (w *trimWriter) onTopicDeleted() {
+	w.losses.dropRemoved()
+	w.allSettled = w.allSettled && w.loops.ensurePaused().Loops()[0].Table(trim.PlanTable).Len() == 0
 }

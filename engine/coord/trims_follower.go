@@ -41,31 +41,32 @@ type followerTrim struct{ *localTrims }
 // Beginnings calls do, on the coordinator's goroutine, with what retention and purges have removed. do may keep the
 // list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
-	c.mailbox.do(func() { do(followerTrim{c.trims}.list()) })
+	c.mailbox.postFunc(func() { do(followerTrim{c.trims}.listRemoved()) })
 }
 
-// Relieve has a follower apply the leader's Beginnings. It keeps the segments whose parcels it lacks. The list is
-// handed over.
+// Relieve frees a follower's disk space by deleting what the leader's Beginnings list as removed. It keeps the segments
+// whose parcels it lacks. It takes ownership of the list.
 func (c *Coordinator) Relieve(list []Beginning) {
-	c.mailbox.do(func() { followerTrim{c.trims}.take(list) })
+	c.mailbox.postFunc(func() { followerTrim{c.trims}.applyRemoved(list) })
 }
 
-func (r followerTrim) list() []Beginning {
+// listRemoved encodes the ranges that the leader has removed, as described at Beginning. It returns nil on a follower.
+func (r followerTrim) listRemoved() []Beginning {
 	if !r.status.isLeader() {
 		return nil
 	}
 	var conditional, plain []Beginning
-	r.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		key, first, hidden := r.key(t, partition), s.LocalFirst(), delivery.IsHidden(t.Name)
-		ranges := r.loops.paused().RangesWithoutParcels(t.ID, partition, first)
+	r.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		key, first, hidden := r.partitionKey(t, partition), s.LocalFirst(), delivery.IsHidden(t.Name)
+		ranges := r.loops.ensurePaused().RangesWithoutParcels(t.ID, partition, first)
 		if mutant.Is("trim-ahead-of-parcels") {
 			ranges[0].To = first
 		} else if t.Settings.Compacted() {
 			ranges[0].To = s.Start
 		}
-		for i, vacant := range ranges {
-			if vacant.From < vacant.To && (i > 0 || hidden || t.Settings.Compacted()) {
-				conditional = removedRange{key, vacant}.appendTo(conditional)
+		for i, removed := range ranges {
+			if removed.From < removed.To && (i > 0 || hidden || t.Settings.Compacted()) {
+				conditional = removedRange{key, removed}.appendTo(conditional)
 			}
 		}
 		if hidden || ranges[0].To <= 1 {
@@ -79,8 +80,9 @@ func (r followerTrim) list() []Beginning {
 	return append(conditional, plain...)
 }
 
-// decode leaves out the plain entries of compacted topics, in which an earlier release also sends compaction's trims.
-func (r followerTrim) decode(list []Beginning) (found []removedRange) {
+// decodeRemoved is the reverse of listRemoved. It ignores the plain entries of compacted topics, because an earlier
+// release also reports compaction's trims in them.
+func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
 	for ; len(list) >= removedRangeEntries && list[0].Topic == 0; list = list[removedRangeEntries:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
 		found = append(found, removedRange{key, delivery.Range{From: list[2].First, To: list[3].First}})
@@ -97,42 +99,45 @@ func (r followerTrim) decode(list []Beginning) (found []removedRange) {
 	return found
 }
 
-func (r followerTrim) take(list []Beginning) {
-	if !r.status.standby || r.status.quarantined != "" {
+// applyRemoved deletes a follower's segments in the ranges that the leader has removed.
+func (r followerTrim) applyRemoved(list []Beginning) {
+	if !r.status.standby || r.status.quarantineReason != "" {
 		return
 	}
 	var hidden []removedRange
-	starts := map[trim.Key]wal.Sequence{}
-	for _, v := range r.decode(list) {
+	removedBefore := map[trim.Key]wal.Sequence{}
+	for _, v := range r.decodeRemoved(list) {
 		switch t := r.topicOf(v.Key); {
 		case t == nil:
 		case delivery.IsHidden(t.Name):
 			hidden = append(hidden, v)
 		case v.From == 1:
-			starts[v.Key] = v.To
+			removedBefore[v.Key] = v.To
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
-		case !r.metadataAhead && v.From <= r.first(t, v.Partition, r.state(t, v.Partition)):
+		// Only a prefix can be deleted, so this node must hold the parcels for everything before the range.
+		case !r.metadataAhead && v.From <= r.firstToKeep(t, v.Partition, r.correctedState(t, v.Partition)):
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
 		}
 	}
 	for _, v := range hidden {
-		r.trimHidden(v, starts)
+		r.trimHidden(v, removedBefore)
 	}
 }
 
-// trimHidden removes the leading records of a hidden topic that no row of this node needs.
-func (r followerTrim) trimHidden(v removedRange, starts map[trim.Key]wal.Sequence) {
-	if !r.ids.journalAgrees(v.Topic, v.Partition) || !r.hasParcels(r.place(v.Topic, v.Partition)) {
+// trimHidden deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. It does
+// not need those of deleted topics, nor those that end before their partition's entry in removedBefore.
+func (r followerTrim) trimHidden(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
+	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.place(v.Topic, v.Partition)) {
 		return
 	}
-	_, last := r.loops.paused().Extent(v.Topic, v.Partition)
+	_, last := r.loops.ensurePaused().Extent(v.Topic, v.Partition)
 	first := min(v.To, last+1)
-	for row := range r.loops.paused().ParcelRows(r.place(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
-		if row.Last >= starts[ownerOf(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
+	for row := range r.loops.ensurePaused().ParcelRows(r.place(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
+		if row.Last >= removedBefore[parcelOwner(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
 			first = min(first, row.At)
 		}
 	}
 	if first > 1 {
-		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.applyReportedHidden(starts)
+		segmentDeletion{r.localTrims, r.meta.Topic(v.Topic), v.Partition, first}.applyReportedHidden(removedBefore)
 	}
 }

@@ -12,37 +12,39 @@ import (
 // flushed separately, so a trim may have outlived its plan and its parcels.
 func (c *Coordinator) SetJournalLost() { c.trims.assumePlans() }
 
-// assumePlans gives a plan to each trim that may have had one. It holds only as far as parcels show it to be safe.
+// assumePlans reconstructs a plan for each trim that may have lost its own. Such a trim would otherwise look
+// unconditional. It now applies only as far as the parcels reach, or as the segments are gone already.
 func (l *localTrims) assumePlans() {
-	loops := l.loops.paused()
-	copied := map[trim.Key]wal.Sequence{}
+	loops := l.loops.ensurePaused()
+	copiedBefore := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
-		missing := map[compact.Row]bool{} // and still in the segments
+		onlyInSegments := map[compact.Row]bool{} // lost parcels whose messages the segments still have
 		for _, row := range loops.MissingParcels(journal) {
 			oldest, _ := loops.Extent(row.Topic, row.Partition)
-			missing[row] = oldest > 0 && oldest <= row.First
+			onlyInSegments[row] = oldest > 0 && oldest <= row.First
 		}
 		for _, hidden := range []string{compact.Topic, delivery.TimerTopic} {
 			for row := range loops.ParcelRows(journal, hidden) {
-				k := ownerOf(row)
-				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !missing[row] {
-					copied[k] = max(copied[k], row.Last+1)
+				k := parcelOwner(row)
+				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !onlyInSegments[row] {
+					copiedBefore[k] = max(copiedBefore[k], row.Last+1)
 				}
 			}
 		}
 	}
-	l.assumed = map[trim.Key]trim.Plan{}
-	timers := l.meta.TopicByName(delivery.TimerTopic) != nil
-	l.each(func(t *metadata.Topic, partition uint16, s trim.State) {
-		k := l.key(t, partition)
+	l.assumedPlans = map[trim.Key]trim.Plan{}
+	hasTimerTopic := l.meta.TopicByName(delivery.TimerTopic) != nil
+	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		k := l.partitionKey(t, partition)
 		oldest, last := loops.Extent(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
 		// In another journal, the first parcel of a partition would have left a receipt.
-		firstDelays := timers && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 && hasSegments
-		replaced := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || firstDelays
-		safe := max(s.Unconditional, s.Start, copied[k], oldest, 1) // a receipt adds to this
-		if replaced && s.UnconditionalFirst() == s.Trim && safe < s.Trim {
-			l.assumed[k] = trim.Plan{From: safe, To: s.Trim, Unconditional: safe, Start: s.Start}
+		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 &&
+			hasSegments
+		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || mayHaveTimerParcels
+		safeFirst := max(s.Unconditional, s.Start, copiedBefore[k], oldest, 1) // a receipt may allow more
+		if mayBeConditional && s.UnconditionalFirst() == s.Trim && safeFirst < s.Trim {
+			l.assumedPlans[k] = trim.Plan{From: safeFirst, To: s.Trim, Unconditional: safeFirst, Start: s.Start}
 		}
 	})
 }

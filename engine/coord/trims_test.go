@@ -74,7 +74,7 @@ func (h *trimHistory) follow(t *testing.T, pool *ring.Pool, order uint) (*Coordi
 		c.CommitRound(journal, wal.NewTestRound(pool, 1, wal.RoundNumber(applied[journal]), run))
 		c.Turn()
 		want := max(known[0].Start, min(known[0].Trim, known[1].Released), 1)
-		if first, _ := c.pauser.paused().Extent(1, 0); first != want {
+		if first, _ := c.pauser.ensurePaused().Extent(1, 0); first != want {
 			t.Fatalf("order %b, after %v rounds: the segments begin at %d, want %d", order, applied, first, want)
 		}
 		c.resumeLoops()
@@ -101,10 +101,10 @@ func TestTrims_ANewLeaderHasTheSameStartInEveryOrderOfTheJournals(t *testing.T) 
 		if !slices.Contains(store.trimmed, "1/0 from 80") {
 			t.Fatalf("order %b: the follower's store got the trims %q", order, store.trimmed)
 		}
-		if err := c.lead(2); err != nil {
+		if err := c.becomeLeader(2); err != nil {
 			t.Fatal(err)
 		}
-		got := fmt.Sprint(c.pauser.paused().Retained(c.meta.Topic(1), 0), c.LogStart(&Topic{ID: 1}, 0), c.Losses())
+		got := fmt.Sprint(c.pauser.ensurePaused().Retained(c.meta.Topic(1), 0), c.LogStart(&Topic{ID: 1}, 0), c.Losses())
 		if want := "10 10 []"; got != want {
 			t.Fatalf("order %b: the starts for readers and producers, and the losses, are %s, want %s", order, got, want)
 		}

@@ -1,6 +1,7 @@
-// Package coord is the goroutine beside the hot path: it applies the metadata log and runs the consumer groups. The
-// pure packages engine/metadata and engine/group make the decisions; this one gives them events and carries out their
-// effects. Messages and acknowledgements reach the delivery loops (engine/internal/delivery) without waking it.
+// Package coord implements the coordinator, the goroutine that applies the metadata log, runs the consumer groups and
+// decides which messages to remove. The pure packages engine/metadata and engine/group make the decisions; this one
+// gives them events and carries out their effects. Messages and acknowledgements reach the delivery loops
+// (engine/internal/delivery) without waking it.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 package coord

@@ -6,7 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// NewestSnapshot returns the highest version of a metadata or cursor snapshot that the coordinator reads. The version is the first byte.
+// NewestSnapshot returns the highest version of a metadata or cursor snapshot that the coordinator reads. The version
+// is the first byte.
 func NewestSnapshot(kind wal.SnapshotKind) uint8 {
 	if kind == wal.SnapshotMetadata {
 		return metadata.NewestSnapshot()
@@ -14,7 +15,7 @@ func NewestSnapshot(kind wal.SnapshotKind) uint8 {
 	return ledger.NewestSnapshotVersion
 }
 
-// NewestRecord is NewestSnapshot for the value of a metadata or ledger record.
+// NewestRecord returns the highest version of a metadata or ledger record that the coordinator reads.
 func NewestRecord(kind wal.StreamKind) uint8 {
 	if kind == wal.Metadata {
 		return metadata.Version
