@@ -51,7 +51,7 @@ func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequ
 	l := d.trims
 	for row := range l.loops.ensurePaused().ParcelRows(l.place(d.topic.ID, d.partition), d.topic.Name) {
 		if row.At < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
-			d.fail("coord.trim_spares_parcels", row)
+			d.fail("coord.trim_spares_replacements", row)
 		}
 	}
 	d.applyReported(1)
@@ -72,7 +72,7 @@ func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	case end > s.Released && !leaderCompletesTrim:
 		d.fail("coord.trim_has_receipt", s)
 	case isFollower && (journal.catchingUp || !journal.parcelsComplete):
-		d.fail("coord.follower_holds_parcels", s)
+		d.fail("coord.follower_holds_replacements", s)
 	}
 }
 

@@ -51,7 +51,7 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 			s.Receipt = trim.Receipt{}
 		}},
 		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAhead = true }},
-		{"coord.follower_holds_parcels", func(d *segmentDeletion, _ *trim.State) {
+		{"coord.follower_holds_replacements", func(d *segmentDeletion, _ *trim.State) {
 			d.trims.journals[1].catchingUp = true
 		}},
 		{"coord.trim_matches_incarnation", func(d *segmentDeletion, _ *trim.State) {
@@ -80,7 +80,7 @@ func TestInvariants_AnUnsafeFollowerTrimStopsTheNode(t *testing.T) {
 	l, store := newCompactedFollower(t)
 	messages, parcels := segmentDeletion{l, l.meta.Topic(1), 0, 60}, segmentDeletion{l, l.meta.Topic(2), 1, 6}
 	invarianttest.Want(t, "coord.trim_is_committed", func() { messages.applyReported(41) })
-	invarianttest.Want(t, "coord.trim_spares_parcels", func() {
+	invarianttest.Want(t, "coord.trim_spares_replacements", func() {
 		parcels.applyReportedHidden(map[trim.Key]wal.Sequence{{Topic: 1}: 39})
 	})
 	l.status.standby = false

@@ -52,7 +52,8 @@ func (s *Store) assertUnusedBefore(first wal.Sequence) {
 		for _, p := range s.parts {
 			if p.owner == (owner{row.Topic, row.Partition, row.Incarnation}) &&
 				p.log.Start <= row.Last && row.Last < p.log.First {
-				invariant.Fail("compact.trim_spares_parcels", "stream", p.log.Stream, "record", row.At, "first", first)
+				invariant.Fail("compact.trim_spares_replacements", "stream", p.log.Stream, "record", row.At,
+					"first", first)
 			}
 		}
 	}

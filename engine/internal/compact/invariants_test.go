@@ -41,5 +41,5 @@ func TestInvariants_TrimmingAParcelInUseStopsTheNode(t *testing.T) {
 	r.compact()
 	r.tidy()
 	r.part.parcels = r.part.parcels[1:]
-	invarianttest.Want(t, "compact.trim_spares_parcels", r.tidy)
+	invarianttest.Want(t, "compact.trim_spares_replacements", r.tidy)
 }
