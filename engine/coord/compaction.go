@@ -124,8 +124,8 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 		case name == compact.Topic:
 			loops := c.loops.ensurePaused().Compaction()
 			loops.UseTopic(t.ID)
-			loops.Forget()
-			c.retention.proposeTrim(t, loops.Tidy())
+			loops.ForgetDeleted()
+			c.retention.proposeTrim(t, loops.Reclaim())
 		default:
 			c.retention.proposeTrim(t, c.loops.ensurePaused().ReclaimParcels())
 		}
@@ -169,7 +169,7 @@ func (c *compaction) checkAllTopics() {
 	}
 	loops := c.loops.ensurePaused().Compaction()
 	loops.UseTopic(parcelTopic.ID)
-	loops.Forget()
+	loops.ForgetDeleted()
 	stalls := map[uint16]CompactionStall{}
 	for _, t := range compacted {
 		if stall := c.checkTopic(t, loops.Partitions(t.ID)); stall.Partitions > 0 {
@@ -178,7 +178,7 @@ func (c *compaction) checkAllTopics() {
 	}
 	c.publishStalls(stalls)
 	if c.retention.trimsInFlight[parcelTopic.ID] == 0 {
-		c.retention.proposeTrim(parcelTopic, loops.Tidy())
+		c.retention.proposeTrim(parcelTopic, loops.Reclaim())
 	}
 }
 
@@ -269,18 +269,18 @@ func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 // may start before it and read the parcels.
 func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *compact.Partition) {
 	c.loops.ensurePaused()
-	first := p.Propose()
+	first := p.BeginTrim()
 	if first == 0 {
 		return
 	}
 	if c.changes.deleting[t.ID] {
-		p.Proposed(nil)
+		p.EndPass(nil)
 		return
 	}
 	c.retention.trimsInFlight[t.ID]++
 	c.retention.trims.commitMoves(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
 		c.loops.ensurePaused()
-		p.Proposed(err)
+		p.EndPass(err)
 		c.retention.endTrim(t.ID)
 	})
 }

@@ -12,7 +12,8 @@ import (
 func (ps *pass) assertSurvivorsCommitted() {
 	p := ps.part
 	if ps.first > max(p.log.First, 1) {
-		invariant.Fail("compact.pass_covers_trim", "stream", p.log.Stream, "first", p.log.First, "scanned_from", ps.first)
+		invariant.Fail("compact.pass_covers_trim", "stream", p.log.Stream, "first", p.log.First, "scanned_from",
+			ps.first)
 	}
 	committed := 0
 	for _, pc := range p.parcels[p.search(ps.first):] {

@@ -27,7 +27,7 @@ type Partition struct {
 
 	// pass is queued or running, or waits for its trim.
 	pass     *pass
-	expiring bool // StartMoved has queued a task
+	expiring bool // DropBeforeStart has queued a task
 	backlog
 	passes, discarded uint64
 }
@@ -71,8 +71,8 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 	return p.log.First
 }
 
-// Since corrects the result of a lookup by time, which a trim may have overtaken.
-func (p *Partition) Since(ms uint64, found wal.Sequence) wal.Sequence {
+// CorrectTimeLookup corrects the result of a lookup by time, which a trim may have overtaken.
+func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
 	switch pc := p.since(ms); {
 	case pc == nil:
 		return max(found, p.log.First, p.log.Start)
@@ -86,8 +86,8 @@ func (p *Partition) Since(ms uint64, found wal.Sequence) wal.Sequence {
 // Removed returns the sequence before which retention or a purge has removed everything since this node began to lead.
 func (p *Partition) Removed() wal.Sequence { return p.removed }
 
-// Begins reports a committed trim, before the partition's start moves.
-func (p *Partition) Begins(first wal.Sequence) {
+// TrimCommitted reports a committed trim. Call it before the partition's first sequence moves.
+func (p *Partition) TrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == proposed && ps.end == first:
@@ -153,8 +153,8 @@ func (p *Partition) replace(old []*parcel, pc *parcel) {
 	}
 }
 
-// StartMoved drops the parcels before the log start, once no pass is running.
-func (p *Partition) StartMoved() {
+// DropBeforeStart queues a task that drops the parcels before the log start, if there are any.
+func (p *Partition) DropBeforeStart() {
 	if p.expiring || p.purged() == 0 {
 		return
 	}
@@ -162,13 +162,13 @@ func (p *Partition) StartMoved() {
 	p.store.run(func() {
 		p.expiring = false
 		p.drop(0, p.purged())
-		p.store.Sweep(func(error) { p.store.endTask() }) // Tidy retries a failure
+		p.store.Sweep(func(error) { p.store.endTask() }) // Reclaim tries again after a failure
 	})
 }
 
-// Expired returns the sequence after the newest parcel that exceeds the limits of e, or 0. Without e.KeepDelayed it
-// does not wait for groups.
-func (p *Partition) Expired(e *wal.Expiry) wal.Sequence {
+// ExpiredBefore returns the sequence after the newest parcel that exceeds the limits of e, or 0. Without e.KeepDelayed
+// it does not wait for groups.
+func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
 	if n := p.expired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.purged() {
 		return p.parcels[n-1].last + 1
 	}

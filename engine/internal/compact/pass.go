@@ -97,7 +97,7 @@ func (ps *pass) finish(err error) {
 	case copied:
 		ps.ready()
 	case running:
-		p.Proposed(err)
+		p.EndPass(err)
 	case proposed, abandoned:
 	}
 	ps.store.endTask()

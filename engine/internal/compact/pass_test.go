@@ -229,7 +229,7 @@ func TestPartition_DropsWhatPrecedesItsStart(t *testing.T) {
 	r.compact()
 	r.setRoom(-1, 0)
 	r.logs[rigTopic].Start = 501
-	r.part.StartMoved()
+	r.part.DropBeforeStart()
 	r.settle()
 	first, n := r.part.parcels[0], r.part.SurvivorsBefore(601)
 	if first.first > 501 || first.last < 501 || n != 100 || RowCount(r) != len(r.part.parcels) {

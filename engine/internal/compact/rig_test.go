@@ -165,7 +165,7 @@ func (r *rig) settle() {
 	}
 }
 
-func (r *rig) tidy() { r.logs[rigStore].First = max(r.logs[rigStore].First, r.store.Tidy().First) }
+func (r *rig) tidy() { r.logs[rigStore].First = max(r.logs[rigStore].First, r.store.Reclaim().First) }
 
 // check starts a pass if one is due. Every message is overdue.
 func (r *rig) check() {
@@ -173,10 +173,10 @@ func (r *rig) check() {
 	r.part.Check(Policy{
 		NowMs: ms, HorizonMs: ms, OverdueMs: ms, TombstonesMs: ms - rigTombstoneMs, SegmentBytes: rigSegment,
 	}, func() {
-		first := r.part.Propose()
-		r.part.Begins(first)
+		first := r.part.BeginTrim()
+		r.part.TrimCommitted(first)
 		r.logs[rigTopic].First = first
-		r.part.Proposed(nil)
+		r.part.EndPass(nil)
 	})
 }
 

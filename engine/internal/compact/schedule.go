@@ -65,7 +65,8 @@ type backlog struct {
 	futileEnd   wal.Sequence
 	futileSpare int64
 
-	// dueLast is the last message when the partition was found due, at dueMs. It is 0 unless it has been due ever since.
+	// dueLast is the last message when the partition was found due, at dueMs. It is 0 unless it has been due ever
+	// since.
 	dueLast wal.Sequence
 	dueMs   uint64
 	// delayed: the last pass ended at a message that is not due.
@@ -156,11 +157,11 @@ func (p *Partition) due() bool {
 	return p.rangeDue(end) || end >= p.start() && slices.ContainsFunc(p.inUse(), p.expires)
 }
 
-// Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller goes on with
-// Propose. No other trim of the partition may be in progress.
+// Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller continues with
+// BeginTrim. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
 	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), usualSegmentBytes)
-	p.StartMoved()
+	p.DropBeforeStart()
 	if p.pass != nil {
 		return
 	}
@@ -179,7 +180,7 @@ func (p *Partition) Check(policy Policy, ready func()) {
 
 // Stop is Check for a topic whose compaction has been turned off.
 func (p *Partition) Stop() {
-	p.StartMoved()
+	p.DropBeforeStart()
 	if p.pass != nil {
 		p.pass.stopped = true
 	} else {
@@ -188,9 +189,9 @@ func (p *Partition) Stop() {
 	p.dueLast, p.err = 0, nil
 }
 
-// Propose returns where the partition may begin after its pass, or 0 if that was abandoned. Unless it is 0, the caller
-// proposes the trim and calls Proposed with the outcome, after Begins if it is committed.
-func (p *Partition) Propose() wal.Sequence {
+// BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned.
+// Unless it is 0, the caller proposes that trim, calls TrimCommitted if it commits, and then EndPass.
+func (p *Partition) BeginTrim() wal.Sequence {
 	if p.pass == nil || p.pass.stage != copied || p.log.Dropped() {
 		return 0
 	}
@@ -198,8 +199,8 @@ func (p *Partition) Propose() wal.Sequence {
 	return p.pass.end
 }
 
-// Proposed ends the pass.
-func (p *Partition) Proposed(err error) {
+// EndPass ends the pass with an outcome, and drops the parcels that no trim has brought into use.
+func (p *Partition) EndPass(err error) {
 	p.abandon()
 	p.ended(err)
 }

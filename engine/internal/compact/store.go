@@ -163,8 +163,8 @@ func (s *Store) Load() error {
 	return nil
 }
 
-// Forget drops the partitions of deleted topics. It precedes the Add of a topic that may have reused an id.
-func (s *Store) Forget() {
+// ForgetDeleted drops the partitions of deleted topics. Call it before adding a topic that may have reused an id.
+func (s *Store) ForgetDeleted() {
 	s.parts = slices.DeleteFunc(s.parts, func(p *Partition) bool {
 		if p.log.Dropped() {
 			p.Clear()

@@ -103,7 +103,7 @@ func (c Compaction) UseTopic(id uint16) {
 	}
 }
 
-// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call Forget first.
+// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call ForgetDeleted first.
 func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	t, _ := c.s.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)
@@ -117,18 +117,18 @@ func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	return list
 }
 
-// Forget drops the parcels of deleted topics.
-func (c Compaction) Forget() {
+// ForgetDeleted drops the parcels of deleted topics.
+func (c Compaction) ForgetDeleted() {
 	for _, d := range c.s.loops {
-		d.compactor.Forget()
+		d.compactor.ForgetDeleted()
 	}
 }
 
-// Tidy returns the sequences to which the partitions of compact.Topic may be trimmed. Call UseTopic first.
-func (c Compaction) Tidy() (found []wal.Beginning) {
+// Reclaim returns the sequences to which the partitions of compact.Topic may be trimmed. Call UseTopic first.
+func (c Compaction) Reclaim() (found []wal.Beginning) {
 	for _, d := range c.s.loops {
 		if d.ledger.err == nil {
-			found = append(found, d.compactor.Tidy())
+			found = append(found, d.compactor.Reclaim())
 		}
 	}
 	return found

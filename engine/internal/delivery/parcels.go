@@ -145,7 +145,7 @@ func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 // message in the segments. A parcel is taken whole if any of its messages qualifies.
 func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
-		return p.compacted.Since(ms, found)
+		return p.compacted.CorrectTimeLookup(ms, found)
 	}
 	for _, pc := range p.parcelsBetween(0, p.effectiveFirst()) {
 		if pc.span.StoredMs >= ms {

@@ -23,7 +23,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 	for i := range t.Partitions {
 		p := s.knownPartition(t.ID, i)
 		if p != nil && p.compacted != nil {
-			if start := p.compacted.Expired(e); start > p.Start {
+			if start := p.compacted.ExpiredBefore(e); start > p.Start {
 				starts = append(starts, wal.Beginning{Partition: i, First: start})
 			}
 		}

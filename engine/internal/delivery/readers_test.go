@@ -256,12 +256,12 @@ func (r *sourceRig) startPass(last wal.Sequence) {
 }
 
 func (r *sourceRig) commitPass() {
-	first := r.p.compacted.Propose()
+	first := r.p.compacted.BeginTrim()
 	if first == 0 {
 		r.t.Fatal("the pass has not finished")
 	}
 	r.trim(first)
-	r.p.compacted.Proposed(nil)
+	r.p.compacted.EndPass(nil)
 	r.s.groups[rigGroup].temporary = false
 }
 

@@ -58,7 +58,7 @@ func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		if p.compacted != nil {
-			p.compacted.Begins(first)
+			p.compacted.TrimCommitted(first)
 		}
 		p.First, p.Trimmed = max(p.First, first), max(p.Trimmed, first)
 		s.kafkaTxns.Trimmed(topic, partition)

@@ -23,7 +23,7 @@ func (s *Service) RaiseLogStart(topic, partition uint16, to Start) {
 	}
 	p.Start, p.Earliest, p.Lost = max(p.Start, to.Removed), max(p.Earliest, to.Earliest), max(p.Lost, to.Lost)
 	if p.compacted != nil {
-		p.compacted.StartMoved()
+		p.compacted.DropBeforeStart()
 	}
 	s.loopOf(topic, partition).fetcher.Committed(&p.Partition)
 }

@@ -12,10 +12,10 @@ import (
 // maxMoved is the most parcels that one task moves or verifies, so that passes get their turn.
 const maxMoved = 4096
 
-// Tidy returns where the journal's partition of Topic may begin: at the oldest record that a row or a pass refers to.
-// It has the oldest parcels moved to the end if more of what follows is garbage than not, if that frees space on a full
-// disk, or if their files are quarantined.
-func (s *Store) Tidy() wal.Beginning {
+// Reclaim returns the sequence to which the journal's partition of Topic may be trimmed: the oldest record that a row
+// or a pass refers to. It also starts moving the oldest parcels to the end, if most of what follows them is garbage, if
+// that frees space on a full disk, or if their files are quarantined.
+func (s *Store) Reclaim() wal.Beginning {
 	s.Sweep(func(error) {}) // the next call retries a failure
 	found := wal.Beginning{Partition: s.log.Stream.Partition, First: cmp.Or(s.scratchFrom, s.log.Last+1)}
 	for _, pc := range s.garbage {
@@ -94,7 +94,7 @@ func (m *mover) wanted() int {
 	return len(m.parcels)
 }
 
-// next visits a parcel, or ends the task. Tidy retries a failure.
+// next visits a parcel, or ends the task. Reclaim tries again after a failure.
 func (m *mover) next() {
 	for len(m.parcels) > 0 && m.reads < maxMoved {
 		pc, move := m.parcels[0], m.moves > 0
