@@ -4,8 +4,8 @@ import "slices"
 
 const (
 	fingerprintBytes = 5
-	// maxFiltered bounds the filters of a journal at 64 MiB.
-	maxFiltered = 64 << 20 / fingerprintBytes
+	// maxFilteredMessages bounds the filters of a journal at 64 MiB.
+	maxFilteredMessages = 64 << 20 / fingerprintBytes
 	// searchCost is about how many probes of a keyTable take as long as one search of a filter.
 	searchCost = 8
 )
@@ -30,30 +30,31 @@ func (f *filter) has(fingerprint uint64) bool {
 // overlaps reports whether the parcel may have a key of t. probes bounds the work that this took.
 func (f *filter) overlaps(t *keyTable) (_ bool, probes int) {
 	if probes = len(t.entries) * searchCost; probes < len(f.high) {
-		return slices.ContainsFunc(t.entries, func(e entry) bool { return f.has(e.key.fingerprint()) }), probes
+		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.key.fingerprint()) }), probes
 	}
 	for i := range f.high {
-		if t.matches(f.at(i)) {
+		if t.hasFingerprint(f.at(i)) {
 			return true, i + 1
 		}
 	}
 	return false, len(f.high)
 }
 
-// filters gives parcels their filters while its memory lasts. Nothing is evicted, because passes visit parcels in
-// cycles.
-type filters struct {
-	free   int      // messages
-	sorted []uint64 // reused
+// filterCache builds the filters of parcels until it reaches its memory limit. Nothing is evicted, because passes visit
+// parcels in cycles.
+type filterCache struct {
+	// freeMessages is how many more messages may get a fingerprint.
+	freeMessages int
+	sorted       []uint64 // reused
 }
 
 // build gives a parcel its filter, if it has none and that fits. Malformed records get none, and fail their next pass.
-func (fs *filters) build(pc *parcel, records []byte, d *decoder) {
-	if pc.filter != nil || pc.messages > fs.free {
+func (fs *filterCache) build(pc *parcel, records []byte, d *decoder) {
+	if pc.filter != nil || pc.messages > fs.freeMessages {
 		return
 	}
 	fs.sorted = fs.sorted[:0]
-	err := d.all(records, func(m *message) {
+	err := d.forEachInRecords(records, func(m *message) {
 		if m.Key != nil {
 			key := digestOf(m.Key)
 			fs.sorted = append(fs.sorted, key.fingerprint())
@@ -67,11 +68,11 @@ func (fs *filters) build(pc *parcel, records []byte, d *decoder) {
 	for i, fingerprint := range fs.sorted {
 		f.high[i], f.low[i] = uint32(fingerprint>>8), uint8(fingerprint)
 	}
-	pc.filter, fs.free = f, fs.free-pc.messages
+	pc.filter, fs.freeMessages = f, fs.freeMessages-pc.messages
 }
 
-func (fs *filters) release(pc *parcel) {
+func (fs *filterCache) release(pc *parcel) {
 	if pc.filter != nil {
-		pc.filter, fs.free = nil, fs.free+pc.messages
+		pc.filter, fs.freeMessages = nil, fs.freeMessages+pc.messages
 	}
 }

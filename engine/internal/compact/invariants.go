@@ -16,9 +16,9 @@ func (ps *pass) assertSurvivorsCommitted() {
 			ps.first)
 	}
 	committed := 0
-	for _, pc := range p.parcels[p.search(ps.first):] {
-		key := pc.key()
-		value, _ := ps.store.cfg.Ledger.Table(table).Get(key)
+	for _, pc := range p.parcels[p.searchParcels(ps.first):] {
+		key := pc.rowKey()
+		value, _ := ps.store.cfg.Ledger.Table(parcelTable).Get(key)
 		// The trim brings only the parcels that end before it into use.
 		if row, ok := decodeParcel(key, value); ok && row.owner == p.owner && row.last < ps.end {
 			committed += row.messages
@@ -43,7 +43,7 @@ func (s *survivors) countBefore(end wal.Sequence) (n int) {
 // assertUnusedBefore stops the node if trimming the journal's partition of Topic to first would delete a parcel that
 // readers need. It reads the committed rows, whereas first comes from the parcels in memory.
 func (s *Store) assertUnusedBefore(first wal.Sequence) {
-	if first <= s.log.First || len(s.unmarked) > 0 { // nothing is deleted, or some rows name records that are lost
+	if first <= s.log.First || len(s.unmarkedLost) > 0 { // nothing is deleted, or some rows name records that are lost
 		return
 	}
 	for row := range Rows(s.cfg.Ledger) {

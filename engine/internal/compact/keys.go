@@ -15,7 +15,7 @@ const (
 	maxRange = 1 << 27
 )
 
-// digest stands for a key. It is cryptographic because a collision would delete a message.
+// digest is the hash of a key. It is cryptographic because a collision would delete a message.
 type digest [16]byte
 
 func digestOf(key []byte) digest {
@@ -26,8 +26,8 @@ func digestOf(key []byte) digest {
 // fingerprint returns the first 40 bits.
 func (d *digest) fingerprint() uint64 { return be.Uint64(d[:]) >> indexBits }
 
-// entry is a key and the position of one of its messages.
-type entry struct {
+// keyEntry is a key and the position of one of its messages.
+type keyEntry struct {
 	key      digest
 	position uint32
 }
@@ -41,7 +41,7 @@ const (
 // keyTable is a hash table of entries, with linear probing. Unlike a map it can be searched by fingerprint, and keeps
 // the order of insertion, so that a simulation is repeatable.
 type keyTable struct {
-	entries []entry
+	entries []keyEntry
 	slots   []uint64 // at most half are used
 	// salt keeps a producer from choosing keys that cluster.
 	salt uint64
@@ -67,12 +67,12 @@ func (t *keyTable) resize(n int) {
 	}
 }
 
-func (t *keyTable) home(fingerprint uint64) int {
+func (t *keyTable) homeSlot(fingerprint uint64) int {
 	i, _ := bits.Mul64(fingerprint*t.salt, uint64(len(t.slots)))
 	return int(i)
 }
 
-func (t *keyTable) after(i int) int {
+func (t *keyTable) nextSlot(i int) int {
 	if i+1 == len(t.slots) {
 		return 0
 	}
@@ -80,10 +80,10 @@ func (t *keyTable) after(i int) int {
 }
 
 // find returns the entry of a key, or else the free slot for it.
-func (t *keyTable) find(key *digest) (*uint64, *entry) {
+func (t *keyTable) find(key *digest) (*uint64, *keyEntry) {
 	f := key.fingerprint()
-	i := t.home(f)
-	for ; t.slots[i] != 0; i = t.after(i) {
+	i := t.homeSlot(f)
+	for ; t.slots[i] != 0; i = t.nextSlot(i) {
 		if e := &t.entries[t.slots[i]&indexMask-1]; t.slots[i]>>indexBits == f && e.key == *key {
 			return nil, e
 		}
@@ -92,16 +92,16 @@ func (t *keyTable) find(key *digest) (*uint64, *entry) {
 }
 
 // insert fills the slot that find has returned.
-func (t *keyTable) insert(slot *uint64, e entry) {
+func (t *keyTable) insert(slot *uint64, e keyEntry) {
 	t.entries = append(t.entries, e)
 	if *slot = e.key.fingerprint()<<indexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
 		t.resize(2 * len(t.entries))
 	}
 }
 
-// matches reports whether a key of the table has the fingerprint.
-func (t *keyTable) matches(fingerprint uint64) bool {
-	for i := t.home(fingerprint); t.slots[i] != 0; i = t.after(i) {
+// hasFingerprint reports whether a key of the table has the fingerprint.
+func (t *keyTable) hasFingerprint(fingerprint uint64) bool {
+	for i := t.homeSlot(fingerprint); t.slots[i] != 0; i = t.nextSlot(i) {
 		if t.slots[i]>>indexBits == fingerprint {
 			return true
 		}
@@ -151,12 +151,12 @@ func newSurvivors(first wal.Sequence, keys int) *survivors {
 func (s *survivors) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
 	if s.alive.set(i); key != nil {
-		s.update(entry{digestOf(key), i})
+		s.update(keyEntry{digestOf(key), i})
 	}
 }
 
 // update makes a message the newest of its key.
-func (s *survivors) update(e entry) {
+func (s *survivors) update(e keyEntry) {
 	if slot, older := s.newest.find(&e.key); older != nil {
 		s.alive.unset(older.position)
 		older.position = e.position

@@ -40,8 +40,8 @@ type decoder struct {
 	message  message
 }
 
-// open prepares each for a record. An error matches wal.ErrCorrupt.
-func (d *decoder) open(rec *wal.Record) (err error) {
+// openRecord parses and decompresses a record for forEachMessage. An error matches wal.ErrCorrupt.
+func (d *decoder) openRecord(rec *wal.Record) (err error) {
 	if rec.Flags&wal.FlagBatch == 0 {
 		return nil
 	}
@@ -55,8 +55,8 @@ func (d *decoder) open(rec *wal.Record) (err error) {
 	return nil
 }
 
-// each visits the messages of the record that was opened last.
-func (d *decoder) each(rec *wal.Record, visit func(*message)) error {
+// forEachMessage visits the messages of the record that was opened last.
+func (d *decoder) forEachMessage(rec *wal.Record, visit func(*message)) error {
 	m := &d.message
 	if rec.Flags&wal.FlagBatch == 0 {
 		if *m = (message{Message: batch.Message{Value: rec.Value}, seq: rec.Sequence}); len(rec.Key) > 0 {
@@ -78,12 +78,12 @@ func (d *decoder) each(rec *wal.Record, visit func(*message)) error {
 	return nil
 }
 
-// all visits the messages of encoded records.
-func (d *decoder) all(records []byte, visit func(*message)) (err error) {
+// forEachInRecords visits the messages of encoded records.
+func (d *decoder) forEachInRecords(records []byte, visit func(*message)) (err error) {
 	var rec wal.Record
 	for it := wal.Records(records); err == nil && it.Next(&rec); {
-		if err = d.open(&rec); err == nil {
-			err = d.each(&rec, visit)
+		if err = d.openRecord(&rec); err == nil {
+			err = d.forEachMessage(&rec, visit)
 		}
 	}
 	return err
@@ -109,14 +109,14 @@ type packer struct {
 	value        []byte
 }
 
-// add packs the messages of rec for which keep is true.
-func (k *packer) add(rec *wal.Record, keep func(*message) bool) error {
-	if err := k.open(rec); err != nil {
+// addSurvivors packs the messages of rec for which keep is true.
+func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
+	if err := k.openRecord(rec); err != nil {
 		return err
 	}
 	tombstone, intact := false, true
 	k.kept = append(k.kept[:0], make([]bool, rec.Count())...)
-	err := k.each(rec, func(m *message) {
+	err := k.forEachMessage(rec, func(m *message) {
 		kept := keep(m)
 		k.kept[m.seq-rec.Sequence] = kept
 		tombstone, intact = tombstone || m.tombstone, intact && kept
@@ -125,10 +125,10 @@ func (k *packer) add(rec *wal.Record, keep func(*message) bool) error {
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
 	case len(k.kept) == 1 || intact && k.kept[0] && weightOf(rec) <= maxWeight: // no parcel may begin with a hole
-		k.put(rec, tombstone)
+		k.appendRecord(rec, tombstone)
 		return nil
 	}
-	err = k.each(rec, func(m *message) {
+	err = k.forEachMessage(rec, func(m *message) {
 		if !k.kept[m.seq-rec.Sequence] {
 			return
 		}
@@ -171,14 +171,14 @@ func (k *packer) endRun(source *wal.Record) {
 	}
 	k.value = k.run.Finish(k.value[:0], k.runCodec())
 	rec := logread.PartOf(source, k.runFirst, k.value)
-	k.put(&rec, k.runTombstone)
+	k.appendRecord(&rec, k.runTombstone)
 	k.run.Reset()
 	k.runTombstone = false
 }
 
-func (k *packer) put(rec *wal.Record, tombstone bool) {
+func (k *packer) appendRecord(rec *wal.Record, tombstone bool) {
 	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), weightOf(rec)
-	if n := len(k.drafts); n == 0 || k.parcelBytes > 0 && !k.drafts[n-1].takes(size, weight, k.parcelBytes) {
+	if n := len(k.drafts); n == 0 || k.parcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, weight, k.parcelBytes) {
 		k.drafts = append(k.drafts, &draft{parcel: parcel{first: rec.Sequence}})
 	}
 	d := k.drafts[len(k.drafts)-1]
@@ -191,7 +191,7 @@ func (k *packer) put(rec *wal.Record, tombstone bool) {
 	}
 }
 
-// takes reports whether the parcel has space for more.
-func (pc *parcel) takes(bytes, weight, parcelBytes int) bool {
+// hasSpaceFor reports whether the parcel has space for more.
+func (pc *parcel) hasSpaceFor(bytes, weight, parcelBytes int) bool {
 	return pc.bytes+bytes <= parcelBytes && pc.weight+weight <= maxWeight
 }

@@ -16,16 +16,16 @@ func TestParcel_FrozenRow(t *testing.T) {
 		"0000000000000009" + "000000000000000a" + "000000000000000b" + "000000000000000c"
 	want := parcel{
 		owner: owner{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, weight: 8, newestMs: 9, tombstonesMs: 10,
-		offset: 11, at: 12,
+		offset: 11, recordSeq: 12,
 	}
-	if k, v := hex.EncodeToString(want.key()), hex.EncodeToString(want.value()); k != key || v != value {
+	if k, v := hex.EncodeToString(want.rowKey()), hex.EncodeToString(want.rowValue()); k != key || v != value {
 		t.Errorf("key %s, value %s", k, v)
 	}
-	if got, ok := decodeParcel(want.key(), want.value()); !ok || *got != want {
+	if got, ok := decodeParcel(want.rowKey(), want.rowValue()); !ok || *got != want {
 		t.Errorf("decoded %+v", got)
 	}
 	for n := range valueLen {
-		if _, ok := decodeParcel(want.key(), want.value()[:n]); ok {
+		if _, ok := decodeParcel(want.rowKey(), want.rowValue()[:n]); ok {
 			t.Errorf("decoded a value of %d bytes", n)
 		}
 	}
@@ -36,7 +36,7 @@ func repack(t *testing.T, k *packer, records []byte, keep func(*message) bool) (
 	t.Helper()
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
-		if err := k.add(&rec, keep); err != nil {
+		if err := k.addSurvivors(&rec, keep); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -68,7 +68,7 @@ func TestPacker_WhatRemainsOfAParcelFitsOneRecord(t *testing.T) {
 	record := make([]byte, wal.RecordSize(0, len(rec.Value)))
 	wal.PutRecord(record, &rec)
 
-	first := packer{parcelBytes: usualLimits.parcelBytes}
+	first := packer{parcelBytes: defaultLimits.parcelBytes}
 	all := repack(t, &first, record, func(*message) bool { return true })
 	if len(all) != b.Count() || !slices.IsSorted(all) || len(first.drafts) < 2 {
 		t.Fatalf("%d of %d messages in %d parcels", len(all), b.Count(), len(first.drafts))

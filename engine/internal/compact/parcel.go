@@ -1,9 +1,10 @@
 // Package compact keeps only the newest message of each key in a partition.
 //
-// Segments are never rewritten. The leader copies the surviving records, with their sequences, into parcels, and then
-// trims the partition. A parcel is one record of the hidden topic Topic, in the journal of its source, and one row of a
-// ledger table; both are committed together. Replication, recovery, repair and backup treat them like any other record
-// and row. Reads before the partition's start go to its parcels.
+// Segments are never rewritten. A survivor is a message that no later one with its key has superseded. In a pass, the
+// leader copies the survivors, with their sequences, into parcels, and then trims the partition. A parcel is one record
+// of the hidden topic Topic, in the journal of its source, and one row of a ledger table; both are committed together.
+// Replication, recovery, repair and backup treat them like any other record and row. Reads before the partition's start
+// go to its parcels.
 //
 // Everything here belongs to the delivery loop of one journal, and exists only on the leader.
 package compact
@@ -28,7 +29,7 @@ const Topic = port.CompactedTopic
 //
 // times is a wal.TimeBound. Rows that were written below feature level 6 lack it.
 const (
-	table         ledger.TableID = 7
+	parcelTable   ledger.TableID = 7
 	keyLen                       = 2 + 2 + 8
 	valueLen                     = 8 + 8 + 3*4 + 4*8
 	timedValueLen                = valueLen + wal.TimeBoundLen
@@ -36,7 +37,7 @@ const (
 
 var be = binary.BigEndian
 
-// owner names a partition across deletions of topics.
+// owner identifies a partition. The incarnation distinguishes topics that have had the same id.
 type owner struct {
 	topic, partition uint16
 	incarnation      uint64
@@ -52,25 +53,26 @@ type parcel struct {
 	newestMs uint64
 	// tombstonesMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
 	tombstonesMs uint64
-	// at is its record in Topic, and offset how many bytes of parcels were written there before it.
-	at     wal.Sequence
-	offset uint64
+	// recordSeq is its record in Topic, and offset how many bytes of parcels were written there before it.
+	recordSeq wal.Sequence
+	offset    uint64
 	// times bounds the timestamps of its messages. Unless storesTimes is set, it is known only in memory, if at all.
 	times       wal.TimeBound
 	storesTimes bool
 
 	// The other fields are not in the row.
 	filter *filter
-	// verifiedFor is the Config.SuspectBefore during which a mover has read it. damaged is the result of its last read.
+	// verifiedFor is the Config.SuspectBefore during which a parcelMover has read it. damaged is the result of its last
+	// read.
 	verifiedFor      wal.Sequence
 	damaged, dropped bool
 }
 
-// lost reports whether the parcel's record was lost with a journal. Another record may have its sequence by now.
-func (pc *parcel) lost() bool { return pc.weight == 0 }
+// isLost reports whether the parcel's record was lost with a journal. Another record may have its sequence by now.
+func (pc *parcel) isLost() bool { return pc.weight == 0 }
 
-// between estimates how many of the parcel's messages lie from one sequence up to another.
-func (pc *parcel) between(from, to wal.Sequence) uint64 {
+// countBetween estimates how many of the parcel's messages lie from one sequence up to another.
+func (pc *parcel) countBetween(from, to wal.Sequence) uint64 {
 	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
 		return 0
 	}
@@ -79,12 +81,12 @@ func (pc *parcel) between(from, to wal.Sequence) uint64 {
 	return max(n, 1)
 }
 
-func (pc *parcel) key() []byte {
+func (pc *parcel) rowKey() []byte {
 	b := be.AppendUint16(make([]byte, 0, keyLen), pc.topic)
 	return be.AppendUint64(be.AppendUint16(b, pc.partition), uint64(pc.first))
 }
 
-func (pc *parcel) value() []byte {
+func (pc *parcel) rowValue() []byte {
 	b := be.AppendUint64(be.AppendUint64(make([]byte, 0, timedValueLen), pc.incarnation), uint64(pc.last))
 	for _, n := range [...]int{pc.messages, pc.bytes, pc.weight} {
 		b = be.AppendUint32(b, uint32(n))
@@ -95,7 +97,7 @@ func (pc *parcel) value() []byte {
 	if pc.storesTimes {
 		b = pc.times.Append(b)
 	}
-	return be.AppendUint64(b, uint64(pc.at))
+	return be.AppendUint64(b, uint64(pc.recordSeq))
 }
 
 func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
@@ -107,12 +109,12 @@ func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
 		first: wal.Sequence(be.Uint64(k[4:])), last: wal.Sequence(be.Uint64(v[8:])),
 		messages: int(be.Uint32(v[16:])), bytes: int(be.Uint32(v[20:])), weight: int(be.Uint32(v[24:])),
 		newestMs: be.Uint64(v[28:]), tombstonesMs: be.Uint64(v[36:]),
-		offset: be.Uint64(v[44:]), at: wal.Sequence(be.Uint64(v[len(v)-8:])),
+		offset: be.Uint64(v[44:]), recordSeq: wal.Sequence(be.Uint64(v[len(v)-8:])),
 	}
 	if len(v) == timedValueLen {
 		pc.times, pc.storesTimes = wal.DecodeTimeBound(v[52:]), true
 	}
-	return pc, 0 < pc.first && pc.first <= pc.last && pc.at > 0
+	return pc, 0 < pc.first && pc.first <= pc.last && pc.recordSeq > 0
 }
 
 // draft is a parcel that has not been written.

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Groups is what the consumer groups of a partition mean to its compaction.
+// Groups tells compaction how far the consumer groups of a partition have come.
 type Groups interface {
 	// Unfinished returns the oldest message that a group has not finished, and that group. It returns a sequence after
 	// the partition's end and 0 if there is none.
@@ -22,41 +22,41 @@ type Partition struct {
 	log    *logread.Partition
 	groups Groups
 	// parcels are in order. Those at or after log.First are not in use: their trim is not committed, and may never be.
-	parcels []*parcel
-	removed wal.Sequence
+	parcels       []*parcel
+	removedBefore wal.Sequence
 
 	// pass is queued or running, or waits for its trim.
-	pass     *pass
-	expiring bool // DropBeforeStart has queued a task
+	pass       *pass
+	dropQueued bool // DropBeforeStart has queued a task
 	backlog
 	passes, discarded uint64
 }
 
-// inUse returns the parcels before the partition's start.
-func (p *Partition) inUse() []*parcel { return p.parcels[:p.search(p.log.First)] }
+// parcelsInUse returns the parcels before the first sequence of the segments. Readers see only those.
+func (p *Partition) parcelsInUse() []*parcel { return p.parcels[:p.searchParcels(p.log.First)] }
 
-// retained returns the parcels in use that reach the log start.
-func (p *Partition) retained() []*parcel { return p.inUse()[p.purged():] }
+// retainedParcels returns the parcels in use that reach the log start.
+func (p *Partition) retainedParcels() []*parcel { return p.parcelsInUse()[p.countBeforeStart():] }
 
-// purged counts the parcels in use that end before the log start.
-func (p *Partition) purged() int { return p.search(min(p.log.Start, p.log.First)) }
+// countBeforeStart counts the parcels in use that end before the log start.
+func (p *Partition) countBeforeStart() int { return p.searchParcels(min(p.log.Start, p.log.First)) }
 
-// search returns the index of the first parcel that reaches seq.
-func (p *Partition) search(seq wal.Sequence) int {
+// searchParcels returns the index of the first parcel that reaches seq.
+func (p *Partition) searchParcels(seq wal.Sequence) int {
 	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
 }
 
-// from returns the first parcel in use that reaches seq, or nil.
-func (p *Partition) from(seq wal.Sequence) *parcel {
-	if i := p.search(seq); i < len(p.inUse()) {
+// parcelFrom returns the first parcel in use that reaches seq, or nil.
+func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
+	if i := p.searchParcels(seq); i < len(p.parcelsInUse()) {
 		return p.parcels[i]
 	}
 	return nil
 }
 
-// since returns the first parcel in use with a message that was stored at or after a time, or nil.
-func (p *Partition) since(ms uint64) *parcel {
-	list := p.retained()
+// parcelSince returns the first parcel in use with a message that was stored at or after a time, or nil.
+func (p *Partition) parcelSince(ms uint64) *parcel {
+	list := p.retainedParcels()
 	if i := sort.Search(len(list), func(i int) bool { return list[i].newestMs >= ms }); i < len(list) {
 		return list[i]
 	}
@@ -65,7 +65,7 @@ func (p *Partition) since(ms uint64) *parcel {
 
 // Next implements logread.Survivors.
 func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
-	if pc := p.from(seq); pc != nil {
+	if pc := p.parcelFrom(seq); pc != nil {
 		return max(seq, pc.first)
 	}
 	return p.log.First
@@ -73,7 +73,7 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 
 // CorrectTimeLookup corrects the result of a lookup by time, which a trim may have overtaken.
 func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
-	switch pc := p.since(ms); {
+	switch pc := p.parcelSince(ms); {
 	case pc == nil:
 		return max(found, p.log.First, p.log.Start)
 	case pc.first <= found && found <= pc.last:
@@ -84,67 +84,68 @@ func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequenc
 }
 
 // Removed returns the sequence before which retention or a purge has removed everything since this node began to lead.
-func (p *Partition) Removed() wal.Sequence { return p.removed }
+func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
 
 // TrimCommitted reports a committed trim. Call it before the partition's first sequence moves.
 func (p *Partition) TrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
-	case ps != nil && ps.stage == proposed && ps.end == first:
+	case ps != nil && ps.stage == stageProposed && ps.end == first:
 		p.passes++
-		dropped := uint64(first-ps.first) - ps.copied
+		dropped := uint64(first-ps.first) - ps.copiedMessages
 		p.discarded += dropped - min(dropped, ps.gapSequences) // a plan may have ended the range before some gaps
-		p.compacted(ps.bytes, first <= p.log.Last)
-		p.unfiltered, p.passedAt = 0, p.store.cfg.Now()
+		p.recordPass(ps.rangeBytes, first <= p.log.Last)
+		p.unfilteredBytes, p.lastPassAt = 0, p.store.cfg.Now()
 		for _, pc := range p.parcels {
 			if pc.filter == nil {
-				p.unfiltered += uint64(pc.bytes)
+				p.unfilteredBytes += uint64(pc.bytes)
 			}
 		}
 	default:
-		p.removed, p.backlog = first, backlog{policy: p.policy}
+		p.removedBefore, p.backlog = first, backlog{policy: p.policy}
 	}
 }
 
 // Clear drops all parcels and abandons the pass. Store.Sweep must succeed before the partition is trimmed, because any
 // trim brings the parcels before it into use. No pass may start in between.
 func (p *Partition) Clear() {
-	p.abandon()
-	p.drop(0, len(p.parcels))
-	p.removed = p.log.First
+	p.abandonPass()
+	p.dropParcels(0, len(p.parcels))
+	p.removedBefore = p.log.First
 }
 
 // Trimming reports whether the trim of a pass is being committed. Clear has to wait for that.
-func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == proposed }
+func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == stageProposed }
 
-// abandon ends the pass, if there is one, and drops what it or an earlier one has left. Only Clear may call it while a
-// write is in flight.
-func (p *Partition) abandon() {
+// abandonPass ends the pass, if there is one, and drops the parcels that no trim has brought into use. Only Clear may
+// call it while a write is in flight.
+func (p *Partition) abandonPass() {
 	if ps := p.pass; ps != nil {
-		ps.stage, p.pass = abandoned, nil
-		if ps.writing != nil { // writes commit in order, so its row will be there to delete
-			p.store.discard(ps.writing)
+		ps.stage, p.pass = stageEnded, nil
+		if ps.parcelInFlight != nil { // writes commit in order, so its row will be there to delete
+			p.store.discardParcel(ps.parcelInFlight)
 		}
 	}
-	p.drop(len(p.inUse()), len(p.parcels))
+	p.dropParcels(len(p.parcelsInUse()), len(p.parcels))
 }
 
-// drop takes the parcels from index i up to j out of use.
-func (p *Partition) drop(i, j int) {
+// dropParcels takes the parcels from index i up to j out of use.
+func (p *Partition) dropParcels(i, j int) {
 	for _, pc := range p.parcels[i:j] {
-		p.store.discard(pc)
+		p.store.discardParcel(pc)
 	}
 	p.parcels = slices.Delete(p.parcels, i, j)
 }
 
-// replace follows a committed write, which has deleted the rows of consecutive parcels and added pc, which may be nil.
-func (p *Partition) replace(old []*parcel, pc *parcel) {
+// replaceParcels updates the list after a committed write, which has deleted the rows of the consecutive parcels in old
+// and added pc, which may be nil.
+func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 	i := len(p.parcels)
 	if len(old) > 0 {
-		i = p.search(old[0].first)
+		i = p.searchParcels(old[0].first)
 	}
 	for _, gone := range old {
-		p.store.retire(gone)
+		p.store.retireParcel(gone)
 	}
 	if pc == nil {
 		p.parcels = slices.Delete(p.parcels, i, i+len(old))
@@ -155,13 +156,13 @@ func (p *Partition) replace(old []*parcel, pc *parcel) {
 
 // DropBeforeStart queues a task that drops the parcels before the log start, if there are any.
 func (p *Partition) DropBeforeStart() {
-	if p.expiring || p.purged() == 0 {
+	if p.dropQueued || p.countBeforeStart() == 0 {
 		return
 	}
-	p.expiring = true
-	p.store.run(func() {
-		p.expiring = false
-		p.drop(0, p.purged())
+	p.dropQueued = true
+	p.store.enqueueTask(func() {
+		p.dropQueued = false
+		p.dropParcels(0, p.countBeforeStart())
 		p.store.Sweep(func(error) { p.store.endTask() }) // Reclaim tries again after a failure
 	})
 }
@@ -169,7 +170,7 @@ func (p *Partition) DropBeforeStart() {
 // ExpiredBefore returns the sequence after the newest parcel that exceeds the limits of e, or 0. Without e.KeepDelayed
 // it does not wait for groups.
 func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
-	if n := p.expired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.purged() {
+	if n := p.countExpired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.countBeforeStart() {
 		return p.parcels[n-1].last + 1
 	}
 	return 0
@@ -177,21 +178,21 @@ func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
 
 // SurvivorsBefore counts the survivors from the log start up to seq. Within a parcel it estimates.
 func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
-	for _, pc := range p.retained() {
-		n += pc.between(p.log.Start, seq)
+	for _, pc := range p.retainedParcels() {
+		n += pc.countBetween(p.log.Start, seq)
 	}
 	return n
 }
 
-// expired counts the parcels that exceed the limits.
-func (p *Partition) expired(beforeMs uint64, bytes int64, waits bool) (n int) {
+// countExpired counts the parcels that exceed the limits.
+func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
-	if waits {
+	if waitsForGroups {
 		needed, _ = p.groups.Unfinished()
 	}
-	total := p.committed + p.Stats().SurvivorBytes
-	n = p.purged()
-	for _, pc := range p.retained() {
+	total := p.committedBytes + p.Stats().SurvivorBytes
+	n = p.countBeforeStart()
+	for _, pc := range p.retainedParcels() {
 		total -= uint64(pc.bytes)
 		if pc.last >= needed || pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes)) {
 			break
@@ -220,9 +221,9 @@ func (s *Stats) Add(t Stats) {
 
 // Stats returns the partition's numbers.
 func (p *Partition) Stats() Stats {
-	s := Stats{UncompactedBytes: p.uncompacted(), Passes: p.passes, Discarded: p.discarded}
-	for _, pc := range p.retained() {
-		s.Survivors += pc.between(p.log.Start, p.log.First)
+	s := Stats{UncompactedBytes: p.uncompactedBytes(), Passes: p.passes, Discarded: p.discarded}
+	for _, pc := range p.retainedParcels() {
+		s.Survivors += pc.countBetween(p.log.Start, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)
 	}
 	return s

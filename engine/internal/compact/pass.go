@@ -15,69 +15,73 @@ import (
 type stage uint8
 
 const (
-	running   stage = iota
-	copied          // its parcels are committed
-	proposed        // its trim is being committed
-	abandoned       // or over
+	stageRunning  stage = iota
+	stageCopied         // its parcels are committed
+	stageProposed       // its trim is being committed
+	stageEnded          // it has finished or was abandoned
 )
 
-// maxReplaced is the most parcels that one write replaces.
-const maxReplaced = 1024
+// maxReplacedPerWrite is the most parcels that one write replaces.
+const maxReplacedPerWrite = 1024
 
 // A write counts twice against the free space until the next checkpoint. A pass that frees space waits for that: it
-// repeats up to maxRefusals writes, each after refusalPause.
+// retries up to maxWriteRetries refused writes, each after writeRetryDelay.
 const (
-	maxRefusals  = 50
-	refusalPause = 200 * time.Millisecond
+	maxWriteRetries = 50
+	writeRetryDelay = 200 * time.Millisecond
 )
 
 // pass compacts the range of a partition from first up to end:
 //
-//  1. It finds the range's survivors, and the parcels that have their keys; see scan.
-//  2. It rewrites the parcels that lose messages to them. Each write is safe alone: the newer one is committed.
+//  1. It finds the range's survivors, and the parcels that have their keys; see rangeScan.
+//  2. It rewrites those parcels without the superseded messages. That is safe at once: the newer ones are committed.
 //  3. It copies the survivors to new parcels.
 //
-// The trim that follows brings those into use. A tombstone survives its first pass, whose step 2 removes the older
-// messages of its key.
+// Readers use the new parcels once the trim that follows is committed. A tombstone survives its first pass, whose step
+// 2 removes the older messages of its key.
 type pass struct {
-	part  *Partition
-	store *Store
-	ready func()
-	stage stage
-	// stopped ends a running pass at its next step.
-	stopped bool
-	// written, if set, is called when the write in flight has ended.
-	written func()
-	// writing is the parcel of the write in flight.
-	writing *parcel
+	part     *Partition
+	store    *Store
+	onCopied func()
+	stage    stage
+	// stopRequested ends a running pass at its next step.
+	stopRequested bool
+	// onWriteDone, if set, is called when the write in flight has ended.
+	onWriteDone func()
+	// parcelInFlight is the parcel of the write in flight.
+	parcelInFlight *parcel
 
 	first, end wal.Sequence
-	// bytes is the size of the range, and copied the number of its survivors.
-	bytes, copied uint64
-	gapSequences  uint64 // how many of the scanned sequences belong to gap records or are holes in batches
-	survivors     *survivors
-	packer        packer
-	old           []candidate
+	// rangeBytes is the size of the range, and copiedMessages the number of its survivors.
+	rangeBytes, copiedMessages uint64
+	gapSequences               uint64 // how many of the scanned sequences belong to gap records or are holes in batches
+	survivors                  *survivors
+	packer                     packer
+	candidates                 []candidate
 	// spill is nil while the range's keys fit in memory.
 	spill *spill
-	// planned: disk space is short, so it writes only what its plan has counted. reclaims: that is less than it frees.
-	planned, reclaims bool
-	refusals          int
+	// planned is set if disk space is short, so the pass writes only what its spacePlan has counted. freesSpace is set
+	// if that is less than its trim frees.
+	planned, freesSpace bool
+	writeRetries        int
 
-	// The range is read at next. unpaid is the rest of the records in memory: those that a walk jumps over cost too.
-	next   wal.Sequence
-	unpaid []byte
+	// next is the next sequence to read. unchargedRecords are the loaded records that have not been charged to the rate
+	// limit yet. Skipped records are charged too.
+	next             wal.Sequence
+	unchargedRecords []byte
 
-	// In step 2, merged is what becomes of the consecutive parcels in sources. changed says that it has to be written.
-	merged  draft
-	sources []*parcel
-	changed bool
+	// In step 2, merged collects the remaining messages of mergeSources, which are consecutive parcels. mergeChanged is
+	// set if it differs from them, and so has to be written.
+	merged       draft
+	mergeSources []*parcel
+	mergeChanged bool
 }
 
-// step wraps what a pass does after it has waited.
-func (ps *pass) step(then func()) func(error) {
+// guarded returns the callback for an asynchronous operation. It calls then, unless the operation has failed, the pass
+// was stopped or abandoned, or the topic was deleted. In those cases it finishes the pass.
+func (ps *pass) guarded(then func()) func(error) {
 	return func(err error) {
-		if err != nil || ps.stopped || ps.stage == abandoned || ps.part.log.Dropped() {
+		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.part.log.Dropped() {
 			ps.finish(err)
 		} else {
 			then()
@@ -85,43 +89,45 @@ func (ps *pass) step(then func()) func(error) {
 	}
 }
 
-// later continues in a later turn.
-func (ps *pass) later(then func()) { ps.store.later(func() { ps.step(then)(nil) }) }
+// continueLater continues in a later turn.
+func (ps *pass) continueLater(then func()) { ps.store.continueLater(func() { ps.guarded(then)(nil) }) }
 
-// finish ends the task. The pass goes on only if it has copied a range.
+// finish releases the pass's memory and ends its task. A pass that has copied its range then waits for its trim; any
+// other is over.
 func (ps *pass) finish(err error) {
-	ps.release()
+	ps.closeIterator()
 	ps.survivors, ps.packer, ps.merged = nil, packer{}, draft{}
-	ps.old, ps.spill, ps.store.scratchFrom = nil, nil, 0
+	ps.candidates, ps.spill, ps.store.scratchFrom = nil, nil, 0
 	switch p := ps.part; ps.stage {
-	case copied:
-		ps.ready()
-	case running:
+	case stageCopied:
+		ps.onCopied()
+	case stageRunning:
 		p.EndPass(err)
-	case proposed, abandoned:
+	case stageProposed, stageEnded:
 	}
 	ps.store.endTask()
 }
 
-// begin runs as a task of the store. Rows that are garbage may have the keys that the pass is going to use.
+// begin starts the pass as a task of the store. It first deletes the rows of dropped parcels, because new parcels may
+// get the same row keys.
 func (ps *pass) begin() {
-	ps.store.it = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
+	ps.store.passIterator = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
 	ps.packer.sparse = ps.part.policy.Sparse
-	ps.store.Sweep(ps.step(ps.sample))
+	ps.store.Sweep(ps.guarded(ps.sampleBacklog))
 }
 
-// sample reads the age and the size of the oldest uncompacted messages.
-func (ps *pass) sample() {
+// sampleBacklog reads the age and the size of the oldest uncompacted messages.
+func (ps *pass) sampleBacklog() {
 	p := ps.part
-	ps.first, ps.next = p.start(), p.start()
-	if p.messages() > 0 && p.sampled != ps.first {
+	ps.first, ps.next = p.firstUncompacted(), p.firstUncompacted()
+	if p.uncompactedMessages() > 0 && p.sampledAt != ps.first {
 		var hit logread.Hit
-		if !ps.store.it.Peek(ps.first, &hit) {
-			ps.load(ps.sample)
+		if !ps.store.passIterator.Peek(ps.first, &hit) {
+			ps.loadNext(ps.sampleBacklog)
 			return
 		}
 		first, size := hit.Record.Sequence, len(hit.Data)
-		p.sampled, p.oldestMs = ps.first, hit.Record.TimestampMs
+		p.sampledAt, p.oldestMs = ps.first, hit.Record.TimestampMs
 		for hit.Advance() {
 		}
 		// Gap records would make it 0, and then no pass would be due by size.
@@ -130,74 +136,74 @@ func (ps *pass) sample() {
 	ps.findSurvivors()
 }
 
-// findSurvivors is step 1.
+// findSurvivors starts step 1, or finishes the pass if the sample shows that none is due.
 func (ps *pass) findSurvivors() {
 	p := ps.part
-	if !p.due() {
+	if !p.passDue() {
 		ps.finish(nil)
 		return
 	}
-	end := p.limit()
-	p.delayed = false
-	if !p.rangeDue(p.limit()) { // only tombstones are due
+	end := p.passLimit()
+	p.blockedByDelay = false
+	if !p.rangeDue(p.passLimit()) { // only tombstones are due
 		end = ps.first
 	}
 	startScan(ps, end)
 }
 
-// read passes the records of a parcel to then, which must not keep them.
-func (ps *pass) read(pc *parcel, then func(records []byte)) {
+// readParcel passes the records of a parcel to then, which must not keep them.
+func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
 	ps.store.readWhole(pc, func(records []byte, err error) {
-		ps.store.spend(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
-		ps.step(func() { then(records) })(err)
+		ps.store.chargeBytes(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
+		ps.guarded(func() { then(records) })(err)
 	})
 }
 
-// eachAffected reads the affected parcels from index i on. visit calls next to continue.
-func (ps *pass) eachAffected(i int, visit func(c *candidate, records []byte, next func()), then func()) {
-	for i < len(ps.old) && !ps.old[i].affected {
+// forEachAffected reads the affected parcels from index i on. visit calls next to continue.
+func (ps *pass) forEachAffected(i int, visit func(c *candidate, records []byte, next func()), then func()) {
+	for i < len(ps.candidates) && !ps.candidates[i].affected {
 		i++
 	}
-	if i == len(ps.old) {
+	if i == len(ps.candidates) {
 		then()
 		return
 	}
-	ps.read(ps.old[i].parcel, func(records []byte) {
-		visit(&ps.old[i], records, func() { ps.eachAffected(i+1, visit, then) })
+	ps.readParcel(ps.candidates[i].parcel, func(records []byte) {
+		visit(&ps.candidates[i], records, func() { ps.forEachAffected(i+1, visit, then) })
 	})
 }
 
 // rewriteFrom is step 2, for the parcels from index i on.
 func (ps *pass) rewriteFrom(i int) {
-	for ; i < len(ps.old) && !ps.mayChange(i); i++ {
-		if len(ps.sources) > 0 { // they have to be consecutive
-			ps.flush(func() { ps.rewriteFrom(i) })
+	for ; i < len(ps.candidates) && !ps.mayChange(i); i++ {
+		if len(ps.mergeSources) > 0 { // they have to be consecutive
+			ps.flushMerged(func() { ps.rewriteFrom(i) })
 			return
 		}
 	}
-	if i == len(ps.old) {
-		ps.flush(ps.copySurvivors)
+	if i == len(ps.candidates) {
+		ps.flushMerged(ps.copySurvivors)
 		return
 	}
-	c := ps.old[i]
-	ps.read(c.parcel, func(records []byte) {
-		rest, err := ps.sift(c.parcel, records, ps.replacedIn(c))
-		ps.step(func() {
-			ps.merge(c.parcel, rest, func() { ps.later(func() { ps.rewriteFrom(i + 1) }) })
+	c := ps.candidates[i]
+	ps.readParcel(c.parcel, func(records []byte) {
+		remaining, err := ps.filterParcel(c.parcel, records, ps.replacedIn(c))
+		ps.guarded(func() {
+			ps.mergeParcel(c.parcel, remaining, func() { ps.continueLater(func() { ps.rewriteFrom(i + 1) }) })
 		})(err)
 	})
 }
 
 // mayChange reports whether the parcel at index i may lose messages or join a neighbor.
 func (ps *pass) mayChange(i int) bool {
-	switch c := ps.old[i]; {
+	switch c := ps.candidates[i]; {
 	case c.affected || ps.planned:
 		return c.affected
-	case ps.part.expires(c.parcel):
+	case ps.part.hasExpiredTombstones(c.parcel):
 		return true
 	default:
-		return ps.end > ps.first && (ps.merged.messages > 0 && ps.joinable(&ps.merged.parcel, c.parcel) ||
-			i+1 < len(ps.old) && ps.joinable(c.parcel, ps.old[i+1].parcel))
+		return ps.end > ps.first && (ps.merged.messages > 0 && ps.canMerge(&ps.merged.parcel, c.parcel) ||
+			i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel))
 	}
 }
 
@@ -212,12 +218,13 @@ func (ps *pass) replacedIn(c candidate) func(*message) bool {
 	}
 }
 
-// sift returns what remains of a parcel.
-func (ps *pass) sift(pc *parcel, records []byte, replaced func(*message) bool) (*draft, error) {
+// filterParcel returns a draft of a parcel without its superseded messages, its expired tombstones and whatever
+// precedes the log start.
+func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message) bool) (*draft, error) {
 	p, k := ps.part, &ps.packer
 	k.parcelBytes, k.tombstonesMs, k.drafts = 0, pc.tombstonesMs, nil
-	expired := p.expires(pc)
-	if expired { // only the partition's last message can remain, which spares readers a gap at the end
+	expired := p.hasExpiredTombstones(pc)
+	if expired { // a tombstone stays only if it is the partition's last message, so readers see no gap at the end
 		k.tombstonesMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
@@ -225,7 +232,7 @@ func (ps *pass) sift(pc *parcel, records []byte, replaced func(*message) bool) (
 	}
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
-		if err := k.add(&rec, keep); err != nil {
+		if err := k.addSurvivors(&rec, keep); err != nil {
 			return nil, err
 		}
 	}
@@ -238,83 +245,85 @@ func (ps *pass) sift(pc *parcel, records []byte, replaced func(*message) bool) (
 	return k.drafts[0], nil
 }
 
-// merge adds the rest of a parcel to its small neighbors, or else writes those first.
-func (ps *pass) merge(pc *parcel, rest *draft, then func()) {
+// mergeParcel adds the remaining messages of a parcel to the merged draft. If they cannot share a write, it flushes
+// that draft first.
+func (ps *pass) mergeParcel(pc *parcel, remaining *draft, then func()) {
 	m := &ps.merged
-	joins := ps.joinable(&m.parcel, &rest.parcel)
-	if m.messages == 0 || rest.messages == 0 { // a deletion shares a write, but is no reason to rewrite a parcel
-		joins = ps.changed && rest.messages < pc.messages
+	joins := ps.canMerge(&m.parcel, &remaining.parcel)
+	if m.messages == 0 || remaining.messages == 0 { // a deletion shares a write, but is no reason to rewrite a parcel
+		joins = ps.mergeChanged && remaining.messages < pc.messages
 	}
-	if len(ps.sources) > 0 && (!joins || len(ps.sources) == maxReplaced) {
-		ps.flush(func() { ps.merge(pc, rest, then) })
+	if len(ps.mergeSources) > 0 && (!joins || len(ps.mergeSources) == maxReplacedPerWrite) {
+		ps.flushMerged(func() { ps.mergeParcel(pc, remaining, then) })
 		return
 	}
-	if rest.messages == pc.messages {
-		pc.tombstonesMs = rest.tombstonesMs
+	if remaining.messages == pc.messages {
+		pc.tombstonesMs = remaining.tombstonesMs
 	}
-	ps.changed = len(ps.sources) > 0 || rest.messages < pc.messages
-	ps.sources = append(ps.sources, pc)
-	if rest.messages > 0 {
-		m.join(rest)
+	ps.mergeChanged = len(ps.mergeSources) > 0 || remaining.messages < pc.messages
+	ps.mergeSources = append(ps.mergeSources, pc)
+	if remaining.messages > 0 {
+		m.join(remaining)
 	}
-	ps.part.discarded += uint64(pc.messages - rest.messages)
+	ps.part.discarded += uint64(pc.messages - remaining.messages)
 	then()
 }
 
-func (ps *pass) joinable(a, b *parcel) bool {
-	return a.takes(b.bytes, b.weight, ps.store.limits.parcelBytes) && ps.sameAge(a, b)
+func (ps *pass) canMerge(a, b *parcel) bool {
+	return a.hasSpaceFor(b.bytes, b.weight, ps.store.limits.parcelBytes) && ps.similarTombstoneAge(a, b)
 }
 
-// sameAge reports whether joining two parcels keeps no tombstone for more than an eighth longer.
-func (ps *pass) sameAge(a, b *parcel) bool {
+// similarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
+// their retention time.
+func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
 	policy := &ps.part.policy
 	grain := max((policy.NowMs-min(policy.TombstonesMs, policy.NowMs))/8, 1)
 	return a.tombstonesMs == 0 || b.tombstonesMs == 0 || a.tombstonesMs/grain == b.tombstonesMs/grain
 }
 
-// flush replaces the sources with what has become of them.
-func (ps *pass) flush(then func()) {
-	d, sources, changed := ps.merged, ps.sources, ps.changed
-	ps.merged, ps.sources, ps.changed = (draft{}), nil, false
+// flushMerged writes the merged draft in place of its sources, unless nothing has changed.
+func (ps *pass) flushMerged(then func()) {
+	d, sources, changed := ps.merged, ps.mergeSources, ps.mergeChanged
+	ps.merged, ps.mergeSources, ps.mergeChanged = (draft{}), nil, false
 	if changed {
-		ps.write(&d, sources, then)
+		ps.writeDraft(&d, sources, then)
 	} else {
 		then()
 	}
 }
 
-// write commits a draft, which may be empty, in place of some parcels.
-func (ps *pass) write(d *draft, old []*parcel, then func()) {
+// writeDraft commits a draft, which may be empty, in place of some parcels.
+func (ps *pass) writeDraft(d *draft, old []*parcel, then func()) {
 	var pc *parcel
 	if d.messages > 0 {
 		pc = new(d.parcel)
 		pc.owner = ps.part.owner
 	}
-	ps.writing = pc
-	ps.store.write(pc, d.records, old, ps.reclaims, func(err error) {
-		if ps.written != nil {
-			defer ps.written()
+	ps.parcelInFlight = pc
+	ps.store.writeParcel(pc, d.records, old, ps.freesSpace, func(err error) {
+		if ps.onWriteDone != nil {
+			defer ps.onWriteDone()
 		}
-		ps.writing = nil
-		if err == nil && ps.stage != abandoned {
-			if ps.part.replace(old, pc); pc != nil {
+		ps.parcelInFlight = nil
+		if err == nil && ps.stage != stageEnded {
+			if ps.part.replaceParcels(old, pc); pc != nil {
 				ps.store.filters.build(pc, d.records, &ps.packer.decoder)
 			}
 		}
-		if ps.reclaims && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.refusals < maxRefusals {
-			ps.refusals++
-			ps.store.after(refusalPause, func() { ps.step(func() { ps.write(d, old, then) })(nil) })
+		if ps.freesSpace && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.writeRetries < maxWriteRetries {
+			ps.writeRetries++
+			ps.store.continueAfter(writeRetryDelay, func() { ps.guarded(func() { ps.writeDraft(d, old, then) })(nil) })
 			return
 		}
-		ps.step(then)(err)
+		ps.guarded(then)(err)
 	})
 }
 
-// copySurvivors is step 3.
+// copySurvivors is step 3: it reads the range again and writes its survivors to new parcels.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
 	k.parcelBytes, k.tombstonesMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
-	ps.release()
+	ps.closeIterator()
 	ps.next = ps.survivors.next(ps.first, ps.end)
 	if mutant.Is("trim-before-copy") {
 		ps.next = ps.end
@@ -322,14 +331,14 @@ func (ps *pass) copySurvivors() {
 	keep := func(m *message) bool {
 		return ps.survivors.has(m.seq) && (!m.tombstone || !mutant.Is("tombstone-dropped-early"))
 	}
-	ps.walk(func(rec *wal.Record, _ bool) error {
+	ps.walkRange(func(rec *wal.Record, _ bool) error {
 		ps.next = ps.survivors.next(rec.Last()+1, ps.end)
-		return k.add(rec, keep)
+		return k.addSurvivors(rec, keep)
 	}, func() {
 		ps.writeDrafts(0, func() {
 			if ps.end > ps.first {
 				ps.assertSurvivorsCommitted()
-				ps.stage = copied
+				ps.stage = stageCopied
 			}
 			ps.finish(nil)
 		})
@@ -346,17 +355,18 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 		ps.finish(ErrFull)
 	default:
 		d := k.drafts[0]
-		k.drafts, ps.copied = slices.Delete(k.drafts, 0, 1), ps.copied+uint64(d.messages)
+		k.drafts, ps.copiedMessages = slices.Delete(k.drafts, 0, 1), ps.copiedMessages+uint64(d.messages)
 		if d.tombstonesMs != 0 {
 			d.tombstonesMs = ps.part.policy.nextCheckMs()
 		}
-		ps.write(d, nil, func() { ps.writeDrafts(keep, then) })
+		ps.writeDraft(d, nil, func() { ps.writeDrafts(keep, then) })
 	}
 }
 
-// walk visits the record at next, which visit advances, until next reaches end. It writes the buffers that fill up.
-func (ps *pass) walk(visit func(rec *wal.Record, aborted bool) error, then func()) {
-	again := func() { ps.walk(visit, then) }
+// walkRange visits the record at next, which visit advances, until next reaches end. It writes the buffers that fill
+// up.
+func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then func()) {
+	again := func() { ps.walkRange(visit, then) }
 	var rec wal.Record
 	var hit logread.Hit
 	for work := 0; ps.next < ps.end; {
@@ -364,28 +374,28 @@ func (ps *pass) walk(visit func(rec *wal.Record, aborted bool) error, then func(
 		case len(ps.packer.drafts) > 1:
 			ps.writeDrafts(1, again)
 			return
-		case ps.spill != nil && ps.spill.overflows:
-			ps.spill.flush(again)
+		case ps.spill != nil && ps.spill.needsFlush:
+			ps.spill.flushFull(again)
 			return
 		case work >= turnBytes:
-			ps.later(again)
+			ps.continueLater(again)
 			return
-		case !ps.store.it.Holds(ps.next):
-			ps.unpaid = nil
+		case !ps.store.passIterator.Holds(ps.next):
+			ps.unchargedRecords = nil
 		}
-		kind, _ := ps.store.it.Seek(ps.next, &hit)
+		kind, _ := ps.store.passIterator.Seek(ps.next, &hit)
 		switch {
 		case kind == logread.Pending:
-			ps.load(again)
+			ps.loadNext(again)
 			return
 		case kind != logread.Record && kind != logread.Aborted:
-			ps.finish(errMissing)
+			ps.finish(errMissingMessages)
 			return
-		case ps.unpaid == nil:
-			ps.unpaid = hit.Data
+		case ps.unchargedRecords == nil:
+			ps.unchargedRecords = hit.Data
 		}
-		size := wal.PeekRecord(ps.unpaid, &rec)
-		ps.unpaid = ps.unpaid[size:]
+		size := wal.PeekRecord(ps.unchargedRecords, &rec)
+		ps.unchargedRecords = ps.unchargedRecords[size:]
 		if rec.Last() >= ps.next {
 			if err := visit(&rec, kind == logread.Aborted); err != nil {
 				ps.finish(err)
@@ -393,34 +403,34 @@ func (ps *pass) walk(visit func(rec *wal.Record, aborted bool) error, then func(
 			}
 			size = max(size, logread.Describe(&rec).RawLen)
 		}
-		ps.store.spend(size)
+		ps.store.chargeBytes(size)
 		work += size
 	}
-	ps.release()
-	ps.later(then)
+	ps.closeIterator()
+	ps.continueLater(then)
 }
 
-var errMissing = errors.New("messages are missing from the partition's segments")
+var errMissingMessages = errors.New("messages are missing from the partition's segments")
 
-// load reads what the iterator lacks at next. Only records count against the task's rate.
-func (ps *pass) load(then func()) {
-	done := func(_ *wal.Chunk, err error) { ps.step(then)(err) }
+// loadNext loads what the iterator needs to continue at next. Only reads of records wait for the rate limit.
+func (ps *pass) loadNext(then func()) {
+	done := func(_ *wal.Chunk, err error) { ps.guarded(then)(err) }
 	read := func(done func(*wal.Chunk, error)) {
-		ps.store.it.Load(wal.ReadRequest{From: ps.next, MaxBytes: turnBytes}, func(o logread.Outcome) {
+		ps.store.passIterator.Load(wal.ReadRequest{From: ps.next, MaxBytes: turnBytes}, func(o logread.Outcome) {
 			if o.Err == nil && o.Next > o.From {
-				o.Err = errMissing
+				o.Err = errMissingMessages
 			}
 			done(o.Chunk, readError(ps.part.log, &o))
 		})
 	}
-	if ps.store.it.Undecided(ps.next) {
+	if ps.store.passIterator.Undecided(ps.next) {
 		read(done)
 	} else {
 		ps.store.retryRead(read, done)
 	}
 }
 
-func (ps *pass) release() {
-	ps.store.it.Close()
-	ps.unpaid = nil
+func (ps *pass) closeIterator() {
+	ps.store.passIterator.Close()
+	ps.unchargedRecords = nil
 }

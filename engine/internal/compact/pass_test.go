@@ -13,7 +13,7 @@ import (
 
 // scaledLimits has memory for a thousandth of the usual keys.
 var scaledLimits = limits{
-	parcelBytes: 8 << 10, parcels: 1 << 18, keys: maxKeys / 1000, buckets: 16, filtered: maxFiltered / 1000,
+	parcelBytes: 8 << 10, parcels: 1 << 18, keys: maxKeys / 1000, buckets: 16, filtered: maxFilteredMessages / 1000,
 }
 
 func ascending(i int) int { return i }
@@ -25,7 +25,7 @@ func TestPass_WorkIsLinear(t *testing.T) {
 			return r.compact()
 		},
 		"new keys in many passes": func(r *rig, keys int) (work int) {
-			r.store.filters.free = keys
+			r.store.filters.freeMessages = keys
 			for from := 0; from < keys; from += 500 {
 				r.publish(500, func(i int) int { return from + i })
 				work += r.compact()
@@ -125,8 +125,8 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 			r.setRoom(port.AmpleSpace, 0)
 			r.compact()
 			r.verify()
-			if r.part.Clear(); r.store.filters.free != tinyLimits.filtered {
-				t.Errorf("without parcels, %d filter entries are free", r.store.filters.free)
+			if r.part.Clear(); r.store.filters.freeMessages != tinyLimits.filtered {
+				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeMessages)
 			}
 			spills += r.spills
 		})
@@ -155,8 +155,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 				r.check()
 				r.settle()
 			}
-			if r.verify(); r.part.messages() > c.left {
-				t.Errorf("%d messages remain: %v", r.part.messages(), r.part.err)
+			if r.verify(); r.part.uncompactedMessages() > c.left {
+				t.Errorf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.err)
 			}
 		})
 	}
@@ -178,7 +178,7 @@ func TestPass_OnAFullDisk(t *testing.T) {
 				r.check()
 				r.settle()
 			}
-			r.now += loanTerm
+			r.now += reserveRecoveryTime
 			if r.written <= (term-1)*reserve/2 || r.written > term*reserve/2 {
 				t.Errorf("wrote %d bytes in %d terms", r.written, term)
 			}
@@ -210,7 +210,7 @@ func TestStore_NeverReadsTheRecordThatReusesALostOnesSequence(t *testing.T) {
 	twin.topic++
 	r.logs[rigStore].Last = 0
 	r.restart()
-	r.store.write(twin, r.records[rigTopic][1], nil, false, func(error) {})
+	r.store.writeParcel(twin, r.records[rigTopic][1], nil, false, func(error) {})
 	if r.settle(); r.logs[rigStore].Last != 1 {
 		t.Fatal("the sequence was not reused")
 	}

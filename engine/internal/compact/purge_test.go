@@ -9,7 +9,7 @@ func TestPurge_HidesOnlyWhatIsCommitted(t *testing.T) {
 		r.compact()
 		if midPass {
 			r.publish(250, func(i int) int { return 2 * i })
-			for r.check(); r.part.pass.writing == nil; {
+			for r.check(); r.part.pass.parcelInFlight == nil; {
 				r.turn()
 			}
 		}

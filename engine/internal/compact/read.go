@@ -10,10 +10,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A task retries a read that lacks memory after readPause, at most maxReadTries times.
+// A task retries a read that lacks memory after readRetryDelay, at most maxReadTries times.
 const (
-	readPause    = 20 * time.Millisecond
-	maxReadTries = 500
+	readRetryDelay = 20 * time.Millisecond
+	maxReadTries   = 500
 )
 
 // Read implements logread.Survivors.
@@ -34,7 +34,7 @@ func (p *Partition) Read(req *wal.ReadRequest) {
 		}
 		req.Chunk, req.File, req.Oldest, req.Err = nil, nil, 0, err
 		if err == nil {
-			req.Chunk, req.Err = rest(c, pc, req)
+			req.Chunk, req.Err = requestedRecords(c, pc, req)
 		}
 		req.Done(req)
 	})
@@ -45,16 +45,16 @@ func (p *Partition) parcelFor(req *wal.ReadRequest) *parcel {
 	case req.Keys != nil:
 		return nil
 	case req.ByTime:
-		return p.since(req.TimeMs)
+		return p.parcelSince(req.TimeMs)
 	}
-	return p.from(req.From)
+	return p.parcelFrom(req.From)
 }
 
-// rest returns the records that req asks for. c has the parcel's record, and is borrowed.
-func rest(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
+// requestedRecords returns the records that req asks for. c has the parcel's record, and is borrowed.
+func requestedRecords(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
 	from := req.From
 	if req.ByTime {
-		all, err := pc.place().Unpack(c, pc.first)
+		all, err := pc.location().Unpack(c, pc.first)
 		if err != nil {
 			return nil, err
 		}
@@ -63,19 +63,19 @@ func rest(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
 		}
 		from = rec.Sequence
 	}
-	records, err := pc.place().Unpack(c, from)
+	records, err := pc.location().Unpack(c, from)
 	if err == nil {
 		records.Retain()
 	}
 	return records, err
 }
 
-func (pc *parcel) place() logread.Parcel {
-	return logread.Parcel{Topic: Topic, At: pc.at, First: pc.first, Last: pc.last}
+func (pc *parcel) location() logread.Parcel {
+	return logread.Parcel{Topic: Topic, At: pc.recordSeq, First: pc.first, Last: pc.last}
 }
 
-// isIn reports whether the first record of c has the size and the first message that the row names.
-func (pc *parcel) isIn(c *wal.Chunk) bool {
+// matchesChunk reports whether the first record of c has the size and the first message that the row names.
+func (pc *parcel) matchesChunk(c *wal.Chunk) bool {
 	var rec wal.Record
 	if wal.PeekRecord(c.Bytes(), &rec); len(rec.Value) != pc.bytes {
 		return false
@@ -87,9 +87,9 @@ func (pc *parcel) isIn(c *wal.Chunk) bool {
 // readParcel passes a chunk that begins with the parcel's record to then, possibly before it returns. The chunk is
 // valid only during that call.
 func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
-	place := pc.place()
+	place := pc.location()
 	done := func(c *wal.Chunk, err error) {
-		if err == nil && !pc.isIn(c) {
+		if err == nil && !pc.matchesChunk(c) {
 			c, err = nil, place.Damaged()
 		}
 		if err == nil || errors.Is(err, wal.ErrCorrupt) {
@@ -97,7 +97,7 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 		}
 		then(c, err)
 	}
-	if pc.lost() {
+	if pc.isLost() {
 		done(nil, place.Damaged())
 		return
 	}
@@ -105,7 +105,7 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 		switch {
 		case o.Err == nil && o.Next == place.At:
 			done(o.Head(s.log), nil)
-		case pc.at != place.At: // it was moved
+		case pc.recordSeq != place.At: // it was moved
 			s.readParcel(pc, then)
 		default:
 			done(nil, cmp.Or(readError(s.log, &o), place.Damaged()))
@@ -130,16 +130,16 @@ func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wa
 			then(c, err)
 			return
 		}
-		s.after(readPause, func() { read(done) })
+		s.continueAfter(readRetryDelay, func() { read(done) })
 	}
-	s.later(func() { read(done) })
+	s.continueLater(func() { read(done) })
 }
 
 // readWhole passes all records of a parcel to a task's then, which must not keep them.
 func (s *Store) readWhole(pc *parcel, then func(records []byte, err error)) {
 	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
-		if s.spend(pc.bytes); err == nil {
-			c, err = pc.place().Unpack(c, pc.first)
+		if s.chargeBytes(pc.bytes); err == nil {
+			c, err = pc.location().Unpack(c, pc.first)
 		}
 		if err != nil {
 			then(nil, err)

@@ -63,7 +63,7 @@ func (r *rig) restart() {
 		Ledger: r, Read: r.serve, Now: func() time.Duration { return r.now },
 		Space: func() port.Space { return r.space }, SuspectBefore: func(uint16) wal.Sequence { return 0 },
 	})
-	r.store.limits, r.store.filters.free, r.posted = r.limits, r.limits.filtered, nil
+	r.store.limits, r.store.filters.freeMessages, r.posted = r.limits, r.limits.filtered, nil
 	r.store.UseTopic(&port.Topic{ID: rigStore}, &r.logs[rigStore])
 	r.part = r.store.Add(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
 	if err := r.store.Load(); err != nil {
@@ -184,10 +184,10 @@ func (r *rig) check() {
 func (r *rig) compact() (work int) {
 	r.t.Helper()
 	before := r.read + r.written
-	for checks := 0; r.part.messages() > 0; checks++ {
+	for checks := 0; r.part.uncompactedMessages() > 0; checks++ {
 		r.now += 10 * time.Second
 		if checks == 1000 {
-			r.t.Fatalf("%d messages remain: %v", r.part.messages(), r.part.err)
+			r.t.Fatalf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.err)
 		}
 		r.check()
 		r.settle()

@@ -18,7 +18,7 @@ type Row struct {
 }
 
 // RowCount returns the number of parcels in a journal.
-func RowCount(l Ledger) int { return l.Table(table).Len() }
+func RowCount(l Ledger) int { return l.Table(parcelTable).Len() }
 
 // Rows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
 func Rows(l Ledger) iter.Seq[Row] { return rows(l, false) }
@@ -28,12 +28,13 @@ func LostRows(l Ledger) iter.Seq[Row] { return rows(l, true) }
 
 func rows(l Ledger, lost bool) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
-		for key, value := range l.Table(table).All() {
+		for key, value := range l.Table(parcelTable).All() {
 			pc, ok := decodeParcel([]byte(key), value)
-			if !ok || pc.lost() != lost {
+			if !ok || pc.isLost() != lost {
 				continue
 			}
-			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes, pc.at}) {
+			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes,
+				pc.recordSeq}) {
 				return
 			}
 		}

@@ -14,96 +14,99 @@ const turnProbes = 32 << 10
 // candidate is a parcel that was in use when the pass began.
 type candidate struct {
 	*parcel
-	// affected: it may lose messages to the range.
+	// affected is set if the range may supersede some of its messages.
 	affected bool
 	// position is that of its first message in the spill.
 	position uint32
 }
 
-// scan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
-type scan struct {
+// rangeScan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
+type rangeScan struct {
 	ps *pass
 	// limit is the furthest end that groups and transactions allow.
 	limit wal.Sequence
 	// weight bounds what copying the range writes. A range that spills ends at spillWeight, so that the pass fits into
-	// room, the disk space that it may use without a plan.
-	weight, spillWeight, room int64
+	// freeSpace, the disk space that it may use without a plan.
+	weight, spillWeight, freeSpace int64
 	// segmentEnds has the sequences at which the range's size reaches another multiple of a segment.
 	segmentEnds []wal.Sequence
-	// full: the walk has paused because the key table is full.
-	full bool
-	// direct: no filter is left to compare, so keys go straight to the spill, which saves a cache miss each.
-	direct bool
+	// tableFull is set if the scan has paused because the key table is full.
+	tableFull bool
+	// bypassTable is set if no filter is left to compare. Keys then go straight to the spill, which saves a cache miss
+	// each.
+	bypassTable bool
 }
 
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
-	sc := &scan{ps: ps, limit: limit, room: s.space().Room / 2}
+	sc := &rangeScan{ps: ps, limit: limit, freeSpace: s.currentBudget().Room / 2}
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
 	ps.survivors = newSurvivors(ps.first, min(sequences, s.limits.keys+min(s.limits.keys, batch.MaxCount)))
-	sc.spillWeight = max(sc.room, 0)
-	for _, pc := range ps.part.inUse() {
-		ps.old = append(ps.old, candidate{parcel: pc})
+	sc.spillWeight = max(sc.freeSpace, 0)
+	for _, pc := range ps.part.parcelsInUse() {
+		ps.candidates = append(ps.candidates, candidate{parcel: pc})
 		sc.spillWeight -= int64(pc.weight)
 		if pc.damaged {
 			sc.spillWeight = 0 // every attempt would leave scratch records, which cannot be trimmed now
 		}
 	}
 	sc.spillWeight = min(sc.spillWeight, int64(s.freeRows())*int64(s.limits.parcelBytes)/2)
-	sc.read()
+	sc.fillKeyTable()
 }
 
 // furthestEnd returns the end of the longest range whose first message is at first.
-func (sc *scan) furthestEnd(first wal.Sequence) wal.Sequence { return min(sc.limit, first+maxRange) }
-
-// read fills the key table.
-func (sc *scan) read() {
-	sc.ps.end, sc.full = sc.furthestEnd(sc.ps.survivors.first), false
-	sc.ps.walk(sc.visit, func() { sc.markAffected(0) })
+func (sc *rangeScan) furthestEnd(first wal.Sequence) wal.Sequence {
+	return min(sc.limit, first+maxRange)
 }
 
-func (sc *scan) visit(rec *wal.Record, aborted bool) error {
+// fillKeyTable fills the key table.
+func (sc *rangeScan) fillKeyTable() {
+	sc.ps.end, sc.tableFull = sc.furthestEnd(sc.ps.survivors.first), false
+	sc.ps.walkRange(sc.visitRecord, func() { sc.markAffected(0) })
+}
+
+func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	ps, p := sc.ps, sc.ps.part
 	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !aborted {
-		p.delayed = true
+		p.blockedByDelay = true
 	}
-	if p.delayed || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.takesMore() {
+	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.canTakeRecord() {
 		ps.end = ps.next
 		return nil
 	}
 	if rec.IsGap() {
-		sc.passGap(rec)
+		sc.skipGap(rec)
 	}
-	ps.next, ps.bytes = rec.Last()+1, ps.bytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
-	for int64(len(sc.segmentEnds)+1)*ps.store.segmentBytes <= int64(ps.bytes) {
+	ps.next, ps.rangeBytes = rec.Last()+1, ps.rangeBytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
+	for int64(len(sc.segmentEnds)+1)*ps.store.segmentBytes <= int64(ps.rangeBytes) {
 		sc.segmentEnds = append(sc.segmentEnds, ps.next)
 	}
 	// A copy that was redriven for one group, which has finished it, must not replace what the others read.
 	if aborted || len(logread.OnlyGroup(rec)) > 0 {
 		return nil
 	}
-	if err := ps.packer.open(rec); err != nil {
+	if err := ps.packer.openRecord(rec); err != nil {
 		return err
 	}
 	sc.weight += int64(weightOf(rec))
 	if rec.IsSparse() { // all its sequences in the range are holes, until their messages turn up
 		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
 	}
-	return ps.packer.each(rec, func(m *message) {
+	return ps.packer.forEachMessage(rec, func(m *message) {
 		if rec.IsSparse() && m.seq >= ps.first {
 			ps.gapSequences--
 		}
-		if sc.direct {
-			ps.spill.addNew(m)
+		if sc.bypassTable {
+			ps.spill.addFromRange(m)
 		} else if m.seq >= ps.first {
 			ps.survivors.add(m.seq, m.Key)
 		}
 	})
 }
 
-// passGap accounts for a gap record. Those before the range's first message need no positions, so they do not count
+// skipGap accounts for a gap record. Those before the range's first message need no positions, so they do not count
 // against maxRange: one pass drops a gap of any length.
-func (sc *scan) passGap(rec *wal.Record) {
+func (sc *rangeScan) skipGap(rec *wal.Record) {
 	ps, next := sc.ps, rec.Last()+1
 	ps.gapSequences += uint64(next - ps.next)
 	if ps.next == ps.survivors.first {
@@ -111,31 +114,31 @@ func (sc *scan) passGap(rec *wal.Record) {
 	}
 }
 
-// takesMore reports whether memory and disk space allow the walk another record.
-func (sc *scan) takesMore() bool {
+// canTakeRecord reports whether memory and disk space allow the walk another record.
+func (sc *rangeScan) canTakeRecord() bool {
 	ps, found := sc.ps, sc.ps.survivors
 	switch {
 	case ps.spill != nil && sc.weight >= sc.spillWeight:
 		return false
 	case len(found.newest.entries) < ps.store.limits.keys || found.closedAt != 0:
 		return true
-	case sc.weight > sc.room: // every message that a later one replaces is one less to copy
+	case sc.weight > sc.freeSpace: // every message that a later one replaces is one less to copy
 		found.closedAt = ps.next
 		return true
 	}
-	sc.full = sc.weight < sc.spillWeight
+	sc.tableFull = sc.weight < sc.spillWeight
 	return false
 }
 
 // markAffected compares the key table with the filters of the parcels from index i on.
-func (sc *scan) markAffected(i int) {
+func (sc *rangeScan) markAffected(i int) {
 	ps, keys := sc.ps, &sc.ps.survivors.newest
-	for work := 0; i < len(ps.old) && len(keys.entries) > 0; i++ {
+	for work := 0; i < len(ps.candidates) && len(keys.entries) > 0; i++ {
 		if work >= turnProbes {
-			ps.later(func() { sc.markAffected(i) })
+			ps.continueLater(func() { sc.markAffected(i) })
 			return
 		}
-		if c := &ps.old[i]; c.filter == nil {
+		if c := &ps.candidates[i]; c.filter == nil {
 			c.affected = true
 		} else if !c.affected {
 			var probes int
@@ -143,47 +146,47 @@ func (sc *scan) markAffected(i int) {
 			work += probes
 		}
 	}
-	if sc.full && ps.spill == nil {
-		ps.spill = newSpill(ps.store, ps.survivors, ps.step)
+	if sc.tableFull && ps.spill == nil {
+		ps.spill = newSpill(ps.store, ps.survivors, ps.guarded)
 	}
 	switch {
-	case sc.full:
-		sc.direct = !slices.ContainsFunc(ps.old, func(c candidate) bool { return !c.affected })
-		ps.spill.addTable(0, sc.read)
+	case sc.tableFull:
+		sc.bypassTable = !slices.ContainsFunc(ps.candidates, func(c candidate) bool { return !c.affected })
+		ps.spill.addTable(0, sc.fillKeyTable)
 	case ps.spill != nil:
-		ps.spill.addTable(0, sc.join)
-	case ps.end > ps.first && !sc.fits():
-		startPlan(ps, sc.segmentEnds)
+		ps.spill.addTable(0, sc.joinSpill)
+	case ps.end > ps.first && !sc.fitsOnDisk():
+		startSpacePlan(ps, sc.segmentEnds)
 	default:
 		ps.rewriteFrom(0)
 	}
 }
 
-// fits reports whether the disk has ample space for the most that the pass can write.
-func (sc *scan) fits() bool {
+// fitsOnDisk reports whether the disk has ample space for the most that the pass can write.
+func (sc *rangeScan) fitsOnDisk() bool {
 	weight := sc.weight
-	for _, c := range sc.ps.old {
+	for _, c := range sc.ps.candidates {
 		if c.affected {
 			weight += int64(c.weight)
 		}
 	}
-	return weight <= min(sc.room, sc.ps.store.space().Room/2)
+	return weight <= min(sc.freeSpace, sc.ps.store.currentBudget().Room/2)
 }
 
-// join adds the affected parcels to the spill, and resolves it.
-func (sc *scan) join() {
+// joinSpill adds the affected parcels to the spill, and resolves it.
+func (sc *rangeScan) joinSpill() {
 	ps, sp := sc.ps, sc.ps.spill
 	resolved := func() {
-		for i := range ps.old {
-			c := &ps.old[i]
+		for i := range ps.candidates {
+			c := &ps.candidates[i]
 			end := int(c.position) + c.messages
 			c.affected = c.affected && sp.replaced.next(int(c.position), end) < end
 		}
 		ps.rewriteFrom(0)
 	}
-	ps.eachAffected(0, func(c *candidate, records []byte, next func()) {
-		c.position = sp.stored
+	ps.forEachAffected(0, func(c *candidate, records []byte, next func()) {
+		c.position = sp.parcelMessages
 		ps.store.filters.build(c.parcel, records, &ps.packer.decoder)
-		ps.step(func() { sp.flush(next) })(ps.packer.all(records, sp.addStored))
+		ps.guarded(func() { sp.flushFull(next) })(ps.packer.forEachInRecords(records, sp.addFromParcel))
 	}, func() { sp.resolve(0, resolved) })
 }

@@ -10,20 +10,22 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Numbers of checks.
+// These delays are measured in checks; see Policy.Interval.
 const (
-	// laggingAfter is after how many a partition that is still due counts as lagging.
-	laggingAfter = 60
-	// A pass that has failed is repeated after failureRest, or fullRest if there are too many parcels.
-	failureRest = 3
-	fullRest    = 60
+	// A partition counts as lagging when a pass has been due for this many checks.
+	checksUntilLagging = 60
+	// A failed pass is retried after checksAfterFailure checks, or after checksAfterFull if the journal had too many
+	// parcels.
+	checksAfterFailure = 3
+	checksAfterFull    = 60
 )
 
 const (
-	// rereadRate bounds, in bytes per second, how much passes that are due only by age read of parcels without filters.
+	// rereadRate bounds, in bytes per second, the reading of parcels without filters by passes that are due only by
+	// age.
 	rereadRate = 1 << 20
-	// On a full disk, a segment divided by pressedShare is enough for a pass.
-	pressedShare = 16
+	// On a full disk, a segment divided by fullDiskDivisor is enough for a pass.
+	fullDiskDivisor = 16
 )
 
 // Policy is a topic's settings at the time of a check. Times are in Unix milliseconds.
@@ -46,145 +48,154 @@ type Policy struct {
 // nextCheckMs is a time that has not come yet, unless a check is late.
 func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.Interval.Milliseconds()) }
 
-// backlog is what is known of the uncompacted part of a partition.
+// backlog tracks the size and age of a partition's uncompacted messages, which decide when a pass is due.
 type backlog struct {
 	policy Policy
-	// committed counts the bytes that are known to be there, and newestMs is when the last of them arrived.
-	committed, newestMs uint64
-	// The sample was read at sequence sampled. It stands in for what was there before this node began to lead.
-	sampled                wal.Sequence
+	// committedBytes counts the bytes that are known to be there, and newestMs is when the last of them arrived.
+	committedBytes, newestMs uint64
+	// sampledAt is the sequence at which oldestMs and messageBytes, the average size, were sampled. They estimate the
+	// backlog from before this node became leader.
+	sampledAt              wal.Sequence
 	oldestMs, messageBytes uint64
-	// partial: the last pass has left messages, and with them a segment that is partly compacted.
-	partial bool
-	// trimmedBytes estimates that part.
-	trimmedBytes uint64
-	// unfiltered is the size of the parcels that the last pass, at passedAt, has left without a filter.
-	unfiltered uint64
-	passedAt   time.Duration
-	// No pass up to futileEnd was possible with futileSpare bytes.
-	futileEnd   wal.Sequence
-	futileSpare int64
+	// endedMidSegment is set if the last pass has left messages, and with them a segment that is partly compacted.
+	endedMidSegment bool
+	// compactedSegmentBytes estimates the compacted part of that segment.
+	compactedSegmentBytes uint64
+	// unfilteredBytes is the size of the parcels that the last pass, at lastPassAt, has left without a filter.
+	unfilteredBytes uint64
+	lastPassAt      time.Duration
+	// The last pass that failed for lack of space had scanned up to noSpaceEnd, and could write noSpaceBudget bytes.
+	noSpaceEnd    wal.Sequence
+	noSpaceBudget int64
 
 	// dueLast is the last message when the partition was found due, at dueMs. It is 0 unless it has been due ever
 	// since.
 	dueLast wal.Sequence
 	dueMs   uint64
-	// delayed: the last pass ended at a message that is not due.
-	delayed bool
-	// err is why the last pass failed. rest counts the checks until the next one.
-	err  error
-	rest int
+	// blockedByDelay is set if the last pass ended at a delayed message that is not due.
+	blockedByDelay bool
+	// err is why the last pass failed. checksToSkip counts the checks until the next one.
+	err          error
+	checksToSkip int
 }
 
 // Committed reports new records.
 func (b *backlog) Committed(bytes int, wallMs uint64) {
-	b.committed, b.newestMs = b.committed+uint64(bytes), wallMs
+	b.committedBytes, b.newestMs = b.committedBytes+uint64(bytes), wallMs
 }
 
-func (b *backlog) compacted(bytes uint64, partial bool) {
-	b.committed, b.partial = b.committed-min(b.committed, bytes), partial
-	b.trimmedBytes = bytes % max(b.policy.SegmentBytes, 1)
+func (b *backlog) recordPass(bytes uint64, partial bool) {
+	b.committedBytes, b.endedMidSegment = b.committedBytes-min(b.committedBytes, bytes), partial
+	b.compactedSegmentBytes = bytes % max(b.policy.SegmentBytes, 1)
 	if !partial {
-		b.trimmedBytes = 0
+		b.compactedSegmentBytes = 0
 	}
 }
 
-// start returns the first uncompacted sequence, and messages how many there are.
-func (p *Partition) start() wal.Sequence { return max(p.log.First, 1) }
-func (p *Partition) messages() uint64    { return uint64(max(p.log.Last+1, p.start()) - p.start()) }
+// firstUncompacted returns the first sequence that is still in the segments.
+func (p *Partition) firstUncompacted() wal.Sequence { return max(p.log.First, 1) }
+func (p *Partition) uncompactedMessages() uint64 {
+	return uint64(max(p.log.Last+1, p.firstUncompacted()) - p.firstUncompacted())
+}
 
-func (p *Partition) uncompacted() uint64 {
-	if p.messages() == 0 {
+func (p *Partition) uncompactedBytes() uint64 {
+	if p.uncompactedMessages() == 0 {
 		return 0
 	}
-	return max(p.committed, p.messages()*p.messageBytes)
+	return max(p.committedBytes, p.uncompactedMessages()*p.messageBytes)
 }
 
-// limit returns the first message that a pass may not reach because of a group or a transaction.
-func (p *Partition) limit() wal.Sequence {
+// passLimit returns the first message that a pass may not reach because of a group or a transaction.
+func (p *Partition) passLimit() wal.Sequence {
 	unfinished, _ := p.groups.Unfinished()
 	return min(unfinished, p.log.Stable()+1)
 }
 
-// large reports whether enough of the messages before end are past the horizon to pay for reading all parcels.
-func (p *Partition) large(end wal.Sequence) bool {
-	if end <= p.start() || p.oldestMs > p.policy.HorizonMs {
+// dueBySize reports whether enough of the messages before end are old enough to compact, to justify reading all
+// parcels.
+func (p *Partition) dueBySize(end wal.Sequence) bool {
+	if end <= p.firstUncompacted() || p.oldestMs > p.policy.HorizonMs {
 		return false
 	}
-	share := float64(end-p.start()) / float64(p.messages())
+	share := float64(end-p.firstUncompacted()) / float64(p.uncompactedMessages())
 	if p.newestMs > p.policy.HorizonMs {
 		share = min(share, float64(p.policy.HorizonMs-p.oldestMs)/float64(p.newestMs-p.oldestMs))
 	}
-	return uint64(share*float64(p.uncompacted())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
+	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
 
-// settles reports whether the partition has gone quiet after a pass. One more, to its very end, frees its last segment.
-func (p *Partition) settles(end wal.Sequence) bool {
-	return p.partial && end > p.log.Last && p.newestMs <= p.policy.HorizonMs &&
-		p.Stats().SurvivorBytes <= 2*(p.uncompacted()+p.policy.SegmentBytes)
+// dueWhenIdle reports whether the partition has gone quiet after a pass. One more, to its very end, frees its last
+// segment.
+func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
+	return p.endedMidSegment && end > p.log.Last && p.newestMs <= p.policy.HorizonMs &&
+		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
 }
 
 // rangeDue reports whether the messages before end should be compacted.
 func (p *Partition) rangeDue(end wal.Sequence) bool {
-	return end > p.start() && (p.large(end) || p.settles(end) || p.overdue() && p.amortized(end) || p.pressed(end))
+	return end > p.firstUncompacted() &&
+		(p.dueBySize(end) || p.dueWhenIdle(end) || p.dueByAge() && p.worthRereading(end) || p.dueByFullDisk(end))
 }
 
-// amortized reports whether the messages before end, or the time since the last pass, pay for reading the parcels that
-// have no filter.
-func (p *Partition) amortized(end wal.Sequence) bool {
-	waited := (p.store.cfg.Now() - p.passedAt).Seconds()
-	return p.unfiltered <= 2*uint64(end-p.start())*p.messageBytes+uint64(waited*rereadRate)
+// worthRereading reports whether the messages before end, or the time since the last pass, justify reading the parcels
+// that have no filter.
+func (p *Partition) worthRereading(end wal.Sequence) bool {
+	waited := (p.store.cfg.Now() - p.lastPassAt).Seconds()
+	return p.unfilteredBytes <= 2*uint64(end-p.firstUncompacted())*p.messageBytes+uint64(waited*rereadRate)
 }
 
-// pressed reports whether the disk is full, and a pass up to end may help.
-func (p *Partition) pressed(end wal.Sequence) bool {
-	space := p.store.space()
-	return space.Room < 0 && p.uncompacted()+p.trimmedBytes > p.policy.SegmentBytes/pressedShare &&
-		max(p.oldestMs, p.newestMs) <= p.policy.HorizonMs && (end != p.futileEnd || space.most() > 2*p.futileSpare)
+// dueByFullDisk reports whether the disk is full, and a pass up to end may help.
+func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
+	space := p.store.currentBudget()
+	return space.Room < 0 && p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskDivisor &&
+		max(p.oldestMs, p.newestMs) <= p.policy.HorizonMs &&
+		(end != p.noSpaceEnd || space.maxWrite() > 2*p.noSpaceBudget)
 }
 
-func (p *Partition) overdue() bool {
-	return p.messages() > 0 && p.oldestMs <= min(p.policy.OverdueMs, p.policy.HorizonMs)
+func (p *Partition) dueByAge() bool {
+	return p.uncompactedMessages() > 0 && p.oldestMs <= min(p.policy.OverdueMs, p.policy.HorizonMs)
 }
 
-func (p *Partition) expires(pc *parcel) bool {
+func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
 	return pc.tombstonesMs != 0 && pc.tombstonesMs < p.policy.TombstonesMs
 }
 
-// due reports whether a pass should start. A group that is still among the parcels has to find their tombstones.
-func (p *Partition) due() bool {
-	end := p.limit()
-	return p.rangeDue(end) || end >= p.start() && slices.ContainsFunc(p.inUse(), p.expires)
+// passDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,
+// because a group that has read a key must also see its deletion.
+func (p *Partition) passDue() bool {
+	end := p.passLimit()
+	return p.rangeDue(end) ||
+		end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones)
 }
 
 // Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller continues with
 // BeginTrim. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
-	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), usualSegmentBytes)
+	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), defaultSegmentBytes)
 	p.DropBeforeStart()
 	if p.pass != nil {
 		return
 	}
-	p.abandon()
-	if p.rest > 0 {
-		p.rest--
+	p.abandonPass()
+	if p.checksToSkip > 0 {
+		p.checksToSkip--
 		return
 	}
-	if p.messages() > 0 && p.sampled != p.start() || p.due() {
-		p.pass = &pass{part: p, store: p.store, ready: ready}
-		p.store.run(p.pass.begin)
+	if p.uncompactedMessages() > 0 && p.sampledAt != p.firstUncompacted() || p.passDue() {
+		p.pass = &pass{part: p, store: p.store, onCopied: ready}
+		p.store.enqueueTask(p.pass.begin)
 	} else {
 		p.err = nil
 	}
 }
 
-// Stop is Check for a topic whose compaction has been turned off.
+// Stop stops the running pass and clears its errors. Call it instead of Check once compaction has been turned off.
 func (p *Partition) Stop() {
 	p.DropBeforeStart()
 	if p.pass != nil {
-		p.pass.stopped = true
+		p.pass.stopRequested = true
 	} else {
-		p.abandon()
+		p.abandonPass()
 	}
 	p.dueLast, p.err = 0, nil
 }
@@ -192,25 +203,25 @@ func (p *Partition) Stop() {
 // BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned.
 // Unless it is 0, the caller proposes that trim, calls TrimCommitted if it commits, and then EndPass.
 func (p *Partition) BeginTrim() wal.Sequence {
-	if p.pass == nil || p.pass.stage != copied || p.log.Dropped() {
+	if p.pass == nil || p.pass.stage != stageCopied || p.log.Dropped() {
 		return 0
 	}
-	p.pass.stage = proposed
+	p.pass.stage = stageProposed
 	return p.pass.end
 }
 
 // EndPass ends the pass with an outcome, and drops the parcels that no trim has brought into use.
 func (p *Partition) EndPass(err error) {
-	p.abandon()
-	p.ended(err)
+	p.abandonPass()
+	p.recordOutcome(err)
 }
 
-func (p *Partition) ended(err error) {
+func (p *Partition) recordOutcome(err error) {
 	switch p.err = err; {
 	case errors.Is(err, ErrFull):
-		p.rest = fullRest
+		p.checksToSkip = checksAfterFull
 	case err != nil:
-		p.rest = failureRest
+		p.checksToSkip = checksAfterFailure
 	}
 }
 
@@ -236,7 +247,7 @@ type Stall struct {
 
 // Damage returns the zero value unless a parcel was found to be damaged or lost. That also matters after Stop.
 func (p *Partition) Damage() Stall {
-	for _, pc := range p.retained() {
+	for _, pc := range p.retainedParcels() {
 		if pc.damaged {
 			return Stall{Cause: Failed, Err: fmt.Errorf("compacted messages %d to %d of partition %d are damaged or "+
 				"lost: restore the files, or purge or delete the topic", pc.first, pc.last, p.partition)}
@@ -248,8 +259,8 @@ func (p *Partition) Damage() Stall {
 // Stall returns the zero value if compaction keeps up. It has to be called at every check.
 func (p *Partition) Stall() Stall {
 	policy := &p.policy
-	due := p.large(p.log.Last+1) || policy.Strict && p.overdue()
-	if !due || p.start() > p.dueLast {
+	due := p.dueBySize(p.log.Last+1) || policy.Strict && p.dueByAge()
+	if !due || p.firstUncompacted() > p.dueLast {
 		p.dueLast, p.dueMs = 0, policy.NowMs
 	}
 	if due && p.dueLast == 0 {
@@ -258,13 +269,13 @@ func (p *Partition) Stall() Stall {
 	switch unfinished, group := p.groups.Unfinished(); {
 	case p.err != nil:
 		return Stall{Cause: Failed, Err: p.err}
-	case p.oldestMs > policy.nextCheckMs() && p.uncompacted() > policy.SegmentBytes:
+	case p.oldestMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:
 		return Stall{Cause: Clock}
-	case !due || p.dueMs+laggingAfter*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
+	case !due || p.dueMs+checksUntilLagging*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
 		return Stall{}
 	case p.log.Stable() < p.dueLast:
 		return Stall{Cause: Transaction}
-	case p.delayed:
+	case p.blockedByDelay:
 		return Stall{Cause: Delay}
 	case unfinished <= p.dueLast:
 		return Stall{Cause: Group, Group: group}

@@ -23,15 +23,16 @@ var errSkew = errors.New("too many keys have fallen into one hash bucket; the ne
 type spill struct {
 	store     *Store
 	survivors *survivors
-	// step is pass.step.
-	step    func(then func()) func(error)
+	// guarded wraps the callbacks of reads and writes; see pass.guarded.
+	guarded func(then func()) func(error)
 	salt    uint64
 	buckets []bucket
-	// overflows: a buffer is full.
-	overflows bool
-	// stored counts the messages of parcels that were added. replaced has the positions of those that must go.
-	stored   uint32
-	replaced bitmap
+	// needsFlush is set while a bucket's buffer is full.
+	needsFlush bool
+	// parcelMessages counts the messages of parcels that were added. replaced has the positions of those that the range
+	// supersedes.
+	parcelMessages uint32
+	replaced       bitmap
 }
 
 // bucket is a list of encoded entries: those in blocks, then those in buffer.
@@ -42,21 +43,22 @@ type bucket struct {
 	fromRange int
 }
 
-func newSpill(s *Store, found *survivors, step func(func()) func(error)) *spill {
+func newSpill(s *Store, found *survivors, guarded func(func()) func(error)) *spill {
 	s.scratchFrom = s.log.Last + 1
 	salt := digestOf(be.AppendUint64(nil, uint64(s.cfg.Now())))
 	return &spill{
-		store: s, survivors: found, step: step, salt: be.Uint64(salt[:]) | 1, buckets: make([]bucket, s.limits.buckets),
+		store: s, survivors: found, guarded: guarded, salt: be.Uint64(salt[:]) | 1,
+		buckets: make([]bucket, s.limits.buckets),
 	}
 }
 
-func (sp *spill) later(then func()) { sp.store.later(func() { sp.step(then)(nil) }) }
+func (sp *spill) continueLater(then func()) { sp.store.continueLater(func() { sp.guarded(then)(nil) }) }
 
-func (sp *spill) add(e *entry) *bucket {
+func (sp *spill) add(e *keyEntry) *bucket {
 	i, _ := bits.Mul64(be.Uint64(e.key[8:])*sp.salt, uint64(len(sp.buckets)))
 	b := &sp.buckets[i]
 	b.buffer = be.AppendUint32(append(b.buffer, e.key[:]...), e.position)
-	sp.overflows = sp.overflows || sp.isFull(b)
+	sp.needsFlush = sp.needsFlush || sp.isFull(b)
 	return b
 }
 
@@ -73,39 +75,39 @@ func (sp *spill) addTable(i int, then func()) {
 	for end := min(i+sp.store.limits.parcelBytes/entryLen, len(t.entries)); i < end; i++ {
 		sp.add(&t.entries[i]).fromRange++
 	}
-	sp.flush(func() { sp.addTable(i, then) })
+	sp.flushFull(func() { sp.addTable(i, then) })
 }
 
-// addNew adds the range's next message while the key table is empty.
-func (sp *spill) addNew(m *message) {
+// addFromRange adds the range's next message while the key table is empty.
+func (sp *spill) addFromRange(m *message) {
 	position := uint32(m.seq - sp.survivors.first)
 	if sp.survivors.alive.set(position); m.Key != nil {
-		sp.add(&entry{digestOf(m.Key), position}).fromRange++
+		sp.add(&keyEntry{digestOf(m.Key), position}).fromRange++
 	}
 }
 
-// addStored adds the next message of a parcel. It follows the last addTable.
-func (sp *spill) addStored(m *message) {
+// addFromParcel adds the next message of a parcel. Call it only after the last addTable.
+func (sp *spill) addFromParcel(m *message) {
 	if m.Key != nil {
-		sp.add(&entry{digestOf(m.Key), sp.stored})
+		sp.add(&keyEntry{digestOf(m.Key), sp.parcelMessages})
 	}
-	sp.stored++
+	sp.parcelMessages++
 }
 
-// flush writes the buffers that are full.
-func (sp *spill) flush(then func()) {
+// flushFull writes the buffers that are full.
+func (sp *spill) flushFull(then func()) {
 	for i := range sp.buckets {
 		if b := &sp.buckets[i]; sp.isFull(b) {
-			sp.write(b, sp.step(func() { sp.flush(then) }))
+			sp.writeBuffer(b, sp.guarded(func() { sp.flushFull(then) }))
 			return
 		}
 	}
-	sp.overflows = false
-	sp.later(then)
+	sp.needsFlush = false
+	sp.continueLater(then)
 }
 
-// write stores a buffer like a parcel with one message, but without a row.
-func (sp *spill) write(b *bucket, then func(error)) {
+// writeBuffer stores a buffer like a parcel with one message, but without a row.
+func (sp *spill) writeBuffer(b *bucket, then func(error)) {
 	seq := wal.Sequence(len(b.blocks) + 1)
 	record := make([]byte, wal.RecordSize(0, len(b.buffer)))
 	wal.PutRecord(record, &wal.Record{Sequence: seq, Value: b.buffer})
@@ -113,7 +115,7 @@ func (sp *spill) write(b *bucket, then func(error)) {
 	b.blocks, b.buffer = append(b.blocks, block), b.buffer[:0]
 
 	w := new(port.Write)
-	w.Changes.Delete(table, make([]byte, 8)) // no row has such a key; it receives the record's sequence
+	w.Changes.Delete(parcelTable, make([]byte, 8)) // no row has such a key; it receives the record's sequence
 	sp.store.appendRecord(w, block, &wal.Record{Key: []byte(scratchKey), Value: record}, then)
 }
 
@@ -126,12 +128,12 @@ func (sp *spill) resolve(i int, then func()) {
 	}
 	b := &sp.buckets[i]
 	sp.survivors.newest.reset(min(b.fromRange, sp.store.limits.keys))
-	sp.readBack(b, func() { sp.later(func() { sp.resolve(i+1, then) }) })
+	sp.readBack(b, func() { sp.continueLater(func() { sp.resolve(i+1, then) }) })
 }
 
 func (sp *spill) readBack(b *bucket, then func()) {
 	if len(b.blocks) == 0 {
-		sp.step(then)(sp.match(b, b.buffer))
+		sp.guarded(then)(sp.matchEntries(b, b.buffer))
 		return
 	}
 	sp.store.readWhole(b.blocks[0], func(record []byte, err error) {
@@ -139,17 +141,18 @@ func (sp *spill) readBack(b *bucket, then func()) {
 		if err == nil {
 			var rec wal.Record
 			wal.PeekRecord(record, &rec)
-			err = sp.match(b, rec.Value)
+			err = sp.matchEntries(b, rec.Value)
 		}
-		sp.step(func() { sp.readBack(b, then) })(err)
+		sp.guarded(func() { sp.readBack(b, then) })(err)
 	})
 }
 
-// match takes the next entries of a bucket.
-func (sp *spill) match(b *bucket, entries []byte) error {
+// matchEntries processes the next entries of a bucket. Those of the range update the key table. Those of parcels are
+// marked as replaced if the table has their key.
+func (sp *spill) matchEntries(b *bucket, entries []byte) error {
 	t := &sp.survivors.newest
 	for ; len(entries) > 0; entries = entries[entryLen:] {
-		e := entry{digest(entries), be.Uint32(entries[len(digest{}):])}
+		e := keyEntry{digest(entries), be.Uint32(entries[len(digest{}):])}
 		if b.fromRange > 0 {
 			b.fromRange--
 			sp.survivors.update(e)

@@ -20,27 +20,27 @@ const (
 	turnBytes = 256 << 10
 	// bytesPerSecond bounds what the tasks of all journals on a device read or decompress.
 	bytesPerSecond = 64 << 20
-	// maxDeletes is the most rows that one write deletes.
-	maxDeletes = 4096
-	// usualSegmentBytes stands in for Policy.SegmentBytes until the first check.
-	usualSegmentBytes = 64 << 20
+	// maxDeletesPerWrite is the most rows that one write deletes.
+	maxDeletesPerWrite = 4096
+	// defaultSegmentBytes stands in for Policy.SegmentBytes until the first check.
+	defaultSegmentBytes = 64 << 20
 )
 
 // limits are the sizes that shape passes and parcels.
 type limits struct{ parcelBytes, parcels, keys, buckets, filtered int }
 
 var (
-	usualLimits = limits{
-		parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys, buckets: maxBuckets, filtered: maxFiltered,
+	defaultLimits = limits{
+		parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys, buckets: maxBuckets, filtered: maxFilteredMessages,
 	}
 	// tinyLimits lets a test reach every path with a few hundred messages.
 	tinyLimits = limits{parcelBytes: 2 << 10, parcels: 1 << 10, keys: 64, buckets: 2, filtered: 80}
 )
 
 // ErrFull reports that a journal has as many parcels as it may.
-var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", usualLimits.parcels)
+var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.parcels)
 
-// Ledger is the keyed tables of a journal, and its loop.
+// Ledger gives access to the tables of a journal and to its delivery loop.
 type Ledger interface {
 	Table(ledger.TableID) *ledger.Table
 	Propose(*port.Write) *port.Refusal
@@ -72,7 +72,7 @@ type Store struct {
 	reads        *logread.Store
 	limits       limits
 	parts        []*Partition
-	filters      filters
+	filters      filterCache
 	segmentBytes int64
 
 	// log is the journal's partition of Topic, nil until that exists. offset counts the bytes written to it.
@@ -81,38 +81,39 @@ type Store struct {
 	offset      uint64
 	// scratchFrom, unless 0, is the oldest record that the running pass may read back.
 	scratchFrom wal.Sequence
-	// unmarked has the lost parcels whose rows do not say so yet, by record.
-	unmarked []*parcel
-	// borrowed counts the bytes of recent writes that may have used the disk's reserve, the last one at borrowedAt.
-	borrowed   int64
-	borrowedAt time.Duration
+	// unmarkedLost has the lost parcels whose rows do not say so yet, by record.
+	unmarkedLost []*parcel
+	// reserveUsed counts the bytes of recent writes that may have used the disk's reserve, the last one at
+	// reserveUsedAt.
+	reserveUsed   int64
+	reserveUsedAt time.Duration
 
-	// garbage has the dropped parcels whose rows are still to be deleted. sweepers wait for that.
-	garbage  []*parcel
-	sweepers []func(error)
+	// garbage has the dropped parcels whose rows are still to be deleted. sweepWaiters wait for that.
+	garbage      []*parcel
+	sweepWaiters []func(error)
 
 	tasks  container.Deque[func()] // the first one is running
-	moving bool                    // one of them is a mover
-	// resume continues the running task at paidAt.
-	resume func()
-	paidAt time.Duration
-	// it is the iterator of the running pass.
-	it logread.Iterator
+	moving bool                    // one of them is a parcelMover
+	// resume continues the running task at resumeAt.
+	resume   func()
+	resumeAt time.Duration
+	// passIterator is the iterator of the running pass.
+	passIterator logread.Iterator
 }
 
 // NewStore returns a store without parcels.
 func NewStore(cfg Config) *Store {
-	l := usualLimits
+	l := defaultLimits
 	if cfg.Tiny {
 		l = tinyLimits
 	}
 	return &Store{
 		cfg: cfg, reads: logread.NewStore(cfg.Read, cfg.Ledger.Do),
-		limits: l, filters: filters{free: l.filtered}, segmentBytes: usualSegmentBytes,
+		limits: l, filters: filterCache{freeMessages: l.filtered}, segmentBytes: defaultSegmentBytes,
 	}
 }
 
-// UseTopic names the journal's partition of Topic. It precedes Load and the first Check.
+// UseTopic sets the journal's partition of Topic. Call it before Load and the first Check.
 func (s *Store) UseTopic(t *port.Topic, log *logread.Partition) {
 	s.log, s.incarnation, log.Nested = log, t.Incarnation, true
 }
@@ -124,7 +125,7 @@ func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, gro
 	return p
 }
 
-var errRows = errors.New("the ledger has malformed rows of compacted messages")
+var errMalformedRows = errors.New("the ledger has malformed rows of compacted messages")
 
 // Load gives the partitions their parcels when the node begins to lead. All of them have been added.
 func (s *Store) Load() error {
@@ -133,30 +134,30 @@ func (s *Store) Load() error {
 		parts[p.owner] = p
 	}
 	var newest wal.Sequence
-	for key, value := range s.cfg.Ledger.Table(table).All() {
+	for key, value := range s.cfg.Ledger.Table(parcelTable).All() {
 		pc, ok := decodeParcel([]byte(key), value)
 		if !ok {
-			return errRows
+			return errMalformedRows
 		}
 		if s.log == nil { // the metadata lags behind this journal, so no trim has brought the parcel into use
-			s.discard(pc)
+			s.discardParcel(pc)
 			continue
 		}
-		s.offset, newest = max(s.offset, pc.offset+uint64(pc.bytes)), max(newest, pc.at)
-		if pc.at > s.log.Last && !pc.lost() {
-			pc.weight, s.unmarked = 0, append(s.unmarked, pc)
+		s.offset, newest = max(s.offset, pc.offset+uint64(pc.bytes)), max(newest, pc.recordSeq)
+		if pc.recordSeq > s.log.Last && !pc.isLost() {
+			pc.weight, s.unmarkedLost = 0, append(s.unmarkedLost, pc)
 		}
-		pc.damaged = pc.lost()
+		pc.damaged = pc.isLost()
 		if p := parts[pc.owner]; p != nil {
 			p.parcels = append(p.parcels, pc)
 		} else {
-			s.discard(pc) // its topic was deleted
+			s.discardParcel(pc) // its topic was deleted
 		}
 	}
 	for _, p := range s.parts {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.first, b.first) })
 	}
-	slices.SortFunc(s.unmarked, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
+	slices.SortFunc(s.unmarkedLost, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
 	if newest > 0 && newest < s.log.Last { // garbage, whose size no row records
 		s.offset += uint64(s.log.Last-newest) * uint64(s.limits.parcelBytes/2)
 	}
@@ -176,12 +177,12 @@ func (s *Store) ForgetDeleted() {
 // Close releases all memory.
 func (s *Store) Close() {
 	s.resume = nil
-	s.it.Close()
+	s.passIterator.Close()
 }
 
 // Tick continues the running task if it is due.
 func (s *Store) Tick() {
-	if f := s.resume; f != nil && s.cfg.Now() >= s.paidAt {
+	if f := s.resume; f != nil && s.cfg.Now() >= s.resumeAt {
 		s.resume = nil
 		f()
 	}
@@ -192,42 +193,42 @@ func (s *Store) Next() time.Duration {
 	if s.resume == nil {
 		return 0
 	}
-	return max(s.paidAt, 1)
+	return max(s.resumeAt, 1)
 }
 
-// spend charges the running task for bytes that it has examined.
-func (s *Store) spend(bytes int) {
-	s.paidAt = max(s.paidAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), bytesPerSecond))
+// chargeBytes charges the bytes that the running task has examined to the rate limit, which may delay its next step.
+func (s *Store) chargeBytes(bytes int) {
+	s.resumeAt = max(s.resumeAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), bytesPerSecond))
 }
 
-// later continues the running task in a later turn, when it has paid.
-func (s *Store) later(f func()) { s.resume = f }
+// continueLater continues the running task with f in a later turn, when the rate limit allows.
+func (s *Store) continueLater(f func()) { s.resume = f }
 
-// after is later, but waits at least for a pause.
-func (s *Store) after(pause time.Duration, f func()) {
-	s.paidAt = max(s.paidAt, s.cfg.Now()+pause)
-	s.later(f)
+// continueAfter continues the running task with f after a pause, or later if the rate limit requires.
+func (s *Store) continueAfter(pause time.Duration, f func()) {
+	s.resumeAt = max(s.resumeAt, s.cfg.Now()+pause)
+	s.continueLater(f)
 }
 
-func (s *Store) run(task func()) {
+func (s *Store) enqueueTask(task func()) {
 	if s.tasks.Push(task); s.tasks.Len() == 1 {
-		s.later(task)
+		s.continueLater(task)
 	}
 }
 
 func (s *Store) endTask() {
 	if s.tasks.Pop(); s.tasks.Len() > 0 {
-		s.later(*s.tasks.Front())
+		s.continueLater(*s.tasks.Front())
 	}
 }
 
-func (s *Store) freeRows() int { return s.limits.parcels - s.cfg.Ledger.Table(table).Len() }
+func (s *Store) freeRows() int { return s.limits.parcels - s.cfg.Ledger.Table(parcelTable).Len() }
 
-// write deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
-func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
+// writeParcel deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
+func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
 	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
 	for _, gone := range old {
-		w.Changes.Delete(table, gone.key())
+		w.Changes.Delete(parcelTable, gone.rowKey())
 	}
 	if pc == nil {
 		port.WriteThen(s.cfg.Ledger.Propose, w, then)
@@ -236,7 +237,7 @@ func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, 
 	pc.times, pc.storesTimes = timesOf(records), s.cfg.StoresTimes != nil && s.cfg.StoresTimes()
 	row := *pc
 	row.offset = s.offset
-	w.Changes.Put(table, pc.key(), row.value())
+	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())
 	s.appendRecord(w, pc, &wal.Record{Value: records}, then)
 }
 
@@ -248,57 +249,57 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 		Record: *rec, SequenceAt: sequenceAt,
 	}}
 	// A lost parcel is marked no later than its sequence is reused. Until then, restoring the files brings it back.
-	marked := min(len(s.unmarked), maxReplaced)
-	for _, lost := range s.unmarked[:marked] {
+	marked := min(len(s.unmarkedLost), maxReplacedPerWrite)
+	for _, lost := range s.unmarkedLost[:marked] {
 		if !lost.dropped {
-			w.Changes.Put(table, lost.key(), lost.value())
+			w.Changes.Put(parcelTable, lost.rowKey(), lost.rowValue())
 		}
 	}
 	port.WriteThen(s.cfg.Ledger.Propose, w, func(err error) {
 		if err == nil {
-			pc.at, pc.offset = wal.Sequence(be.Uint64(w.Changes.Bytes()[sequenceAt:])), s.offset
-			s.offset, s.unmarked = s.offset+uint64(pc.bytes), s.unmarked[marked:]
+			pc.recordSeq, pc.offset = wal.Sequence(be.Uint64(w.Changes.Bytes()[sequenceAt:])), s.offset
+			s.offset, s.unmarkedLost = s.offset+uint64(pc.bytes), s.unmarkedLost[marked:]
 		}
 		if err == nil && w.Reclaims {
-			s.borrowed, s.borrowedAt = s.borrowed+int64(pc.bytes), s.cfg.Now()
+			s.reserveUsed, s.reserveUsedAt = s.reserveUsed+int64(pc.bytes), s.cfg.Now()
 		}
 		then(err)
 	})
 }
 
-// retire takes a parcel out of use.
-func (s *Store) retire(pc *parcel) {
+// retireParcel takes a parcel out of use.
+func (s *Store) retireParcel(pc *parcel) {
 	pc.dropped = true
 	s.filters.release(pc)
 }
 
-// discard retires a parcel whose row is still to be deleted.
-func (s *Store) discard(pc *parcel) {
-	s.retire(pc)
+// discardParcel retires a parcel whose row is still to be deleted.
+func (s *Store) discardParcel(pc *parcel) {
+	s.retireParcel(pc)
 	s.garbage = append(s.garbage, pc)
 }
 
 // Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. then is called once, possibly
 // before it returns.
 func (s *Store) Sweep(then func(error)) {
-	s.sweepers = append(s.sweepers, then)
-	if len(s.sweepers) == 1 {
-		s.sweep(nil)
+	s.sweepWaiters = append(s.sweepWaiters, then)
+	if len(s.sweepWaiters) == 1 {
+		s.sweepNext(nil)
 	}
 }
 
-func (s *Store) sweep(err error) {
-	if n := min(len(s.garbage), maxDeletes); n > 0 && err == nil {
-		s.write(nil, nil, s.garbage[:n], false, func(err error) {
+func (s *Store) sweepNext(err error) {
+	if n := min(len(s.garbage), maxDeletesPerWrite); n > 0 && err == nil {
+		s.writeParcel(nil, nil, s.garbage[:n], false, func(err error) {
 			if err == nil {
 				s.garbage = slices.Delete(s.garbage, 0, n)
 			}
-			s.sweep(err)
+			s.sweepNext(err)
 		})
 		return
 	}
-	waiting := s.sweepers
-	s.sweepers = nil
+	waiting := s.sweepWaiters
+	s.sweepWaiters = nil
 	for _, then := range waiting {
 		then(err)
 	}

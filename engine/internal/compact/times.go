@@ -17,7 +17,7 @@ func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 	q := req.Times
 	q.Begin(req.From)
 	req.Chunk, req.File, req.Oldest, req.Err = nil, nil, 0, nil
-	for _, pc := range p.inUse()[p.search(req.From):] {
+	for _, pc := range p.parcelsInUse()[p.searchParcels(req.From):] {
 		if !pc.times.Known() {
 			p.learnTimes(pc, req)
 			return
@@ -33,7 +33,7 @@ func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 func (p *Partition) learnTimes(pc *parcel, req *wal.ReadRequest) {
 	p.store.readParcel(pc, func(c *wal.Chunk, err error) {
 		if err == nil {
-			c, err = pc.place().Unpack(c, pc.first)
+			c, err = pc.location().Unpack(c, pc.first)
 		}
 		if err == nil { // otherwise the caller's scan gets the error, unless the parcel was replaced
 			pc.times = timesOf(c.Bytes())
