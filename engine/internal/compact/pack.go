@@ -19,8 +19,8 @@ const (
 	minCompressed = 512
 )
 
-// weightOf returns the size in bytes of a record if all its messages were stored singly and uncompressed.
-func weightOf(rec *wal.Record) int {
+// unpackedSize returns the size in bytes of a record if all its messages were stored singly and uncompressed.
+func unpackedSize(rec *wal.Record) int {
 	h := logread.Describe(rec)
 	return h.RawLen + h.Count*splitCost
 }
@@ -97,9 +97,9 @@ type packer struct {
 	sparse bool
 	// parcelBytes ends a draft, as does maxWeight. If it is 0, there is only one draft.
 	parcelBytes int
-	// tombstonesMs is what a draft with a tombstone gets as parcel.tombstonesMs.
-	tombstonesMs uint64
-	drafts       []*draft // the last one is open
+	// tombstonesSinceMs is what a draft with a tombstone gets as parcel.tombstonesSinceMs.
+	tombstonesSinceMs uint64
+	drafts            []*draft // the last one is open
 
 	kept []bool // by sequence of the current record
 	// run has the survivors for the next batch, which begins at runFirst.
@@ -124,7 +124,7 @@ func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
 	switch {
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
-	case len(k.kept) == 1 || intact && k.kept[0] && weightOf(rec) <= maxWeight: // no parcel may begin with a hole
+	case len(k.kept) == 1 || intact && k.kept[0] && unpackedSize(rec) <= maxWeight: // no parcel may begin with a hole
 		k.appendRecord(rec, tombstone)
 		return nil
 	}
@@ -177,7 +177,7 @@ func (k *packer) endRun(source *wal.Record) {
 }
 
 func (k *packer) appendRecord(rec *wal.Record, tombstone bool) {
-	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), weightOf(rec)
+	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), unpackedSize(rec)
 	if n := len(k.drafts); n == 0 || k.parcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, weight, k.parcelBytes) {
 		k.drafts = append(k.drafts, &draft{parcel: parcel{first: rec.Sequence}})
 	}
@@ -187,7 +187,7 @@ func (k *packer) appendRecord(rec *wal.Record, tombstone bool) {
 	d.last, d.newestMs = rec.Last(), rec.TimestampMs
 	d.messages, d.bytes, d.weight = d.messages+logread.Describe(rec).Count, d.bytes+size, d.weight+weight
 	if tombstone {
-		d.tombstonesMs = k.tombstonesMs
+		d.tombstonesSinceMs = k.tombstonesSinceMs
 	}
 }
 

@@ -15,7 +15,7 @@ func TestParcel_FrozenRow(t *testing.T) {
 	const value = "0000000000000003" + "0000000000000005" + "00000006" + "00000007" + "00000008" +
 		"0000000000000009" + "000000000000000a" + "000000000000000b" + "000000000000000c"
 	want := parcel{
-		owner: owner{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, weight: 8, newestMs: 9, tombstonesMs: 10,
+		owner: owner{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, weight: 8, newestMs: 9, tombstonesSinceMs: 10,
 		offset: 11, recordSeq: 12,
 	}
 	if k, v := hex.EncodeToString(want.rowKey()), hex.EncodeToString(want.rowValue()); k != key || v != value {

@@ -48,11 +48,12 @@ type parcel struct {
 	owner
 	first, last     wal.Sequence
 	messages, bytes int
-	// weight bounds what the records can grow to when batches lose messages; see weightOf. It is 0 if they are lost.
+	// weight bounds what the records can grow to when batches lose messages; see unpackedSize. It is 0 if they are
+	// lost.
 	weight   int
 	newestMs uint64
-	// tombstonesMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
-	tombstonesMs uint64
+	// tombstonesSinceMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
+	tombstonesSinceMs uint64
 	// recordSeq is its record in Topic, and offset how many bytes of parcels were written there before it.
 	recordSeq wal.Sequence
 	offset    uint64
@@ -62,8 +63,8 @@ type parcel struct {
 
 	// The other fields are not in the row.
 	filter *filter
-	// verifiedFor is the Config.SuspectBefore during which a parcelMover has read it. damaged is the result of its last
-	// read.
+	// verifiedFor identifies the quarantine, by its Config.SuspectBefore, for which the parcel was last verified.
+	// damaged is set if its last read found corruption, and dropped once it is out of use.
 	verifiedFor      wal.Sequence
 	damaged, dropped bool
 }
@@ -91,7 +92,7 @@ func (pc *parcel) rowValue() []byte {
 	for _, n := range [...]int{pc.messages, pc.bytes, pc.weight} {
 		b = be.AppendUint32(b, uint32(n))
 	}
-	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesMs, pc.offset} {
+	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesSinceMs, pc.offset} {
 		b = be.AppendUint64(b, n)
 	}
 	if pc.storesTimes {
@@ -108,7 +109,7 @@ func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
 		owner: owner{be.Uint16(k), be.Uint16(k[2:]), be.Uint64(v)},
 		first: wal.Sequence(be.Uint64(k[4:])), last: wal.Sequence(be.Uint64(v[8:])),
 		messages: int(be.Uint32(v[16:])), bytes: int(be.Uint32(v[20:])), weight: int(be.Uint32(v[24:])),
-		newestMs: be.Uint64(v[28:]), tombstonesMs: be.Uint64(v[36:]),
+		newestMs: be.Uint64(v[28:]), tombstonesSinceMs: be.Uint64(v[36:]),
 		offset: be.Uint64(v[44:]), recordSeq: wal.Sequence(be.Uint64(v[len(v)-8:])),
 	}
 	if len(v) == timedValueLen {
@@ -129,7 +130,7 @@ func (d *draft) join(later *draft) {
 		d.first = later.first
 	}
 	d.last, d.newestMs = later.last, later.newestMs
-	d.tombstonesMs = max(d.tombstonesMs, later.tombstonesMs)
+	d.tombstonesSinceMs = max(d.tombstonesSinceMs, later.tombstonesSinceMs)
 	d.messages, d.bytes, d.weight = d.messages+later.messages, d.bytes+later.bytes, d.weight+later.weight
 	d.records = append(d.records, later.records...)
 }

@@ -222,10 +222,10 @@ func (ps *pass) replacedIn(c candidate) func(*message) bool {
 // precedes the log start.
 func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message) bool) (*draft, error) {
 	p, k := ps.part, &ps.packer
-	k.parcelBytes, k.tombstonesMs, k.drafts = 0, pc.tombstonesMs, nil
+	k.parcelBytes, k.tombstonesSinceMs, k.drafts = 0, pc.tombstonesSinceMs, nil
 	expired := p.hasExpiredTombstones(pc)
 	if expired { // a tombstone stays only if it is the partition's last message, so readers see no gap at the end
-		k.tombstonesMs = p.policy.NowMs
+		k.tombstonesSinceMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
 		return !replaced(m) && m.seq >= p.log.Start && (!m.tombstone || !expired || m.seq == p.log.Last)
@@ -258,7 +258,7 @@ func (ps *pass) mergeParcel(pc *parcel, remaining *draft, then func()) {
 		return
 	}
 	if remaining.messages == pc.messages {
-		pc.tombstonesMs = remaining.tombstonesMs
+		pc.tombstonesSinceMs = remaining.tombstonesSinceMs
 	}
 	ps.mergeChanged = len(ps.mergeSources) > 0 || remaining.messages < pc.messages
 	ps.mergeSources = append(ps.mergeSources, pc)
@@ -278,7 +278,8 @@ func (ps *pass) canMerge(a, b *parcel) bool {
 func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
 	policy := &ps.part.policy
 	grain := max((policy.NowMs-min(policy.TombstonesMs, policy.NowMs))/8, 1)
-	return a.tombstonesMs == 0 || b.tombstonesMs == 0 || a.tombstonesMs/grain == b.tombstonesMs/grain
+	return a.tombstonesSinceMs == 0 || b.tombstonesSinceMs == 0 ||
+		a.tombstonesSinceMs/grain == b.tombstonesSinceMs/grain
 }
 
 // flushMerged writes the merged draft in place of its sources, unless nothing has changed.
@@ -322,7 +323,7 @@ func (ps *pass) writeDraft(d *draft, old []*parcel, then func()) {
 // copySurvivors is step 3: it reads the range again and writes its survivors to new parcels.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
-	k.parcelBytes, k.tombstonesMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
+	k.parcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
 	ps.closeIterator()
 	ps.next = ps.survivors.next(ps.first, ps.end)
 	if mutant.Is("trim-before-copy") {
@@ -356,8 +357,8 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	default:
 		d := k.drafts[0]
 		k.drafts, ps.copiedMessages = slices.Delete(k.drafts, 0, 1), ps.copiedMessages+uint64(d.messages)
-		if d.tombstonesMs != 0 {
-			d.tombstonesMs = ps.part.policy.nextCheckMs()
+		if d.tombstonesSinceMs != 0 {
+			d.tombstonesSinceMs = ps.part.policy.nextCheckMs()
 		}
 		ps.writeDraft(d, nil, func() { ps.writeDrafts(keep, then) })
 	}

@@ -113,7 +113,8 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 	})
 }
 
-// readError returns the error of a read for records that no trim may have removed.
+// readError returns the error of a read. The records are still needed, so it reports corruption if a trim has removed
+// them.
 func readError(p *logread.Partition, o *logread.Outcome) error {
 	if errors.Is(o.Err, logread.ErrNotReadable) && o.From < o.Oldest {
 		return fmt.Errorf("%v begins at record %d, after %d: %w", p.Stream, o.Oldest, o.From, wal.ErrCorrupt)

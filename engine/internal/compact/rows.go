@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Row summarizes a parcel for statistics.
+// Row describes a stored parcel to other packages, which use it for statistics and to check trims.
 type Row struct {
 	Topic, Partition uint16
 	Incarnation      uint64

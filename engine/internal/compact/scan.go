@@ -88,7 +88,7 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	if err := ps.packer.openRecord(rec); err != nil {
 		return err
 	}
-	sc.weight += int64(weightOf(rec))
+	sc.weight += int64(unpackedSize(rec))
 	if rec.IsSparse() { // all its sequences in the range are holes, until their messages turn up
 		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
 	}

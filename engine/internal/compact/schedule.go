@@ -79,7 +79,7 @@ type backlog struct {
 	checksToSkip int
 }
 
-// Committed reports new records.
+// Committed adds newly committed records to the backlog.
 func (b *backlog) Committed(bytes int, wallMs uint64) {
 	b.committedBytes, b.newestMs = b.committedBytes+uint64(bytes), wallMs
 }
@@ -157,7 +157,7 @@ func (p *Partition) dueByAge() bool {
 }
 
 func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
-	return pc.tombstonesMs != 0 && pc.tombstonesMs < p.policy.TombstonesMs
+	return pc.tombstonesSinceMs != 0 && pc.tombstonesSinceMs < p.policy.TombstonesMs
 }
 
 // passDue reports whether a pass should start. Expired tombstones count only once every group has finished the parcels,

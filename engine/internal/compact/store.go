@@ -81,7 +81,7 @@ type Store struct {
 	offset      uint64
 	// scratchFrom, unless 0, is the oldest record that the running pass may read back.
 	scratchFrom wal.Sequence
-	// unmarkedLost has the lost parcels whose rows do not say so yet, by record.
+	// unmarkedLost has the lost parcels whose rows do not record the loss yet, sorted by recordSeq.
 	unmarkedLost []*parcel
 	// reserveUsed counts the bytes of recent writes that may have used the disk's reserve, the last one at
 	// reserveUsedAt.
