@@ -33,7 +33,7 @@ func sharedPrograms(t *testing.T) *Programs {
 }
 
 // runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults, an import, a
-// flood and a Kafka home take time, so it has them only if an event needs them.
+// flood, a job queue and a Kafka home take time, so it has them only if an event needs them.
 func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	t.Attr("report", "true")
 	programs := sharedPrograms(t)
@@ -43,6 +43,7 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	}
 	plan.imports = plan.imports && slices.Contains(events, importedMessages)
 	plan.floods = plan.floods && slices.Contains(events, floodedMessages)
+	plan.queuesJobs = plan.queuesJobs && slices.Contains(events, limitedJobs)
 	if !slices.Contains(events, secondaryJobs) {
 		plan.dropKafkaHome()
 	}

@@ -55,6 +55,8 @@ type Plan struct {
 	imports bool
 	// floods is set if a second topic saturates the shards; see flood.go.
 	floods bool
+	// queuesJobs is set if a second topic has ids, cancellations and limits; see jobqueue.go.
+	queuesJobs bool
 	// racks is set if each node has a rack; see racks.go.
 	racks bool
 	// kafkaHome is set if Kafka clients use a spread topic; see kafkahome.go.
@@ -213,6 +215,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addKafkaHome()
 	p.addRacks()
 	p.addFlood()
+	p.addJobQueue()
 	return p
 }
 
@@ -377,6 +380,9 @@ func (p *Plan) String() string {
 	}
 	if p.floods {
 		fmt.Fprintln(&b, "a flood of another topic")
+	}
+	if p.queuesJobs {
+		fmt.Fprintln(&b, "a job queue with ids, cancellations and limits")
 	}
 	if p.imports {
 		fmt.Fprintln(&b, "an import with gaps")

@@ -129,6 +129,11 @@ func (r *run) perform(ctx context.Context) error {
 	if err := copying.start(ctx); err != nil {
 		return err
 	}
+	jobs := newJobQueue(ctx, r)
+	defer jobs.stop()
+	if err := r.within(ctx, jobs.start); err != nil {
+		return err
+	}
 	if g := r.plan.attended(); g != nil {
 		var attending sync.WaitGroup
 		defer attending.Wait()
@@ -152,6 +157,9 @@ func (r *run) perform(ctx context.Context) error {
 	}
 	r.sendWave(ctx, 2*len(r.plan.steps), 0, burstPause)
 	if err := r.within(ctx, r.flood.complete); err != nil {
+		return err
+	}
+	if err := r.within(ctx, jobs.complete); err != nil {
 		return err
 	}
 	if r.plan.mayTrim() {

@@ -29,10 +29,14 @@ func (p *Plan) users() []*user {
 	all, theTopic := []string{"*"}, []string{topic}
 	users := []*user{
 		{Name: operatorUser, Admin: all},
-		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, importedTopic, "$dlq.*"}},
+		{Name: auditorUser, Admin: all, Publish: theTopic, Consume: []string{topic, importedTopic, queueTopic, "$dlq.*"}},
 	}
 	if p.floods {
 		users = append(users, &user{Name: floodUser, Publish: []string{floodTopic}, Groups: []string{}})
+	}
+	if p.queuesJobs {
+		users = append(users, &user{Name: schedulerUser, Publish: []string{queueTopic}, Groups: []string{}},
+			&user{Name: queueWorkerUser, Consume: []string{queueTopic}, Groups: []string{limitedGroup, lateGroup}})
 	}
 	if p.imports {
 		copied := []string{importedTopic}

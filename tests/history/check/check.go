@@ -58,6 +58,7 @@ func Explain(h *History) ([]Violation, Excuses) {
 	c.checkCopies()
 	c.checkFinalRedrive()
 	c.checkImport()
+	c.checkQueue()
 	for _, r := range h.Replicas {
 		c.checkReplica(r)
 	}

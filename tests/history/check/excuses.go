@@ -50,6 +50,9 @@ const (
 	bystander          Excuse = "bystander"
 	byOperator         Excuse = "given up by an operator"
 
+	idFreed       Excuse = "id freed"
+	outlivedLease Excuse = "handler outlived its lease"
+
 	shiftedClock Excuse = "clock shifted"
 
 	redrivenAgain Excuse = "redriven again"

@@ -51,6 +51,8 @@ type History struct {
 	Redrive *Redrive
 	// Import is empty unless a second topic was imported.
 	Import Import
+	// Queue is empty unless a second topic had jobs with ids.
+	Queue Queue
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
 }

@@ -48,6 +48,9 @@ var kinds = []struct {
 	{"stamped behind", (*trial).stampBehind},
 	{"delivered early", (*trial).deliverEarly},
 	{"imported wrongly", (*trial).damageImport},
+	{"id forgotten", (*trial).forgetIDs},
+	{"cancel inverted", (*trial).invertCancels},
+	{"limits ignored", (*trial).ignoreLimits},
 }
 
 // Count is the result for one kind of fault. Required are those that nothing can explain, and Reported those of them

@@ -1,0 +1,136 @@
+package check
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// The rules of a Queue.
+const (
+	// Once is the rule that an id is stored once, where every publish of it was confirmed.
+	Once Rule = "once"
+	// Cancelled is the rule that no group starts a job after its cancellation, and that each runs all others.
+	Cancelled Rule = "cancelled"
+	// OverLimit is the rule that a work queue keeps its limits.
+	OverLimit Rule = "over-limit"
+)
+
+// Queue is a topic whose jobs are published by id, and of which some are cancelled. Its ids never expire.
+type Queue struct {
+	// Groups have finished all that they will get. The first has the limits.
+	Groups                 []string
+	MaxInFlight, PerSecond int
+	// Confirmed has each successful publish, and Log what the topic has in the end.
+	Confirmed, Log []QueuedJob
+	// Cancels were sent after all publishes of their ids were confirmed.
+	Cancels []Cancel
+	Runs    []QueueRun
+}
+
+// QueuedJob is an id at a position.
+type QueuedJob struct {
+	ID string
+	At Position
+}
+
+// Cancel is a request that was repeated until it succeeded, or was refused because a worker had started the job.
+type Cancel struct {
+	QueuedJob
+	Refused bool
+	Told    Time
+}
+
+// QueueRun is a call of a handler.
+type QueueRun struct {
+	QueuedJob
+	Group    string
+	From, To Time
+}
+
+const (
+	// rateBurst is how much of its rate a queue may deliver at once.
+	rateBurst = 100 * time.Millisecond
+	// startDelay is how long before its handler a delivery may have been made, unless a stall was measured.
+	startDelay = time.Second
+)
+
+func (c *checker) checkQueue() {
+	if len(c.Queue.Groups) == 0 {
+		return
+	}
+	cancelled := map[string]Cancel{}
+	for _, request := range filter(c.Queue.Cancels, func(request Cancel) bool { return !request.Refused }) {
+		cancelled[request.ID] = request
+	}
+	c.checkOnce(cancelled)
+	c.checkCancels(cancelled)
+	limited := filter(c.Queue.Runs, func(r QueueRun) bool { return r.Group == c.Queue.Groups[0] })
+	slices.SortStableFunc(limited, func(a, b QueueRun) int { return cmp.Compare(a.From, b.From) })
+	for i, r := range limited {
+		c.checkInFlight(limited[:i], r)
+		c.checkRate(limited[:i], r)
+	}
+}
+
+func (c *checker) checkOnce(cancelled map[string]Cancel) {
+	first := map[string]Position{}
+	for _, j := range c.Queue.Log {
+		at, repeated := first[j.ID]
+		_, freed := cancelled[j.ID]
+		if !repeated {
+			first[j.ID] = j.At
+		} else if !c.excuse(idFreed, freed) {
+			c.report(Once, "job %s repeated at %s, after %s", j.ID, j.At, at)
+		}
+	}
+	for _, j := range c.Queue.Confirmed {
+		if at, stored := first[j.ID]; !stored {
+			c.report(Once, "job %s lost from %s", j.ID, j.At)
+		} else if at != j.At {
+			c.report(Once, "job %s confirmed at %s, but first stored at %s", j.ID, j.At, at)
+		}
+	}
+}
+
+func (c *checker) checkCancels(cancelled map[string]Cancel) {
+	ranIn := map[string][]string{}
+	for _, r := range c.Queue.Runs {
+		ranIn[r.ID] = append(ranIn[r.ID], r.Group)
+		if request, ok := cancelled[r.ID]; ok && request.At == r.At && r.From > request.Told {
+			c.report(Cancelled, "job %s started in %s at %v, but was cancelled by %v", r.ID, r.Group, r.From, request.Told)
+		}
+	}
+	for _, j := range c.Queue.Log {
+		for _, group := range c.Queue.Groups {
+			if _, ok := cancelled[j.ID]; !ok && !slices.Contains(ranIn[j.ID], group) {
+				c.report(Cancelled, "job %s skipped by %s, although it is not cancelled", j.ID, group)
+			}
+		}
+	}
+}
+
+func (c *checker) checkInFlight(earlier []QueueRun, r QueueRun) {
+	running := filter(earlier, func(e QueueRun) bool { return e.To > r.From })
+	if len(running) < c.Queue.MaxInFlight {
+		return
+	}
+	disturbed := slices.ContainsFunc(c.Disturbances, func(d Disturbance) bool {
+		return d.Group == "" && d.From <= r.From && d.To >= running[0].From-startDelay
+	})
+	if !c.excuse(outlivedLease, disturbed) {
+		c.report(OverLimit, "job %s overlaps %d others at %v", r.ID, len(running), r.From)
+	}
+}
+
+// checkRate allows for deliveries that were made before a period and started in it. MaxInFlight bounds those of the
+// leader, and those of its predecessor.
+func (c *checker) checkRate(earlier []QueueRun, r QueueRun) {
+	for i, e := range earlier {
+		count, period := len(earlier)-i+1, r.From-e.From
+		if float64(count-2*c.Queue.MaxInFlight) > float64(c.Queue.PerSecond)*(period+rateBurst).Seconds() {
+			c.report(OverLimit, "job %s exceeds the rate with %d starts in %v, at %v", r.ID, count, period, r.From)
+			return
+		}
+	}
+}
