@@ -1,5 +1,5 @@
-// Package dedupsnap is the content of a snapshot of the producers' windows (the data of an MMDD file; the file around it
-// carries the checksum). It is written and read by package engine, and read by the command line's dump.
+// Package dedupsnap encodes snapshots of the producers' deduplication windows. A snapshot is the payload of an MMDD
+// file, which adds the checksum. The engine writes and reads snapshots, and the command line's dump reads them.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 //
@@ -29,12 +29,12 @@ import (
 )
 
 const (
-	version   = 1
-	windowLen = 16
-	runLen    = 24
+	version         = 1
+	windowHeaderLen = 16
+	runLen          = 24
 )
 
-// Window is what a snapshot says about one producer of a partition.
+// Window is the deduplication state of one producer in one partition.
 type Window struct {
 	Topic, Partition uint16
 	ProducerID       uint64
@@ -68,29 +68,29 @@ func AppendWindow(dst []byte, w *Window) []byte {
 // Newest returns the highest snapshot version that Decode reads.
 func Newest() uint8 { return reuseVersion }
 
-// Decode hands the windows of a snapshot to visit, in order; a window is valid until visit returns. It refuses what Append
-// and AppendWindow can't have written, after the windows before it, and passes an error of visit on.
+// Decode calls visit for each window of a snapshot, in order. The window is valid until visit returns. Decode stops at
+// the first malformed window or error from visit, and returns that error.
 func Decode(data []byte, visit func(w *Window) error) error {
-	_, data, err := split(data)
+	_, data, err := decodeHeader(data)
 	if err != nil {
 		return err
 	}
 	var w Window
 	for len(data) > 0 {
-		if len(data) < windowLen {
+		if len(data) < windowHeaderLen {
 			return errors.New("producer deduplication state: the snapshot ends inside a window's header")
 		}
 		w.Topic, w.Partition = binary.BigEndian.Uint16(data), binary.BigEndian.Uint16(data[2:])
 		w.ProducerID = binary.BigEndian.Uint64(data[4:])
 		n := uint64(binary.BigEndian.Uint32(data[12:]))
-		data = data[windowLen:]
+		data = data[windowHeaderLen:]
 		if n == 0 || n > uint64(len(data))/runLen {
 			return fmt.Errorf("producer deduplication state: %d runs of %v do not fit in the snapshot", n, &w)
 		}
 		w.Runs = w.Runs[:0]
 		for range n {
 			r := Run{binary.BigEndian.Uint64(data), binary.BigEndian.Uint64(data[8:]), binary.BigEndian.Uint64(data[16:])}
-			if !r.follows(w.Runs) {
+			if !r.validAfter(w.Runs) {
 				return fmt.Errorf("producer deduplication state: the runs of %v are not contiguous", &w)
 			}
 			w.Runs = append(w.Runs, r)
@@ -103,8 +103,8 @@ func Decode(data []byte, visit func(w *Window) error) error {
 	return nil
 }
 
-// follows reports whether r is valid and starts right after the last of runs.
-func (r Run) follows(runs []Run) bool {
+// validAfter reports whether r is valid and starts right after the last of runs.
+func (r Run) validAfter(runs []Run) bool {
 	if r.ProducerSeq == 0 || r.Sequence == 0 || r.Count == 0 || r.Count > math.MaxUint64-max(r.ProducerSeq, r.Sequence) {
 		return false
 	}

@@ -56,7 +56,7 @@ func TestDecode_RefusesWhatIsNeverWritten(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"nothing":        nil,
 		"a version":      append([]byte{2}, good[1:]...),
-		"half a header":  good[:1+windowLen-1],
+		"half a header":  good[:1+windowHeaderLen-1],
 		"half a run":     good[:len(good)-1],
 		"no runs":        encode([]Window{{Topic: 1, ProducerID: 1}}),
 		"an empty run":   encode([]Window{{Topic: 1, ProducerID: 1, Runs: []Run{{1, 1, 0}}}}),

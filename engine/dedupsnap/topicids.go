@@ -33,11 +33,11 @@ func (t TopicIDs) Wrap(snapshot []byte) []byte {
 
 // DecodeTopicIDs reads what Wrap added to a snapshot.
 func DecodeTopicIDs(data []byte) (TopicIDs, error) {
-	t, _, err := split(data)
+	t, _, err := decodeHeader(data)
 	return t, err
 }
 
-func split(data []byte) (t TopicIDs, windows []byte, err error) {
+func decodeHeader(data []byte) (t TopicIDs, windows []byte, err error) {
 	switch {
 	case len(data) == 0:
 		err = errors.New("the snapshot is empty")
