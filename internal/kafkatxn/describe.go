@@ -19,9 +19,9 @@ type Description struct {
 	Used bool
 }
 
-func (e *entry) describe() Description {
+func (e *idEntry) describe() Description {
 	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.timeout, State: e.outcome}
-	d.Used = e.open || e.decided > 0
+	d.Used = e.open || e.lastDecided > 0
 	switch {
 	case e.open:
 		d.State, d.StartedMs = Ongoing, e.activeMs
@@ -66,7 +66,7 @@ func (m *Machine) IDsOf(producers map[int64]bool) (ids []string) {
 // Writer is an open transaction in one partition.
 type Writer struct {
 	Description
-	// First is that of its Range.
+	// First is the Range.First of the transaction in this partition.
 	First uint64
 }
 

@@ -2,8 +2,8 @@ package kafkatxn
 
 import "github.com/mortarmq/mortarmq/internal/mutant"
 
-// Moving is told of rows just before they are submitted to the table of the Kafka groups. The function that it returns
-// gets the result of the write.
+// Moving is called with offsets just before they are written to the table of the Kafka groups. The function that it
+// returns is called with the result of the write.
 type Moving func(offsets []Row) (stored func(error))
 
 func outcomeOf(commit bool) State {
@@ -17,15 +17,15 @@ func outcomeOf(commit bool) State {
 // epoch. Repeating the last outcome succeeds, and so does aborting a transaction that has timed out. moving may be nil.
 func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
 	outcome := outcomeOf(commit)
-	switch e, repeated, code := m.ending(c); {
+	switch e, repeated, code := m.entryForEnd(c); {
 	case code != OK:
 		done(code)
 	case e.open:
-		next := e.ended(outcome, m.host.WallMs())
+		next := e.withOutcome(outcome, m.host.WallMs())
 		if !commit {
 			next.previous = NoProducer // or this would look like a timeout of the previous epoch
 		}
-		m.decide(e, c, next, moving, done)
+		m.storeDecision(e, c, next, moving, done)
 	case e.outcome == outcome:
 		done(OK)
 	case repeated:
@@ -42,37 +42,37 @@ func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
 // Unless the Host allows version 2, EndV2 is End, and done gets NoProducer: the producer keeps its epoch and sequences.
 func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving Moving, done func(Producer, Code)) {
 	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
-		m.End(c, commit, moving, giving(NoProducer, done))
+		m.End(c, commit, moving, withProducer(NoProducer, done))
 		return
 	}
 	outcome := outcomeOf(commit)
-	switch e, repeated, code := m.ending(c); {
+	switch e, repeated, code := m.entryForEnd(c); {
 	case code != OK:
 		done(NoProducer, code)
 	case repeated && e.outcome != outcome, !repeated && commit && !e.open:
 		done(NoProducer, InvalidState)
 	case !repeated:
-		next := e.ended(outcome, m.host.WallMs())
-		next.producer, next.previous, next.raised = e.producer.successor(freshID), e.producer, true
-		m.decide(e, c, next, moving, giving(next.producer, done))
+		next := e.withOutcome(outcome, m.host.WallMs())
+		next.producer, next.previous, next.epochRaised = e.producer.successor(freshID), e.producer, true
+		m.storeDecision(e, c, next, moving, withProducer(next.producer, done))
 	case e.producer.Epoch == lastEpoch: // a timeout has used up the epochs
-		next := e.record
-		next.producer, next.raised = e.producer.successor(freshID), true
+		next := e.idRecord
+		next.producer, next.epochRaised = e.producer.successor(freshID), true
 		m.acquire(e)
-		m.store(e, next, Write{}, giving(next.producer, done))
+		m.storeRecord(e, next, Write{}, withProducer(next.producer, done))
 	default:
 		done(e.producer, OK)
 	}
 }
 
-// ending is holder for a request to end a transaction. It also admits the producer whose epoch ended with the last
-// transaction, as long as no other is open, and then reports the request as repeated.
-func (m *Machine) ending(c Caller) (e *entry, repeated bool, code Code) {
-	e, code = m.holder(c)
+// entryForEnd is like callerEntry, for a request to end a transaction. It also accepts the producer that was replaced
+// when the last transaction ended, as long as no other is open, and then reports the request as repeated.
+func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
+	e, code = m.callerEntry(c)
 	switch {
-	case e == nil || code != Fenced && code != UnknownProducer || !e.endedEpochOf(c.Producer):
+	case e == nil || code != Fenced && code != UnknownProducer || !e.replacedAtEnd(c.Producer):
 		return e, false, code
-	case e.busy > 0:
+	case e.pendingChanges > 0:
 		return e, false, Busy
 	case e.open:
 		return e, false, Fenced
@@ -80,24 +80,25 @@ func (m *Machine) ending(c Caller) (e *entry, repeated bool, code Code) {
 	return e, true, OK
 }
 
-// decide stores next, which ends the transaction of an entry that is not busy. A commit moves the staged offsets.
-func (m *Machine) decide(e *entry, c Caller, next record, moving Moving, done func(Code)) {
+// storeDecision stores next, which ends the transaction of an entry that is not busy. A commit moves the staged
+// offsets.
+func (m *Machine) storeDecision(e *idEntry, c Caller, next idRecord, moving Moving, done func(Code)) {
 	var w Write
 	if next.outcome == CompleteCommit && len(e.staged) > 0 {
 		if m.staging.busyHolder(e.staged) != nil {
 			done(Busy)
 			return
 		}
-		w = m.move(e.staged, m.superseded(e.staged, e), moving)
+		w = m.offsetsWrite(e.staged, m.reviseStaged(e.staged, e), moving)
 	}
 	next.owner = c.nextOwner(e.describe())
 	m.acquire(e)
-	m.store(e, next, w, done)
+	m.storeRecord(e, next, w, done)
 }
 
 // Abort aborts a transaction for an administrator, as if it had timed out.
 func (m *Machine) Abort(c Caller, done func(Code)) {
-	e, code := m.transacting(c)
+	e, code := m.openEntry(c)
 	if code != OK {
 		done(code)
 		return

@@ -53,14 +53,15 @@ type Write struct {
 	Closed func()
 }
 
-// Host is the broker as the Machine sees it. No method blocks or calls back before it has returned. Callbacks have the
-// same exclusive access to the Machine as its methods. They are late while the cluster has no quorum, and never come if
-// the term ends first; the Machine is discarded then. Errors wrap a protocol.ErrorCode.
+// Host is what the Machine needs from the broker. No method blocks or calls back before it has returned. Callbacks have
+// the same exclusive access to the Machine as its methods. They are delayed while the cluster has no quorum, and never
+// run if the term ends first; the Machine is discarded then. Errors wrap a protocol.ErrorCode.
 type Host interface {
 	// Now is monotonic, and stands still while nothing can be committed.
 	Now() time.Duration
 	WallMs() uint64
-	// AgingMs is WallMs without the steps of the clock that must not expire what is kept for the given time.
+	// AgingMs returns the time by which to expire data that is retained for kept. It is WallMs without the clock steps
+	// that would expire such data early.
 	AgingMs(kept time.Duration) uint64
 	// AllowsV2 reports whether the feature level has version 2 of the protocol and of the rows. It never turns false.
 	AllowsV2() bool

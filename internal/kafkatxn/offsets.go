@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Of two changes to a group's offset, the one that was requested later stands, even if the earlier one is in a
+// Of two changes to a group's offset, the one that was requested later wins, even if the earlier one is in a
 // transaction that commits afterwards. So a write that changes an offset also changes the copies that open transactions
-// staged before it. Their commits then write what is there already.
+// staged before it. Their commits then rewrite the same value.
 
 // stagedOffset is a row that is written to the table of the Kafka groups if its transaction commits.
 type stagedOffset struct {
@@ -19,22 +19,22 @@ type stagedOffset struct {
 	order uint64
 }
 
-// staging indexes the offsets that undecided transactions have staged or are staging.
-type staging struct {
+// stagedIndex indexes the offsets that undecided transactions have staged or are staging.
+type stagedIndex struct {
 	// holders has the entries for each key. A busy entry may be there twice: with its record and with its next one.
-	holders   map[string][]*entry
+	holders   map[string][]*idEntry
 	bytes     int
 	lastOrder uint64
 }
 
-func (s *staging) add(e *entry, offsets []stagedOffset) {
+func (s *stagedIndex) add(e *idEntry, offsets []stagedOffset) {
 	s.bytes += stagedBytes(offsets)
 	for _, o := range offsets {
 		s.holders[o.Key], s.lastOrder = append(s.holders[o.Key], e), max(s.lastOrder, o.order)
 	}
 }
 
-func (s *staging) remove(e *entry, offsets []stagedOffset) {
+func (s *stagedIndex) remove(e *idEntry, offsets []stagedOffset) {
 	s.bytes -= stagedBytes(offsets)
 	for _, o := range offsets {
 		if list := s.holders[o.Key]; len(list) == 1 {
@@ -47,10 +47,10 @@ func (s *staging) remove(e *entry, offsets []stagedOffset) {
 }
 
 // busyHolder returns an entry that has one of the keys and a change in progress, or nil.
-func (s *staging) busyHolder(offsets []stagedOffset) *entry {
+func (s *stagedIndex) busyHolder(offsets []stagedOffset) *idEntry {
 	for _, o := range offsets {
 		for _, e := range s.holders[o.Key] {
-			if e.busy > 0 {
+			if e.pendingChanges > 0 {
 				return e
 			}
 		}
@@ -67,7 +67,7 @@ func (m *Machine) AddOffsets(c Caller, done func(Code)) {
 // MayStage returns OK if the caller Begins or has called AddOffsets in its open transaction, and otherwise the reason.
 // Other offsets may be the delayed ones of an earlier transaction.
 func (m *Machine) MayStage(c Caller) Code {
-	e, code := m.holder(c)
+	e, code := m.callerEntry(c)
 	if code == OK && !e.expectsOffsets && !c.Begins {
 		return InvalidState
 	}
@@ -77,7 +77,7 @@ func (m *Machine) MayStage(c Caller) Code {
 // Stage adds rows that are written to the table of the Kafka groups if the caller's transaction commits. It keeps
 // their values. They are Unstable as soon as Stage returns, unless it has failed.
 func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
-	e, code := m.holder(c)
+	e, code := m.callerEntry(c)
 	if code == OK && !e.open && !c.Begins {
 		code = InvalidState
 	}
@@ -103,10 +103,10 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 		done(OffsetsTooLarge)
 		return
 	}
-	next := e.record
+	next := e.idRecord
 	next.staged, next.open, next.activeMs = staged, true, m.startedMs(e)
 	m.acquire(e)
-	m.store(e, next, Write{}, done)
+	m.storeRecord(e, next, Write{}, done)
 }
 
 // HasStaged reports whether any key is Unstable.
@@ -137,23 +137,23 @@ func (m *Machine) Supersede(rows []Row, moving Moving) (busyID string) {
 	if e := m.staging.busyHolder(changes); e != nil {
 		return e.id
 	}
-	if revisions := m.superseded(changes, nil); len(revisions) > 0 {
-		m.host.Write(m.move(changes, revisions, moving))
+	if revisions := m.reviseStaged(changes, nil); len(revisions) > 0 {
+		m.host.Write(m.offsetsWrite(changes, revisions, moving))
 	}
 	return ""
 }
 
-// revision is the next state of an open transaction's offsets. An offset with a nil Value is to be dropped.
-type revision struct {
-	entry  *entry
+// offsetRevision is the next state of an open transaction's offsets. An offset with a nil Value is to be dropped.
+type offsetRevision struct {
+	entry  *idEntry
 	staged []stagedOffset
 	bytes  int
 }
 
-// superseded applies changes to the offsets that were staged before them. by is the entry that commits the changes, or
-// nil. No holder of their keys is busy.
-func (m *Machine) superseded(changes []stagedOffset, by *entry) (revisions []*revision) {
-	byEntry, total := map[*entry]*revision{}, m.staging.bytes
+// reviseStaged returns the revisions that apply changes to the offsets staged before them. by is the entry that commits
+// the changes, or nil. No entry that has staged one of their keys may be busy.
+func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions []*offsetRevision) {
+	byEntry, total := map[*idEntry]*offsetRevision{}, m.staging.bytes
 	for _, change := range changes {
 		for _, e := range m.staging.holders[change.Key] {
 			if e == by {
@@ -170,7 +170,7 @@ func (m *Machine) superseded(changes []stagedOffset, by *entry) (revisions []*re
 			}
 			r := byEntry[e]
 			if r == nil {
-				r = &revision{e, slices.Clone(e.staged), stagedBytes(e.staged)}
+				r = &offsetRevision{e, slices.Clone(e.staged), stagedBytes(e.staged)}
 				byEntry[e], revisions = r, append(revisions, r)
 			}
 			growth := len(change.Value) - len(old.Value)
@@ -184,8 +184,8 @@ func (m *Machine) superseded(changes []stagedOffset, by *entry) (revisions []*re
 	return revisions
 }
 
-// move returns the write that stores offsets and revisions. The revised entries are busy until it has ended.
-func (m *Machine) move(offsets []stagedOffset, revisions []*revision, moving Moving) Write {
+// offsetsWrite returns the write that stores offsets and revisions. The revised entries are busy until it has ended.
+func (m *Machine) offsetsWrite(offsets []stagedOffset, revisions []*offsetRevision, moving Moving) Write {
 	w := Write{Offsets: make([]Row, len(offsets))}
 	for i, o := range offsets {
 		w.Offsets[i] = o.Row
@@ -194,10 +194,10 @@ func (m *Machine) move(offsets []stagedOffset, revisions []*revision, moving Mov
 		w.Stored = moving(w.Offsets)
 	}
 	for _, r := range revisions {
-		next := r.entry.record
+		next := r.entry.idRecord
 		next.staged = slices.DeleteFunc(r.staged, func(o stagedOffset) bool { return o.Value == nil })
 		m.acquire(r.entry)
-		w = m.including(w, r.entry, next, func(Code) {})
+		w = m.addRecord(w, r.entry, next, func(Code) {})
 	}
 	return w
 }

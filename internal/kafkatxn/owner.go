@@ -9,11 +9,13 @@ type Users interface {
 }
 
 // MayUse reports whether the owner of an id, if it has one, lets the caller use it.
-func (c *Caller) MayUse(d Description) bool { return c.Admin || d.Owner == c.User || !c.owned(d) }
+func (c *Caller) MayUse(d Description) bool {
+	return c.Admin || d.Owner == c.User || !c.hasValidOwner(d)
+}
 
-// owned reports whether the stored owner of an id still counts. An administrator counts only once the id has had a
-// transaction, because fencing an id is the same request as starting a producer.
-func (c *Caller) owned(d Description) bool {
+// hasValidOwner reports whether the stored owner of an id still has the right to it. An administrator owns an id only
+// once it has had a transaction, because fencing an id is the same request as starting a producer.
+func (c *Caller) hasValidOwner(d Description) bool {
 	switch {
 	case d.Owner == "":
 		return false
@@ -27,7 +29,7 @@ func (c *Caller) owned(d Description) bool {
 
 // nextOwner returns the owner to store for a request of a caller that MayUse the id.
 func (c *Caller) nextOwner(d Description) string {
-	if c.Admin && (d.Used || c.owned(d)) {
+	if c.Admin && (d.Used || c.hasValidOwner(d)) {
 		return d.Owner
 	}
 	return c.User

@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// record is the stored state of a transactional id, which is the row's key. Integers are big-endian:
+// idRecord is the stored state of a transactional id, which is the row's key. Integers are big-endian:
 //
 //	version u8 | producer i64 | epoch i16 | previous producer i64 | previous epoch i16 | timeout_ms u32
 //	| active_ms u64 | decided u64 | outcome u8 | flags u8 | owner | (key | value | order u64) of each staged offset
 //
-// owner, key and value each begin with their length as a u32. Version 1 has neither order nor flagRaised.
-type record struct {
+// owner, key and value each begin with their length as a u32. Version 1 has neither order nor flagEpochRaised.
+type idRecord struct {
 	v2       bool
 	producer Producer
 	// previous is the producer that may still claim the current epoch: it asked for it, or its transaction ended.
 	previous Producer
-	// raised is set if EndV2 has replaced previous, to which the last transaction therefore belongs.
-	raised  bool
-	timeout time.Duration
+	// epochRaised is set if EndV2 replaced the producer. The last transaction then belongs to previous.
+	epochRaised bool
+	timeout     time.Duration
 	// activeMs is when the open transaction began, or else the time of the last change.
 	activeMs uint64
-	// decided is the number of the last transaction that has ended, and outcome is how. A new producer begins with
-	// Empty, which counts as aborted.
-	decided uint64
-	outcome State
+	// lastDecided is the number of the last transaction that has ended, and outcome is its result. A new producer
+	// begins with Empty, which counts as aborted.
+	lastDecided uint64
+	outcome     State
 	// open need not be stored for a transaction that has ranges.
 	open  bool
 	owner string
@@ -34,37 +34,37 @@ type record struct {
 }
 
 const (
-	recordHeader = 1 + 10 + 10 + 4 + 8 + 8 + 1 + 1
-	lengthBytes  = 4
-	orderBytes   = 8
+	recordHeaderLen = 1 + 10 + 10 + 4 + 8 + 8 + 1 + 1
+	lengthBytes     = 4
+	orderBytes      = 8
 
-	flagOpen   = 1
-	flagRaised = 2
+	flagOpen        = 1
+	flagEpochRaised = 2
 )
 
 var be = binary.BigEndian
 
-// current is the open transaction, or else the next one.
-func (r *record) current() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.decided + 1} }
+// currentTxn is the open transaction, or else the next one.
+func (r *idRecord) currentTxn() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.lastDecided + 1} }
 
-// committed returns the last transaction if it committed. Nothing changes the record until its ranges are closed.
-func (r *record) committed() (Txn, bool) {
+// lastCommitted returns the last transaction if it committed. Nothing changes the record until its ranges are closed.
+func (r *idRecord) lastCommitted() (Txn, bool) {
 	p := r.producer
-	if r.raised {
+	if r.epochRaised {
 		p = r.previous
 	}
-	return Txn{p.ID, p.Epoch, r.decided}, r.outcome == CompleteCommit
+	return Txn{p.ID, p.Epoch, r.lastDecided}, r.outcome == CompleteCommit
 }
 
-// endedEpochOf reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout.
-func (r *record) endedEpochOf(p Producer) bool {
-	return p == r.previous && p != NoProducer && (r.raised || r.outcome == CompleteAbort)
+// replacedAtEnd reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout.
+func (r *idRecord) replacedAtEnd(p Producer) bool {
+	return p == r.previous && p != NoProducer && (r.epochRaised || r.outcome == CompleteAbort)
 }
 
-// ended returns the record after its open transaction.
-func (r record) ended(outcome State, nowMs uint64) record {
-	r.decided, r.outcome, r.open, r.staged, r.activeMs = r.decided+1, outcome, false, nil, nowMs
-	r.raised = false
+// withOutcome returns a copy of the record in which the current transaction has ended.
+func (r idRecord) withOutcome(outcome State, nowMs uint64) idRecord {
+	r.lastDecided, r.outcome, r.open, r.staged, r.activeMs = r.lastDecided+1, outcome, false, nil, nowMs
+	r.epochRaised = false
 	return r
 }
 
@@ -75,8 +75,8 @@ func stagedBytes(rows []stagedOffset) (n int) {
 	return n
 }
 
-func (r *record) encode() []byte {
-	size := recordHeader + lengthBytes + len(r.owner) + stagedBytes(r.staged) + orderBytes*len(r.staged)
+func (r *idRecord) encode() []byte {
+	size := recordHeaderLen + lengthBytes + len(r.owner) + stagedBytes(r.staged) + orderBytes*len(r.staged)
 	b := append(make([]byte, 0, size), 1)
 	if r.v2 {
 		b[0] = 2
@@ -85,12 +85,12 @@ func (r *record) encode() []byte {
 		b = be.AppendUint16(be.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
 	}
 	b = be.AppendUint32(b, uint32(r.timeout.Milliseconds()))
-	b = append(be.AppendUint64(be.AppendUint64(b, r.activeMs), r.decided), byte(r.outcome), 0)
+	b = append(be.AppendUint64(be.AppendUint64(b, r.activeMs), r.lastDecided), byte(r.outcome), 0)
 	if r.open {
 		b[len(b)-1] |= flagOpen
 	}
-	if r.raised {
-		b[len(b)-1] |= flagRaised
+	if r.epochRaised {
+		b[len(b)-1] |= flagEpochRaised
 	}
 	b = appendField(b, r.owner)
 	for _, row := range r.staged {
@@ -114,26 +114,27 @@ func cutField(b []byte) (field, rest []byte, ok bool) {
 }
 
 func validHeader(value []byte) bool {
-	if len(value) < recordHeader || State(value[41]) > CompleteAbort {
+	if len(value) < recordHeaderLen || State(value[41]) > CompleteAbort {
 		return false
 	}
 	version, flags := value[0], value[42]
-	return version == 1 && flags <= flagOpen || version == 2 && flags <= flagOpen|flagRaised
+	return version == 1 && flags <= flagOpen || version == 2 && flags <= flagOpen|flagEpochRaised
 }
 
-// decodeRecord keeps parts of value.
-func decodeRecord(value []byte) (record, error) {
+// decodeRecord decodes a row. The values of the staged offsets alias value.
+func decodeRecord(value []byte) (idRecord, error) {
 	if !validHeader(value) {
-		return record{}, fmt.Errorf("a value of %d bytes has no valid header", len(value))
+		return idRecord{}, fmt.Errorf("a value of %d bytes has no valid header", len(value))
 	}
 	producer := func(b []byte) Producer { return Producer{int64(be.Uint64(b)), int16(be.Uint16(b[8:]))} }
-	r := record{
+	r := idRecord{
 		producer: producer(value[1:]), previous: producer(value[11:]),
 		timeout:  time.Duration(be.Uint32(value[21:])) * time.Millisecond,
-		activeMs: be.Uint64(value[25:]), decided: be.Uint64(value[33:]),
-		outcome: State(value[41]), open: value[42]&flagOpen != 0, raised: value[42]&flagRaised != 0, v2: value[0] == 2,
+		activeMs: be.Uint64(value[25:]), lastDecided: be.Uint64(value[33:]),
+		outcome: State(value[41]), open: value[42]&flagOpen != 0, epochRaised: value[42]&flagEpochRaised != 0,
+		v2: value[0] == 2,
 	}
-	owner, rest, ok := cutField(value[recordHeader:])
+	owner, rest, ok := cutField(value[recordHeaderLen:])
 	for r.owner = string(owner); ok && len(rest) > 0; {
 		var key, offset []byte
 		key, rest, _ = cutField(rest)
@@ -147,7 +148,7 @@ func decodeRecord(value []byte) (record, error) {
 		r.staged = append(r.staged, o)
 	}
 	if !ok {
-		return record{}, fmt.Errorf("a value of %d bytes is truncated", len(value))
+		return idRecord{}, fmt.Errorf("a value of %d bytes is truncated", len(value))
 	}
 	return r, nil
 }
@@ -160,12 +161,12 @@ func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("restoring a transactional id: %w", err)
 	}
-	if t, ok := r.committed(); ok {
+	if t, ok := r.lastCommitted(); ok {
 		committed = &t
 	}
-	used := r.open || r.decided > 0
-	if r = r.ended(Empty, r.activeMs); !used {
-		r.decided = 0 // or an administrator who has only fenced the id would own it
+	used := r.open || r.lastDecided > 0
+	if r = r.withOutcome(Empty, r.activeMs); !used {
+		r.lastDecided = 0 // or an administrator who has only fenced the id would own it
 	}
 	r.producer.Epoch, r.previous = lastEpoch, NoProducer
 	return r.encode(), committed, nil

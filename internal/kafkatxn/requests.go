@@ -21,32 +21,33 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 	case timeout < time.Millisecond || timeout > MaxTimeout:
 		done(NoProducer, InvalidTimeout)
 	case e == nil:
-		m.create(c, timeout, freshID, done)
+		m.createID(c, timeout, freshID, done)
 	case !c.MayUse(e.describe()):
 		done(NoProducer, NotOwner)
-	case e.busy > 0:
+	case e.pendingChanges > 0:
 		done(NoProducer, Busy)
-	case e.endedEpochOf(c.Producer) && !e.open && e.producer.Epoch < lastEpoch: // the next epoch is still unused
-		next := e.record
-		next.outcome, next.raised, next.timeout, next.activeMs = Empty, false, timeout, m.host.WallMs()
+	case e.replacedAtEnd(c.Producer) && !e.open && e.producer.Epoch < lastEpoch: // the next epoch is still unused
+		next := e.idRecord
+		next.outcome, next.epochRaised, next.timeout, next.activeMs = Empty, false, timeout, m.host.WallMs()
 		m.acquire(e)
-		m.store(e, next, Write{}, giving(next.producer, done))
+		m.storeRecord(e, next, Write{}, withProducer(next.producer, done))
 	case named && c.Producer == e.previous && e.producer.Epoch < lastEpoch:
 		done(e.producer, OK)
 	case named && c.Producer != e.previous && !e.heldBy(c.Producer):
 		done(NoProducer, Fenced)
 	case e.open && mutant.Is("epoch-raised-late"):
 		m.acquire(e)
-		m.store(e, e.ended(CompleteAbort, m.host.WallMs()), Write{}, func(Code) { m.Init(c, timeout, freshID, done) })
+		m.storeRecord(e, e.withOutcome(CompleteAbort, m.host.WallMs()), Write{},
+			func(Code) { m.Init(c, timeout, freshID, done) })
 	default:
 		m.acquire(e)
 		m.replaceProducer(e, c, timeout, freshID, Write{}, done)
 	}
 }
 
-func (e *entry) heldBy(p Producer) bool { return p == e.producer && p.Epoch < lastEpoch }
+func (e *idEntry) heldBy(p Producer) bool { return p == e.producer && p.Epoch < lastEpoch }
 
-func (m *Machine) create(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
+func (m *Machine) createID(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
 	var w Write
 	if len(m.ids) >= m.maxIDs {
 		if len(m.idle) == 0 {
@@ -55,29 +56,29 @@ func (m *Machine) create(c Caller, timeout time.Duration, freshID int64, done fu
 		}
 		oldest := m.idle[0]
 		m.acquire(oldest)
-		w = m.deletion(oldest)
+		w = m.deletionWrite(oldest)
 	}
-	e := &entry{id: c.ID, record: record{producer: NoProducer}, busy: 1}
+	e := &idEntry{id: c.ID, idRecord: idRecord{producer: NoProducer}, pendingChanges: 1}
 	m.ids[e.id] = e
 	m.replaceProducer(e, c, timeout, freshID, w, done)
 }
 
 // replaceProducer stores the next producer of an acquired entry, and in the same write aborts what is open.
 func (m *Machine) replaceProducer(
-	e *entry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
+	e *idEntry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
 ) {
-	next := e.record
+	next := e.idRecord
 	next.outcome, next.activeMs = Empty, m.host.WallMs()
 	if e.open {
-		next = e.ended(Empty, next.activeMs)
+		next = e.withOutcome(Empty, next.activeMs)
 	}
-	next.producer, next.previous, next.raised = e.producer.successor(freshID), c.Producer, false
+	next.producer, next.previous, next.epochRaised = e.producer.successor(freshID), c.Producer, false
 	next.timeout, next.owner = timeout, c.nextOwner(e.describe())
-	m.store(e, next, w, giving(next.producer, done))
+	m.storeRecord(e, next, w, withProducer(next.producer, done))
 }
 
-// giving returns a function that passes a result on to done, with p if it is OK.
-func giving(p Producer, done func(Producer, Code)) func(Code) {
+// withProducer returns a function that passes a result on to done, with p if it is OK.
+func withProducer(p Producer, done func(Producer, Code)) func(Code) {
 	return func(code Code) {
 		if code != OK {
 			p = NoProducer
@@ -103,18 +104,18 @@ func (m *Machine) Holds(c Caller) Code {
 	return OK
 }
 
-// holder returns the entry of a caller that Holds its id, if no change is in progress.
-func (m *Machine) holder(c Caller) (*entry, Code) {
+// callerEntry returns the entry of a caller that Holds its id, if no change is in progress.
+func (m *Machine) callerEntry(c Caller) (*idEntry, Code) {
 	e, code := m.ids[c.ID], m.Holds(c)
-	if code == OK && e.busy > 0 {
+	if code == OK && e.pendingChanges > 0 {
 		code = Busy
 	}
 	return e, code
 }
 
-// transacting is holder for a request that needs an open transaction.
-func (m *Machine) transacting(c Caller) (*entry, Code) {
-	e, code := m.holder(c)
+// openEntry is like callerEntry, but also requires an open transaction.
+func (m *Machine) openEntry(c Caller) (*idEntry, Code) {
+	e, code := m.callerEntry(c)
 	if code == OK && !e.open {
 		code = InvalidState
 	}
@@ -124,12 +125,12 @@ func (m *Machine) transacting(c Caller) (*entry, Code) {
 // AddPartitions lets the caller's transaction append to partitions, and begins it if necessary. After a failure some
 // of them may have been added.
 func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code)) {
-	e, code := m.holder(c)
+	e, code := m.callerEntry(c)
 	if code != OK {
 		done(code)
 		return
 	}
-	missing := slices.DeleteFunc(slices.Clone(partitions), e.has)
+	missing := slices.DeleteFunc(slices.Clone(partitions), e.hasPartition)
 	slices.SortFunc(missing, comparePartitions)
 	switch missing = slices.Compact(missing); {
 	case len(missing) == 0:
@@ -141,19 +142,19 @@ func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code
 	}
 	m.acquire(e)
 	startedMs := m.startedMs(e)
-	m.host.Open(e.current(), startedMs, missing, func(open []Range, err error) {
+	m.host.Open(e.currentTxn(), startedMs, missing, func(open []Range, err error) {
 		for _, r := range open {
 			e.addRange(r)
 		}
 		if !e.open && len(open) > 0 {
-			e.open, e.activeMs, e.due = true, startedMs, m.host.Now()+e.timeout
+			e.open, e.activeMs, e.deadline = true, startedMs, m.host.Now()+e.timeout
 		}
 		m.release(e)
-		done(openError(err))
+		done(openErrorCode(err))
 	})
 }
 
-func (e *entry) has(p Partition) bool {
+func (e *idEntry) hasPartition(p Partition) bool {
 	_, ok := e.ranges[p]
 	return ok
 }
@@ -163,7 +164,7 @@ func comparePartitions(a, b Partition) int {
 		cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Incarnation, b.Incarnation), cmp.Compare(a.Partition, b.Partition))
 }
 
-func openError(err error) Code {
+func openErrorCode(err error) Code {
 	switch {
 	case err == nil:
 		return OK
@@ -176,7 +177,7 @@ func openError(err error) Code {
 }
 
 // startedMs returns when the open transaction began, or else the present time.
-func (m *Machine) startedMs(e *entry) uint64 {
+func (m *Machine) startedMs(e *idEntry) uint64 {
 	if e.open {
 		return e.activeMs
 	}
@@ -185,8 +186,8 @@ func (m *Machine) startedMs(e *entry) uint64 {
 
 // MayAppend returns OK if the caller's open transaction has a partition, and otherwise the reason.
 func (m *Machine) MayAppend(c Caller, p Partition) Code {
-	e, code := m.holder(c)
-	if code == OK && !e.has(p) {
+	e, code := m.callerEntry(c)
+	if code == OK && !e.hasPartition(p) {
 		return InvalidState
 	}
 	return code

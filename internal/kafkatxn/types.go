@@ -56,7 +56,7 @@ type Producer struct {
 	Epoch int16
 }
 
-// NoProducer is what a producer names before it has been given an id.
+// NoProducer is what a producer sends before it has been given an id.
 var NoProducer = Producer{-1, -1}
 
 // lastEpoch is never given to a producer, so that every producer can be fenced without a new producer id.
@@ -79,7 +79,7 @@ type Caller struct {
 	User string
 	// Admin lets the caller use the ids of other users.
 	Admin bool
-	// Users tells whether an id's owner still counts. If it is nil, every owner does.
+	// Users is used to check that an id's owner still has the right to it. If it is nil, every owner does.
 	Users Users
 	// Begins lets Stage begin a transaction, as in version 2 of the protocol.
 	Begins bool
