@@ -14,20 +14,20 @@ const (
 	MaxGroupID = 65535
 	// MaxPartitionsPerTopic leaves out the number that means "any" on the wire.
 	MaxPartitionsPerTopic = 65534
-	// MaxPartitions bounds the partitions of all topics together, so that their bookkeeping stays within memory, and the rows of a journal's
-	// checkpoint table within its slots.
+	// MaxPartitions bounds the partitions of all topics together, so that their state fits in memory and in a journal's
+	// checkpoint table.
 	MaxPartitions = 1<<20 - 64
 	// MaxAssignments bounds the cursors of all groups together, see Group.Cursors.
 	MaxAssignments = 1 << 21
 )
 
 // CheckCreateTopic checks, before a topic is proposed, that a client may create it. pendingTopics and pendingPartitions
-// count what is proposed but not applied yet. The error wraps the code to answer with.
+// count what is proposed but not applied yet. The error wraps the code to respond with.
 func (s *State) CheckCreateTopic(name string, partitions uint16, pendingTopics, pendingPartitions int) error {
 	if err := protocol.ValidateTopic([]byte(name)); err != nil {
 		return err
 	}
-	return s.checkRoom(name, partitions, pendingTopics, pendingPartitions)
+	return s.checkNewTopic(name, partitions, pendingTopics, pendingPartitions)
 }
 
 // CheckCreateSystemTopic is CheckCreateTopic for the broker's own topics, whose names start with '$'.
@@ -35,10 +35,10 @@ func (s *State) CheckCreateSystemTopic(name string, partitions uint16, pendingTo
 	if err := protocol.ValidateLookup([]byte(name)); err != nil {
 		return err
 	}
-	return s.checkRoom(name, partitions, pendingTopics, pendingPartitions)
+	return s.checkNewTopic(name, partitions, pendingTopics, pendingPartitions)
 }
 
-func (s *State) checkRoom(name string, partitions uint16, pendingTopics, pendingPartitions int) error {
+func (s *State) checkNewTopic(name string, partitions uint16, pendingTopics, pendingPartitions int) error {
 	switch {
 	case s.topicNames[name] != nil:
 		return fmt.Errorf("topic %q exists: %w", name, protocol.CodeTopicExistsMismatch)
@@ -52,9 +52,9 @@ func (s *State) checkRoom(name string, partitions uint16, pendingTopics, pending
 	return nil
 }
 
-// CheckSameTopic checks what a DECLARE of an existing topic asks for: partitions 0, settings nil and a retention without limits
-// ask for nothing. Any count from the original to the current one matches, so that programs start after growth. The
-// error wraps protocol.CodeTopicExistsMismatch.
+// CheckSameTopic checks that a DECLARE matches an existing topic. A count of 0, nil settings and a retention without
+// limits match anything. So does any count from the original to the current one, so that programs still start after
+// partitions were added. The error wraps protocol.CodeTopicExistsMismatch.
 func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error {
 	if partitions != 0 && (partitions > t.Partitions || partitions < t.Partitions-t.Added) {
 		return fmt.Errorf("topic %q has %d partitions, not %d: declare it with %[2]d or 0, "+
@@ -83,8 +83,8 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 }
 
 // CheckCreateGroup checks, before a group is proposed, that it may be created; pending counts groups that are proposed
-// but not applied yet, pendingAssignments the cursors of these and of members that are joining. The error wraps the code to
-// answer with.
+// but not applied yet, pendingAssignments the cursors of these and of members that are joining. The error wraps the
+// code to respond with.
 func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssignments int) error {
 	if s.topics[topic] == nil {
 		return fmt.Errorf("topic %d does not exist: create it first (mortarmq topics create NAME): %w", topic, protocol.CodeUnknownTopic)
@@ -116,16 +116,16 @@ func (s *State) FreeGroup(pending int, after uint16, used func(id uint16) bool) 
 	return 0
 }
 
-// CheckCursors checks that the groups may have n cursors more, beside those that are pending. The error wraps the code to
-// answer with.
+// CheckCursors checks that n more cursors, in addition to the pending ones, stay within MaxAssignments. The error wraps
+// the code to respond with.
 func (s *State) CheckCursors(n, pending int) error {
-	if s.assignments+pending+n > MaxAssignments {
-		return fmt.Errorf("the broker's groups have %d partitions to assign and can't have %d more: delete groups: %w", s.assignments+pending, n, protocol.CodeGroupAssignmentLimit)
+	if s.cursorCount+pending+n > MaxAssignments {
+		return fmt.Errorf("the broker's groups have %d partitions to assign and can't have %d more: delete groups: %w", s.cursorCount+pending, n, protocol.CodeGroupAssignmentLimit)
 	}
 	return nil
 }
 
-// CheckSetGroup checks new settings for a group that exists. The error wraps the code to answer with.
+// CheckSetGroup checks new settings for a group that exists. The error wraps the code to respond with.
 func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	if settings.Broadcast != g.Settings.Broadcast {
 		return fmt.Errorf("group %q can't change its broadcast setting, because the cursors differ: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
@@ -140,7 +140,7 @@ func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	return settings.Validate() // inherited settings may conflict with named ones
 }
 
-// CheckSameKind checks that a client that wants to join a group takes it for the kind that it is. The error wraps
+// CheckSameKind checks that a joining client and the group agree on whether it is a broadcast group. The error wraps
 // protocol.CodeGroupExistsMismatch.
 func (g *Group) CheckSameKind(broadcast bool) error {
 	switch {
@@ -153,7 +153,7 @@ func (g *Group) CheckSameKind(broadcast bool) error {
 	}
 }
 
-// CheckSameGroup checks the settings that a client names for a group that exists; nil names none. The error wraps
+// CheckSameGroup checks that a client's settings match an existing group; nil matches any. The error wraps
 // protocol.CodeGroupExistsMismatch.
 func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 	if settings == nil || settings.Equal(&g.Settings) {
@@ -172,7 +172,7 @@ func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 		g.Name, settingsText(&g.Settings), settingsText(settings), advice, protocol.CodeGroupExistsMismatch)
 }
 
-// settingsText names settings in a sentence: JSON leaves out what is a default.
+// settingsText describes settings for an error message.
 func settingsText(s *GroupSettings) string {
 	if text := string(s.AppendJSON(nil)); text != "{}" {
 		return "the settings " + text

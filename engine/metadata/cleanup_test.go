@@ -14,7 +14,7 @@ func readStored(t *testing.T, text string) TopicSettings {
 	t.Helper()
 	r := newReader(appendString(nil, text))
 	s := r.topicSettings()
-	if err := r.end(); err != nil {
+	if err := r.finish(); err != nil {
 		t.Fatalf("reading %s: %v", text, err)
 	}
 	return s

@@ -18,12 +18,12 @@ const maxNameLen = protocol.MaxTopicLen
 // maxSettingsLen bounds the settings of one topic or group in the log, in bytes.
 const maxSettingsLen = 4096
 
-// ErrMalformed is wrapped by every error about bytes that are no mutation or snapshot of this version.
+// ErrMalformed is wrapped by every error about bytes that are not a valid mutation or snapshot.
 var ErrMalformed = errors.New("malformed metadata")
 
 var be = binary.BigEndian
 
-// AppendMutation appends the encoding of m. Names are at most 255 bytes long; the Check functions see to it.
+// AppendMutation appends the encoding of m. The Check functions ensure that names have at most 255 bytes.
 func AppendMutation(dst []byte, m Mutation) []byte {
 	dst = append(dst, Version, byte(m.Type()))
 	return m.appendFields(dst)
@@ -172,7 +172,7 @@ func DecodeMutation(b []byte) (Mutation, error) {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)
 		}
 	}
-	if err := r.end(); err != nil {
+	if err := r.finish(); err != nil {
 		return nil, fmt.Errorf("mutation (%v, %d bytes): %w", t, len(b), err)
 	}
 	return m, nil
@@ -243,7 +243,7 @@ func (r *reader) topicSettings() TopicSettings {
 	if err == nil && string(s.AppendJSON(nil)) != string(b) {
 		r.fail("topic settings are not in their canonical form")
 	} else if err == nil && s.Kafka != "" {
-		s, err = parseTopicSettings(b, (*topicSettingsJSON).takeStored)
+		s, err = parseTopicSettings(b, (*topicSettingsJSON).normalizeStored)
 	}
 	if err != nil {
 		r.fail("%v", err)
@@ -265,7 +265,7 @@ func (r *reader) groupSettings() GroupSettings {
 	return s
 }
 
-func (r *reader) end() error {
+func (r *reader) finish() error {
 	if !r.Bad && len(r.Rest) > 0 {
 		r.fail("%d bytes too many", len(r.Rest))
 	}

@@ -26,14 +26,14 @@ const (
 	ConfigDeleteRetention  = "delete.retention.ms"
 )
 
-// compactionKeys maps their native names, which requests may use instead.
+// compactionKeys maps the native names of the compaction times to those configs. Requests may use either name.
 var compactionKeys = map[string]string{
 	"compact_min_lag_ms":   ConfigMinCompactionLag,
 	"compact_max_lag_ms":   ConfigMaxCompactionLag,
 	"compact_tombstone_ms": ConfigDeleteRetention,
 }
 
-// MaxCompactionLagMs is the default and the most that applies of the maximum lag, and the default for tombstones.
+// MaxCompactionLagMs is the default and upper bound of CompactionTimes.MaxLagMs, and the default of TombstoneMs.
 const MaxCompactionLagMs = 24 * 3600 * 1000
 
 // CompactionTimes are a topic's effective settings, in milliseconds.
@@ -62,7 +62,7 @@ func (s TopicSettings) CompactionTimes() CompactionTimes {
 	}
 }
 
-// After returns the settings that a request for s leaves, if the topic had was.
+// After returns the settings that result when s is requested for a topic whose previous settings are in was.
 func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	switch {
 	case s.Compaction == Compacting:
@@ -78,7 +78,7 @@ func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	}
 	// A stored policy that the request leaves alone follows the setting.
 	configs[ConfigCleanupPolicy] = s.effectivePolicy(was.Retention.Limited() && s.Retention.Limited())
-	if kafka, err := NewKafkaConfigs(configs); err == nil { // else it is too long, and only reported that way
+	if kafka, err := NewKafkaConfigs(configs); err == nil { // if it is too long, ReportedKafkaConfigs corrects it
 		s.Kafka = kafka
 	}
 	return s
@@ -136,8 +136,8 @@ type compactionJSON struct {
 	TombstoneMs *int64 `json:"compact_tombstone_ms,omitempty"`
 }
 
-// takeCompactionTimes moves the times that are given under their native names to the Kafka configs.
-func (j *topicSettingsJSON) takeCompactionTimes() {
+// moveCompactionTimes moves the times that are given under their native names to the Kafka configs.
+func (j *topicSettingsJSON) moveCompactionTimes() {
 	for config, ms := range map[string]*int64{
 		ConfigMinCompactionLag: j.MinLagMs, ConfigMaxCompactionLag: j.MaxLagMs, ConfigDeleteRetention: j.TombstoneMs,
 	} {
@@ -168,8 +168,8 @@ func (c Compaction) json() (j compactionJSON) {
 	return j
 }
 
-// withTimesOf returns s with the compaction times that named has under their native names taken from source.
-func (s TopicSettings) withTimesOf(source TopicSettings, named Patch) TopicSettings {
+// withCompactionTimes returns s with some compaction times copied from source: those whose native keys are in named.
+func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
 	for key, config := range compactionKeys {
 		if named[key] == nil {

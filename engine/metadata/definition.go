@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Stamp says which version of a spread topic's definition a share's settings and groups are; see package definition.
-// It is zero for a plain topic and for an independent share.
+// Stamp identifies the version of a spread topic's definition that a share has applied; see package definition. It is
+// zero for a plain topic and for an independent share.
 type Stamp struct {
 	Version uint64
 	// Authority is the cluster id that this share had when it became the authority, and zero on a follower.
@@ -71,35 +71,35 @@ func (r *reader) definitionStamped() *DefinitionStamped {
 	return m
 }
 
-func (s *State) definitionStamped(m *DefinitionStamped) error {
+func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	t := s.topics[m.Topic]
 	switch {
 	case feature.Level(s.level) < feature.SpreadDefinitions.Level:
-		return invalid("a definition at feature level %d", s.FeatureLevel())
+		return invalidMutation("a definition at feature level %d", s.FeatureLevel())
 	case t == nil || s.routes.table.Find(t.Name) == nil:
-		return invalid("topic %d is not a share", m.Topic)
+		return invalidMutation("topic %d is not a share", m.Topic)
 	case m.Stamp.Version == 0:
-		return invalid("version 0 of the definition of topic %d", m.Topic)
+		return invalidMutation("version 0 of the definition of topic %d", m.Topic)
 	}
 	for _, x := range m.Groups {
 		if g := s.groups[x.Group]; g == nil || g.Topic != t.ID || x.DefinedID == 0 {
-			return invalid("group %d of topic %d gets the id %d", x.Group, m.Topic, x.DefinedID)
+			return invalidMutation("group %d of topic %d gets the id %d", x.Group, m.Topic, x.DefinedID)
 		}
 	}
 	for _, x := range m.Groups {
 		s.groups[x.Group].DefinedID = x.DefinedID
 	}
-	t.Stamp, t.changed, t.digest = m.Stamp, s.lastID+1, ""
+	t.Stamp, t.lastRedefined, t.digest = m.Stamp, s.lastID+1, ""
 	return nil
 }
 
-// redefined notes that the mutation being applied changes a topic's settings or groups. On an authority that is the
-// next version, which it returns; otherwise it returns 0.
-func (s *State) redefined(t *Topic) uint64 {
+// markRedefined records that the current mutation changes a share's settings or groups. On the authority it increments
+// the definition's version and returns it. Otherwise it returns 0.
+func (s *State) markRedefined(t *Topic) uint64 {
 	if s.routes.table.Find(t.Name) == nil {
 		return 0
 	}
-	t.changed, t.digest = s.lastID+1, ""
+	t.lastRedefined, t.digest = s.lastID+1, ""
 	if t.Stamp.Authority == [16]byte{} {
 		return 0
 	}
@@ -109,7 +109,7 @@ func (s *State) redefined(t *Topic) uint64 {
 
 // LastRedefined returns the id of the mutation that last changed a share's settings, groups or stamp. It is 0 if that
 // was before the snapshot that the State began with.
-func (t *Topic) LastRedefined() uint64 { return t.changed }
+func (t *Topic) LastRedefined() uint64 { return t.lastRedefined }
 
 // Groups returns the topic's groups in the order of their ids.
 func (t *Topic) Groups() []*Group { return t.groups.all() }
@@ -124,7 +124,7 @@ func (s *State) Definition(t *Topic, scope protocol.DefinitionScope, group strin
 	if coversSettings(scope) {
 		d.Settings = t.Settings.AppendJSON(nil)
 	}
-	for _, g := range s.groupsIn(t, scope, group) {
+	for _, g := range s.groupsInScope(t, scope, group) {
 		if !t.Reserves(g) {
 			d.Groups = append(d.Groups, definition.Group{
 				Name: g.Name, ID: g.DefinedID, Latest: g.Policy == protocol.StartLatest,
@@ -144,7 +144,7 @@ func coversOneGroup(scope protocol.DefinitionScope) bool {
 	return scope == protocol.DefinitionGroup || scope == protocol.DefinitionNewGroup
 }
 
-func (s *State) groupsIn(t *Topic, scope protocol.DefinitionScope, group string) []*Group {
+func (s *State) groupsInScope(t *Topic, scope protocol.DefinitionScope, group string) []*Group {
 	if scope == protocol.DefinitionWhole {
 		return t.Groups()
 	}
@@ -168,8 +168,8 @@ func (s *State) Digest(t *Topic) string {
 	return t.digest
 }
 
-// stamps encodes the stamps for a snapshot. It is empty if no share has one.
-func (s *State) stamps() []byte {
+// encodeStamps encodes the stamps for a snapshot. It is empty if no share has one.
+func (s *State) encodeStamps() []byte {
 	var b []byte
 	n := uint32(0)
 	for _, r := range s.routes.table {
@@ -191,7 +191,7 @@ func (s *State) stamps() []byte {
 	return append(be.AppendUint32(nil, n), b...)
 }
 
-// readStamps is the reverse of stamps.
+// readStamps is the reverse of encodeStamps.
 func (s *State) readStamps(r *reader) {
 	start := r.Rest
 	for range r.count(stampedMinLen) {
@@ -199,13 +199,13 @@ func (s *State) readStamps(r *reader) {
 		if r.Bad {
 			return
 		}
-		if err := s.definitionStamped(m); err != nil {
+		if err := s.applyDefinitionStamped(m); err != nil {
 			r.fail("%v", err)
 			return
 		}
-		s.topics[m.Topic].changed = 0
+		s.topics[m.Topic].lastRedefined = 0
 	}
-	if !r.Bad && !slices.Equal(s.stamps(), start[:len(start)-len(r.Rest)]) {
+	if !r.Bad && !slices.Equal(s.encodeStamps(), start[:len(start)-len(r.Rest)]) {
 		r.fail("the stamps of the shares are not in their canonical form")
 	}
 }

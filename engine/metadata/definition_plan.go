@@ -21,14 +21,14 @@ type Target struct {
 
 // TargetGroup is a group of a Target.
 type TargetGroup struct {
-	Name     string
-	Settings GroupSettings
-	id       uint64
-	latest   bool
+	Name           string
+	Settings       GroupSettings
+	id             uint64
+	startsAtLatest bool
 }
 
 // NewTarget checks the definition of a request. authority is the cluster id if the share is to become the authority,
-// and otherwise zero. The error wraps the code to answer with.
+// and otherwise zero. The error wraps the code to respond with.
 func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]byte) (*Target, error) {
 	w := &Target{scope: m.Scope, group: m.Group, stamp: Stamp{d.Version, authority}, byName: map[string]int{}}
 	if d.Version == 0 || d.Version > definition.MaxVersion {
@@ -36,7 +36,7 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 	}
 	var err error
 	if coversSettings(m.Scope) {
-		w.settings, err = parseDefined(d.Settings)
+		w.settings, err = parseDefinitionSettings(d.Settings)
 		if err != nil {
 			return nil, err
 		}
@@ -56,14 +56,14 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 			return nil, ErrLimitedShare
 		}
 		w.byName[g.Name] = len(w.groups)
-		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, id: g.ID, latest: g.Latest})
+		w.groups = append(w.groups, TargetGroup{Name: g.Name, Settings: settings, id: g.ID, startsAtLatest: g.Latest})
 	}
 	return w, nil
 }
 
-// parseDefined reads the topic settings of a definition. The authority has them, so what a new request could no longer
-// ask for is not refused.
-func parseDefined(b []byte) (TopicSettings, error) {
+// parseDefinitionSettings reads the topic settings of a definition. It does not validate the Kafka configs as a
+// request's are, because the authority has already accepted them.
+func parseDefinitionSettings(b []byte) (TopicSettings, error) {
 	s, err := parseTopicSettings(b, func(*topicSettingsJSON) error { return nil })
 	if s.Compacted() {
 		return s, ErrCompactedShare
@@ -71,7 +71,7 @@ func parseDefined(b []byte) (TopicSettings, error) {
 	if s.Import.Imported() {
 		return s, ErrImportedShare
 	}
-	if _, tooLong := s.stored(); tooLong != nil {
+	if _, tooLong := s.storedForm(); tooLong != nil {
 		return s, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
 	}
 	return s, err
@@ -87,7 +87,7 @@ type Step struct {
 	Stamp          *DefinitionStamped
 }
 
-// Redefines reports whether the step does more than to record a version.
+// Redefines reports whether the step does more than record a version.
 func (p *Step) Redefines() bool {
 	return len(p.Delete)+len(p.Replace)+len(p.Create)+len(p.Change) > 0 || p.Settings != nil ||
 		p.Stamp != nil && len(p.Stamp.Groups) > 0
@@ -100,12 +100,12 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 		return &Step{Stamp: &DefinitionStamped{Topic: t.ID, Stamp: Stamp{Version: t.Stamp.Version}}}
 	}
 	var p Step
-	for _, g := range s.groupsIn(t, w.scope, w.group) {
+	for _, g := range s.groupsInScope(t, w.scope, w.group) {
 		i, wanted := w.byName[g.Name]
 		switch {
 		case w.scope == protocol.DefinitionNewGroup && !t.Reserves(g):
 			return nil
-		case wanted && !w.groups[i].continues(t, g):
+		case wanted && !w.groups[i].canReuse(t, g):
 			p.Replace = append(p.Replace, g)
 		case !wanted && (!t.Reserves(g) || w.scope == protocol.DefinitionGroup):
 			p.Delete = append(p.Delete, g)
@@ -144,14 +144,14 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 	return &Step{Stamp: &stamp}
 }
 
-// continues reports whether the local group g can go on as w, with its cursors.
-func (w *TargetGroup) continues(t *Topic, g *Group) bool {
+// canReuse reports whether the local group g can become w and keep its cursors.
+func (w *TargetGroup) canReuse(t *Topic, g *Group) bool {
 	switch {
 	case g.Settings.Broadcast != w.Settings.Broadcast || g.Settings.Shared != w.Settings.Shared,
 		g.Settings.ByKey() != w.Settings.ByKey():
 		return false
 	case t.Reserves(g): // a group that starts at the first message must not skip any
-		return w.latest || g.Policy == protocol.StartEarliest || g.Settings.Broadcast
+		return w.startsAtLatest || g.Policy == protocol.StartEarliest || g.Settings.Broadcast
 	}
 	return g.DefinedID == 0 || g.DefinedID == w.id
 }

@@ -1,11 +1,11 @@
-// Package metadata is the fold over the metadata mutation log: topics, groups, members, assignments and leaders.
+// Package metadata is the state machine of the metadata log: topics, groups, members, assignments and leaders.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 //
-// It is pure: no I/O, no clock, no goroutine, no lock, no randomness. The one writer (the leader) checks a change against
-// the State (CheckCreateTopic and friends), proposes it as a Mutation, and applies it when the log has committed it; every
-// replica and every recovery applies the same mutations in the same order and arrives at the same State, byte for byte in
-// its snapshot.
+// It is pure: no I/O, no clock, no goroutine, no lock, no randomness. The one writer (the leader) checks a change
+// against the State (CheckCreateTopic and friends), proposes it as a Mutation, and applies it when the log has
+// committed it; every replica and every recovery applies the same mutations in the same order and arrives at the same
+// State, byte for byte in its snapshot.
 //
 // # Mutation, version 1
 //

@@ -29,9 +29,9 @@ func (r *reader) writeFence() *WriteFence {
 // Fenced reports whether writes are fenced.
 func (s *State) Fenced() bool { return s.fenced }
 
-func (s *State) writeFence(m *WriteFence) error {
+func (s *State) applyWriteFence(m *WriteFence) error {
 	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
-		return invalid("write fence at feature level %d", s.FeatureLevel())
+		return invalidMutation("write fence at feature level %d", s.FeatureLevel())
 	}
 	s.fenced = m.On
 	return nil

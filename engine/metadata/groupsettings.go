@@ -21,7 +21,7 @@ const (
 	StrategySticky Strategy = iota
 	// StrategyAveragely gives each member a run of neighbouring partitions.
 	StrategyAveragely
-	// StrategyCircle deals the partitions out one by one.
+	// StrategyCircle assigns the partitions round-robin.
 	StrategyCircle
 )
 
@@ -59,8 +59,8 @@ func (r Retry) String() string {
 const (
 	// MaxRetryDelays is the most delays in a list.
 	MaxRetryDelays = 64
-	// MinRetryDelay and MaxRetryDelay bound a delay of a list, MaxOrderedDelay that of an ordered group: its partition
-	// stands still meanwhile.
+	// MinRetryDelay and MaxRetryDelay bound each delay in a list. MaxOrderedDelay is the upper bound in an ordered
+	// group, where a retry blocks its partition.
 	MinRetryDelay   = 10 * time.Millisecond
 	MaxRetryDelay   = 24 * time.Hour
 	MaxOrderedDelay = 30 * time.Second
@@ -93,8 +93,8 @@ var rocketMQDelays = []time.Duration{
 type GroupSettings struct {
 	// Strategy ("strategy": "sticky", "averagely" or "circle").
 	Strategy Strategy
-	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true). It
-	// can't be changed later, and excludes the settings for retries and assignment.
+	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true).
+	// It can't be changed later, and excludes the settings for retries and assignment.
 	Broadcast bool
 	// Ordered holds a partition's next message back until the one before is done ("ordered": true). In a shared
 	// group it orders only the messages of each key, and cannot be changed later.
@@ -106,11 +106,12 @@ type GroupSettings struct {
 	// Retry and, with RetryList only, Delays ("retry": "exponential", "rocketmq" or a list of milliseconds).
 	Retry  Retry
 	Delays []time.Duration
-	// Handover is how long a rebalance waits for running handlers; 0: only the time to confirm a REVOKE ("handover_ms").
+	// Handover is how long a rebalance waits for running handlers; 0: only the time to confirm a REVOKE
+	// ("handover_ms").
 	Handover time.Duration
 	// IdleExpiry is how long the group may be without members before it is deleted; 0: forever ("idle_expiry_ms").
 	IdleExpiry time.Duration
-	// Shared has all members lease single messages of all partitions ("shared": true). It cannot be changed later.
+	// Shared lets every member lease single messages from any partition ("shared": true). It cannot be changed later.
 	Shared bool
 	// MaxMembers limits the members; 0: the default for the kind of group ("max_members").
 	MaxMembers uint16
@@ -118,7 +119,7 @@ type GroupSettings struct {
 	Tags []string
 	// Paused stops new deliveries ("paused": true).
 	Paused bool
-	// MaxAge has messages skipped that were stored, or became due, longer ago; 0: none are ("max_age_ms").
+	// MaxAge skips messages that were stored, or became due, longer ago than this; 0: no limit ("max_age_ms").
 	MaxAge time.Duration
 	// MaxInFlight limits the messages that the members of a work queue have together; 0: no limit ("max_in_flight").
 	MaxInFlight uint16
@@ -155,8 +156,8 @@ func (s *GroupSettings) Attempts(broker int) int {
 	}
 }
 
-// RetryDelays returns the delays before the second, third, ... attempt, the last of which repeats; nil stands for the
-// ledger's own exponential ones. Not to be changed.
+// RetryDelays returns the delays before the second and later attempts. The last delay repeats. nil selects the ledger's
+// exponential backoff. The caller must not modify the result.
 func (s *GroupSettings) RetryDelays() []time.Duration {
 	switch {
 	case s.Retry == RetryRocketMQ:
@@ -209,7 +210,7 @@ func ParseGroupSettings(b []byte) (GroupSettings, error) {
 	var j groupSettingsJSON
 	err := parseObject(b, &j, groupKeys...)
 	if err == nil {
-		err = s.fill(&j)
+		err = s.fillFromJSON(&j)
 	}
 	if err != nil {
 		return GroupSettings{}, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
@@ -217,7 +218,7 @@ func ParseGroupSettings(b []byte) (GroupSettings, error) {
 	return s, nil
 }
 
-func (s *GroupSettings) fill(j *groupSettingsJSON) error {
+func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 	s.Broadcast, s.Ordered, s.Shared, s.Paused = j.Broadcast, j.Ordered, j.Shared, j.Paused
 	if j.MaxMembers < 0 || j.MaxMembers > math.MaxUint16 {
 		return fmt.Errorf("max_members is %d: use 1 to %d, or 0 for the default", j.MaxMembers, math.MaxUint16)
@@ -249,7 +250,7 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 		return err
 	}
 	var err error
-	s.Tags, err = filterTags(j.Tags)
+	s.Tags, err = normalizeTags(j.Tags)
 	if err != nil {
 		return err
 	}
@@ -265,7 +266,7 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 	if err != nil {
 		return err
 	}
-	return s.combine()
+	return s.checkCombination()
 }
 
 func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
@@ -287,8 +288,8 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 	return time.Duration(ms) * time.Millisecond, nil
 }
 
-// combine checks that the settings fit each other.
-func (s *GroupSettings) combine() error {
+// checkCombination refuses settings that conflict with each other.
+func (s *GroupSettings) checkCombination() error {
 	if s.Shared && (s.Broadcast || s.Strategy != StrategySticky || s.Handover != 0) {
 		return errors.New("a shared group assigns no partitions: omit broadcast, strategy and handover_ms")
 	}
@@ -304,9 +305,9 @@ func (s *GroupSettings) combine() error {
 	return nil
 }
 
-// Validate checks that settings fit each other. The error wraps protocol.CodeGroupExistsMismatch.
+// Validate refuses settings that conflict with each other. The error wraps protocol.CodeGroupExistsMismatch.
 func (s *GroupSettings) Validate() error {
-	if err := s.combine(); err != nil {
+	if err := s.checkCombination(); err != nil {
 		return fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
 	}
 	return nil

@@ -16,8 +16,8 @@ const (
 	MaxFilterBytes = 1024
 )
 
-// filterTags validates the tags of a filter and returns them sorted and distinct.
-func filterTags(tags []string) ([]string, error) {
+// normalizeTags validates the tags of a filter and returns them sorted and distinct.
+func normalizeTags(tags []string) ([]string, error) {
 	tags = slices.Compact(slices.Sorted(slices.Values(tags)))
 	size := 0
 	for _, tag := range tags {
@@ -25,7 +25,7 @@ func filterTags(tags []string) ([]string, error) {
 		switch {
 		case tag == "" || len(tag) > batch.MaxTagLen:
 			return nil, fmt.Errorf("tags has a tag of %d bytes: use 1 to %d", len(tag), batch.MaxTagLen)
-		case strings.ContainsFunc(tag, unfitForFilter):
+		case strings.ContainsFunc(tag, invalidTagRune):
 			return nil, fmt.Errorf("tags has %.64q: use valid UTF-8 without control characters", tag)
 		}
 	}
@@ -35,8 +35,8 @@ func filterTags(tags []string) ([]string, error) {
 	return tags, nil
 }
 
-// CheckNewTags refuses the subscription expressions of RocketMQ, which as tags would match nothing and skip every message. A
-// tag that is among the group's stored ones stays allowed. The error wraps protocol.CodeGroupExistsMismatch.
+// CheckNewTags refuses the subscription expressions of RocketMQ, which as tags would match nothing and skip every
+// message. A tag that is among the group's stored ones stays allowed. The error wraps protocol.CodeGroupExistsMismatch.
 func CheckNewTags(tags, stored []string) error {
 	for _, tag := range tags {
 		var advice string
@@ -56,8 +56,9 @@ func CheckNewTags(tags, stored []string) error {
 	return nil
 }
 
-// unfitForFilter includes U+FFFD because JSON decoding turns invalid UTF-8 into it, and such a filter would skip what it was meant to match.
-func unfitForFilter(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
+// invalidTagRune reports whether r is not allowed in a filter. That includes U+FFFD, because JSON decoding turns
+// invalid UTF-8 into it, and the filter would then skip the messages that it was meant to match.
+func invalidTagRune(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
 
 // appendTags writes the JSON list itself, because the stored form must not depend on the Go version.
 func appendTags(dst []byte, tags []string) []byte {

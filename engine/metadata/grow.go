@@ -52,28 +52,28 @@ func (s *State) CheckGrowth(t *Topic, partitions uint16, pendingPartitions, pend
 	return sets * added, nil
 }
 
-func (s *State) topicGrown(m *TopicGrown) error {
+func (s *State) applyTopicGrown(m *TopicGrown) error {
 	t := s.topics[m.Topic]
 	switch {
 	case feature.Level(s.FeatureLevel()) < feature.AddedPartitions.Level:
-		return invalid("partitions are added at feature level %d", s.FeatureLevel())
+		return invalidMutation("partitions are added at feature level %d", s.FeatureLevel())
 	case t == nil:
-		return invalid("topic %d does not exist", m.Topic)
+		return invalidMutation("topic %d does not exist", m.Topic)
 	case m.Partitions <= t.Partitions || m.Partitions > MaxPartitionsPerTopic:
-		return invalid("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
+		return invalidMutation("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
 	}
-	if err := s.plainTopic(t.Name); err != nil {
+	if err := s.checkPlainTopic(t.Name); err != nil {
 		return err
 	}
 	added := m.Partitions - t.Partitions
 	t.Partitions, t.Added, s.partitions = m.Partitions, t.Added+added, s.partitions+int(added)
-	if t.firsts != nil {
-		t.firsts = append(t.firsts, make([]uint64, added)...)
+	if t.firstSequences != nil {
+		t.firstSequences = append(t.firstSequences, make([]uint64, added)...)
 	}
 	for _, g := range t.Groups() {
-		s.assignments -= g.Cursors()
+		s.cursorCount -= g.Cursors()
 		g.Parts, g.Added = append(g.Parts, make([]Part, added)...), g.Added+added
-		s.assignments += g.Cursors()
+		s.cursorCount += g.Cursors()
 		for i := range g.Members {
 			g.Members[i].Added += added
 		}
@@ -88,11 +88,11 @@ func (s *State) topicGrown(m *TopicGrown) error {
 // An entry is the Added of a topic (group and member are 0), of a group (member is 0) or of a member. Zeros are left
 // out. Entries ascend by their first three fields.
 const (
-	grownVersion = 6
-	grownLen     = 2 + 2 + 8 + 2
+	grownVersion   = 6
+	growthEntryLen = 2 + 2 + 8 + 2
 )
 
-// appendGrowth appends that prefix, or nothing if no topic has grown.
+// appendGrowth appends the snapshot prefix of grownVersion, or nothing if no topic has grown.
 func (s *State) appendGrowth(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
@@ -115,13 +115,13 @@ func (s *State) appendGrowth(dst []byte) []byte {
 	if list == nil {
 		return dst
 	}
-	return append(be.AppendUint32(append(dst, grownVersion), uint32(len(list)/grownLen)), list...)
+	return append(be.AppendUint32(append(dst, grownVersion), uint32(len(list)/growthEntryLen)), list...)
 }
 
 // decodeGrown is DecodeSnapshot for grownVersion.
 func decodeGrown(b []byte) (*State, error) {
 	r := newReader(b[1:])
-	list := newReader(r.Take(r.count(grownLen) * grownLen))
+	list := newReader(r.Take(r.count(growthEntryLen) * growthEntryLen))
 	if len(r.Rest) == 0 || r.Rest[0] >= grownVersion {
 		r.fail("no snapshot follows the added partitions")
 	}
@@ -152,7 +152,7 @@ func (s *State) setAdded(topic, group uint16, member uint64, added uint16) {
 	case member == 0:
 		g.Added = added
 	default:
-		if at, ok := g.member(member); ok && added <= g.Added {
+		if at, ok := g.findMember(member); ok && added <= g.Added {
 			g.Members[at].Added = added
 		}
 	}

@@ -37,71 +37,71 @@ const (
 // configRule describes the valid values of a config.
 type configRule struct {
 	kind ConfigType
-	// valid describes the values for an error message.
-	valid string
+	// description describes the values for an error message.
+	description string
 	// canonical returns the one spelling of a value that is stored, or false if the value is invalid.
 	canonical func(value string) (string, bool)
 }
 
 // configRules has the topic configs of Apache Kafka 4.4.
 var configRules = map[string]configRule{
-	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", cleanupPolicies},
-	ConfigMaxMessageBytes:   integer(ConfigInt, 0, protocol.MaxBatchLen),
-	ConfigMinInSyncReplicas: integer(ConfigInt, 1, math.MaxInt32),
+	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", parseCleanupPolicies},
+	ConfigMaxMessageBytes:   integerRule(ConfigInt, 0, protocol.MaxBatchLen),
+	ConfigMinInSyncReplicas: integerRule(ConfigInt, 1, math.MaxInt32),
 	ConfigRetentionBytes:    atLeast(math.MinInt64),
 	ConfigRetentionMs:       atLeast(-1),
 	ConfigTimestampType:     oneOf("CreateTime", "LogAppendTime"),
 
 	"compression.gzip.level":                  oneLevelOf("-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"),
-	"compression.lz4.level":                   integer(ConfigInt, 1, 17),
+	"compression.lz4.level":                   integerRule(ConfigInt, 1, 17),
 	"compression.type":                        oneOf("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
-	"compression.zstd.level":                  integer(ConfigInt, -1<<17, 22),
+	"compression.zstd.level":                  integerRule(ConfigInt, -1<<17, 22),
 	"delete.retention.ms":                     atLeast(0),
-	"errors.deadletterqueue.group.enable":     boolean,
+	"errors.deadletterqueue.group.enable":     booleanRule,
 	"file.delete.delay.ms":                    atLeast(0),
 	"flush.messages":                          atLeast(1),
 	"flush.ms":                                atLeast(0),
-	"follower.replication.throttled.replicas": replicaList,
-	"index.interval.bytes":                    integer(ConfigInt, 0, math.MaxInt32),
-	"leader.replication.throttled.replicas":   replicaList,
+	"follower.replication.throttled.replicas": replicaListRule,
+	"index.interval.bytes":                    integerRule(ConfigInt, 0, math.MaxInt32),
+	"leader.replication.throttled.replicas":   replicaListRule,
 	"local.retention.bytes":                   atLeast(-2),
 	"local.retention.ms":                      atLeast(-2),
 	"max.compaction.lag.ms":                   atLeast(1),
 	"message.timestamp.after.max.ms":          atLeast(0),
 	"message.timestamp.before.max.ms":         atLeast(0),
-	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", ratio},
+	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", parseRatio},
 	"min.compaction.lag.ms":                   atLeast(0),
-	"preallocate":                             boolean,
+	"preallocate":                             booleanRule,
 	"remote.copy.lag.bytes":                   atLeast(-1),
 	"remote.copy.lag.ms":                      atLeast(-1),
-	"remote.log.copy.disable":                 boolean,
-	"remote.log.delete.on.disable":            boolean,
-	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", folded("false")},
-	"segment.bytes":                           integer(ConfigInt, 1<<20, math.MaxInt32),
-	"segment.index.bytes":                     integer(ConfigInt, 4, math.MaxInt32),
+	"remote.log.copy.disable":                 booleanRule,
+	"remote.log.delete.on.disable":            booleanRule,
+	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", oneOfAnyCase("false")},
+	"segment.bytes":                           integerRule(ConfigInt, 1<<20, math.MaxInt32),
+	"segment.index.bytes":                     integerRule(ConfigInt, 4, math.MaxInt32),
 	"segment.jitter.ms":                       atLeast(0),
 	"segment.ms":                              atLeast(1),
-	"unclean.leader.election.enable":          boolean,
+	"unclean.leader.election.enable":          booleanRule,
 
 	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
-	"message.downconversion.enable":       boolean,
-	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", kafkaVersion},
+	"message.downconversion.enable":       booleanRule,
+	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", parseKafkaVersion},
 	"message.timestamp.difference.max.ms": atLeast(0),
 }
 
 var (
-	boolean     = configRule{ConfigBool, "true or false", folded("true", "false")}
-	replicaList = configRule{ConfigList, "*, or a list of partition:broker", replicas}
+	booleanRule     = configRule{ConfigBool, "true or false", oneOfAnyCase("true", "false")}
+	replicaListRule = configRule{ConfigList, "*, or a list of partition:broker", parseReplicaList}
 )
 
-func integer(kind ConfigType, least, most int64) configRule {
+func integerRule(kind ConfigType, least, most int64) configRule {
 	return configRule{kind, fmt.Sprintf("a whole number from %d to %d", least, most), func(v string) (string, bool) {
 		n, err := strconv.ParseInt(v, 10, 64)
 		return strconv.FormatInt(n, 10), err == nil && least <= n && n <= most
 	}}
 }
 
-func atLeast(least int64) configRule { return integer(ConfigLong, least, math.MaxInt64) }
+func atLeast(least int64) configRule { return integerRule(ConfigLong, least, math.MaxInt64) }
 
 func oneOf(words ...string) configRule {
 	return configRule{ConfigString, "one of " + strings.Join(words, ", "), func(v string) (string, bool) {
@@ -115,33 +115,33 @@ func oneLevelOf(levels ...string) configRule {
 	return rule
 }
 
-// folded accepts the words in any case.
-func folded(words ...string) func(string) (string, bool) {
+// oneOfAnyCase accepts the words in any case.
+func oneOfAnyCase(words ...string) func(string) (string, bool) {
 	return func(v string) (string, bool) {
 		v = strings.ToLower(v)
 		return v, slices.Contains(words, v)
 	}
 }
 
-func ratio(v string) (string, bool) {
+func parseRatio(v string) (string, bool) {
 	f, err := strconv.ParseFloat(v, 64)
 	return v, err == nil && 0 <= f && f <= 1
 }
 
-func kafkaVersion(v string) (string, bool) {
+func parseKafkaVersion(v string) (string, bool) {
 	major, rest, _ := strings.Cut(v, ".")
 	return v, isDigits(major) && rest != "" && isDigits(rest[:1])
 }
 
 func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-func cleanupPolicies(v string) (string, bool) {
+func parseCleanupPolicies(v string) (string, bool) {
 	list := SplitConfigList(v)
 	unknown := func(policy string) bool { return policy != "delete" && policy != "compact" }
 	return strings.Join(list, ","), !slices.ContainsFunc(list, unknown)
 }
 
-func replicas(v string) (string, bool) {
+func parseReplicaList(v string) (string, bool) {
 	list := SplitConfigList(v)
 	return strings.Join(list, ","), v == "*" || !slices.ContainsFunc(list, func(pair string) bool {
 		partition, broker, _ := strings.Cut(pair, ":")
@@ -180,7 +180,7 @@ func checkConfigs(configs map[string]string, current KafkaConfigs) error {
 		}
 		value, ok := rule.canonical(strings.TrimSpace(configs[name]))
 		if !ok {
-			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.valid)
+			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.description)
 		}
 		configs[name], changed[name] = value, true
 	}

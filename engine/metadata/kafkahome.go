@@ -77,9 +77,9 @@ func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error
 	return &KafkaHomeChanged{next}, nil
 }
 
-func (s *State) kafkaHomeChanged(m *KafkaHomeChanged) error {
+func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
 	if feature.Level(s.level) < feature.KafkaHome.Level {
-		return invalid("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
+		return invalidMutation("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
 	}
 	s.kafkaHome = &m.State
 	return nil
@@ -107,14 +107,14 @@ func decodeKafkaHome(b []byte) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.kafkaHomeChanged(m); err != nil {
+	if err := s.applyKafkaHomeChanged(m); err != nil {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w: %w", len(b), err, ErrMalformed)
 	}
 	return s, nil
 }
 
-// adopts reports whether r, the first route of its name, makes the plain topic t its only share.
-func (s *State) adopts(r *Route, t *Topic) bool {
+// canAdopt reports whether r, the first route of its name, makes the plain topic t its only share.
+func (s *State) canAdopt(r *Route, t *Topic) bool {
 	return s.kafkaHome.IsHome() && r.State == protocol.RouteActive && r.Local == 0 && len(r.Shares) == 1 &&
 		r.Shares[0].Partitions == t.Partitions
 }
@@ -129,7 +129,7 @@ func (s *State) PlanAdoption(r *protocol.TopicRoute, cluster [16]byte) (*Route, 
 	switch {
 	case s.routes.table.Find(r.Topic) != nil:
 		return s.PlanRoute(r, cluster)
-	case t == nil || !s.adopts(next, t):
+	case t == nil || !s.canAdopt(next, t):
 		return refuse("the home has no such topic with %d partitions; repeat the command", r.Partitions())
 	}
 	for _, g := range t.Groups() {

@@ -13,7 +13,8 @@ import (
 // maxKafkaConfigsLen bounds the names and values of a topic's Kafka configs together, in bytes.
 const maxKafkaConfigsLen = 2048
 
-// KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. A string keeps TopicSettings comparable.
+// KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. A string keeps
+// TopicSettings comparable.
 type KafkaConfigs string
 
 // NewKafkaConfigs checks the size and the characters of configs. checkConfigs checks their meaning.
@@ -55,7 +56,7 @@ func (k KafkaConfigs) Map() map[string]string {
 // KeyLimit returns the length in bytes of the longest key that the topic may hold.
 func (s TopicSettings) KeyLimit() int { return max(int(s.MaxKeyBytes), protocol.MaxKeyLen) }
 
-// readKafka takes the settings that came with the Kafka listener from j.
+// readKafka validates max_key_bytes and the Kafka configs of j, and copies them to s.
 func (s *TopicSettings) readKafka(j *topicSettingsJSON) (err error) {
 	if n := j.MaxKeyBytes; n != 0 && (n < protocol.MaxKeyLen || n > math.MaxUint16) {
 		return fmt.Errorf("max_key_bytes is %d: use %d to %d", n, protocol.MaxKeyLen, math.MaxUint16)
@@ -66,7 +67,7 @@ func (s *TopicSettings) readKafka(j *topicSettingsJSON) (err error) {
 	return err
 }
 
-// inheritKafka returns s with the settings of this file taken from current, unless named has them.
+// inheritKafka returns s with MaxKeyBytes and the Kafka configs copied from current, unless named sets them.
 func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSettings {
 	if named["max_key_bytes"] == nil {
 		s.MaxKeyBytes = current.MaxKeyBytes
@@ -84,12 +85,13 @@ func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSet
 	return s
 }
 
-// CheckChange checks that the topic's messages stay valid under new settings. The error wraps protocol.CodeInvalidTopic.
+// CheckChange checks that the topic's messages stay valid under new settings. The error wraps
+// protocol.CodeInvalidTopic.
 func (t *Topic) CheckChange(s TopicSettings) error {
 	if was := t.Settings.KeyLimit(); s.KeyLimit() < was {
 		return fmt.Errorf("max_key_bytes of topic %q is %d and cannot be lowered, because such keys may be stored: %w", t.Name, was, protocol.CodeInvalidTopic)
 	}
-	if _, err := s.stored(); err != nil {
+	if _, err := s.storedForm(); err != nil {
 		return fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return t.Settings.Import.checkChange(s.Import)

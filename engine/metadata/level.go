@@ -13,9 +13,9 @@ func (m *FeatureLevel) appendFields(dst []byte) []byte { return be.AppendUint16(
 // FeatureLevel returns the finalized feature level, at least 1.
 func (s *State) FeatureLevel() uint16 { return max(s.level, uint16(feature.Base)) }
 
-func (s *State) featureLevel(m *FeatureLevel) error {
+func (s *State) applyFeatureLevel(m *FeatureLevel) error {
 	if m.Level <= s.FeatureLevel() {
-		return invalid("feature level %d follows %d", m.Level, s.FeatureLevel())
+		return invalidMutation("feature level %d follows %d", m.Level, s.FeatureLevel())
 	}
 	if !s.reusesIDs() {
 		s.collectTombstones()

@@ -70,9 +70,8 @@ func (t Type) String() string {
 	}
 }
 
-// Mutation is one change of the metadata: *TopicCreated, *TopicDeleted, *GroupCreated, *GroupDeleted, *MemberJoined,
-// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed, *FeatureLevel, *TopicIDsReleased or *RouteChanged.
-// It is immutable once proposed or applied.
+// Mutation is one change of the metadata, such as *TopicCreated. Each Type has one implementation. A mutation is
+// immutable once it is proposed or applied.
 type Mutation interface {
 	Type() Type
 	appendFields(dst []byte) []byte
@@ -89,8 +88,8 @@ type TopicCreated struct {
 // TopicDeleted removes a topic and the groups that read it. The name is free at once, the id after TopicIDsReleased.
 type TopicDeleted struct{ Topic uint16 }
 
-// GroupCreated adds a consumer group: the cursor of one group name on one topic. The same name on another topic is
-// another group with an id of its own. IDs are given in ascending order and never twice.
+// GroupCreated adds a consumer group to a topic. The same name on another topic is another group with its own id. Ids
+// are assigned in ascending order. After MaxGroupID, those of deleted groups are reused.
 type GroupCreated struct {
 	Group    uint16
 	Topic    uint16
@@ -117,8 +116,8 @@ type MemberLeft struct {
 	MembershipEpoch uint32
 }
 
-// Assigned changes who owns partitions. AssignmentEpoch is the group's own (a step towards the target it already has) or
-// the next one (a new target).
+// Assigned changes who owns partitions. AssignmentEpoch is the group's own (a step towards the target it already has)
+// or the next one (a new target).
 type Assigned struct {
 	Group           uint16
 	MembershipEpoch uint32
@@ -136,30 +135,30 @@ type AssignedPart struct {
 	OwnershipEpoch uint64
 }
 
-// LeaderChanged opens a leader epoch (that of its record): the first mutation of every leader, and of every start of a
-// node that is alone.
+// LeaderChanged begins the leader epoch of its record. It is the first mutation of every leader, and of a standalone
+// node after each start.
 type LeaderChanged struct{ Node uint16 }
 
-// GroupChanged gives a group other settings.
+// GroupChanged replaces a group's settings.
 type GroupChanged struct {
 	Group    uint16
 	Settings GroupSettings
 }
 
-// TopicChanged gives a topic other settings.
+// TopicChanged replaces a topic's settings.
 type TopicChanged struct {
 	Topic    uint16
 	Settings TopicSettings
 }
 
-// TopicTrimmed says that the beginning of partitions is removed: what retention doesn't keep.
+// TopicTrimmed removes the oldest messages of some partitions.
 type TopicTrimmed struct {
 	Topic uint16
 	// Parts ascend by partition.
 	Parts []TrimmedPart
 }
 
-// TrimmedPart is a partition whose messages before First are no more.
+// TrimmedPart is a partition whose messages before First are removed.
 type TrimmedPart struct {
 	Partition uint16
 	First     uint64

@@ -10,8 +10,8 @@ import (
 // Patch holds the settings that a request names, by JSON key. A null value stands for the setting's default.
 type Patch map[string]json.RawMessage
 
-// ParseTopicPatch reads a JSON object of topic settings and checks its keys; TopicSettings.Merge checks the values. The error wraps
-// protocol.CodeInvalidTopic.
+// ParseTopicPatch reads a JSON object of topic settings and checks its keys; TopicSettings.Merge checks the values. The
+// error wraps protocol.CodeInvalidTopic.
 func ParseTopicPatch(b []byte) (Patch, error) {
 	var p Patch
 	if err := parseObject(b, &p, topicKeys...); err != nil {
@@ -36,7 +36,7 @@ func (p Patch) NamesRetention() bool {
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.
 func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
-	text, err := p.apply(s.withoutLimitsOf(p).withTimesOf(TopicSettings{}, p).AppendJSON(nil))
+	text, err := p.apply(s.withoutLimitsOf(p).withCompactionTimes(TopicSettings{}, p).AppendJSON(nil))
 	if err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
@@ -44,7 +44,7 @@ func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
 	if err != nil {
 		return TopicSettings{}, err
 	}
-	if err := s.checkWakes(merged, p); err != nil {
+	if err := s.checkDormantLimits(merged, p); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return merged, nil
@@ -59,8 +59,9 @@ func (s *GroupSettings) Merge(p Patch) (GroupSettings, error) {
 	return ParseGroupSettings(merged)
 }
 
-// Inherit returns s with the settings that are newer than the first release taken from current, unless named has them. A program that
-// predates a setting cannot name it, so its silence must neither reset the setting nor count as a mismatch.
+// Inherit returns s with the settings that are newer than the first release taken from current, unless named has them.
+// A program that predates a setting cannot name it, so its silence must neither reset the setting nor count as a
+// mismatch.
 func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettings {
 	out := *s
 	if named["handover_ms"] == nil {

@@ -11,11 +11,12 @@ import (
 // NoShare is Route.Local in a replica group that holds no share of the topic.
 const NoShare = -1
 
-// Route is a spread topic's route as one replica group stores it. It is immutable. While a name has a route, a topic of that name exists
-// exactly if Local is not NoShare, and is that share.
+// Route is a spread topic's route as one replica group stores it. It is immutable. While a name has a route, a topic of
+// that name exists exactly if Local is not NoShare, and is that share.
 type Route struct {
 	protocol.TopicRoute
-	// Local is the index of this group's share, or NoShare. It is stored, and not derived from the cluster id, because a restore changes that.
+	// Local is the index of this group's share, or NoShare. It is stored, and not derived from the cluster id, because
+	// a restore changes that.
 	Local int
 }
 
@@ -43,19 +44,22 @@ func (t RouteTable) After(topic string) RouteTable {
 	return t[i:]
 }
 
-// routes is the part of the State that concerns spread topics.
-type routes struct {
+// routeState is the part of the State that concerns spread topics.
+type routeState struct {
 	table RouteTable
 	bytes int // encoded size of the table
-	// retired holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one back.
-	retired []uint64
-	owner   RouteOwner
+	// retiredIDs holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one
+	// back.
+	retiredIDs []uint64
+	owner      RouteOwner
 }
 
-// RouteOwner is the cluster id that the replica group had when it was last given a route, or zero if it has no routes. A backup keeps it.
+// RouteOwner is the cluster id that the replica group had when it was last given a route, or zero if it has no routes.
+// A backup keeps it.
 type RouteOwner [16]byte
 
-// Copied reports whether the routes were given to another cluster than this one, which is therefore a restored copy of that one.
+// Copied reports whether the routes were given to another cluster than this one, which is therefore a restored copy of
+// that one.
 func (o RouteOwner) Copied(cluster [16]byte) bool { return o != RouteOwner{} && o != cluster }
 
 // RouteOwner returns the cluster that the routes were given to.
@@ -69,7 +73,8 @@ type RouteChanged struct {
 	Route Route
 	// Owner is the replica group's current cluster id.
 	Owner RouteOwner
-	// Share is nil, or the *TopicCreated or *TopicDeleted of the local share. As one mutation, a share is never visible without its route.
+	// Share is nil, or the *TopicCreated or *TopicDeleted of the local share. As one mutation, a share is never visible
+	// without its route.
 	Share Mutation
 }
 
@@ -144,26 +149,27 @@ func (s *State) partitionsOf(name string) uint16 {
 	return 0
 }
 
-func (s *State) routeChanged(epoch uint32, m *RouteChanged) error {
+func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	r := &m.Route
 	stored, t := s.routes.table.Find(r.Topic), s.topicNames[r.Topic]
 	switch {
 	case feature.Level(s.level) < feature.SpreadTopics.Level:
-		return invalid("a route at feature level %d", s.FeatureLevel())
-	case stored == nil && (t != nil && !s.adopts(r, t) || r.State == protocol.RouteDeleted):
-		return invalid("topic %q has no route to change", r.Topic)
+		return invalidMutation("a route at feature level %d", s.FeatureLevel())
+	case stored == nil && (t != nil && !s.canAdopt(r, t) || r.State == protocol.RouteDeleted):
+		return invalidMutation("topic %q has no route to change", r.Topic)
 	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
-		return invalid("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic, r.Epoch, stored.ID, stored.Epoch)
+		return invalidMutation("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic,
+			r.Epoch, stored.ID, stored.Epoch)
 	}
-	err := invalid("the route of topic %q does not match the local share", r.Topic)
+	err := invalidMutation("the route of topic %q does not match the local share", r.Topic)
 	switch share := m.Share.(type) {
 	case *TopicCreated:
 		if share.Name == r.Topic && share.Partitions == r.localPartitions() {
-			err = s.topicCreated(epoch, share)
+			err = s.applyTopicCreated(epoch, share)
 		}
 	case *TopicDeleted:
 		if t != nil && t.ID == share.Topic && r.Local == NoShare {
-			err = s.topicDeleted(share)
+			err = s.applyTopicDeleted(share)
 		}
 	case nil:
 		if s.partitionsOf(r.Topic) == r.localPartitions() {
@@ -176,15 +182,15 @@ func (s *State) routeChanged(epoch uint32, m *RouteChanged) error {
 	return err
 }
 
-// plainTopic returns an error if name has a route: a share comes and goes only with a RouteChanged.
-func (s *State) plainTopic(name string) error {
+// checkPlainTopic returns an error if name has a route, because only a RouteChanged may create or delete a share.
+func (s *State) checkPlainTopic(name string) error {
 	if s.routes.table.Find(name) != nil {
-		return invalid("topic %q is a spread topic", name)
+		return invalidMutation("topic %q is a spread topic", name)
 	}
 	return nil
 }
 
-func (rs *routes) set(r *Route, owner RouteOwner) {
+func (rs *routeState) set(r *Route, owner RouteOwner) {
 	rs.owner = owner
 	i, found := rs.table.search(r.Topic)
 	before, after := rs.table[:i], rs.table[i:]
@@ -192,7 +198,7 @@ func (rs *routes) set(r *Route, owner RouteOwner) {
 		old := after[0]
 		after, rs.bytes = after[1:], rs.bytes-old.EncodedLen()
 		if r.State == protocol.RouteDeleted && old.State == protocol.RouteDeleting {
-			rs.retired = append(rs.retired[max(len(rs.retired)+1-maxRetiredRoutes, 0):], r.ID)
+			rs.retiredIDs = append(rs.retiredIDs[max(len(rs.retiredIDs)+1-maxRetiredRoutes, 0):], r.ID)
 		}
 	}
 	if r.State == protocol.RouteDeleted {
@@ -205,15 +211,15 @@ func (rs *routes) set(r *Route, owner RouteOwner) {
 	rs.table, rs.bytes = slices.Concat(before, RouteTable{r}, after), rs.bytes+r.EncodedLen()
 }
 
-func (rs *routes) empty() bool { return len(rs.table) == 0 && len(rs.retired) == 0 }
+func (rs *routeState) empty() bool { return len(rs.table) == 0 && len(rs.retiredIDs) == 0 }
 
-func (rs *routes) appendSnapshot(dst []byte) []byte {
+func (rs *routeState) appendSnapshot(dst []byte) []byte {
 	dst = be.AppendUint32(dst, uint32(len(rs.table)))
 	for _, r := range rs.table {
 		dst = r.appendStored(dst)
 	}
-	dst = be.AppendUint32(dst, uint32(len(rs.retired)))
-	for _, id := range rs.retired {
+	dst = be.AppendUint32(dst, uint32(len(rs.retiredIDs)))
+	for _, id := range rs.retiredIDs {
 		dst = be.AppendUint64(dst, id)
 	}
 	return append(dst, rs.owner[:]...)
@@ -232,7 +238,7 @@ func (s *State) readRoutes(r *reader) {
 		rs.table, rs.bytes, last = append(rs.table, &route), rs.bytes+route.EncodedLen(), route.Topic
 	}
 	for range r.count(8) {
-		rs.retired = append(rs.retired, r.U64())
+		rs.retiredIDs = append(rs.retiredIDs, r.U64())
 	}
 	rs.owner = r.routeOwner()
 	if rs.empty() {

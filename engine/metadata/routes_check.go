@@ -16,8 +16,8 @@ const (
 	maxRetiredRoutes = 1024
 )
 
-// PlanRoute decides what a valid route means for the replica group with the given cluster id. It returns the route to propose, or nil if
-// there is nothing to change. The error wraps the code to answer with.
+// PlanRoute decides what a valid route means for the replica group with the given cluster id. It returns the route to
+// propose, or nil if there is nothing to change. The error wraps the code to respond with.
 func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, error) {
 	stored := s.routes.table.Find(r.Topic)
 	next := &Route{TopicRoute: *r, Local: r.ShareOf(cluster)}
@@ -25,7 +25,7 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 	switch {
 	case r.State == protocol.RouteDeleted && (stored == nil || stored.ID != r.ID):
 		return nil, nil
-	case stored == nil && slices.Contains(s.routes.retired, r.ID):
+	case stored == nil && slices.Contains(s.routes.retiredIDs, r.ID):
 		err = next.refuse(protocol.CodeStaleRoute, "the topic with route id %d was deleted; a new topic needs a new id", r.ID)
 	case stored == nil && s.topicNames[r.Topic] != nil:
 		err = next.refuse(protocol.CodeRouteConflict, "this replica group has a plain topic of that name; delete it or use another name")
@@ -91,8 +91,8 @@ func (r *Route) refuse(code protocol.ErrorCode, format string, args ...any) erro
 // RouteUsage is a number of routes and their encoded size.
 type RouteUsage struct{ Routes, Bytes int }
 
-// CheckRouteRoom checks that r fits beside the stored routes and those that are proposed, and returns how much it adds. The error wraps
-// protocol.CodeInvalidRoute.
+// CheckRouteRoom checks that r fits beside the stored routes and those that are proposed, and returns how much it adds.
+// The error wraps protocol.CodeInvalidRoute.
 func (s *State) CheckRouteRoom(r *Route, proposed RouteUsage) (RouteUsage, error) {
 	added := RouteUsage{Routes: 1, Bytes: r.EncodedLen()}
 	if stored := s.routes.table.Find(r.Topic); stored != nil {

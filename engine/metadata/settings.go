@@ -30,17 +30,18 @@ type TopicSettings struct {
 
 // Retention says for how long a topic's messages are kept. The zero value keeps all of them forever.
 type Retention struct {
-	// Ms is after how many milliseconds a message may be removed, Bytes how much is kept of each partition at least; 0 sets no limit.
-	// What is beyond one of them goes, in whole files.
+	// Ms is the age in milliseconds after which a message may be removed, and Bytes the size to keep of each partition;
+	// 0 means no limit. Messages beyond either limit are removed, in whole files.
 	Ms, Bytes uint64
-	// Unread: also what a group has yet to finish. Otherwise its messages wait for it.
+	// Unread allows removing messages that a group has not finished. Otherwise they are kept until it has.
 	Unread bool
 }
 
 // Limited reports whether messages are removed at all.
 func (r Retention) Limited() bool { return r.Ms > 0 || r.Bytes > 0 }
 
-// UnreadText says what happens to messages that a group has yet to finish, "keep" or "delete"; it is empty where nothing is removed.
+// UnreadText says what happens to messages that a group has yet to finish, "keep" or "delete"; it is empty where
+// nothing is removed.
 func (r Retention) UnreadText() string {
 	switch {
 	case !r.Limited():
@@ -85,8 +86,8 @@ func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequested
 
 // parseRequested is ParseTopicSettings for a topic that has the Kafka configs current.
 func parseRequested(b []byte, current KafkaConfigs) (TopicSettings, error) {
-	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.takeRequested(current) })
-	if _, tooLong := s.stored(); tooLong != nil {
+	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.normalizeRequested(current) })
+	if _, tooLong := s.storedForm(); tooLong != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
 	}
 	return s, err
@@ -98,7 +99,7 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	var j topicSettingsJSON
 	err := parseObject(b, &j, topicKeys...)
 	if err == nil {
-		j.takeCompactionTimes()
+		j.moveCompactionTimes()
 		err = convert(&j)
 	}
 	if err != nil {
@@ -134,7 +135,7 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["compact"] == nil {
 		s.Compaction = current.Compaction
 	}
-	return s.inheritKafka(current, named).withTimesOf(s, named)
+	return s.inheritKafka(current, named).withCompactionTimes(s, named)
 }
 
 // The values of retention_unread.
@@ -183,7 +184,8 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 	return append(dst, b...)
 }
 
-// parseObject decodes one JSON object into v, knowing the keys given (exactly: encoding/json alone would ignore case).
+// parseObject decodes one JSON object into v, and refuses keys that are not in known. Unlike encoding/json, it compares
+// them case-sensitively.
 func parseObject(b []byte, v any, known ...string) error {
 	var raw map[string]json.RawMessage
 	dec := json.NewDecoder(bytes.NewReader(b))

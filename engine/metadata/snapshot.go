@@ -24,8 +24,8 @@ import (
 //	version 6: see grownVersion
 //	version 7: see kafkaHomeVersion
 //
-// Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
-// Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
+// The lowest version that can hold the state is written, so that older brokers can read it. Topics, groups and members
+// ascend by id, and trimmed partitions by topic and number, so equal states have equal bytes.
 
 const (
 	topicMinLen  = 2 + 2 + 4 + 2 + 2
@@ -34,7 +34,7 @@ const (
 	groupPartLen = 8 + 8 + 8
 	trimmedLen   = 2 + 2 + 8
 
-	// trimmedVersion is that of a snapshot with partitions that don't begin with their first message any more.
+	// trimmedVersion is the version of a snapshot with trimmed partitions.
 	trimmedVersion = 2
 	// levelVersion is that of a snapshot above the base feature level.
 	levelVersion = 3
@@ -46,7 +46,7 @@ const (
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
-	trimmed, stamps := s.trimmed(), s.stamps()
+	trimmed, stamps := s.encodeTrimmed(), s.encodeStamps()
 	switch dst = s.appendGrowth(s.appendKafkaHome(dst)); {
 	case len(stamps) > 0:
 		dst = append(dst, stampsVersion)
@@ -86,11 +86,11 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	return append(dst, trimmed...)
 }
 
-// trimmed encodes which partitions don't begin with their first message any more; it is empty where there are none.
-func (s *State) trimmed() (b []byte) {
+// encodeTrimmed encodes the first sequence of each trimmed partition. The result is empty if there is none.
+func (s *State) encodeTrimmed() (b []byte) {
 	n := uint32(0)
 	for _, t := range s.Topics() {
-		for i, first := range t.firsts {
+		for i, first := range t.firstSequences {
 			if first == 0 {
 				continue
 			}
@@ -108,7 +108,7 @@ func (s *State) trimmed() (b []byte) {
 	return b
 }
 
-// readTrimmed is the reverse of trimmed.
+// readTrimmed is the reverse of encodeTrimmed.
 func (s *State) readTrimmed(r *reader) {
 	n, last := r.count(trimmedLen), -1
 	if !r.Bad && n == 0 {
@@ -123,10 +123,10 @@ func (s *State) readTrimmed(r *reader) {
 		if r.Bad {
 			return
 		}
-		if t.firsts == nil {
-			t.firsts = make([]uint64, t.Partitions)
+		if t.firstSequences == nil {
+			t.firstSequences = make([]uint64, t.Partitions)
 		}
-		t.firsts[partition], last = first, place
+		t.firstSequences[partition], last = first, place
 	}
 }
 
@@ -204,7 +204,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if !r.Bad && (v == trimmedVersion || v >= levelVersion && len(r.Rest) > 0) {
 		s.readTrimmed(&r)
 	}
-	if err := r.end(); err != nil {
+	if err := r.finish(); err != nil {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), err)
 	}
 	return s, nil
@@ -289,7 +289,7 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 	if id == 0 {
 		return true
 	}
-	_, ok := g.member(id)
+	_, ok := g.findMember(id)
 	return ok
 }
 

@@ -14,9 +14,9 @@ import (
 // Why a mutation can't be applied. A mutation from the past (an old mutation_id or leader_epoch) wraps
 // protocol.CodeMutationFenced instead.
 var (
-	// ErrGap: mutations before this one are missing.
+	// ErrGap means that earlier mutations are missing.
 	ErrGap = errors.New("gap in mutation_id")
-	// ErrInvalid: the mutation contradicts the state that the ones before it made.
+	// ErrInvalid means that the mutation contradicts the current state.
 	ErrInvalid = errors.New("mutation contradicts the state")
 )
 
@@ -31,29 +31,29 @@ type Topic struct {
 	// Added is how many of the partitions were added after the creation.
 	Added uint16
 
-	// changed is LastRedefined, and digest caches State.Digest.
-	changed uint64
-	digest  string
+	// lastRedefined is returned by LastRedefined, and digest caches State.Digest.
+	lastRedefined uint64
+	digest        string
 
-	// firsts has the oldest message of each partition; nil: nothing was trimmed yet.
-	firsts []uint64
-	groups order[*Group] // that read it
-	gone   bool
+	// firstSequences holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
+	firstSequences []uint64
+	groups         sortedList[*Group] // the groups that read the topic
+	deleted        bool
 }
 
-// First returns the sequence of the oldest message of a partition that retention has left, 1 if it has removed none. The message may
-// still be to come.
+// First returns the sequence at which a partition begins, or 1 if it was never trimmed. That message may not have been
+// published yet.
 func (t *Topic) First(partition uint16) uint64 {
-	if int(partition) < len(t.firsts) {
-		return max(t.firsts[partition], 1)
+	if int(partition) < len(t.firstSequences) {
+		return max(t.firstSequences[partition], 1)
 	}
 	return 1
 }
 
 // Trimmed reports whether any of the topic's messages have been removed.
-func (t *Topic) Trimmed() bool { return t.firsts != nil }
+func (t *Topic) Trimmed() bool { return t.firstSequences != nil }
 
-func (t *Topic) isGone() bool { return t.gone }
+func (t *Topic) isGone() bool { return t.deleted }
 
 // Group is one live consumer group.
 type Group struct {
@@ -78,12 +78,13 @@ type Group struct {
 	// Parts has one element per partition of the topic.
 	Parts []Part
 
-	gone bool
+	deleted bool
 }
 
-func (g *Group) isGone() bool { return g.gone }
+func (g *Group) isGone() bool { return g.deleted }
 
-// Cursors is how many cursors the group has: one for each partition, in a broadcast group that for each member.
+// Cursors returns the number of the group's cursors: one per partition or, in a broadcast group, one per partition and
+// member.
 func (g *Group) Cursors() int {
 	if g.Settings.Broadcast {
 		return len(g.Parts) * len(g.Members)
@@ -94,48 +95,48 @@ func (g *Group) Cursors() int {
 // Member is one member of a group.
 type Member struct {
 	ID        uint64
-	JoinEpoch uint32 // the membership epoch that its joining made
+	JoinEpoch uint32 // the membership epoch that began when it joined
 	Added     uint16 // how many partitions the topic has gained since then
 }
 
-// Part is the ownership of one partition by a group. Member ids are 0 where there is nobody.
+// Part is the ownership of one partition within a group. A member id of 0 means none.
 type Part struct {
 	// Owner holds the partition under OwnershipEpoch. The epoch stays when the owner leaves.
 	Owner          uint64
 	OwnershipEpoch uint64
-	// Target is who shall own it; it differs from Owner while the partition is being moved.
+	// Target is the intended owner. It differs from Owner while the partition is being moved.
 	Target uint64
 }
 
-func (g *Group) member(id uint64) (int, bool) {
+func (g *Group) findMember(id uint64) (int, bool) {
 	return slices.BinarySearchFunc(g.Members, id, func(m Member, id uint64) int { return cmp.Compare(m.ID, id) })
 }
 
-// State is the fold over the log up to MutationID. It belongs to one goroutine; what its methods return is to be read
-// only, and only until the next Apply.
+// State is the result of applying the log up to MutationID. It belongs to one goroutine. The results of its methods are
+// read-only, and valid until the next Apply.
 type State struct {
-	lastID      uint64
-	epoch       uint32
-	leader      uint16
-	level       uint16 // 0 until a feature level is finalized
-	fenced      bool
-	origin      [16]byte
-	lastTopic   uint16
-	lastGroup   uint16
-	partitions  int // of all topics
-	limited     int // see Limited
-	assignments int // cursors of all groups, see Group.Cursors
+	lastID        uint64
+	epoch         uint32
+	leader        uint16
+	level         uint16 // 0 until a feature level is finalized
+	fenced        bool
+	origin        [16]byte
+	lastTopic     uint16
+	lastGroup     uint16
+	partitions    int // of all topics
+	limitedTopics int // see Limited
+	cursorCount   int // cursors of all groups, see Group.Cursors
 
 	topics     map[uint16]*Topic
 	topicNames map[string]*Topic
-	topicOrder order[*Topic] // by id
+	topicOrder sortedList[*Topic] // by id
 	ids        topicIDs
-	routes     routes
+	routes     routeState
 	kafkaHome  *kafkahome.State
 
 	groups     map[uint16]*Group
 	groupNames map[groupKey]*Group
-	groupOrder order[*Group] // by id
+	groupOrder sortedList[*Group] // by id
 }
 
 type groupKey struct {
@@ -163,7 +164,7 @@ func (s *State) Epoch() uint32 { return s.epoch }
 // Leader returns the node of the last leader change.
 func (s *State) Leader() uint16 { return s.leader }
 
-// LastTopic and LastGroup return the highest id ever given.
+// LastTopic returns the highest topic id ever given.
 func (s *State) LastTopic() uint16 { return s.lastTopic }
 
 // LastGroup returns the highest group id ever given.
@@ -175,7 +176,7 @@ func (s *State) Topic(id uint16) *Topic { return s.topics[id] }
 // TopicByName returns the live topic with the name, nil if there is none.
 func (s *State) TopicByName(name string) *Topic { return s.topicNames[name] }
 
-// TopicDeleted reports whether the id belonged to a topic that is no more.
+// TopicDeleted reports whether the id belonged to a topic that has been deleted.
 func (s *State) TopicDeleted(id uint16) bool {
 	return id != 0 && id <= s.lastTopic && s.topics[id] == nil
 }
@@ -192,14 +193,13 @@ func (s *State) GroupByName(name string, topic uint16) *Group {
 }
 
 // Limited returns how many topics may have to remove messages: those with a retention, and the dead-letter topics.
-func (s *State) Limited() int { return s.limited }
+func (s *State) Limited() int { return s.limitedTopics }
 
 // Groups returns the live groups in the order of their ids.
 func (s *State) Groups() []*Group { return s.groupOrder.all() }
 
-// Apply folds the mutation of record (id, epoch) into the state. On an error the state is unchanged; it wraps
-// protocol.CodeMutationFenced, ErrGap or ErrInvalid, and on a committed log each of them means that the log can't be
-// trusted.
+// Apply applies the mutation of record (id, epoch). On an error the state is unchanged. The error wraps
+// protocol.CodeMutationFenced, ErrGap or ErrInvalid; for a committed log, each means that the log cannot be trusted.
 func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	switch {
 	case id <= s.lastID:
@@ -212,50 +212,50 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	var err error
 	switch m := m.(type) {
 	case *TopicCreated:
-		if err = s.plainTopic(m.Name); err == nil {
-			err = s.topicCreated(epoch, m)
+		if err = s.checkPlainTopic(m.Name); err == nil {
+			err = s.applyTopicCreated(epoch, m)
 		}
 	case *TopicDeleted:
 		if t := s.topics[m.Topic]; t != nil {
-			err = s.plainTopic(t.Name)
+			err = s.checkPlainTopic(t.Name)
 		}
 		if err == nil {
-			err = s.topicDeleted(m)
+			err = s.applyTopicDeleted(m)
 		}
 	case *RouteChanged:
-		err = s.routeChanged(epoch, m)
+		err = s.applyRouteChanged(epoch, m)
 	case *DefinitionStamped:
-		err = s.definitionStamped(m)
+		err = s.applyDefinitionStamped(m)
 	case *GroupCreated:
-		err = s.groupCreated(epoch, m)
+		err = s.applyGroupCreated(epoch, m)
 	case *GroupDeleted:
-		err = s.groupDeleted(m)
+		err = s.applyGroupDeleted(m)
 	case *MemberJoined:
-		err = s.memberJoined(m)
+		err = s.applyMemberJoined(m)
 	case *MemberLeft:
-		err = s.memberLeft(m)
+		err = s.applyMemberLeft(m)
 	case *Assigned:
-		err = s.assigned(m)
+		err = s.applyAssigned(m)
 	case *LeaderChanged:
 		s.leader = m.Node
 	case *GroupChanged:
-		err = s.groupChanged(m)
+		err = s.applyGroupChanged(m)
 	case *TopicChanged:
-		err = s.topicChanged(m)
+		err = s.applyTopicChanged(m)
 	case *TopicTrimmed:
-		err = s.topicTrimmed(m)
+		err = s.applyTopicTrimmed(m)
 	case *TopicGrown:
-		err = s.topicGrown(m)
+		err = s.applyTopicGrown(m)
 	case *KafkaHomeChanged:
-		err = s.kafkaHomeChanged(m)
+		err = s.applyKafkaHomeChanged(m)
 	case *WriteFence:
-		err = s.writeFence(m)
+		err = s.applyWriteFence(m)
 	case *FeatureLevel:
-		err = s.featureLevel(m)
+		err = s.applyFeatureLevel(m)
 	case *TopicIDsReleased:
 		err = s.ids.release(id, int(m.Count))
 	default:
-		err = invalid("unknown type %T", m)
+		err = invalidMutation("unknown type %T", m)
 	}
 	if err != nil {
 		return fmt.Errorf("mutation %d (%v): %w", id, m.Type(), err)
@@ -264,25 +264,25 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	return nil
 }
 
-func invalid(format string, args ...any) error {
+func invalidMutation(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrInvalid)
 }
 
-func (s *State) topicCreated(epoch uint32, m *TopicCreated) error {
+func (s *State) applyTopicCreated(epoch uint32, m *TopicCreated) error {
 	switch {
 	case m.Topic <= s.lastTopic && !s.ids.isReleased[m.Topic]:
-		return invalid("topic id %d, but ids up to %d are used", m.Topic, s.lastTopic)
+		return invalidMutation("topic id %d, but ids up to %d are used", m.Topic, s.lastTopic)
 	case m.Partitions == 0 || m.Partitions == protocol.AnyPartition:
-		return invalid("topic %q with %d partitions", m.Name, m.Partitions)
+		return invalidMutation("topic %q with %d partitions", m.Name, m.Partitions)
 	case s.topicNames[m.Name] != nil:
-		return invalid("topic %q exists with id %d", m.Name, s.topicNames[m.Name].ID)
+		return invalidMutation("topic %q exists with id %d", m.Name, s.topicNames[m.Name].ID)
 	}
 	if err := protocol.ValidateLookup([]byte(m.Name)); err != nil {
-		return invalid("%v", err)
+		return invalidMutation("%v", err)
 	}
 	s.addTopic(&Topic{ID: m.Topic, Partitions: m.Partitions, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings})
 	s.lastTopic = max(s.lastTopic, m.Topic)
-	s.ids.take(m.Topic)
+	s.ids.markReused(m.Topic)
 	return nil
 }
 
@@ -296,22 +296,22 @@ func (s *State) addTopic(t *Topic) {
 
 func (s *State) countLimited(t *Topic, n int) {
 	if t.Settings.Retention.Limited() || strings.HasPrefix(t.Name, protocol.DLQPrefix) {
-		s.limited += n
+		s.limitedTopics += n
 	}
 }
 
-func (s *State) topicDeleted(m *TopicDeleted) error {
+func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	t := s.topics[m.Topic]
 	if t == nil {
-		return invalid("topic %d does not exist", m.Topic)
+		return invalidMutation("topic %d does not exist", m.Topic)
 	}
 	for _, g := range t.groups.all() {
 		s.removeGroup(g)
 	}
-	t.gone = true
+	t.deleted = true
 	delete(s.topics, t.ID)
 	delete(s.topicNames, t.Name)
-	s.topicOrder.removed()
+	s.topicOrder.countDeletion()
 	if s.reusesIDs() {
 		s.ids.deleted = append(s.ids.deleted, tombstone{t.ID, nameHash(t.Name)})
 	}
@@ -320,61 +320,62 @@ func (s *State) topicDeleted(m *TopicDeleted) error {
 	return nil
 }
 
-func (s *State) topicChanged(m *TopicChanged) error {
+func (s *State) applyTopicChanged(m *TopicChanged) error {
 	t := s.topics[m.Topic]
 	if t == nil {
-		return invalid("topic %d does not exist", m.Topic)
+		return invalidMutation("topic %d does not exist", m.Topic)
 	}
 	s.countLimited(t, -1)
 	t.Settings = m.Settings
 	s.countLimited(t, 1)
-	s.redefined(t)
+	s.markRedefined(t)
 	return nil
 }
 
-func (s *State) topicTrimmed(m *TopicTrimmed) error {
+func (s *State) applyTopicTrimmed(m *TopicTrimmed) error {
 	t := s.topics[m.Topic]
 	switch {
 	case t == nil:
-		return invalid("topic %d does not exist", m.Topic)
+		return invalidMutation("topic %d does not exist", m.Topic)
 	case len(m.Parts) == 0:
-		return invalid("nothing of topic %d is trimmed", m.Topic)
+		return invalidMutation("nothing of topic %d is trimmed", m.Topic)
 	}
 	for i, p := range m.Parts {
 		switch {
 		case p.Partition >= t.Partitions || i > 0 && p.Partition <= m.Parts[i-1].Partition:
-			return invalid("partition %d of topic %d, which has %d", p.Partition, m.Topic, t.Partitions)
+			return invalidMutation("partition %d of topic %d, which has %d", p.Partition, m.Topic, t.Partitions)
 		case p.First <= t.First(p.Partition):
-			return invalid("partition %d of topic %d begins with %d, not before %d", p.Partition, m.Topic, t.First(p.Partition), p.First)
+			return invalidMutation("partition %d of topic %d begins with %d, not before %d", p.Partition, m.Topic,
+				t.First(p.Partition), p.First)
 		}
 	}
-	if t.firsts == nil {
-		t.firsts = make([]uint64, t.Partitions)
+	if t.firstSequences == nil {
+		t.firstSequences = make([]uint64, t.Partitions)
 	}
 	for _, p := range m.Parts {
-		t.firsts[p.Partition] = p.First
+		t.firstSequences[p.Partition] = p.First
 	}
 	return nil
 }
 
-func (s *State) groupCreated(epoch uint32, m *GroupCreated) error {
+func (s *State) applyGroupCreated(epoch uint32, m *GroupCreated) error {
 	t := s.topics[m.Topic]
 	switch {
 	case m.Group <= s.lastGroup && s.lastGroup < MaxGroupID:
-		return invalid("group id %d, but ids up to %d are used", m.Group, s.lastGroup)
+		return invalidMutation("group id %d, but ids up to %d are used", m.Group, s.lastGroup)
 	case m.Group == 0 || s.groups[m.Group] != nil:
-		return invalid("group id %d is used", m.Group)
+		return invalidMutation("group id %d is used", m.Group)
 	case t == nil:
-		return invalid("group %q reads topic %d, which does not exist", m.Name, m.Topic)
+		return invalidMutation("group %q reads topic %d, which does not exist", m.Name, m.Topic)
 	case s.groupNames[groupKey{m.Name, m.Topic}] != nil:
-		return invalid("group %q exists on topic %d", m.Name, m.Topic)
+		return invalidMutation("group %q exists on topic %d", m.Name, m.Topic)
 	}
 	if err := protocol.ValidateGroup([]byte(m.Name)); err != nil {
-		return invalid("%v", err)
+		return invalidMutation("%v", err)
 	}
 	s.addGroup(&Group{
 		ID: m.Group, Topic: m.Topic, Policy: m.Policy, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings,
-		Parts: make([]Part, t.Partitions), DefinedID: s.redefined(t),
+		Parts: make([]Part, t.Partitions), DefinedID: s.markRedefined(t),
 	})
 	s.lastGroup = max(s.lastGroup, m.Group)
 	return nil
@@ -385,75 +386,75 @@ func (s *State) addGroup(g *Group) {
 	s.groupNames[groupKey{g.Name, g.Topic}] = g
 	s.groupOrder.insert(g, (*Group).compare)
 	s.topics[g.Topic].groups.insert(g, (*Group).compare)
-	s.assignments += g.Cursors()
+	s.cursorCount += g.Cursors()
 }
 
 func (g *Group) compare(o *Group) int { return cmp.Compare(g.ID, o.ID) }
 
 func (s *State) removeGroup(g *Group) {
-	g.gone = true
+	g.deleted = true
 	delete(s.groups, g.ID)
 	delete(s.groupNames, groupKey{g.Name, g.Topic})
-	s.groupOrder.removed()
-	s.assignments -= g.Cursors()
+	s.groupOrder.countDeletion()
+	s.cursorCount -= g.Cursors()
 }
 
-func (s *State) groupDeleted(m *GroupDeleted) error {
+func (s *State) applyGroupDeleted(m *GroupDeleted) error {
 	g := s.groups[m.Group]
 	if g == nil {
-		return invalid("group %d does not exist", m.Group)
+		return invalidMutation("group %d does not exist", m.Group)
 	}
 	s.removeGroup(g)
-	s.topics[g.Topic].groups.removed()
-	s.redefined(s.topics[g.Topic])
+	s.topics[g.Topic].groups.countDeletion()
+	s.markRedefined(s.topics[g.Topic])
 	return nil
 }
 
-func (s *State) groupChanged(m *GroupChanged) error {
+func (s *State) applyGroupChanged(m *GroupChanged) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalid("group %d does not exist", m.Group)
+		return invalidMutation("group %d does not exist", m.Group)
 	case g.Settings.Broadcast != m.Settings.Broadcast || g.Settings.Shared != m.Settings.Shared:
-		return invalid("group %d changes its broadcast or shared setting", m.Group)
+		return invalidMutation("group %d changes its broadcast or shared setting", m.Group)
 	}
 	g.Settings = m.Settings
-	s.redefined(s.topics[g.Topic])
+	s.markRedefined(s.topics[g.Topic])
 	return nil
 }
 
-func (s *State) memberJoined(m *MemberJoined) error {
+func (s *State) applyMemberJoined(m *MemberJoined) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalid("group %d does not exist", m.Group)
+		return invalidMutation("group %d does not exist", m.Group)
 	case m.Member <= g.LastMember:
-		return invalid("member id %d of group %d, but ids up to %d are used", m.Member, m.Group, g.LastMember)
+		return invalidMutation("member id %d of group %d, but ids up to %d are used", m.Member, m.Group, g.LastMember)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalid("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutation("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
-	s.assignments -= g.Cursors()
+	s.cursorCount -= g.Cursors()
 	g.Members = append(g.Members, Member{ID: m.Member, JoinEpoch: m.MembershipEpoch})
-	s.assignments += g.Cursors()
+	s.cursorCount += g.Cursors()
 	g.LastMember, g.MembershipEpoch = m.Member, m.MembershipEpoch
 	return nil
 }
 
-func (s *State) memberLeft(m *MemberLeft) error {
+func (s *State) applyMemberLeft(m *MemberLeft) error {
 	g := s.groups[m.Group]
 	if g == nil {
-		return invalid("group %d does not exist", m.Group)
+		return invalidMutation("group %d does not exist", m.Group)
 	}
-	at, ok := g.member(m.Member)
+	at, ok := g.findMember(m.Member)
 	switch {
 	case !ok:
-		return invalid("member %d is not in group %d", m.Member, m.Group)
+		return invalidMutation("member %d is not in group %d", m.Member, m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch+1:
-		return invalid("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
+		return invalidMutation("membership epoch %d of group %d follows %d", m.MembershipEpoch, m.Group, g.MembershipEpoch)
 	}
-	s.assignments -= g.Cursors()
+	s.cursorCount -= g.Cursors()
 	g.Members = slices.Delete(g.Members, at, at+1)
-	s.assignments += g.Cursors()
+	s.cursorCount += g.Cursors()
 	g.MembershipEpoch = m.MembershipEpoch
 	for i := range g.Parts {
 		p := &g.Parts[i]
@@ -467,19 +468,20 @@ func (s *State) memberLeft(m *MemberLeft) error {
 	return nil
 }
 
-func (s *State) assigned(m *Assigned) error {
+func (s *State) applyAssigned(m *Assigned) error {
 	g := s.groups[m.Group]
 	switch {
 	case g == nil:
-		return invalid("group %d does not exist", m.Group)
+		return invalidMutation("group %d does not exist", m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch:
-		return invalid("assignment of group %d for membership epoch %d, it is at %d", m.Group, m.MembershipEpoch, g.MembershipEpoch)
+		return invalidMutation("assignment of group %d for membership epoch %d, it is at %d", m.Group,
+			m.MembershipEpoch, g.MembershipEpoch)
 	case g.Settings.Broadcast || g.Settings.Shared:
-		return invalid("assignment of group %d, which is a broadcast or shared one", m.Group)
+		return invalidMutation("assignment of group %d, which is a broadcast or shared one", m.Group)
 	case m.AssignmentEpoch != g.AssignmentEpoch && m.AssignmentEpoch != g.AssignmentEpoch+1:
-		return invalid("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
+		return invalidMutation("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
 	case len(m.Parts) == 0:
-		return invalid("assignment of group %d changes nothing", m.Group)
+		return invalidMutation("assignment of group %d changes nothing", m.Group)
 	}
 	if err := g.checkParts(m); err != nil {
 		return err
@@ -501,21 +503,23 @@ func (g *Group) checkParts(m *Assigned) error {
 	ownership := g.LastOwnership
 	for i, a := range m.Parts {
 		if int(a.Partition) >= len(g.Parts) {
-			return invalid("group %d has no partition %d", g.ID, a.Partition)
+			return invalidMutation("group %d has no partition %d", g.ID, a.Partition)
 		}
 		if i > 0 && a.Partition <= m.Parts[i-1].Partition {
-			return invalid("partition %d of group %d is out of order", a.Partition, g.ID)
+			return invalidMutation("partition %d of group %d is out of order", a.Partition, g.ID)
 		}
-		if _, ok := g.member(a.Member); !ok {
-			return invalid("partition %d of group %d goes to %d, which is not a member", a.Partition, g.ID, a.Member)
+		if _, ok := g.findMember(a.Member); !ok {
+			return invalidMutation("partition %d of group %d goes to %d, which is not a member", a.Partition, g.ID, a.Member)
 		}
 		switch {
 		case a.OwnershipEpoch == 0:
 			if m.AssignmentEpoch == g.AssignmentEpoch {
-				return invalid("partition %d of group %d gets a new target under the old assignment epoch %d", a.Partition, g.ID, m.AssignmentEpoch)
+				return invalidMutation("partition %d of group %d gets a new target under the old assignment epoch %d",
+					a.Partition, g.ID, m.AssignmentEpoch)
 			}
 		case a.OwnershipEpoch <= ownership:
-			return invalid("ownership epoch %d of partition %d of group %d follows %d", a.OwnershipEpoch, a.Partition, g.ID, ownership)
+			return invalidMutation("ownership epoch %d of partition %d of group %d follows %d", a.OwnershipEpoch,
+				a.Partition, g.ID, ownership)
 		default:
 			ownership = a.OwnershipEpoch
 		}

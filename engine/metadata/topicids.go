@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// From feature level 2 on, a topic id goes round a cycle: live, deleted, released, and live again under a new incarnation.
+// From feature level 2 on, a topic id goes round a cycle: live, deleted, released, and live again under a new
+// incarnation.
 
 // topicIDs tracks the ids of deleted topics.
 type topicIDs struct {
@@ -20,16 +21,16 @@ type topicIDs struct {
 
 // tombstone is the id of a deleted topic and a hash of its name, which is 0 if it was deleted at feature level 1.
 type tombstone struct {
-	id   uint16
-	name uint32
+	id       uint16
+	nameHash uint32
 }
 
 const tombstoneLen = 2 + 4
 
 func nameHash(name string) uint32 { return max(crc32.ChecksumIEEE([]byte(name)), 1) }
 
-// TopicIDsReleased gives the Count ids that were deleted longest ago a new incarnation, this mutation's id, and makes them available to
-// TopicCreated.
+// TopicIDsReleased gives the Count ids that were deleted longest ago a new incarnation, this mutation's id, and makes
+// them available to TopicCreated.
 type TopicIDsReleased struct{ Count uint16 }
 
 // Type returns TypeTopicIDsReleased.
@@ -47,24 +48,24 @@ func (s *State) SpareTopicIDs() (deleted, released int) {
 	return len(s.ids.deleted), len(s.ids.released)
 }
 
-// IncarnationDeleted reports whether one incarnation of an id is known to be deleted. A released id does not count: on a follower, the
-// records of its next topic can arrive before the mutation that creates it.
+// IncarnationDeleted reports whether one incarnation of an id is known to be deleted. A released id does not count: on
+// a follower, the records of its next topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
 	current := s.ids.incarnations.Of(id)
 	return inc < current || inc == current && s.TopicDeleted(id) && !s.ids.isReleased[id]
 }
 
-// sameNameDistance is how many deleted topics must share a name before that name may get one of their ids back.
-const sameNameDistance = 1024
+// sameNameReuseThreshold is how many deleted topics must share a name before that name may get one of their ids back.
+const sameNameReuseThreshold = 1024
 
 // ReusableTopicID returns the oldest released id that usable accepts, or 0.
 //
-// Clients detect a recreated topic by its new id, so a name does not get an id that it held last. The exception is a name that has been
-// recreated so often that no other id is left.
+// Clients detect a recreated topic by its new id, so a name does not get an id that it held last. The exception is a
+// name that has been recreated so often that no other id is left.
 func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16 {
 	hash, held, oldestHeld := nameHash(name), 0, uint16(0)
 	for _, t := range s.ids.released {
-		if t.name != hash {
+		if t.nameHash != hash {
 			if usable(t.id) {
 				return t.id
 			}
@@ -74,7 +75,7 @@ func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16
 			oldestHeld = t.id
 		}
 	}
-	if held < sameNameDistance {
+	if held < sameNameReuseThreshold {
 		return 0
 	}
 	return oldestHeld
@@ -91,7 +92,7 @@ func (s *State) collectTombstones() {
 
 func (t *topicIDs) release(mutation uint64, count int) error {
 	if count == 0 || count > len(t.deleted) {
-		return invalid("%d topic ids are released, but %d are deleted", count, len(t.deleted))
+		return invalidMutation("%d topic ids are released, but %d are deleted", count, len(t.deleted))
 	}
 	changes := make(map[uint16]uint64, count)
 	for _, tomb := range t.deleted[:count] {
@@ -102,8 +103,8 @@ func (t *topicIDs) release(mutation uint64, count int) error {
 	return nil
 }
 
-// take removes an id from the released ones, if it is among them.
-func (t *topicIDs) take(id uint16) {
+// markReused removes an id from the released ones, if it is among them.
+func (t *topicIDs) markReused(id uint16) {
 	if !t.isReleased[id] {
 		return
 	}
@@ -117,7 +118,7 @@ func (t *topicIDs) appendSnapshot(dst []byte) []byte {
 	for _, list := range [][]tombstone{t.released, t.deleted} {
 		dst = be.AppendUint32(dst, uint32(len(list)))
 		for _, tomb := range list {
-			dst = be.AppendUint32(be.AppendUint16(dst, tomb.id), tomb.name)
+			dst = be.AppendUint32(be.AppendUint16(dst, tomb.id), tomb.nameHash)
 		}
 	}
 	return t.incarnations.Append(dst)

@@ -56,10 +56,10 @@ func TestTopicIDs_AreReusedOldestFirstAfterRelease(t *testing.T) {
 func TestTopicIDs_OneNameCanBeRecreatedForever(t *testing.T) {
 	s := NewState()
 	applyNext(t, s, &FeatureLevel{Level: 2})
-	for id := uint16(1); id <= sameNameDistance; id++ {
+	for id := uint16(1); id <= sameNameReuseThreshold; id++ {
 		applyNext(t, s, &TopicCreated{Topic: id, Partitions: 1, Name: "t"}, &TopicDeleted{Topic: id})
 	}
-	applyNext(t, s, &TopicIDsReleased{Count: sameNameDistance - 1})
+	applyNext(t, s, &TopicIDsReleased{Count: sameNameReuseThreshold - 1})
 	if got := s.ReusableTopicID("t", anyID); got != 0 {
 		t.Errorf("the name gets id %d back too early", got)
 	}
