@@ -9,8 +9,8 @@ package mpsc
 
 import "sync"
 
-// Queue is a multi-producer, single-consumer queue. Create it with New. Push may be called from any goroutine; Drain and
-// Wait only from the consumer's.
+// Queue is a multi-producer, single-consumer queue. Create it with New. Push may be called from any goroutine; Drain
+// and Sleep only by the consumer.
 type Queue[T any] struct {
 	wake func()
 
@@ -20,8 +20,8 @@ type Queue[T any] struct {
 	closed   bool
 }
 
-// New returns a queue. wake is called, outside the lock, by the Push that finds the consumer asleep (see Sleep); it must
-// not block.
+// New returns a queue. wake is called, outside the lock, by the Push that finds the consumer asleep (see Sleep); it
+// must not block.
 func New[T any](wake func()) *Queue[T] { return &Queue[T]{wake: wake} }
 
 // Push appends v and reports false if the queue is closed.
@@ -76,7 +76,7 @@ func (q *Queue[T]) Rouse() {
 	}
 }
 
-// Nudge wakes the consumer if it sleeps although something is queued.
+// Nudge wakes the consumer if it is asleep and the queue is not empty.
 func (q *Queue[T]) Nudge() {
 	q.mu.Lock()
 	wake := q.sleeping && len(q.items) > 0
@@ -89,8 +89,8 @@ func (q *Queue[T]) Nudge() {
 	}
 }
 
-// Drain takes everything queued and gives back spare, emptied, as the next buffer (pass the slice that the previous
-// Drain returned once its items were handled; it is cleared here so that it keeps nothing alive).
+// Drain returns everything that is queued. It clears spare and reuses it as the queue's buffer, so pass the result of
+// the previous Drain once its items are handled.
 func (q *Queue[T]) Drain(spare []T) []T {
 	clear(spare)
 	q.mu.Lock()
@@ -112,14 +112,14 @@ func (q *Queue[T]) Sleep() bool {
 	return true
 }
 
-// Asleep reports whether the consumer has announced to block, and neither was anything queued since nor was it woken.
+// Asleep reports whether the consumer has called Sleep and has not been woken since, and the queue is empty.
 func (q *Queue[T]) Asleep() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.sleeping && len(q.items) == 0
 }
 
-// Awake withdraws Sleep's announcement; the consumer calls it when it wakes for another reason.
+// Awake cancels Sleep. The consumer calls it when it wakes for another reason.
 func (q *Queue[T]) Awake() {
 	q.mu.Lock()
 	q.sleeping = false
