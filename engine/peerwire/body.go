@@ -12,14 +12,14 @@ type reader struct{ bytereader.Reader }
 
 func newReader(b []byte) reader { return reader{bytereader.Reader{Rest: b}} }
 
-// zeros takes n reserved bytes.
-func (r *reader) zeros(n int) {
+// skipReserved reads n reserved bytes, which must be zero.
+func (r *reader) skipReserved(n int) {
 	for _, c := range r.Take(n) {
 		r.Bad = r.Bad || c != 0
 	}
 }
 
-// flag takes a byte that is 0 or 1.
+// flag reads a byte that must be 0 or 1.
 func (r *reader) flag() bool {
 	v := r.U8()
 	r.Bad = r.Bad || v > 1
@@ -30,7 +30,7 @@ func (r *reader) point() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(r.U32()), Index: replica.Index(r.U64())}
 }
 
-// count takes a number of elements of size bytes each, which must all be there.
+// count reads an element count, and checks that the rest of the body can hold that many elements of size bytes.
 func (r *reader) count(size int) int {
 	n := int(r.U32())
 	if r.Bad || n < 0 || n > len(r.Rest)/size {

@@ -8,9 +8,10 @@ import (
 )
 
 const (
-	// MaxPositions is how many streams one CATCHUP can name; a node with more sends several, all but the last with More.
+	// MaxPositions is how many streams one CATCHUP can name; a node with more sends several, all but the last with
+	// More.
 	MaxPositions = 1 << 16
-	// MaxReason is the length in bytes of the text of a FETCH_END or CATCHUP_CANCEL; what is longer is cut.
+	// MaxReason is the maximum length in bytes of the text of a FETCH_END or CATCHUP_CANCEL. Longer text is truncated.
 	MaxReason = 512
 
 	positionLen = 16
@@ -19,32 +20,32 @@ const (
 	beginningLen  = 2 + 2 + 8
 )
 
-// Transfer names a request of the bulk lane, and all responses to it: the log, and a number that the node which
-// asks has never used before since it started.
+// Transfer identifies a request on the bulk lane, and all responses to it. The requester chooses an ID that it has not
+// used since it started.
 type Transfer struct {
 	Log uint16
 	ID  uint32
 }
 
-// Stream names a stream of a log: what wal.StreamID says, as numbers.
+// Stream is the wire form of a wal.StreamID.
 type Stream struct {
 	Kind             uint8
 	Topic, Partition uint16
 }
 
-// Position is the sequence with which a stream goes on.
+// Position is the next sequence of a stream.
 type Position struct {
 	Stream Stream
 	Next   uint64
 }
 
-// BulkFrame is a frame of the bulk lane. Kinds for which HasPayload is true have a payload beside them.
+// BulkFrame is a frame of the bulk lane. If HasPayload is true for its kind, the payload is passed separately.
 type BulkFrame interface {
 	// Kind returns the frame's kind.
 	Kind() Kind
-	// Of returns what the frame belongs to.
+	// Of returns the transfer that the frame belongs to.
 	Of() Transfer
-	// AppendBody encodes everything of the body but the payload.
+	// AppendBody appends the body without the payload.
 	AppendBody(b []byte) []byte
 
 	decode(r *reader)
@@ -72,7 +73,7 @@ type FetchEnd struct {
 	Reason string
 }
 
-// Catchup asks for everything of a log that the streams named don't have yet, and for snapshots of the state beside them.
+// Catchup requests the records of a log that the requester lacks according to Positions, and snapshots of its state.
 type Catchup struct {
 	Transfer
 	// Repair says that the node takes Records of FragmentStream. Releases up to 0.4.0 neither set nor read it.
@@ -96,7 +97,7 @@ type NumberedPart interface {
 	PartNumber() uint32
 }
 
-// Records carries committed records of one stream, back to back as they stand in a segment, in its payload.
+// Records carries consecutive committed records of one stream. Its payload has them encoded as in a segment.
 type Records struct {
 	Part
 	Stream Stream
@@ -108,14 +109,14 @@ type Records struct {
 // Count is 1. It is sent only if Catchup.Repair is set.
 const FragmentStream = 0x80
 
-// Skip says that the sender doesn't have what a stream had before Next: it goes on there.
+// Skip reports that the sender has no records of a stream before Next, so the stream continues there.
 type Skip struct {
 	Part
 	Stream Stream
 	Next   uint64
 }
 
-// What a snapshot is of.
+// The values of Snapshot.What.
 const (
 	SnapshotMetadata = 1
 	SnapshotCursors  = 2
@@ -124,16 +125,16 @@ const (
 	SnapshotIncarnations = 4
 )
 
-// Snapshot carries a piece of a snapshot, the bytes from Offset on of Total, in its payload.
+// Snapshot carries one piece of a snapshot of Total bytes. Its payload begins at Offset.
 type Snapshot struct {
 	Part
 	What          uint8
 	Epoch         replica.Epoch
-	Position      uint64 // the last sequence (of the windows: the log index) that it holds
+	Position      uint64 // the last sequence that it covers; a log index for SnapshotWindows
 	Offset, Total uint64
 }
 
-// CatchupDone says that everything was sent: with it the receiver has the log up to Point and may go on live.
+// CatchupDone ends a complete transfer. The receiver then has the log up to Point, and can join live replication.
 type CatchupDone struct {
 	Part
 	Point  replica.Point
@@ -170,7 +171,7 @@ type Trimmed struct {
 	Parts []Beginning
 }
 
-// Beginning says with which message a partition begins.
+// Beginning is the first sequence of a partition.
 type Beginning struct {
 	Topic, Partition uint16
 	First            uint64
@@ -273,7 +274,7 @@ func appendStream(b []byte, s Stream) []byte {
 
 func (r *reader) stream() Stream {
 	kind := r.U8()
-	r.zeros(1)
+	r.skipReserved(1)
 	return Stream{Kind: kind, Topic: r.U16(), Partition: r.U16()}
 }
 
@@ -348,7 +349,7 @@ func (f *Catchup) decode(r *reader) {
 	for i := range f.Positions {
 		p := &f.Positions[i]
 		p.Stream = r.stream()
-		r.zeros(2)
+		r.skipReserved(2)
 		p.Next = r.U64()
 	}
 }
@@ -388,7 +389,7 @@ func (f *Snapshot) AppendBody(b []byte) []byte {
 func (f *Snapshot) decode(r *reader) {
 	f.Part.decode(r)
 	f.What = r.U8()
-	r.zeros(1)
+	r.skipReserved(1)
 	f.Epoch, f.Position, f.Offset, f.Total = replica.Epoch(r.U32()), r.U64(), r.U64(), r.U64()
 	r.Bad = r.Bad || f.What < SnapshotMetadata || f.What > SnapshotIncarnations ||
 		f.Offset > f.Total || uint64(len(r.Rest)) > f.Total-f.Offset

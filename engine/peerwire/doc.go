@@ -1,10 +1,10 @@
-// Package peerwire is the format of what the nodes of a cluster send each other: frames, their bodies, and the pace of a
-// catch-up. It is pure. Package net/peer moves the frames and draws the handshake, package engine means something by them.
+// Package peerwire defines the frames that the nodes of a cluster send each other, and the flow control of a catch-up.
+// It does no I/O. Package net/peer transports the frames and performs the handshake, and the engine acts on them.
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 //
-// All integers are big-endian, all lengths in bytes. A decoder takes nothing but what the encoder can have made: reserved
-// bytes are zero, nothing is left over.
+// All integers are big-endian, and all lengths are in bytes. Decoding is strict: reserved bytes must be zero, and
+// trailing bytes are refused.
 //
 // # Frame
 //
@@ -13,20 +13,20 @@
 //	|0xB7 |version |kind |flags  |len u32 |checksum u64 | body ...
 //	+-----+--------+-----+-------+--------+-------------+----------
 //
-// len counts the body, at most MaxBody. The checksum is xxHash64 of bytes 0 to 7 and the body, with a seed that both ends of a
-// connection have derived in their handshake: a frame of another connection doesn't pass. version is the one that was agreed
-// on, 0 in a handshake. flags bit0 says that the body is an S2 block of the real one, which is at most MaxBody too; only the
-// bulk lane has such frames.
+// len is the length of the body, at most MaxBody. The checksum is xxHash64 of bytes 0 to 7 and the body. Its seed is
+// derived in the handshake, so a frame from another connection fails the check. version is the negotiated version, or 0
+// during the handshake. flags bit0 marks a body that is compressed with S2, which only the bulk lane uses. MaxBody also
+// bounds the decompressed body.
 //
 // # Lanes
 //
-// Two nodes have three connections, so that nothing waits behind what is larger: control for heartbeats and elections, log for
-// rounds and what became of them, bulk for everything that may take long. PING and PONG (a u64 that comes back as it was) go
-// over all of them.
+// Each pair of nodes has three connections, called lanes, so that large frames do not delay small ones: control for
+// heartbeats and elections, log for rounds and their acknowledgements, and bulk for long transfers. All lanes carry
+// PING and PONG, which echoes the u64 of the PING.
 //
 // # Lane control: MESSAGE
 //
-// A replica.Message. All fields are there whatever the kind; those that it doesn't use are zero.
+// A replica.Message. Every kind has all fields, and unused ones are zero.
 //
 //	 0    1     2      3        4      5     6       8         12       14          16
 //	+----+-----+------+--------+------+-----+-------+---------+--------+-----------+---------
@@ -42,13 +42,15 @@
 //	|            |           |          |          |floor epoch u32, floor index u64  n times |      m times|
 //	+------------+-----------+----------+----------+------------------------------------------+-------------+
 //
-// Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the ends begin at 68.
+// Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the
+// ends begin at 68.
 //
 // In the responses to INSTALL and heartbeats, and in RESIGN, logs holds the sender's replica.Unfitness instead.
 //
 // # Lane control: STATUS
 //
-// Since version 5 a node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n times: node u16.
+// Since version 5 a node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n
+// times: node u16.
 //
 // # Lane control: CLOCK
 //
@@ -58,23 +60,23 @@
 //
 // # Lane log
 //
-// APPEND. The payload is the round's entries as they stand in the leader's journal; it is checked by the journal that takes
-// it. The round's index is prev_index + 1. A probe has no payload and a point_epoch of 0.
+// APPEND. The payload is the round's entries, encoded as in the leader's journal. The receiving journal validates it.
+// The round's index is prev_index + 1. A probe has no payload and a point_epoch of 0.
 //
 //	 0       2     4          8               12              16              24          32
 //	+-------+-----+----------+---------------+---------------+---------------+-----------+----------
 //	|log u16|0 0  |epoch u32 |prev_epoch u32 |point_epoch u32|prev_index u64 |commit u64 | payload
 //	+-------+-----+----------+---------------+---------------+---------------+-----------+----------
 //
-// FLUSHED. flags bit0 says that the follower's flushes count.
+// FLUSHED. flags bit0 says that the follower is a voter, whose flushes count toward the quorum.
 //
 //	 0       2      3    4          8          16            24
 //	+-------+------+----+----------+----------+-------------+
 //	|log u16|flags |0   |epoch u32 |index u64 |instance u64 |
 //	+-------+------+----+----------+----------+-------------+
 //
-// REJECT. verdict is a replica.VerdictKind, epoch the APPEND's, known the highest that the follower has seen, last and commit
-// are its log's end.
+// REJECT. verdict is a replica.VerdictKind, epoch the APPEND's, known the highest that the follower has seen, last and
+// commit are its log's end.
 //
 //	 0       2        3   4          8          12              16              24          32            40
 //	+-------+--------+---+----------+----------+---------------+---------------+-----------+-------------+
@@ -98,10 +100,10 @@
 //	BEHIND         leader_epoch u32, base_epoch u32, base_index u64, committed_epoch u32, committed_index u64
 //	TRIMMED        leader_epoch u32, n u32, n times: topic u16, partition u16, first u64
 //
-// A stream is kind u8, 0, topic u16, partition u16. The node that asks chooses the id. FETCH is answered by FETCHED ... and one
-// FETCH_END, or by BEHIND. CATCHUP is answered by RECORDS, SKIP and SNAPSHOT in any order and CATCHUP_DONE, which the asking node
-// acknowledges in between with CATCHUP_ACK; see Flow. CATCHUP_CANCEL in their place ends it early. A connection that breaks
-// ends all transfers on it.
+// A stream is kind u8, 0, topic u16, partition u16. The node that asks chooses the id. FETCH is answered by FETCHED ...
+// and one FETCH_END, or by BEHIND. CATCHUP is answered by RECORDS, SKIP and SNAPSHOT in any order and CATCHUP_DONE,
+// which the asking node acknowledges in between with CATCHUP_ACK; see Flow. CATCHUP_CANCEL in their place ends it
+// early. A connection that breaks ends all transfers on it.
 //
 // If CATCHUP has repair set, RECORDS may have the stream kind 0x80. Its payload is then a wal.Fragment.
 //

@@ -12,40 +12,39 @@ const (
 	FlowMinRate = 16 << 20
 	FlowMaxRate = 2 << 30
 
-	// flowBurst is the time for which the pace may be saved up.
+	// flowBurst is how long a Bucket may accumulate unused tokens.
 	flowBurst = 20 * time.Millisecond
-	// flowPeriod is the time over which a gap is watched before the pace is changed.
+	// flowPeriod is the minimum time between adjustments of the rate.
 	flowPeriod = 250 * time.Millisecond
 	// flowAckTimeout is how long a follower may acknowledge nothing before publishers are no longer slowed down for it.
 	flowAckTimeout = 2 * time.Second
 )
 
-// Bucket saves up what a pace allows, for up to 20 ms. The zero value begins empty at time 0.
+// Bucket is a token bucket that holds up to 20 ms worth of bytes. The zero value begins empty at time 0.
 type Bucket struct {
-	saved int64
-	last  time.Duration
+	tokens   int64
+	filledAt time.Duration
 }
 
-// Fill returns how many bytes a pace of rate bytes per second allows at the time now; below 0 after a large piece.
+// Fill adds the tokens earned until now at rate bytes per second, and returns the balance, which may be negative.
 func (b *Bucket) Fill(now time.Duration, rate uint64) int64 {
-	if since := min(now-b.last, time.Second); since > 0 {
-		b.saved = min(b.saved+int64(rate)*int64(since)/int64(time.Second), int64(rate)*int64(flowBurst)/int64(time.Second))
-		b.last = now
+	if since := min(now-b.filledAt, time.Second); since > 0 {
+		b.tokens = min(b.tokens+int64(rate)*int64(since)/int64(time.Second), int64(rate)*int64(flowBurst)/int64(time.Second))
+		b.filledAt = now
 	}
-	return b.saved
+	return b.tokens
 }
 
-// Take takes n bytes, which may be more than there are.
-func (b *Bucket) Take(n int) { b.saved -= int64(n) }
+// Take removes n tokens. It may leave the balance negative.
+func (b *Bucket) Take(n int) { b.tokens -= int64(n) }
 
-// Flow is the sender's side of a catch-up: it says how much may be sent when, so that live traffic keeps its latency and the
-// follower still arrives.
+// Flow is the sender's flow control for a catch-up. It limits the rate so that live traffic keeps its latency and the
+// follower still catches up.
 //
-// What was sent and is not durable at the receiver stays within a window; and the pace begins at its minimum, so that
-// reading and sending take a small part of disk and network. Each quarter of a second it is raised by a half where the gap
-// between the leader and the follower did not shrink, by at least a quarter of what was published meanwhile; otherwise it is lowered by a
-// quarter where live traffic suffers, and raised by a quarter where it does not. Where the maximum isn't enough, publishers are slowed
-// down: Limit.
+// Sending stops while FlowWindow bytes are not yet durable at the receiver. The rate begins at FlowMinRate, and is
+// adjusted every quarter of a second. It rises by half unless the follower's lag has shrunk by more than a quarter of
+// what was published meanwhile. Otherwise it falls by a quarter if live traffic is delayed, and rises by a quarter if
+// not. If FlowMaxRate is not enough, publishers are throttled; see Limit.
 //
 // The zero value is a flow that begins at time 0.
 type Flow struct {
@@ -53,30 +52,31 @@ type Flow struct {
 	bucket Bucket
 	sent   uint64
 	acked  uint64
-	// What was known at the time judged, if there was one.
-	known      bool
-	judged     time.Duration
-	gap        uint64
-	published  uint64
-	taken      uint64 // acked
-	live       uint64 // bytes published per second
-	limit      uint64
-	leastLimit uint64
+	// The last sample that Progress took, if hasSample is set.
+	hasSample       bool
+	sampledAt       time.Duration
+	lastGap         uint64
+	lastPublished   uint64
+	lastAcked       uint64
+	publishRate     uint64 // bytes published per second
+	publishLimit    uint64
+	minPublishLimit uint64
 }
 
 // Rate returns the pace in bytes per second.
 func (f *Flow) Rate() uint64 { return max(f.rate, FlowMinRate) }
 
-// Limit returns how many bytes per second publishers may add so that the follower arrives; 0 is as many as they like. It is at least half
-// of what they added before, so that a follower that is much slower than the others stays behind instead of holding up everybody.
-func (f *Flow) Limit() uint64 { return f.limit }
+// Limit returns how many bytes per second publishers may add so that the follower catches up, or 0 for no limit. It is
+// at least half of their earlier rate, so that a very slow follower keeps lagging instead of stalling the cluster.
+func (f *Flow) Limit() uint64 { return f.publishLimit }
 
-// Again returns the flow for a follower that fell behind again before it had joined the live stream: the pace is as it was, and publishers
-// are slowed down.
+// Again returns the flow for a follower that needs another catch-up before it has joined live replication. It keeps the
+// rate, and throttles publishers.
 func (f *Flow) Again() Flow {
-	next := Flow{rate: f.rate, live: f.live, limit: f.limit, leastLimit: f.leastLimit}
-	if f.live > 0 {
-		next.slow()
+	next := Flow{rate: f.rate, publishRate: f.publishRate, publishLimit: f.publishLimit,
+		minPublishLimit: f.minPublishLimit}
+	if f.publishRate > 0 {
+		next.throttlePublishers()
 	}
 	return next
 }
@@ -84,26 +84,26 @@ func (f *Flow) Again() Flow {
 // Unacknowledged returns the bytes that were sent and not acknowledged.
 func (f *Flow) Unacknowledged() uint64 { return f.sent - f.acked }
 
-// Room returns how many bytes may be sent at the time now: any piece may be sent while it is above 0. Where it is 0, wait is
-// the time until the pace allows some; 0 if an acknowledgement has to come first.
+// Room returns how many bytes may be sent now. While that is above 0, a piece of any size may be sent. Otherwise wait
+// is the time until the rate allows more, or 0 if an acknowledgement must arrive first.
 func (f *Flow) Room(now time.Duration) (bytes int, wait time.Duration) {
-	saved := f.bucket.Fill(now, f.Rate())
+	tokens := f.bucket.Fill(now, f.Rate())
 	if f.Unacknowledged() >= FlowWindow {
 		return 0, 0
 	}
-	if saved <= 0 {
-		return 0, time.Duration((1-saved)*int64(time.Second)/int64(f.Rate())) + 1
+	if tokens <= 0 {
+		return 0, time.Duration((1-tokens)*int64(time.Second)/int64(f.Rate())) + 1
 	}
-	return int(min(saved, int64(FlowWindow-f.Unacknowledged()))), 0
+	return int(min(tokens, int64(FlowWindow-f.Unacknowledged()))), 0
 }
 
-// Sent says that a piece of n bytes was handed to the transport.
+// Sent records that n bytes were passed to the transport.
 func (f *Flow) Sent(n int) {
 	f.sent += uint64(n)
 	f.bucket.Take(n)
 }
 
-// Acked takes a CATCHUP_ACK. It returns an error where it acknowledges what was never sent.
+// Acked records a CATCHUP_ACK. It returns an error if more bytes are acknowledged than were sent.
 func (f *Flow) Acked(bytes uint64) error {
 	if bytes > f.sent {
 		return fmt.Errorf("%w: %v: %d bytes are acknowledged, %d were sent", ErrBody, KindCatchupAck, bytes, f.sent)
@@ -112,42 +112,43 @@ func (f *Flow) Acked(bytes uint64) error {
 	return nil
 }
 
-// Progress takes the bytes by which the follower is behind at the time now, those published so far, and whether live traffic suffers. It
-// may be called as often as one likes.
-func (f *Flow) Progress(now time.Duration, gap, published uint64, suffers bool) {
-	since := now - f.judged
-	if f.known && f.acked == f.taken { // it takes nothing, whatever the pace
+// Progress adjusts the rate, at most once per flowPeriod. gap is the follower's lag in bytes, published the total bytes
+// published so far, and liveDelayed whether live traffic is being delayed.
+func (f *Flow) Progress(now time.Duration, gap, published uint64, liveDelayed bool) {
+	since := now - f.sampledAt
+	if f.hasSample && f.acked == f.lastAcked { // the follower is stalled, so no rate would help
 		if since > flowAckTimeout {
-			f.limit = 0
+			f.publishLimit = 0
 		}
 		return
 	}
-	if f.known && since < flowPeriod {
+	if f.hasSample && since < flowPeriod {
 		return
 	}
-	rate, added := f.Rate(), published-min(f.published, published)
-	if f.known {
-		f.live = uint64(float64(added) / since.Seconds())
+	rate, added := f.Rate(), published-min(f.lastPublished, published)
+	if f.hasSample {
+		f.publishRate = uint64(float64(added) / since.Seconds())
 	}
 	switch {
-	case !f.known:
-	case gap+added/4 >= f.gap:
+	case !f.hasSample:
+	case gap+added/4 >= f.lastGap:
 		if rate == FlowMaxRate {
-			f.slow()
+			f.throttlePublishers()
 		}
 		f.rate = min(rate+rate/2, FlowMaxRate)
-	case suffers:
+	case liveDelayed:
 		f.rate = max(rate-rate/4, FlowMinRate)
 	default:
 		f.rate = min(rate+rate/4, FlowMaxRate)
 	}
-	f.known, f.judged, f.gap, f.published, f.taken = true, now, gap, published, f.acked
+	f.hasSample, f.sampledAt, f.lastGap, f.lastPublished, f.lastAcked = true, now, gap, published, f.acked
 }
 
-// slow lowers the limit by an eighth; it begins with what is published per second.
-func (f *Flow) slow() {
-	if f.limit == 0 {
-		f.limit, f.leastLimit = f.live, max(f.live/2, FlowMinRate)
+// throttlePublishers lowers the publish limit by an eighth, down to its minimum. It starts from the current publish
+// rate.
+func (f *Flow) throttlePublishers() {
+	if f.publishLimit == 0 {
+		f.publishLimit, f.minPublishLimit = f.publishRate, max(f.publishRate/2, FlowMinRate)
 	}
-	f.limit = max(f.limit-f.limit/8, f.leastLimit)
+	f.publishLimit = max(f.publishLimit-f.publishLimit/8, f.minPublishLimit)
 }

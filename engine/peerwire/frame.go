@@ -8,10 +8,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The versions of the protocol that the first release speaks; see NewestVersion. Two nodes use the lower of their highest versions, if both speak
-// it: see package net/peer. Version 2 has added to MESSAGE how much free space a node's disk has. Version 3 has the
-// frames of version 2: a node that speaks it understands the mutations of the metadata that came with retention.
-// Version 4 has added TRIMMED, and a node that speaks it knows messages with a delay.
+// The protocol versions that the first release supports; see NewestVersion. Two nodes use the highest version that both
+// support; see package net/peer. Version 2 adds a node's free disk space to MESSAGE. Version 3 has the same frames, and
+// signals support for the metadata mutations of retention. Version 4 adds TRIMMED and delayed messages.
 const (
 	MinVersion = 1
 	MaxVersion = 4
@@ -20,26 +19,27 @@ const (
 // CurrentVersion is the highest version that the release with feature level 2 speaks. It keeps its released value.
 const CurrentVersion = 5
 
-// NewestVersion is the highest version that this build speaks. It is a function because an exported constant cannot change.
+// NewestVersion is the highest version that this build speaks. It is a function because an exported constant cannot
+// change.
 func NewestVersion() uint8 { return 7 }
 
 // FeatureVersion is the first version whose messages carry feature levels.
 const FeatureVersion = 5
 
-// RetentionVersion is the first one of nodes that know what a retention is.
+// RetentionVersion is the first version that supports retention.
 const RetentionVersion = 3
 
-// DelayVersion is the first one of nodes that know messages with a delay, and TRIMMED.
+// DelayVersion is the first version with delayed messages and TRIMMED.
 const DelayVersion = 4
 
-// spaceVersion is the first one whose messages have replica.Message.Space.
+// spaceVersion is the first version whose messages carry replica.Message.Space.
 const spaceVersion = 2
 
 const (
 	// HeaderLen is the length in bytes of a frame's header.
 	HeaderLen = 16
-	// MaxBody is the largest body of a frame in bytes. It holds the largest round of a journal, or the largest piece of a
-	// catch-up, with what stands in front of it.
+	// MaxBody is the maximum size of a frame's body in bytes. It fits the largest round or piece of a catch-up,
+	// together with the fields before it.
 	MaxBody = 20 << 20
 
 	magic = 0xB7
@@ -51,7 +51,7 @@ const (
 	offSum     = 8
 )
 
-// FlagS2 says that the body is compressed: the length that it has without (u32), then an S2 block.
+// FlagS2 marks a compressed body: the uncompressed length as a u32, and then an S2 block.
 const FlagS2 = 1 << 0
 
 const knownFlags = FlagS2
@@ -59,7 +59,7 @@ const knownFlags = FlagS2
 // Kind is a frame's kind. Each belongs to one lane.
 type Kind uint8
 
-// The kinds. Those below 16 are the transport's own, and stand on every lane.
+// The frame kinds. Those below 16 belong to the transport, and appear on every lane.
 const (
 	KindHello     Kind = 1 // handshake, see package net/peer
 	KindChallenge Kind = 2
@@ -110,7 +110,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// Lane is one of the connections between two nodes. What could hold the other up goes over another one.
+// Lane is one of the connections between two nodes. Separate lanes avoid head-of-line blocking.
 type Lane uint8
 
 // The lanes.
@@ -121,7 +121,7 @@ const (
 	Log
 	// Bulk carries FETCH, CATCHUP, CALL and their responses.
 	Bulk
-	// Lanes is their number.
+	// Lanes is the number of lanes.
 	Lanes
 )
 
@@ -151,7 +151,7 @@ type Header struct {
 	Sum uint64
 }
 
-// What a header can have wrong.
+// Errors from decoding a frame.
 var (
 	ErrMagic    = errors.New("not a MortarMQ peer frame")
 	ErrFlags    = errors.New("the frame has unknown flags")
@@ -161,8 +161,8 @@ var (
 	ErrBody = errors.New("the frame's body is malformed")
 )
 
-// ParseHeader decodes the header at the beginning of b, which must hold HeaderLen bytes at least. The version and the
-// kind are the caller's to judge.
+// ParseHeader decodes the header at the beginning of b, which must hold at least HeaderLen bytes. The caller validates
+// the version and the kind.
 func ParseHeader(b []byte) (Header, error) {
 	h := Header{
 		Version: b[offVersion],
@@ -189,13 +189,13 @@ func PutHeader(b []byte, h *Header) {
 	binary.BigEndian.PutUint32(b[offLen:], uint32(h.Len))
 }
 
-// Hasher computes the checksums of one connection's frames in one direction. Without a Seed it does so for a handshake.
+// Hasher computes the checksums of one connection's frames in one direction. The zero value is for the handshake.
 type Hasher struct {
 	digest xxhash.Digest
 	seed   uint64
 }
 
-// Seed sets what the connection's checksums begin with, so that a frame of another connection doesn't pass.
+// Seed sets the connection's checksum seed, so that a frame from another connection fails the check.
 func (s *Hasher) Seed(seed uint64) { s.seed = seed }
 
 // Sum returns the checksum of a frame: of its header's first 8 bytes and of its body, which may come in two pieces.

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// Lengths in bytes of what stands before a payload, or of the whole body where there is none.
+// The lengths in bytes of the log lane's bodies, without any payload.
 const (
 	AppendLen  = 32
 	FlushedLen = 24
@@ -17,25 +17,25 @@ const (
 // Releaser is memory with a reference count, such as a *wal.Round.
 type Releaser interface{ Release() }
 
-// Payload is the memory of a frame's payload that has arrived. It is its receiver's until Release, which is called once, from
-// any goroutine.
+// Payload holds the payload of a received frame. The receiver owns it, and calls Release once, from any goroutine.
 type Payload interface {
 	Bytes() []byte
 	Release()
 }
 
-// Append takes a round of the leader to a follower. Its payload, the round's entries byte for byte, travels beside it. A
-// probe has no payload: it asks the follower how far it agrees.
+// Append replicates one round from the leader to a follower. Its payload, the round's encoded entries, is passed
+// separately. A probe has no payload, and asks how far the follower's log matches.
 type Append struct {
 	Log   uint16
 	Epoch replica.Epoch // of the leader that sends it
 	Prev  replica.Point // the round before
-	// Point is the round's own: its index is Prev's and one. A probe's is zero.
+	// Point identifies the round. Its index is Prev.Index+1. It is zero in a probe.
 	Point  replica.Point
 	Commit replica.Index // the leader's commit index when it was sent
 }
 
-// PutAppend encodes a into the first AppendLen bytes of b. The index of a.Point is not sent, since it follows from a.Prev.
+// PutAppend encodes a into the first AppendLen bytes of b. The index of a.Point is not sent, since it follows from
+// a.Prev.
 func PutAppend(b []byte, a *Append) {
 	binary.BigEndian.PutUint16(b, a.Log)
 	binary.BigEndian.PutUint16(b[2:], 0)
@@ -80,7 +80,7 @@ func DecodeAppend(b []byte, a *Append) (payload []byte, err error) {
 // Flushed says that a follower has a log's rounds up to Index, as the leader of Epoch sent them, on its disk.
 type Flushed struct {
 	Log      uint16
-	Voter    bool // it counts
+	Voter    bool // the flush counts toward the quorum
 	Epoch    replica.Epoch
 	Index    replica.Index
 	Instance replica.Instance // of the follower
@@ -118,7 +118,7 @@ func DecodeFlushed(b []byte, f *Flushed) error {
 	return nil
 }
 
-// Reject tells a leader that a follower didn't take an APPEND, and where the follower's log ends.
+// Reject reports to the leader that a follower has refused an APPEND, and where the follower's log ends.
 type Reject struct {
 	Log     uint16
 	Verdict replica.VerdictKind

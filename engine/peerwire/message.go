@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	messageLen = 56
+	messageBaseLen = 56
 
 	flagGranted   = 1 << 0
 	flagConfirmed = 1 << 1
@@ -16,15 +16,15 @@ const (
 	flagNominated = 1 << 3 // from FeatureVersion on
 )
 
-// fixed returns the length of what stands before the ends, and which flags there are.
-func fixed(version uint8) (length int, flags byte) {
+// messageLayout returns the length of the fixed fields of a MESSAGE, and its valid flags, in a protocol version.
+func messageLayout(version uint8) (length int, flags byte) {
 	if version < spaceVersion {
-		return messageLen, flagGranted | flagConfirmed
+		return messageBaseLen, flagGranted | flagConfirmed
 	}
 	if version < FeatureVersion {
-		return messageLen + spaceLen, flagGranted | flagConfirmed | flagFull
+		return messageBaseLen + spaceLen, flagGranted | flagConfirmed | flagFull
 	}
-	return messageLen + spaceLen + levelsLen, flagGranted | flagConfirmed | flagFull | flagNominated
+	return messageBaseLen + spaceLen + levelsLen, flagGranted | flagConfirmed | flagFull | flagNominated
 }
 
 // carriesUnfitness reports whether a kind has Message.Unfit in the place of Logs. Releases up to 0.4.0 send 0 there and
@@ -33,8 +33,7 @@ func carriesUnfitness(k replica.Kind) bool {
 	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
 }
 
-// AppendMessage appends the body of a MESSAGE to b, as a version of the protocol has it: what that doesn't know is left
-// out. m is borrowed.
+// AppendMessage appends the body of a MESSAGE to b, omitting the fields that the protocol version lacks. m is borrowed.
 func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	var flags byte
 	if m.Granted {
@@ -89,7 +88,7 @@ const (
 
 // DecodeMessage decodes the body of a MESSAGE of a version. Nothing of m aliases b.
 func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
-	length, flags := fixed(version)
+	length, flags := messageLayout(version)
 	if len(b) < length {
 		return malformed(KindMessage, "it is too short")
 	}
@@ -116,7 +115,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	if carriesUnfitness(m.Kind) {
 		m.Unfit, m.Logs = replica.Unfitness(m.Logs), 0
 	}
-	r := newReader(b[messageLen:])
+	r := newReader(b[messageBaseLen:])
 	if version >= spaceVersion {
 		m.Space = replica.Space{Full: b[4]&flagFull != 0, Room: r.U64()}
 	}
