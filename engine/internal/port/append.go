@@ -10,8 +10,8 @@ import (
 type Append struct {
 	Topic     *Topic
 	Partition uint16
-	// Batch is a validated batch. If it is nil and there is no Import.Gap, nothing is stored and only Committed and Last
-	// are reported.
+	// Batch is a validated batch. If it is nil and there is no Import.Gap, nothing is stored and only Committed and
+	// Last are reported.
 	Batch []byte
 	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
 	// and always waits for a quorum.
@@ -34,8 +34,8 @@ type Append struct {
 	First uint64
 	// TimeMs is the record's timestamp or, if Resent, that of the partition's last record.
 	TimeMs uint64
-	// Resent is set if the batch was taken for a duplicate and not stored. The caller must settle Doubt before it
-	// reports success.
+	// Resent is set if the batch was treated as a duplicate and not stored. The caller must check Doubt against the log
+	// before it reports success.
 	Resent bool
 	Doubt  producer.Doubt
 	// SkippedLost is set if the producer's previous batches are missing because a backup was restored.

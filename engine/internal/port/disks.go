@@ -15,7 +15,7 @@ const (
 type Space struct {
 	// Room is the free space for messages. It is negative while publishes are refused.
 	Room int64
-	// Spare is for writes that set Write.Reclaims.
+	// Spare is the free space for writes that set Write.Reclaims.
 	Spare int64
 	// PeersFull says that no majority of the nodes has free space. Spare does not shrink with their free space.
 	PeersFull bool
@@ -24,7 +24,7 @@ type Space struct {
 // Disks is an optional interface of a Log. Any goroutine may call it.
 type Disks interface {
 	Space(journal int) Space
-	// Budgets returns those of the journal's device.
+	// Budgets returns the I/O budgets of the journal's device.
 	Budgets(journal int) *throttle.Device
 	// SuspectBefore returns 0 unless the journal's partition of a hidden topic is quarantined and no other node will
 	// repair it. Trimming the records before the result then ends the quarantine; see wal.Store.Contain.

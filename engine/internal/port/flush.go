@@ -9,7 +9,7 @@ type BatchFlusher interface {
 	FlushAll(clients []Client)
 }
 
-// FlushAll flushes the connections that a turn has given output.
+// FlushAll flushes the connections, with one system call if there are enough of them and their listener supports it.
 func FlushAll(clients []Client) {
 	for i, c := range clients {
 		if len(clients)-i >= minBatchFlush {

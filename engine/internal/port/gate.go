@@ -11,8 +11,8 @@ type Gate struct {
 	Epoch            uint16
 }
 
-// Stamp opens or closes a gate at the moment at which its Write is appended. Opening is refused like a message for the
-// partition. Closing never is.
+// Stamp opens or closes a gate at the moment at which its Write is appended. Opening can be refused for the same
+// reasons as a message for the partition. Closing is never refused.
 type Stamp struct {
 	Gate
 	Opens bool

@@ -19,7 +19,7 @@ type Topic struct {
 	Added uint16
 	// Durability applies to a publish that does not ask for one; never DurabilityTopic.
 	Durability protocol.Durability
-	// Index: the topic has an index by key and message id.
+	// Index is set if the topic has an index by key and message id.
 	Index bool
 	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt is the serial number of its deletion.
 	Incarnation uint64
@@ -29,8 +29,8 @@ type Topic struct {
 	Route *metadata.Route
 }
 
-// registryPage is how many topics a page of the registry has.
-const registryPage = 256
+// topicsPerPage is how many topics a page of the registry has.
+const topicsPerPage = 256
 
 const nameBuckets = 256
 
@@ -39,14 +39,14 @@ var nameSeed = maphash.MakeSeed()
 // Registry is an immutable snapshot of the topics. Snapshots share their unchanged pages, so the cost of a change does
 // not depend on the number of topics.
 type Registry struct {
-	pages [1 << 16 / registryPage]*[registryPage]*Topic // by id; nil where there is none
+	pages [1 << 16 / topicsPerPage]*[topicsPerPage]*Topic // by id; nil where there is none
 	// names holds the same topics by the hash of their name, each bucket sorted by name.
 	names [nameBuckets]*[]*Topic
-	// quarantined says why the metadata cannot be trusted, or is empty.
-	quarantined string
-	last        uint16 // the highest id that a topic has had
-	level       uint16
-	origin      [16]byte
+	// quarantineReason says why the metadata cannot be trusted, or is empty.
+	quarantineReason string
+	lastTopicID      uint16 // the highest id that a topic has had
+	featureLevel     uint16
+	origin           [16]byte
 	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
 	routes     *metadata.RouteTable
 	routeOwner metadata.RouteOwner
@@ -73,32 +73,32 @@ func (r *Registry) routeTable() metadata.RouteTable {
 func (r *Registry) Spread(name string) bool { return r.routeTable().Find(name) != nil }
 
 // FeatureLevel returns the finalized feature level.
-func (r *Registry) FeatureLevel() uint16 { return max(r.level, 1) }
+func (r *Registry) FeatureLevel() uint16 { return max(r.featureLevel, 1) }
 
 // Origin is metadata.State.Origin.
 func (r *Registry) Origin() [16]byte { return r.origin }
 
 // Topic finds a topic by its id.
 func (r *Registry) Topic(id uint16) (*Topic, bool) {
-	page := r.pages[id/registryPage]
+	page := r.pages[id/topicsPerPage]
 	if page == nil {
 		return nil, false
 	}
-	t := page[id%registryPage]
+	t := page[id%topicsPerPage]
 	return t, t != nil
 }
 
 // ByName finds a topic by its name.
 func (r *Registry) ByName(name string) (*Topic, bool) {
-	_, topics, i, ok := r.search(name)
+	_, topics, i, ok := r.searchName(name)
 	if !ok {
 		return nil, false
 	}
 	return topics[i], true
 }
 
-// search returns the bucket of a name, its topics, and the name's place among them.
-func (r *Registry) search(name string) (bucket uint64, topics []*Topic, i int, found bool) {
+// searchName returns the bucket of a name, its topics, and the name's place among them.
+func (r *Registry) searchName(name string) (bucket uint64, topics []*Topic, i int, found bool) {
 	if bucket = maphash.String(nameSeed, name) % nameBuckets; r.names[bucket] != nil {
 		topics = *r.names[bucket]
 	}
@@ -108,7 +108,7 @@ func (r *Registry) search(name string) (bucket uint64, topics []*Topic, i int, f
 
 // setName maps name to t, or removes it if t is nil, in an unpublished registry. It copies the bucket.
 func (r *Registry) setName(name string, t *Topic) {
-	bucket, topics, i, found := r.search(name)
+	bucket, topics, i, found := r.searchName(name)
 	next := append(make([]*Topic, 0, len(topics)+1), topics[:i]...)
 	if t != nil {
 		next = append(next, t)
@@ -123,14 +123,14 @@ func (r *Registry) setName(name string, t *Topic) {
 // Deleted reports whether the id belonged to a deleted topic.
 func (r *Registry) Deleted(id uint16) bool {
 	_, exists := r.Topic(id)
-	return id != 0 && id <= r.last && !exists
+	return id != 0 && id <= r.lastTopicID && !exists
 }
 
 // Quarantined reports whether the metadata cannot be trusted: no topic is known, and a publish gets 0x2004.
-func (r *Registry) Quarantined() bool { return r.quarantined != "" }
+func (r *Registry) Quarantined() bool { return r.quarantineReason != "" }
 
 // QuarantineReason says why the metadata cannot be trusted, or "".
-func (r *Registry) QuarantineReason() string { return r.quarantined }
+func (r *Registry) QuarantineReason() string { return r.quarantineReason }
 
 // Topics returns all topics in the order of their ids.
 func (r *Registry) Topics() []*Topic {
@@ -148,19 +148,19 @@ func (r *Registry) Topics() []*Topic {
 	return all
 }
 
-// with returns a copy in which id is t, or is unused if t is nil.
-func (r *Registry) with(id uint16, t *Topic) *Registry {
-	next, page := *r, new([registryPage]*Topic)
-	next.last = max(next.last, id)
-	if old := r.pages[id/registryPage]; old != nil {
+// withTopic returns a copy in which id is t, or is unused if t is nil.
+func (r *Registry) withTopic(id uint16, t *Topic) *Registry {
+	next, page := *r, new([topicsPerPage]*Topic)
+	next.lastTopicID = max(next.lastTopicID, id)
+	if old := r.pages[id/topicsPerPage]; old != nil {
 		*page = *old
 	}
 	if t != nil {
 		next.setName(t.Name, t)
-	} else if old := page[id%registryPage]; old != nil {
+	} else if old := page[id%topicsPerPage]; old != nil {
 		next.setName(old.Name, nil)
 	}
-	page[id%registryPage] = t
-	next.pages[id/registryPage] = page
+	page[id%topicsPerPage] = t
+	next.pages[id/topicsPerPage] = page
 	return &next
 }

@@ -12,9 +12,9 @@ const (
 	// MaxQueuedRequests and MaxQueuedBytes bound one inbox. Requests beyond them are refused with 0x4001.
 	MaxQueuedRequests = 1 << 16
 	MaxQueuedBytes    = 64 << 20
-	// inlineRequests and inlineBytes bound a batch that may be handled on its submitter's thread.
-	inlineRequests = 32
-	inlineBytes    = 8 << 10
+	// maxInlineRequests and maxInlineBytes bound a batch that may be handled on its submitter's thread.
+	maxInlineRequests = 32
+	maxInlineBytes    = 8 << 10
 	// maxPooledBytes keeps a batch that once held a huge frame out of the pool.
 	maxPooledBytes = 1 << 20
 )
@@ -49,10 +49,10 @@ type Batch struct {
 	Reads []Read
 }
 
-var batches = sync.Pool{New: func() any { return new(Batch) }}
+var batchPool = sync.Pool{New: func() any { return new(Batch) }}
 
 // GetBatch returns an empty batch from the pool.
-func GetBatch() *Batch { return batches.Get().(*Batch) }
+func GetBatch() *Batch { return batchPool.Get().(*Batch) }
 
 // PutBatch returns a batch to the pool. The caller must not use it afterwards.
 func PutBatch(b *Batch) {
@@ -60,7 +60,7 @@ func PutBatch(b *Batch) {
 	clear(b.Reads)
 	b.Requests, b.Data, b.Reads = b.Requests[:0], b.Data[:0], b.Reads[:0]
 	if cap(b.Data) <= maxPooledBytes {
-		batches.Put(b)
+		batchPool.Put(b)
 	}
 }
 
@@ -88,19 +88,19 @@ func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline b
 	switch n, size := load.requests.Add(int64(b.count())), load.bytes.Add(int64(len(b.Data))); {
 	case n > MaxQueuedRequests || size > MaxQueuedBytes:
 		code, text = protocol.CodeBackpressure, ""
-	case mayInline && b.count() <= inlineRequests && len(b.Data) <= inlineBytes:
+	case mayInline && b.count() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
 		queued, runInline = inbox.Offer(event)
 	default:
 		queued = inbox.Push(event)
 	}
 	if !queued {
-		refuse(b, code, text)
+		refuseBatch(b, code, text)
 		load.Done(b)
 	}
 	return queued, runInline
 }
 
-func refuse(b *Batch, code protocol.ErrorCode, text string) {
+func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 	var frame []byte
 	for _, r := range b.Requests {
 		frame = protocol.AppendErr(frame[:0], code, r.Op, text)
@@ -115,7 +115,7 @@ func refuse(b *Batch, code protocol.ErrorCode, text string) {
 // Backlog counts the requests in one inbox. Its other events are bounded where they come from.
 type Backlog struct{ requests, bytes atomic.Int64 }
 
-// Done uncounts a submitted batch and returns it to the pool.
+// Done subtracts a submitted batch from the backlog and returns it to the pool.
 func (x *Backlog) Done(b *Batch) {
 	x.requests.Add(-int64(b.count()))
 	x.bytes.Add(-int64(len(b.Data)))

@@ -7,8 +7,8 @@ import "github.com/mortarmq/mortarmq/protocol"
 type Inboxes interface {
 	// Detouring reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
 	Detouring() bool
-	ToLoop(journal int, b *Batch) (lend bool)
-	ToCoordinator(b *Batch, barrier bool) (lend bool)
+	ToLoop(journal int, b *Batch) (runInline bool)
+	ToCoordinator(b *Batch, barrier bool) (runInline bool)
 }
 
 // Router sorts the requests of one event loop into a batch for each inbox, and copies each payload once. It belongs to
@@ -21,52 +21,53 @@ type Inboxes interface {
 //   - The loops do not overtake the coordinator. While its inbox or this router holds a barrier, such as a
 //     CONTROL_ACK, their requests take a detour through that inbox, where they are a barrier in turn.
 type Router struct {
-	layout  Layout
-	inboxes Inboxes
-	loops   []*Batch // by journal
-	control *Batch
-	barrier bool // control is one
+	layout           Layout
+	inboxes          Inboxes
+	loopBatches      []*Batch // by journal
+	coordinatorBatch *Batch
+	hasBarrier       bool // coordinatorBatch is a barrier
 	// requests and bytes count what was added since the last Submit.
 	requests, bytes int
 }
 
 // NewRouter returns an empty router.
 func NewRouter(layout Layout, inboxes Inboxes) *Router {
-	return &Router{layout: layout, inboxes: inboxes, loops: make([]*Batch, layout.Journals)}
+	return &Router{layout: layout, inboxes: inboxes, loopBatches: make([]*Batch, layout.Journals)}
 }
 
 // Add takes a request and copies its payload.
 func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
-	to := &x.control
+	to := &x.coordinatorBatch
 	switch r := &routes[op]; {
-	case x.detouring():
+	case x.checkBarrier():
 	case r.owner == Loop:
-		to = &x.loops[x.layout.LoopOf(c, op, payload)]
+		to = &x.loopBatches[x.layout.LoopOf(c, op, payload)]
 	default:
-		x.barrier = r.passive == nil || !r.passive(payload)
+		x.hasBarrier = r.mayBeOvertaken == nil || !r.mayBeOvertaken(payload)
 	}
-	x.batch(to).Add(c, req, op, payload)
+	x.batchForRequest(to).Add(c, req, op, payload)
 	x.bytes += len(payload)
 }
 
 // AddRead takes a read.
 func (x *Router) AddRead(r Read) {
-	to := &x.control
-	if !x.detouring() {
-		to = &x.loops[x.layout.Place(uint16(r.Fetch.TopicID), r.Fetch.Partition)]
+	to := &x.coordinatorBatch
+	if !x.checkBarrier() {
+		to = &x.loopBatches[x.layout.Place(uint16(r.Fetch.TopicID), r.Fetch.Partition)]
 	}
-	b := x.batch(to)
+	b := x.batchForRequest(to)
 	b.Reads = append(b.Reads, r)
 }
 
-// detouring asks for every request, because a request must follow each barrier that was queued before it arrived.
-func (x *Router) detouring() bool {
-	x.barrier = x.barrier || x.inboxes.Detouring()
-	return x.barrier
+// checkBarrier updates hasBarrier from the coordinator's inbox and returns it. It runs for every request, because a
+// request must follow each barrier that was queued before it arrived.
+func (x *Router) checkBarrier() bool {
+	x.hasBarrier = x.hasBarrier || x.inboxes.Detouring()
+	return x.hasBarrier
 }
 
-// batch counts a request and returns its batch.
-func (x *Router) batch(slot **Batch) *Batch {
+// batchForRequest counts a request and returns its batch.
+func (x *Router) batchForRequest(slot **Batch) *Batch {
 	x.requests++
 	if *slot == nil {
 		*slot = GetBatch()
@@ -83,13 +84,13 @@ func (x *Router) Submit() (runInline bool) {
 	if x.requests == 0 {
 		return false
 	}
-	for journal, b := range x.loops {
+	for journal, b := range x.loopBatches {
 		if b != nil {
-			x.loops[journal] = nil
+			x.loopBatches[journal] = nil
 			runInline = x.inboxes.ToLoop(journal, b) || runInline
 		}
 	}
-	b, barrier := x.control, x.barrier
-	x.control, x.barrier, x.requests, x.bytes = nil, false, 0, 0
+	b, barrier := x.coordinatorBatch, x.hasBarrier
+	x.coordinatorBatch, x.hasBarrier, x.requests, x.bytes = nil, false, 0, 0
 	return b != nil && x.inboxes.ToCoordinator(b, barrier) || runInline
 }

@@ -28,21 +28,22 @@ type route struct {
 	// topicAt and partitionAt are the offsets of two u16 fields in the payload, or 0 if it names no partition. For a
 	// 32-bit topic id, topicAt is its low half.
 	topicAt, partitionAt int
-	// passive reports whether a request changes nothing for the loops, so that later requests may overtake it.
-	passive func(payload []byte) bool
-	// read reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except with
-	// QUERY and ROUTE, because they find the leader by being refused elsewhere.
-	read func(payload []byte) bool
+	// mayBeOvertaken reports whether a request changes nothing for the loops, so that later requests may overtake it.
+	mayBeOvertaken func(payload []byte) bool
+	// isRead reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except
+	// with QUERY and ROUTE, because they find the leader by being refused elsewhere.
+	isRead func(payload []byte) bool
 }
 
-// routes is the routing table. A malformed request is neither passive nor a read; its owner reports the error.
+// routes is the routing table. Predicates that decode a request return false if it is malformed, and its owner reports
+// the error.
 var routes = [256]route{
 	protocol.OpAck:        {owner: Loop, topicAt: 2, partitionAt: 4},
 	protocol.OpNack:       {owner: Loop, topicAt: 2, partitionAt: 4},
 	protocol.OpAckRanges:  {owner: Loop, topicAt: 4, partitionAt: 6},
 	protocol.OpPrefetched: {owner: Loop, topicAt: 4, partitionAt: 6},
-	protocol.OpFetch:      {owner: Loop, topicAt: 2, partitionAt: 12, read: acceptsFollower},
-	protocol.OpQuery:      {owner: Loop, topicAt: 2, partitionAt: 12, read: always},
+	protocol.OpFetch:      {owner: Loop, topicAt: 2, partitionAt: 12, isRead: acceptsFollower},
+	protocol.OpQuery:      {owner: Loop, topicAt: 2, partitionAt: 12, isRead: always},
 	protocol.OpTxPrepare:  {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpTxEnd:      {owner: Loop, topicAt: 2, partitionAt: 12},
 	protocol.OpSettle:     {owner: Loop, topicAt: 2, partitionAt: 12},
@@ -52,12 +53,12 @@ var routes = [256]route{
 	protocol.OpPull:       {owner: Loop},
 	protocol.OpTxListen:   {owner: PausedLoop},
 	protocol.OpTxList:     {owner: PausedLoop},
-	protocol.OpDeclare:    {owner: Coordinator, passive: isLookup, read: isLocate},
-	protocol.OpSub:        {owner: Coordinator, read: isFollowerSub},
-	protocol.OpHeartbeat:  {owner: Coordinator, passive: isActiveHeartbeat},
+	protocol.OpDeclare:    {owner: Coordinator, mayBeOvertaken: isLookup, isRead: isLocate},
+	protocol.OpSub:        {owner: Coordinator, isRead: isFollowerSub},
+	protocol.OpHeartbeat:  {owner: Coordinator, mayBeOvertaken: isActiveHeartbeat},
 	protocol.OpControlAck: {owner: Coordinator},
-	protocol.OpDefinition: {owner: Coordinator, passive: isDefinitionRead},
-	protocol.OpRoute:      {owner: Coordinator, passive: always, read: always},
+	protocol.OpDefinition: {owner: Coordinator, mayBeOvertaken: isDefinitionRead},
+	protocol.OpRoute:      {owner: Coordinator, mayBeOvertaken: always, isRead: always},
 	protocol.OpSetRoute:   {owner: Coordinator},
 	protocol.OpTrace:      {owner: Coordinator},
 	protocol.OpRetries:    {owner: Coordinator},
@@ -70,7 +71,7 @@ func OwnerOf(op protocol.Op) Owner { return routes[op].owner }
 
 // IsRead reports whether a node that does not lead may serve a request.
 func IsRead(op protocol.Op, payload []byte) bool {
-	read := routes[op].read
+	read := routes[op].isRead
 	return read != nil && read(payload)
 }
 

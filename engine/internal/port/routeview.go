@@ -13,8 +13,8 @@ import (
 type RouteView struct {
 	Routes   metadata.RouteTable
 	registry *Registry
-	// copied is set in a restored copy, which must not send clients to the groups in its routes.
-	copied bool
+	// restoredCopy is set in a restored copy, which must not send clients to the groups in its routes.
+	restoredCopy bool
 }
 
 // RouteView returns the current routes of the replica group, which has the given cluster id.
@@ -24,7 +24,7 @@ func (r *Registry) RouteView(cluster [16]byte) RouteView {
 
 // ReplicaGroups returns the groups that hold a share of an active topic, sorted by name. A restored copy names none.
 func (p RouteView) ReplicaGroups() []protocol.Share {
-	if p.copied {
+	if p.restoredCopy {
 		return nil
 	}
 	return ShareHolders(p.Routes)
@@ -33,7 +33,7 @@ func (p RouteView) ReplicaGroups() []protocol.Share {
 // Spans reports whether other replica groups may hold parts of a topic: it is spread, or it is a dead-letter
 // topic and any topic is spread. For "" it reports whether that holds for any topic. A restored copy stands alone.
 func (p RouteView) Spans(topic string) bool {
-	if p.copied {
+	if p.restoredCopy {
 		return false
 	}
 	if topic == "" || strings.HasPrefix(topic, protocol.DLQPrefix) {

@@ -37,28 +37,28 @@ func (x *Topics) Topic(id uint16) (Topic, bool) {
 func (x *Topics) FeatureLevel() feature.Level { return feature.Level(x.Registry().FeatureLevel()) }
 
 // Quarantine hides all topics.
-func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantined: reason}) }
+func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantineReason: reason}) }
 
 // Load publishes all of meta.
 func (x *Topics) Load(meta *metadata.State) {
 	r := &Registry{
-		last: meta.LastTopic(), level: meta.FeatureLevel(), origin: meta.Origin(),
+		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), origin: meta.Origin(),
 		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
 	}
 	for _, t := range meta.Topics() {
-		page := &r.pages[t.ID/registryPage]
+		page := &r.pages[t.ID/topicsPerPage]
 		if *page == nil {
-			*page = new([registryPage]*Topic)
+			*page = new([topicsPerPage]*Topic)
 		}
-		(*page)[t.ID%registryPage] = x.Describe(meta, t.ID)
-		r.setName(t.Name, (*page)[t.ID%registryPage])
+		(*page)[t.ID%topicsPerPage] = x.Describe(meta, t.ID)
+		r.setName(t.Name, (*page)[t.ID%topicsPerPage])
 	}
 	x.current.Store(r)
 }
 
 // Update publishes the creation, change or deletion of one topic.
 func (x *Topics) Update(meta *metadata.State, id uint16) {
-	x.current.Store(x.Registry().with(id, x.Describe(meta, id)))
+	x.current.Store(x.Registry().withTopic(id, x.Describe(meta, id)))
 }
 
 // UpdateRoute publishes a changed route together with its local topic, whose id is 0 if there is none.
@@ -66,7 +66,7 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	r := new(*x.Registry())
 	r.routes, r.routeOwner = new(meta.Routes()), meta.RouteOwner()
 	if id != 0 {
-		r = r.with(id, x.Describe(meta, id))
+		r = r.withTopic(id, x.Describe(meta, id))
 	}
 	x.current.Store(r)
 }

@@ -27,8 +27,8 @@ type Write struct {
 	// response. Done may still follow.
 	Stalled func(code protocol.ErrorCode, text string)
 
-	proposal uint64
-	refused  func(*Write, *Refusal)
+	proposal  uint64
+	onRefused func(*Write, *Refusal)
 }
 
 // WriteThen proposes w and calls then with the outcome, at once if propose refuses it. It sets w.Done.
@@ -59,16 +59,16 @@ type WriteMessage struct {
 	DueMs uint64
 }
 
-// Prepare is called by the loop that proposes w. Refuse passes its argument to refused.
+// Prepare is called by the loop that proposes w. It sets the proposal number and the callback that Refuse calls.
 func (w *Write) Prepare(proposal uint64, refused func(*Write, *Refusal)) {
-	w.proposal, w.refused = proposal, refused
+	w.proposal, w.onRefused = proposal, refused
 }
 
 // Proposal returns the number that the write's ledger record carries as its producer sequence.
 func (w *Write) Proposal() uint64 { return w.proposal }
 
 // Refuse is how the journal hands back a write that it did not store. Any goroutine may call it.
-func (w *Write) Refuse(r *Refusal) { w.refused(w, r) }
+func (w *Write) Refuse(r *Refusal) { w.onRefused(w, r) }
 
 // Refusal says why a Write was not stored.
 type Refusal struct {
