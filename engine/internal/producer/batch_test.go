@@ -12,18 +12,18 @@ func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
 	var sent []run
-	next := run{pseq: 1, seq: 1}
+	next := run{producerSeq: 1, seq: 1}
 	for i := range 5 * protocol.ProducerWindow {
-		next.n = 1 + rnd.Uint64N(5000)
-		w, v, _ := d.CheckBatch(nil, key, next.pseq, next.n)
+		next.count = 1 + rnd.Uint64N(5000)
+		w, v, _ := d.CheckBatch(nil, key, next.producerSeq, next.count)
 		if v != Accept {
 			t.Fatalf("batch %d: verdict %d", i, v)
 		}
-		if w = d.RecordBatch(w, key, next.pseq, next.n, next.seq); len(w.runs) > 2*protocol.ProducerWindow {
+		if w = d.RecordBatch(w, key, next.producerSeq, next.count, next.seq); len(w.runs) > 2*protocol.ProducerWindow {
 			t.Fatalf("the window has %d runs", len(w.runs))
 		}
 		sent = append(sent, next)
-		next.pseq, next.seq = next.last()+1, next.seq+wal.Sequence(next.n)+1 // another producer's message comes between
+		next.producerSeq, next.seq = next.lastProducerSeq()+1, next.seq+wal.Sequence(next.count)+1 // another producer's message comes between
 		if i%1500 == 0 {
 			snapshot := d.Snapshot(func(wal.StreamID) wal.Sequence { return next.seq })
 			d = NewDedup(MaxBytes)
@@ -32,14 +32,14 @@ func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 			}
 		}
 		oldest := sent[max(len(sent)-protocol.ProducerWindow, 0)]
-		if _, v, seq := d.CheckBatch(nil, key, oldest.pseq, oldest.n); v != Duplicate || seq != oldest.seq {
+		if _, v, seq := d.CheckBatch(nil, key, oldest.producerSeq, oldest.count); v != Duplicate || seq != oldest.seq {
 			t.Fatalf("resending %+v after batch %d: verdict %d, sequence %d", oldest, i, v, seq)
 		}
-		if _, v, _ := d.CheckBatch(nil, key, oldest.pseq, oldest.n+1); v != Overlap {
+		if _, v, _ := d.CheckBatch(nil, key, oldest.producerSeq, oldest.count+1); v != Overlap {
 			t.Fatalf("resending %+v with one more message: verdict %d", oldest, v)
 		}
 	}
-	if _, v, _ := d.CheckBatch(nil, key, 1, sent[0].n); v != Expired {
+	if _, v, _ := d.CheckBatch(nil, key, 1, sent[0].count); v != Expired {
 		t.Errorf("resending the first batch: verdict %d", v)
 	}
 }

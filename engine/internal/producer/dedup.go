@@ -13,27 +13,28 @@ import (
 )
 
 // A producer's window remembers where its last protocol.ProducerWindow messages to one partition were stored, so that a
-// publish sent again is recognised. It is kept as runs: consecutive producer_seqs that got consecutive sequences are one
-// run, so a producer alone on a partition costs one run however much it sends.
+// publish sent again is recognised. It is kept as runs: consecutive producer_seqs that got consecutive sequences are
+// one run, so a producer alone on a partition costs one run however much it sends.
 //
-// Windows are folded when a record is appended and are trusted only up to the partition's commit point: a duplicate of
-// something not yet committed waits for it, a snapshot leaves it out.
+// A window is updated when a record is appended, but is trusted only up to the partition's commit point. The duplicate
+// of an uncommitted record waits for that record to commit, and snapshots omit uncommitted records.
 
-// run says that producer_seqs pseq..pseq+n-1 were stored at sequences seq..seq+n-1.
+// run records that count consecutive messages, starting at producerSeq, were stored at consecutive sequences starting
+// at seq.
 type run struct {
-	pseq uint64
-	seq  wal.Sequence
-	n    uint64
+	producerSeq uint64
+	seq         wal.Sequence
+	count       uint64
 }
 
-// last is the highest producer_seq of the run.
-func (r *run) last() uint64 { return r.pseq + r.n - 1 }
+// lastProducerSeq is the highest producer_seq of the run.
+func (r *run) lastProducerSeq() uint64 { return r.producerSeq + r.count - 1 }
 
-// end is the highest sequence of the run.
-func (r *run) end() wal.Sequence { return r.seq + wal.Sequence(r.n) - 1 }
+// lastSequence is the highest sequence of the run.
+func (r *run) lastSequence() wal.Sequence { return r.seq + wal.Sequence(r.count) - 1 }
 
 func (r *run) continuesWith(next run) bool {
-	return r.pseq+r.n == next.pseq && r.seq+wal.Sequence(r.n) == next.seq
+	return r.producerSeq+r.count == next.producerSeq && r.seq+wal.Sequence(r.count) == next.seq
 }
 
 // Key names one producer of one partition.
@@ -44,24 +45,25 @@ type Key struct {
 
 // Window remembers where the recent publishes of one Key were stored.
 type Window struct {
-	// owner is where the window is in use, nil where it isn't any more.
+	// owner is the Dedup that holds the window, or nil once the window is dropped.
 	owner *Dedup
 
-	key  Key
-	last uint64 // highest producer_seq accepted
-	runs []run  // oldest first
-	// batches: the producer may send batches, so the window spans protocol.ProducerWindow runs instead of messages.
-	batches bool
-	// restored is the highest producer_seq that came from a snapshot.
-	restored uint64
-	// previous has the runs of the producer's previous epoch, while this epoch may still be rolled back.
-	previous []run
+	key          Key
+	lastAccepted uint64 // highest producer_seq accepted
+	runs         []run  // oldest first
+	// sendsBatches is set if the producer may send batches. The window then spans protocol.ProducerWindow runs instead
+	// of that many messages.
+	sendsBatches bool
+	// restoredUpTo is the highest producer_seq that came from a snapshot.
+	restoredUpTo uint64
+	// previousRuns has the runs of the producer's previous epoch, while this epoch may still be rolled back.
+	previousRuns []run
 
-	// position in the least-recently-used list
+	// prev and next link the least-recently-used list.
 	prev, next *Window
 }
 
-// Verdict is a window's answer to a producer_seq.
+// Verdict is the result of checking a producer_seq against a window.
 type Verdict uint8
 
 const (
@@ -73,14 +75,14 @@ const (
 	Fenced                   // from an older epoch of the producer
 )
 
-// Memory that a window and a run are taken to cost, in bytes, for the bound below.
+// The estimated memory use of a window and of a run, and the limit for all windows of a shard, in bytes.
 const (
 	windowCost = 160
 	runCost    = 24
 	MaxBytes   = 32 << 20
-	// smallRuns is a capacity for runs that isn't worth giving back: what is counted is their number, so where they become
-	// fewer their array may be a few times as large, but not as large as it ever was.
-	smallRuns = 16
+	// smallRunCapacity is the capacity up to which a slice of runs is not worth shrinking. Larger ones are reallocated
+	// when they are mostly empty, because memory is accounted by length.
+	smallRunCapacity = 16
 )
 
 // Dedup holds the producer windows of one shard. It belongs to the shard's goroutine.
@@ -88,38 +90,41 @@ type Dedup struct {
 	windows map[Key]*Window
 	// lru.next is the most recently used window, lru.prev the least.
 	lru Window
-	// cut is the most recently used of the windows that were shortened for lack of memory. All less recently used ones
-	// are shortened too. It is &lru if there is none.
-	cut   *Window
-	bytes int64
-	limit int64
-	// Committed returns a partition's commit point; nil: all is committed.
+	// lastShortened is the most recently used of the windows that were shortened for lack of memory. All less recently
+	// used ones are shortened too. It is &lru if there is none.
+	lastShortened *Window
+	bytes         int64
+	limit         int64
+	// Committed returns a partition's commit point. If it is nil, everything counts as committed.
 	Committed func(wal.StreamID) wal.Sequence
 	// Evicted counts windows dropped to stay within the limit.
 	Evicted uint64
-	// spare holds windows of dropped producers for reuse.
-	spare *Window
+	// freeList holds windows of dropped producers for reuse.
+	freeList *Window
 }
 
 // NewDedup returns an empty Dedup that uses about limit bytes at most.
 func NewDedup(limit int64) *Dedup {
 	d := &Dedup{windows: make(map[Key]*Window), limit: limit}
-	d.lru.prev, d.lru.next, d.cut = &d.lru, &d.lru, &d.lru
+	d.lru.prev, d.lru.next, d.lastShortened = &d.lru, &d.lru, &d.lru
 	return d
 }
 
-// Check says what to do with a single publish, without changing anything but the order of use. The window is nil for an unknown
-// producer. hint is a window that may be the one, or nil.
+// Check classifies a single publish. It changes only the order of use. The returned window is nil for an unknown
+// producer. hint may be nil; if it is the window of key, it saves a map lookup.
 func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal.Sequence) {
 	w, v, seq := d.CheckBatch(hint, key, pseq, 1)
-	// Clients take Expired to mean stored, and one large batch can push a message out of the window before it is committed.
-	if v == Duplicate && w.last-pseq >= protocol.ProducerWindow && (d.Committed == nil || seq <= d.Committed(key.Stream)) {
+	// Clients take Expired to mean stored, and one large batch can push a message out of the window before it is
+	// committed.
+	if v == Duplicate && w.lastAccepted-pseq >= protocol.ProducerWindow &&
+		(d.Committed == nil || seq <= d.Committed(key.Stream)) {
 		return w, Expired, 0
 	}
 	return w, v, seq
 }
 
-// CheckBatch is Check for a batch of count messages that starts at pseq. A duplicate's sequence is that of its first message.
+// CheckBatch is Check for a batch of count messages that starts at pseq. A duplicate's sequence is that of its first
+// message.
 func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, Verdict, wal.Sequence) {
 	w := d.find(hint, key)
 	if w == nil {
@@ -146,94 +151,95 @@ func (d *Dedup) find(hint *Window, key Key) *Window {
 
 func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 	switch {
-	case first == w.last+1:
+	case first == w.lastAccepted+1:
 		return Accept, 0
-	case first > w.last:
+	case first > w.lastAccepted:
 		return Gap, 0
-	case last < w.runs[0].pseq:
+	case last < w.runs[0].producerSeq:
 		return Expired, 0
 	}
-	i := sort.Search(len(w.runs), func(i int) bool { return w.runs[i].last() >= first })
+	i := sort.Search(len(w.runs), func(i int) bool { return w.runs[i].lastProducerSeq() >= first })
 	r := w.runs[i]
-	for i++; last > r.last() && i < len(w.runs) && r.continuesWith(w.runs[i]); i++ {
-		r.n += w.runs[i].n
+	for i++; last > r.lastProducerSeq() && i < len(w.runs) && r.continuesWith(w.runs[i]); i++ {
+		r.count += w.runs[i].count
 	}
-	if first < r.pseq || last > r.last() {
+	if first < r.producerSeq || last > r.lastProducerSeq() {
 		return Overlap, 0
 	}
-	return Duplicate, r.seq + wal.Sequence(first-r.pseq)
+	return Duplicate, r.seq + wal.Sequence(first-r.producerSeq)
 }
 
 // Record notes that pseq (the next one of its producer) is going to be stored at seq, and returns the window.
 func (d *Dedup) Record(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
-	return d.note(w, key, run{pseq, seq, 1}, false, d.Committed)
+	return d.recordRun(w, key, run{pseq, seq, 1}, false, d.Committed)
 }
 
 // RecordBatch is Record for a batch of count messages.
 func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequence) *Window {
-	return d.note(w, key, run{pseq, seq, count}, true, d.Committed)
+	return d.recordRun(w, key, run{pseq, seq, count}, true, d.Committed)
 }
 
-func (d *Dedup) note(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
+func (d *Dedup) recordRun(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
 	var previous []run
-	if w != nil && next.pseq != w.last+1 {
+	if w != nil && next.producerSeq != w.lastAccepted+1 {
 		// A new epoch, or in a replay a window that was dropped and begun again after the snapshot.
 		if committed != nil {
 			previous = slices.Clone(w.committedRuns(committed(key.Stream)))
 		}
-		d.drop(w)
+		d.dropWindow(w)
 		w = nil
 	}
 	if w == nil {
-		w = d.add(key)
-		w.previous = previous
+		w = d.addWindow(key)
+		w.previousRuns = previous
 		d.bytes += int64(len(previous)) * runCost
-	} else if w.previous != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
+	} else if w.previousRuns != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
 		d.forgetPrevious(w)
 	}
-	w.last, w.batches = next.last(), w.batches || batch
-	d.bytes += w.extend(next) * runCost
-	d.trim(w)
+	w.lastAccepted, w.sendsBatches = next.lastProducerSeq(), w.sendsBatches || batch
+	d.bytes += w.appendRun(next) * runCost
+	d.trimWindow(w)
 	if d.bytes > d.limit {
 		d.evict(w, committed)
 	}
 	return w
 }
 
-// trim forgets what lies before the window. Dropped runs are shifted out in batches so that the copy is amortised.
-func (d *Dedup) trim(w *Window) {
-	if w.last < protocol.ProducerWindow {
+// trimWindow forgets what lies before the window. Dropped runs are shifted out in batches so that the copy is
+// amortised.
+func (d *Dedup) trimWindow(w *Window) {
+	if w.lastAccepted < protocol.ProducerWindow {
 		return
 	}
-	floor := w.last - protocol.ProducerWindow // producer_seqs up to floor are out of the window
-	if w.batches {
-		floor = w.runs[max(len(w.runs)-protocol.ProducerWindow, 0)].pseq - 1
+	floor := w.lastAccepted - protocol.ProducerWindow // producer_seqs up to floor are out of the window
+	if w.sendsBatches {
+		floor = w.runs[max(len(w.runs)-protocol.ProducerWindow, 0)].producerSeq - 1
 	}
-	// Only a half or more is dropped: the run in the middle says whether there is.
+	// Drop at least half of the runs, or none.
 	half := max(len(w.runs)/2, 1)
-	if half >= len(w.runs) || w.runs[half-1].last() > floor {
+	if half >= len(w.runs) || w.runs[half-1].lastProducerSeq() > floor {
 		return
 	}
 	drop := half
-	for drop < len(w.runs)-1 && w.runs[drop].last() <= floor {
+	for drop < len(w.runs)-1 && w.runs[drop].lastProducerSeq() <= floor {
 		drop++
 	}
 	if d.Committed != nil {
-		// The newest run that is committed stays: without one a snapshot would not know the producer.
+		// Keep the newest committed run, or a snapshot would omit the producer.
 		for limit := d.Committed(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
 		}
 	}
 	w.runs = w.runs[:copy(w.runs, w.runs[drop:])]
 	d.bytes -= int64(drop) * runCost
-	if cap(w.runs) > smallRuns && len(w.runs) < cap(w.runs)/4 {
+	if cap(w.runs) > smallRunCapacity && len(w.runs) < cap(w.runs)/4 {
 		w.runs = append(make([]run, 0, 2*len(w.runs)), w.runs...)
 	}
 }
 
-func (d *Dedup) add(key Key) *Window {
-	w := d.spare
+func (d *Dedup) addWindow(key Key) *Window {
+	w := d.freeList
 	if w != nil {
-		d.spare = w.next
+		d.freeList = w.next
 		*w = Window{runs: w.runs[:0]}
 	} else {
 		w = &Window{}
@@ -251,8 +257,8 @@ func (d *Dedup) pushFront(w *Window) {
 }
 
 func (d *Dedup) unlink(w *Window) {
-	if d.cut == w {
-		d.cut = w.next
+	if d.lastShortened == w {
+		d.lastShortened = w.next
 	}
 	w.prev.next, w.next.prev = w.next, w.prev
 	w.prev, w.next = nil, nil
@@ -260,8 +266,8 @@ func (d *Dedup) unlink(w *Window) {
 
 func (d *Dedup) touch(w *Window) {
 	if d.lru.next == w {
-		if d.cut == w {
-			d.cut = w.next
+		if d.lastShortened == w {
+			d.lastShortened = w.next
 		}
 		return
 	}
@@ -270,28 +276,29 @@ func (d *Dedup) touch(w *Window) {
 }
 
 func (d *Dedup) forgetPrevious(w *Window) {
-	d.bytes -= int64(len(w.previous)) * runCost
-	w.previous = nil
+	d.bytes -= int64(len(w.previousRuns)) * runCost
+	w.previousRuns = nil
 }
 
-func (d *Dedup) drop(w *Window) {
+func (d *Dedup) dropWindow(w *Window) {
 	d.forgetPrevious(w)
 	d.unlink(w)
 	w.owner = nil
 	delete(d.windows, w.key)
 	d.bytes -= windowCost + int64(len(w.runs))*runCost
-	if cap(w.runs) > smallRuns {
-		w.runs = nil // the next user may need one run, and is counted with that
+	if cap(w.runs) > smallRunCapacity {
+		w.runs = nil // the next producer would not be charged for the spare capacity
 	}
-	w.next = d.spare
-	d.spare = w
+	w.next = d.freeList
+	d.freeList = w
 }
 
-// evict cuts the least recently used windows down, and then drops them, until the limit holds; never keep. committed is as in dedup.
+// evict frees memory until the limit holds. It shortens windows, least recently used first, and drops them only if that
+// is not enough. It leaves keep alone. committed is as in Dedup.Committed.
 func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	for d.bytes > d.limit {
-		if w := d.cut.prev; w != &d.lru && w != keep {
-			d.cut = w
+		if w := d.lastShortened.prev; w != &d.lru && w != keep {
+			d.lastShortened = w
 			d.shorten(w, committed)
 			continue
 		}
@@ -299,7 +306,7 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 		if w == &d.lru || w == keep {
 			return
 		}
-		d.drop(w)
+		d.dropWindow(w)
 		d.Evicted++
 	}
 }
@@ -319,7 +326,7 @@ func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 		return
 	}
 	left := w.runs[i:]
-	if cap(w.runs) > smallRuns {
+	if cap(w.runs) > smallRunCapacity {
 		w.runs = nil
 	}
 	w.runs = append(w.runs[:0], left...)
@@ -331,13 +338,13 @@ func (d *Dedup) DropTopics(deleted func(topic uint16) bool) {
 	for w := d.lru.next; w != &d.lru; {
 		next := w.next
 		if deleted(w.key.Stream.Topic) {
-			d.drop(w)
+			d.dropWindow(w)
 		}
 		w = next
 	}
 }
 
-// Replay folds a committed record read back from the journal. Records that the snapshot already covers are skipped.
+// Replay applies a committed record read back from the journal. Records that the snapshot already covers are skipped.
 func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	if r.ProducerID == 0 {
 		return
@@ -348,20 +355,20 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 		d.touch(w)
 	}
 	// An old producer_seq at a new sequence means that the leader had evicted the window.
-	if w != nil && r.ProducerSeq <= w.last && r.Sequence <= w.runs[len(w.runs)-1].end() {
+	if w != nil && r.ProducerSeq <= w.lastAccepted && r.Sequence <= w.runs[len(w.runs)-1].lastSequence() {
 		return
 	}
 	count := uint64(r.Count())
 	if mutant.Is("batch-replayed-as-one") {
 		count = 1
 	}
-	d.note(w, key, run{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
+	d.recordRun(w, key, run{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
 }
 
-// Snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least recently
-// used first, so that restoring them in order restores the order of use.
+// Snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least
+// recently used first, so that restoring them in order restores the order of use.
 func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
-	out := dedupsnap.Append(make([]byte, 0, d.bytes)) // about what it takes
+	out := dedupsnap.Append(make([]byte, 0, d.bytes)) // an estimate of the size
 	var s dedupsnap.Window
 	for w := d.lru.prev; w != &d.lru; w = w.prev {
 		limit := committed(w.key.Stream)
@@ -370,7 +377,8 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 			if r.seq > limit {
 				break
 			}
-			s.Runs = append(s.Runs, dedupsnap.Run{ProducerSeq: r.pseq, Sequence: uint64(r.seq), Count: min(r.n, uint64(limit-r.seq)+1)})
+			s.Runs = append(s.Runs, dedupsnap.Run{ProducerSeq: r.producerSeq, Sequence: uint64(r.seq),
+				Count: min(r.count, uint64(limit-r.seq)+1)})
 		}
 		if len(s.Runs) > 0 {
 			out = dedupsnap.AppendWindow(out, &s)
@@ -379,7 +387,7 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	return out
 }
 
-// Restore replaces the windows by those of a snapshot. It refuses anything that snapshot cannot have written.
+// Restore adds the windows of a snapshot to an empty Dedup. It refuses anything that Snapshot cannot have written.
 func (d *Dedup) Restore(b []byte) error {
 	return dedupsnap.Decode(b, func(s *dedupsnap.Window) error {
 		key := Key{
@@ -389,11 +397,11 @@ func (d *Dedup) Restore(b []byte) error {
 		if d.windows[key] != nil {
 			return fmt.Errorf("producer deduplication state: %v appears twice", s)
 		}
-		w := d.add(key)
-		w.batches = true // the snapshot does not say
+		w := d.addWindow(key)
+		w.sendsBatches = true // snapshots do not store this, so keep the larger window
 		for _, r := range s.Runs {
-			w.runs = append(w.runs, run{pseq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), n: r.Count})
-			w.last, w.restored = r.Last(), r.Last()
+			w.runs = append(w.runs, run{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})
+			w.lastAccepted, w.restoredUpTo = r.Last(), r.Last()
 			d.bytes += runCost
 		}
 		if d.bytes > d.limit {

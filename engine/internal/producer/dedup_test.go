@@ -72,7 +72,7 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 			}
 			if rnd.IntN(500) == 0 { // the producer is forgotten, and starts over
 				if w := d.windows[p.key]; w != nil {
-					d.drop(w)
+					d.dropWindow(w)
 				}
 				p.last = 0
 				clear(p.stored)
@@ -189,7 +189,7 @@ func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 		w = d.Record(w, key(1), pseq, wal.Sequence(100+10*pseq))
 	}
 	w = nil
-	for pseq := uint64(1); d.cut == &d.lru; pseq++ {
+	for pseq := uint64(1); d.lastShortened == &d.lru; pseq++ {
 		w = d.Record(w, key(2), pseq, wal.Sequence(1000+10*pseq))
 	}
 	for pseq := uint64(1); pseq <= 10; pseq++ {
@@ -252,7 +252,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	if err := r.Restore(snap); err != nil {
 		t.Fatal(err)
 	}
-	if w := r.windows[a]; w == nil || w.last != 6 {
+	if w := r.windows[a]; w == nil || w.lastAccepted != 6 {
 		t.Fatalf("restored window: %+v, want last 6", w)
 	}
 	if _, v, _ := r.Check(nil, a, 7); v != Accept {
@@ -261,7 +261,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	if r.windows[b] != nil {
 		t.Errorf("a window without a committed message was kept")
 	}
-	if wb.last != 1 {
+	if wb.lastAccepted != 1 {
 		t.Errorf("taking a snapshot changed a window")
 	}
 }
@@ -384,7 +384,7 @@ func TestDedupMemory(t *testing.T) {
 		for w := d.lru.next; w != &d.lru; w = w.next {
 			bytes += windowCost + int64(cap(w.runs))*runCost
 		}
-		for w := d.spare; w != nil; w = w.next {
+		for w := d.freeList; w != nil; w = w.next {
 			bytes += windowCost + int64(cap(w.runs))*runCost
 		}
 		return bytes

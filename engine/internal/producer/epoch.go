@@ -38,20 +38,20 @@ func (d *Dedup) CheckEpoch(
 	if w = d.find(hint, key); w == nil {
 		return nil, Accept, 0, base + first
 	}
-	switch epoch := uint16((w.last - 1) >> epochShift); {
+	switch epoch := uint16((w.lastAccepted - 1) >> epochShift); {
 	case at.Epoch < epoch:
 		return w, Fenced, 0, 0
 	case at.Epoch > epoch && first == 0:
 		return w, Accept, 0, base
 	case at.Epoch > epoch:
 		return w, Gap, 0, 0
-	case first == (w.last+1-base)&sequenceMask:
-		return w, Accept, 0, w.last + 1
+	case first == (w.lastAccepted+1-base)&sequenceMask:
+		return w, Accept, 0, w.lastAccepted + 1
 	}
-	for _, r := range w.recent() {
-		skip := (first - (r.pseq - base)) & sequenceMask
-		if skip == 0 && count == r.n || w.mayBeJoined(r) && skip+count <= r.n {
-			return w, Duplicate, r.seq + wal.Sequence(skip), r.pseq + skip
+	for _, r := range w.recentRuns() {
+		skip := (first - (r.producerSeq - base)) & sequenceMask
+		if skip == 0 && count == r.count || w.mayBeJoined(r) && skip+count <= r.count {
+			return w, Duplicate, r.seq + wal.Sequence(skip), r.producerSeq + skip
 		}
 	}
 	return w, Gap, 0, 0
@@ -70,11 +70,11 @@ type Doubt struct {
 // Doubt returns what the window does not know about the duplicate that CheckEpoch found at pseq.
 func (w *Window) Doubt(pseq uint64) Doubt {
 	doubt := Doubt{Batches: recentBatches}
-	for _, r := range w.recent() {
+	for _, r := range w.recentRuns() {
 		switch {
-		case r.last() < pseq:
-		case w.mayBeJoined(r), r.pseq == pseq && r.pseq < w.restored:
-			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.n - 1})
+		case r.lastProducerSeq() < pseq:
+		case w.mayBeJoined(r), r.producerSeq == pseq && r.producerSeq < w.restoredUpTo:
+			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.count - 1})
 		default:
 			doubt.Batches--
 		}
@@ -82,17 +82,17 @@ func (w *Window) Doubt(pseq uint64) Doubt {
 	return doubt
 }
 
-func (w *Window) recent() []run { return w.runs[max(len(w.runs)-recentBatches, 0):] }
+func (w *Window) recentRuns() []run { return w.runs[max(len(w.runs)-recentBatches, 0):] }
 
 // mayBeJoined reports whether a recent run may be several batches. A snapshot does not say: earlier releases joined all
 // adjacent batches, and leaving out what is not committed makes older runs recent again.
-func (w *Window) mayBeJoined(r run) bool { return r.pseq <= w.restored && r.n > 1 }
+func (w *Window) mayBeJoined(r run) bool { return r.producerSeq <= w.restoredUpTo && r.count > 1 }
 
 // keepsBatchesApart reports whether the producer may be a Kafka producer, whose recent batches need a run each.
-func (w *Window) keepsBatchesApart() bool { return w.batches && w.key.Producer&KafkaBit != 0 }
+func (w *Window) keepsBatchesApart() bool { return w.sendsBatches && w.key.Producer&KafkaBit != 0 }
 
-// extend adds a run, and returns by how many the runs have grown.
-func (w *Window) extend(next run) int64 {
+// appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.
+func (w *Window) appendRun(next run) int64 {
 	w.runs = append(w.runs, next)
 	i := len(w.runs) - 1
 	if w.keepsBatchesApart() {
@@ -101,16 +101,16 @@ func (w *Window) extend(next run) int64 {
 	if i < 1 || !w.runs[i-1].continuesWith(w.runs[i]) {
 		return 1
 	}
-	w.runs[i-1].n += w.runs[i].n
+	w.runs[i-1].count += w.runs[i].count
 	w.runs = slices.Delete(w.runs, i, i+1)
 	return 0
 }
 
-// committedRuns returns the runs that stand for w if only the sequences up to limit are committed. Until the first
-// batch of a new epoch is, those are the previous epoch's.
+// committedRuns returns the runs to use if only the sequences up to limit are committed. Those are the previous epoch's
+// until the first batch of the current epoch commits. The last ones may extend beyond limit.
 func (w *Window) committedRuns(limit wal.Sequence) []run {
 	if w.runs[0].seq > limit {
-		return w.previous
+		return w.previousRuns
 	}
 	return w.runs
 }
