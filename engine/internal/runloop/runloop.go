@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Env is what a loop takes from its surroundings, real or simulated. Any goroutine may call its functions.
+// Env provides a loop's logger, clocks and disk, real or simulated. Any goroutine may call its functions.
 type Env struct {
 	Log *slog.Logger
 	// Now is a monotonic clock. WallMs is the wall clock in Unix milliseconds.
