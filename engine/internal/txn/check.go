@@ -12,34 +12,35 @@ import (
 const (
 	// timersPerTurn bounds the checks of one turn, so that deliveries go on during a burst of them.
 	timersPerTurn = 256
-	// congestedPause is how long a check waits when every producer's connection is congested.
-	congestedPause = 250 * time.Millisecond
+	// congestionDelay is how long a check waits when every producer's connection is congested.
+	congestionDelay = 250 * time.Millisecond
 )
 
-// timer is a pending transaction's schedule, on the clock that stops while there is no quorum.
-type timer struct {
+// checkTimer is a pending transaction's schedule, on the clock that stops while there is no quorum.
+type checkTimer struct {
 	due, deadline time.Duration
 	checks        uint16
-	// asked is the latest check. turn counts checks and their repeats, to rotate them among the producers.
-	asked openCheck
-	turn  uint16
-	// unasked: a check was due when no producer was connected.
-	unasked bool
-	// owed: it was inherited, and its timeout starts again, once, if it passes while a check is waiting.
-	owed  bool
-	heap  *container.Heap[*transaction]
-	place int // in heap, plus 1
+	// lastCheck is the latest check. checksSent includes repeated checks, and rotates them among the producers.
+	lastCheck  pendingCheck
+	checksSent uint16
+	// needsProducer is set if a check was due while no producer was connected.
+	needsProducer bool
+	// mayExtend is set for a transaction inherited from an earlier leader. Its timeout restarts once if it expires
+	// while a check is in progress.
+	mayExtend    bool
+	heap         *container.Heap[*transaction]
+	heapPosition int // index in heap plus 1, or 0 if not scheduled
 }
 
 // Before implements container.HeapItem.
 func (tx *transaction) Before(other *transaction) bool { return tx.due < other.due }
 
 // Moved implements container.HeapItem.
-func (tx *transaction) Moved(place int) { tx.place = place }
+func (tx *transaction) Moved(place int) { tx.heapPosition = place }
 
 func (tx *transaction) unschedule() {
-	if tx.place != 0 {
-		tx.heap.Remove(tx.place - 1)
+	if tx.heapPosition != 0 {
+		tx.heap.Remove(tx.heapPosition - 1)
 	}
 }
 
@@ -60,7 +61,7 @@ func (t *Manager) startTimers(tx *transaction, inherited bool) {
 		age := millis(min(tx.ageMs(t.Clock.WallMs()), uint64(s.TimeoutMs)))
 		left = max(left-age, min(left, millis(s.CheckAfterMs)+millis(s.CheckIntervalMs)))
 	}
-	tx.state, tx.deadline, tx.owed = pending, now+left, inherited
+	tx.state, tx.deadline, tx.mayExtend = pending, now+left, inherited
 	tx.scheduleIn(&t.timers, min(now+millis(s.CheckAfterMs), tx.deadline))
 }
 
@@ -68,44 +69,44 @@ func (t *Manager) startTimers(tx *transaction, inherited bool) {
 func (t *Manager) runTimers(now time.Duration) {
 	for n := 0; n < timersPerTurn && len(t.timers) > 0 && t.timers[0].due <= now; n++ {
 		tx := t.timers[0]
-		if tx.owed && now >= tx.deadline && tx.asked.waits(now) {
-			tx.owed, tx.deadline = false, now+millis(tx.schedule.TimeoutMs)
+		if tx.mayExtend && now >= tx.deadline && tx.lastCheck.inProgress(now) {
+			tx.mayExtend, tx.deadline = false, now+millis(tx.schedule.TimeoutMs)
 		}
 		switch _, live := t.liveTopic(&tx.scope); {
 		case !live:
 			t.decide(tx, rolledBack)
-		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks && !tx.asked.waits(now):
+		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks && !tx.lastCheck.inProgress(now):
 			tx.scheduleIn(&t.overdue, now)
 		default:
-			tx.scheduleIn(&t.timers, min(now+t.check(tx), tx.deadline))
+			tx.scheduleIn(&t.timers, min(now+t.sendCheck(tx), tx.deadline))
 		}
 	}
 }
 
-// check asks a producer about tx and returns the time until the next check. A check that no producer has got to is
-// repeated without being counted again. Successive checks of a transaction go to successive producers, so one that
-// hangs cannot use them all up.
-func (t *Manager) check(tx *transaction) time.Duration {
+// sendCheck asks a producer for the outcome of tx, and returns the time until the next check. Repeating a check that is
+// still in progress does not count toward MaxChecks. Checks rotate among the producers, so one that hangs cannot use
+// them all up.
+func (t *Manager) sendCheck(tx *transaction) time.Duration {
 	group, now := t.producers.byScope[tx.scope], t.Clock.Now()
-	tx.unasked = group == nil
-	if tx.unasked {
+	tx.needsProducer = group == nil
+	if tx.needsProducer {
 		return millis(tx.schedule.TimeoutMs) // onListen brings it forward
 	}
-	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.turn)
+	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.checksSent)
 	for i := range group.producers {
 		p := group.producers[(first+i)%len(group.producers)]
 		c := p.client
 		if c.Outstanding() > port.OutboundPause {
 			continue
 		}
-		tx.turn++
+		tx.checksSent++
 		switch {
-		case !tx.asked.waits(now):
+		case !tx.lastCheck.inProgress(now):
 			tx.checks++
 			t.totals.Checks++
-			tx.asked.put(p, now)
-		case tx.asked.producer.closed:
-			tx.asked.put(p, now)
+			tx.lastCheck.recordSent(p, now)
+		case tx.lastCheck.producer.closed:
+			tx.lastCheck.recordSent(p, now)
 		}
 		m := protocol.TxCheck{
 			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checks,
@@ -115,11 +116,11 @@ func (t *Manager) check(tx *transaction) time.Duration {
 		t.Replies.Push(c, t.frame)
 		return millis(tx.schedule.CheckIntervalMs)
 	}
-	return congestedPause
+	return congestionDelay
 }
 
-// hasten makes the timers of the matching transactions due.
-func (t *Manager) hasten(matches func(*transaction) bool) {
+// makeDue makes the timers of the matching transactions due.
+func (t *Manager) makeDue(matches func(*transaction) bool) {
 	for _, tx := range slices.Clone(t.timers) {
 		if matches(tx) {
 			tx.scheduleIn(&t.timers, t.Clock.Now())

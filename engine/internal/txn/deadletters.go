@@ -16,66 +16,66 @@ import (
 )
 
 // An undecided transaction ends in the dead-letter topic of its producer group, which may be in another journal. A
-// manager moves one lot of them at a time, with three writes:
+// manager moves one batch of transactions at a time, with three writes:
 //
-//  1. park:  its own ledger gets the lot's manifest. No decision is accepted afterwards.
-//  2. store: the dead-letter topic gets the letters, and that journal's ledger a copy of the manifest as a receipt.
+//  1. park:  its own ledger gets the batch's manifest. No decision is accepted afterwards.
+//  2. store: the dead-letter topic gets the messages, and that journal's ledger a copy of the manifest as a receipt.
 //  3. close: its own ledger gets the outcomes and loses the pending rows and the manifest.
 //
 // A new leader that finds a manifest repeats step 2 unless the receipt equals it, so each dead letter is written once.
-// The rows of letterTable:
+// The rows of deadLetterTable:
 //
 //	"m"                      ended_ms u64, then for each transaction: checks u16 | key_len u16 | key
-//	"r" | source journal u8  the last manifest whose letters came from that journal
+//	"r" | source journal u8  the last manifest whose dead letters came from that journal
 
 const (
 	// idHeader names the header in which a dead letter carries its transaction's id.
 	idHeader = "mortarmq-transaction"
-	// maxLot bounds the transactions of a lot, and writeBytes their size.
-	maxLot = 256
-	// topicRetryPause is how long an overdue transaction waits after its dead-letter topic could not be created.
-	topicRetryPause = 30 * time.Second
+	// maxBatchTransactions bounds the transactions that are dead-lettered together, and targetWriteBytes their size.
+	maxBatchTransactions = 256
+	// topicRetryDelay is how long an overdue transaction waits after its dead-letter topic could not be created.
+	topicRetryDelay = 30 * time.Second
 )
 
 var manifestKey = []byte("m")
 
-type letterStep uint8
+type deadLetterStep uint8
 
 const (
-	stepPark letterStep = iota
+	stepPark deadLetterStep = iota
 	stepStore
 	stepClose
 )
 
-// deadLetters is the state of a journal's lot.
-type deadLetters struct {
-	step     letterStep // the next one
-	lot      []*transaction
-	manifest []byte
-	topic    uint16 // the dead-letter topic that was used last
-	busy     bool   // a step is in flight
-	retryAt  time.Duration
-	failures uint64
-	lots     uint64
+// deadLetterState tracks the batch of transactions that a journal is dead-lettering.
+type deadLetterState struct {
+	step        deadLetterStep // the next step to run
+	batch       []*transaction
+	manifest    []byte
+	topic       uint16 // the dead-letter topic that was used last
+	busy        bool   // a step is in flight
+	retryAt     time.Duration
+	failures    uint64
+	batchesDone uint64
 }
 
 // MoveLetters starts the next step of dead-lettering if it can, and returns when to call it again, or 0.
 func (t *Manager) MoveLetters(now time.Duration) time.Duration {
-	l := &t.letters
+	l := &t.deadLetters
 	switch {
 	case l.busy || l.step == stepPark && len(t.overdue) == 0 || t.Ledger.Unwritable() != nil:
 		return 0
 	case now < l.retryAt:
 		return l.retryAt
 	case l.step == stepClose:
-		t.closeLot()
+		t.closeBatch()
 	case l.step == stepStore:
-		if topic, ok := t.letterTopic(l.lot[0]); ok {
-			t.storeLot(topic)
+		if topic, ok := t.resolveDeadLetterTopic(l.batch[0]); ok {
+			t.storeBatch(topic)
 		}
 	default:
-		if _, ok := t.letterTopic(t.overdue[0]); ok { // without one, the transaction can still be decided
-			t.parkLot()
+		if _, ok := t.resolveDeadLetterTopic(t.overdue[0]); ok { // park only once the topic exists
+			t.parkBatch()
 		}
 	}
 	if l.busy || t.Pause.Requested() {
@@ -84,9 +84,10 @@ func (t *Manager) MoveLetters(now time.Duration) time.Duration {
 	return max(l.retryAt, now, 1)
 }
 
-// letterTopic returns the dead-letter topic for tx if it is known. Otherwise it has the topic looked up or created.
-func (t *Manager) letterTopic(tx *transaction) (port.Topic, bool) {
-	l, name := &t.letters, protocol.DLQPrefix+tx.group
+// resolveDeadLetterTopic returns the dead-letter topic for tx if it is cached. Otherwise it returns false, and looks up
+// or creates the topic as soon as the loops are paused.
+func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
+	l, name := &t.deadLetters, protocol.DLQPrefix+tx.group
 	if topic, ok := t.Topics.Topic(l.topic); ok && topic.Name == name {
 		return topic, true
 	}
@@ -97,18 +98,18 @@ func (t *Manager) letterTopic(tx *transaction) (port.Topic, bool) {
 			if err == nil {
 				return
 			}
-			t.letterFailed(tx, err)
-			if tx.state == pending && tx.place != 0 { // let other groups go first
-				tx.scheduleIn(&t.timers, t.Clock.Now()+topicRetryPause)
+			t.onDeadLetterFailure(tx, err)
+			if tx.state == pending && tx.heapPosition != 0 { // let other groups go first
+				tx.scheduleIn(&t.timers, t.Clock.Now()+topicRetryDelay)
 			}
 		})
 	}
 	return port.Topic{}, false
 }
 
-func (t *Manager) letterFailed(tx *transaction, err error) {
-	l := &t.letters
-	l.retryAt = t.Clock.Now() + retryPause
+func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
+	l := &t.deadLetters
+	l.retryAt = t.Clock.Now() + retryDelay
 	l.failures++
 	if l.failures&(l.failures-1) == 0 {
 		t.Logger.Error("dead-lettering undecided transactions failed; keeping them and retrying",
@@ -117,101 +118,102 @@ func (t *Manager) letterFailed(tx *transaction, err error) {
 	}
 }
 
-// writeStep proposes one of the steps in this journal and calls then once it has committed.
-func (t *Manager) writeStep(w *port.Write, then func()) {
-	t.letters.busy, w.Essential = true, true
-	w.Done = func(refusal *port.Refusal) { t.stepEnded(refusal, then) }
+// proposeStep proposes one of the steps in this journal and calls then once it has committed.
+func (t *Manager) proposeStep(w *port.Write, then func()) {
+	t.deadLetters.busy, w.Essential = true, true
+	w.Done = func(refusal *port.Refusal) { t.onStepDone(refusal, then) }
 	if refusal := t.Ledger.Propose(w); refusal != nil {
 		w.Done(refusal)
 	}
 }
 
-func (t *Manager) stepEnded(refusal *port.Refusal, then func()) {
-	l := &t.letters
+func (t *Manager) onStepDone(refusal *port.Refusal, then func()) {
+	l := &t.deadLetters
 	l.busy = false
 	if refusal == nil {
 		then()
 		return
 	}
-	t.letterFailed(l.lot[0], refusal)
+	t.onDeadLetterFailure(l.batch[0], refusal)
 	if l.step == stepPark {
-		for _, tx := range l.lot {
+		for _, tx := range l.batch {
 			t.revert(tx, refusal)
 		}
-		l.lot = nil
+		l.batch = nil
 	}
 }
 
-// parkLot takes the oldest overdue transactions, as long as they are of one producer group.
-func (t *Manager) parkLot() {
-	l, group := &t.letters, t.overdue[0].group
+// parkBatch writes the manifest for the oldest overdue transactions. It stops at one of another producer group.
+func (t *Manager) parkBatch() {
+	l, group := &t.deadLetters, t.overdue[0].group
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
-	for size := 0; size < writeBytes && len(l.lot) < maxLot && len(t.overdue) > 0 && t.overdue[0].group == group; {
+	for size := 0; size < targetWriteBytes && len(l.batch) < maxBatchTransactions && len(t.overdue) > 0 &&
+		t.overdue[0].group == group; {
 		tx := t.overdue.Pop()
 		tx.state, tx.outcome = ending, deadLettered
-		l.lot, size = append(l.lot, tx), size+tx.size()
+		l.batch, size = append(l.batch, tx), size+tx.size()
 		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.checks), uint16(len(tx.key))), tx.key...)
 	}
 	w := &port.Write{Stalled: func(code protocol.ErrorCode, text string) {
-		for _, tx := range l.lot {
+		for _, tx := range l.batch {
 			t.refuseWaiters(tx, code, text)
 		}
 	}}
-	w.Changes.Put(letterTable, manifestKey, l.manifest)
-	t.writeStep(w, func() {
+	w.Changes.Put(deadLetterTable, manifestKey, l.manifest)
+	t.proposeStep(w, func() {
 		l.step = stepStore
-		for _, tx := range l.lot {
+		for _, tx := range l.batch {
 			tx.state = parked
-			tx.answerWaiters(func(w *waiter) { t.answerEnded(w, deadLettered, 0) })
+			tx.replyToWaiters(func(w *waiter) { t.replyEnded(w, deadLettered, 0) })
 		}
 	})
 }
 
-// restoreLetters continues with the lot that an earlier leader has parked.
-func (t *Manager) restoreLetters() error {
-	l := &t.letters
-	manifest, ok := t.Ledger.Table(letterTable).Get(manifestKey)
+// restoreParkedBatch resumes dead-lettering the batch that an earlier leader has parked, if there is one.
+func (t *Manager) restoreParkedBatch() error {
+	l := &t.deadLetters
+	manifest, ok := t.Ledger.Table(deadLetterTable).Get(manifestKey)
 	if !ok {
 		return nil
 	}
-	for b := manifest[min(8, len(manifest)):]; len(b) > 0 || len(l.lot) == 0; {
+	for b := manifest[min(8, len(manifest)):]; len(b) > 0 || len(l.batch) == 0; {
 		if len(b) < 4 || len(b) < 4+int(be.Uint16(b[2:])) {
-			return errRow
+			return errMalformedRow
 		}
 		end := 4 + int(be.Uint16(b[2:]))
 		tx := t.open[string(b[4:end])]
 		if tx == nil {
-			return errRow
+			return errMalformedRow
 		}
 		tx.unschedule()
 		tx.state, tx.outcome, tx.checks = parked, deadLettered, be.Uint16(b)
-		l.lot, b = append(l.lot, tx), b[end:]
+		l.batch, b = append(l.batch, tx), b[end:]
 	}
 	l.step, l.manifest = stepStore, manifest
 	t.Logger.Debug("resuming the dead-lettering of undecided transactions", logevent.TxDeadLetterResumed.Attr())
 	return nil
 }
 
-// storeLot has the target topic's loop write the dead letters, unless it has done so before.
-func (t *Manager) storeLot(letters port.Topic) {
-	l, target := &t.letters, t.peers[t.Place(letters.ID, 0)].Ledger
-	key, manifest := []byte{'r', byte(t.number)}, l.manifest
+// storeBatch has the target topic's loop write the dead letters, unless it has done so before.
+func (t *Manager) storeBatch(letters port.Topic) {
+	l, target := &t.deadLetters, t.peers[t.Place(letters.ID, 0)].Ledger
+	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
 	w := new(port.Write)
-	w.Changes.Put(letterTable, key, manifest)
-	for _, tx := range l.lot {
+	w.Changes.Put(deadLetterTable, key, manifest)
+	for _, tx := range l.batch {
 		if topic, ok := t.liveTopic(&tx.scope); ok { // deleting the topic discards the message
 			m := port.WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation}
 			m.Record = wal.Record{Flags: wal.FlagBatch, ProducerSeq: topic.Incarnation}
-			m.Record.Value = t.letterOf(tx, topic, be.Uint64(manifest))
+			m.Record.Value = t.encodeDeadLetter(tx, topic, be.Uint64(manifest))
 			w.Messages = append(w.Messages, m)
 		}
 	}
 	w.Done = func(refusal *port.Refusal) {
-		t.Ledger.Do(func() { t.stepEnded(refusal, t.lotStored) })
+		t.Ledger.Do(func() { t.onStepDone(refusal, t.onBatchStored) })
 	}
 	l.busy = true
 	target.Do(func() {
-		receipt, _ := target.Table(letterTable).Get(key)
+		receipt, _ := target.Table(deadLetterTable).Get(key)
 		if bytes.Equal(receipt, manifest) && !mutant.Is("tx-letter-written-twice") {
 			w.Done(nil)
 		} else if refusal := target.Propose(w); refusal != nil {
@@ -220,13 +222,13 @@ func (t *Manager) storeLot(letters port.Topic) {
 	})
 }
 
-func (t *Manager) lotStored() {
-	t.letters.step = stepClose
+func (t *Manager) onBatchStored() {
+	t.deadLetters.step = stepClose
 	t.Logger.Debug("stored the dead letters of undecided transactions", logevent.TxDeadLetterStored.Attr())
 }
 
-// letterOf returns the dead letter of tx as a batch of one.
-func (t *Manager) letterOf(tx *transaction, topic port.Topic, endedMs uint64) []byte {
+// encodeDeadLetter returns the dead letter of tx as a batch of one.
+func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs uint64) []byte {
 	m := tx.message()
 	e := deadletter.Envelope{
 		TopicID: topic.ID, Partition: tx.partition, Topic: []byte(topic.Name), Attempts: tx.checks,
@@ -256,24 +258,24 @@ func withHeader(m batch.Message, name, value string) batch.Message {
 	return marked
 }
 
-func (t *Manager) closeLot() {
-	l, w := &t.letters, new(port.Write)
-	w.Changes.Delete(letterTable, manifestKey)
-	for _, tx := range l.lot {
+func (t *Manager) closeBatch() {
+	l, w := &t.deadLetters, new(port.Write)
+	w.Changes.Delete(deadLetterTable, manifestKey)
+	for _, tx := range l.batch {
 		tx.putOutcome(&w.Changes, deadLettered)
 	}
 	w.Changes.Trim(outcomeTable, keptOutcomes)
-	t.writeStep(w, func() {
-		for _, tx := range l.lot {
+	t.proposeStep(w, func() {
+		for _, tx := range l.batch {
 			t.remove(tx)
 		}
-		t.totals.DeadLettered += uint64(len(l.lot))
-		l.lots++
-		if l.lots&(l.lots-1) == 0 {
+		t.totals.DeadLettered += uint64(len(l.batch))
+		l.batchesDone++
+		if l.batchesDone&(l.batchesDone-1) == 0 {
 			t.Logger.Warn("undecided transactions were moved to their dead-letter topic",
-				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.lot[0].group),
+				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.batch[0].group),
 				slog.Uint64("count", t.totals.DeadLettered))
 		}
-		l.step, l.lot = stepPark, nil
+		l.step, l.batch = stepPark, nil
 	})
 }

@@ -16,13 +16,13 @@ const (
 )
 
 // OpenBytes returns what counts against the first journal's limit of pending bytes.
-func (s *Service) OpenBytes() int { return s.managers[0].bytes }
+func (s *Service) OpenBytes() int { return s.managers[0].openBytes }
 
 // IndexEntry returns an id in the first journal's list index, and IndexSorted how many of its entries are in order.
 func (s *Service) IndexEntry(i int) protocol.TxID { return s.managers[0].index.entries[i].id }
-func (s *Service) IndexSorted() int               { return s.managers[0].index.sorted }
+func (s *Service) IndexSorted() int               { return s.managers[0].index.sortedLen }
 
 // OnlyMessage decodes a batch of one message.
 func OnlyMessage(b []byte) batch.Message {
-	return (&row{value: append(make([]byte, pendingLen), b...)}).message()
+	return (&row{value: append(make([]byte, pendingHeaderLen), b...)}).message()
 }

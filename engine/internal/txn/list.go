@@ -8,13 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// listIndex orders a journal's transactions by id for TX_LIST. It is built by the first listing and dropped after as
-// many changes as it has entries, so a broker on which nobody lists pays nothing. Entries hold keys, not the
-// transactions, so that those which have ended pin no message.
+// listIndex orders a journal's transactions by id for TX_LIST. The first listing builds it, and it is dropped after
+// about as many changes as it has entries, so it costs nothing while nobody lists. Entries hold keys instead of
+// pointers, so that they do not keep the messages of ended transactions in memory.
 type listIndex struct {
-	entries []indexEntry // nil until it is built
-	sorted  int          // leading entries that are in order
-	left    int          // changes until it is dropped
+	entries     []indexEntry // nil until it is built
+	sortedLen   int          // leading entries that are in order
+	changesLeft int          // changes until it is dropped
 }
 
 type indexEntry struct {
@@ -23,31 +23,31 @@ type indexEntry struct {
 }
 
 func (x *listIndex) add(tx *transaction) {
-	if x.changed(); x.entries != nil {
+	if x.countChange(); x.entries != nil {
 		x.entries = append(x.entries, indexEntry{tx.id, tx.key})
 	}
 }
 
-func (x *listIndex) changed() {
-	x.left--
-	if x.left <= 0 {
+func (x *listIndex) countChange() {
+	x.changesLeft--
+	if x.changesLeft <= 0 {
 		*x = listIndex{}
 	}
 }
 
-// after returns the entries that follow id, in order. Some may be of transactions that have ended.
-func (x *listIndex) after(id protocol.TxID, open map[string]*transaction) []indexEntry {
+// entriesAfter returns the entries that follow id, in order. Some may be of transactions that have ended.
+func (x *listIndex) entriesAfter(id protocol.TxID, open map[string]*transaction) []indexEntry {
 	if x.entries == nil {
-		x.entries, x.left = make([]indexEntry, 0, len(open)), len(open)+protocol.MaxTxListLen
+		x.entries, x.changesLeft = make([]indexEntry, 0, len(open)), len(open)+protocol.MaxTxListLen
 		for key, tx := range open {
 			x.entries = append(x.entries, indexEntry{tx.id, key})
 		}
 	}
 	byID := func(a, b indexEntry) int { return a.id.Compare(b.id) }
-	if added := x.entries[x.sorted:]; len(added) > 0 { // new ids are nearly always the highest
-		from, _ := slices.BinarySearchFunc(x.entries[:x.sorted], slices.MinFunc(added, byID), byID)
+	if added := x.entries[x.sortedLen:]; len(added) > 0 { // new ids are nearly always the highest
+		from, _ := slices.BinarySearchFunc(x.entries[:x.sortedLen], slices.MinFunc(added, byID), byID)
 		slices.SortFunc(x.entries[from:], byID)
-		x.sorted = len(x.entries)
+		x.sortedLen = len(x.entries)
 	}
 	return x.entries[sort.Search(len(x.entries), func(i int) bool { return x.entries[i].id.Compare(id) > 0 }):]
 }
@@ -56,7 +56,7 @@ func (x *listIndex) after(id protocol.TxID, open map[string]*transaction) []inde
 func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 	rest := make([][]indexEntry, len(t.peers))
 	for i, peer := range t.peers {
-		rest[i] = peer.index.after(m.After, peer.open)
+		rest[i] = peer.index.entriesAfter(m.After, peer.open)
 	}
 	for len(page) < protocol.MaxTxListLen {
 		first := -1
@@ -72,15 +72,15 @@ func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 		rest[first] = rest[first][1:]
 		// A prepare that was refused and repeated may have two entries.
 		tx := t.peers[first].open[e.key]
-		if tx != nil && tx.id == e.id && t.lists(tx, m) && (page == nil || page[len(page)-1] != tx) {
+		if tx != nil && tx.id == e.id && t.matchesList(tx, m) && (page == nil || page[len(page)-1] != tx) {
 			page = append(page, tx)
 		}
 	}
 	return page
 }
 
-// lists reports whether a TX_LIST asks for tx.
-func (t *Manager) lists(tx *transaction, m *protocol.TxList) bool {
+// matchesList reports whether a TX_LIST asks for tx.
+func (t *Manager) matchesList(tx *transaction, m *protocol.TxList) bool {
 	_, live := t.liveTopic(&tx.scope)
 	return live && tx.state != preparing && (m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) &&
 		(len(m.Group) == 0 || string(m.Group) == tx.group)
@@ -89,10 +89,10 @@ func (t *Manager) lists(tx *transaction, m *protocol.TxList) bool {
 // onList responds with the next page of the pending transactions of all journals.
 func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 	if m.TopicID == protocol.AllTopics {
-		if !t.serves(r) {
+		if !t.requireWritable(r) {
 			return
 		}
-	} else if _, ok := t.topicFor(r, m.TopicID, protocol.UnknownIncarnation, 0); !ok {
+	} else if _, ok := t.requireTopic(r, m.TopicID, protocol.UnknownIncarnation, 0); !ok {
 		return
 	}
 	var result protocol.TxListResult

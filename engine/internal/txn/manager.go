@@ -14,7 +14,7 @@ import (
 const (
 	maxPending      = 1 << 16
 	maxPendingBytes = 64 << 20
-	// keptOutcomes is how many of the latest outcomes answer a repeated TX_END.
+	// keptOutcomes is how many recent outcomes are stored, so that a repeated TX_END gets the same response.
 	keptOutcomes = 100_000
 	// maxWaiters bounds the requests that wait for one transaction's write.
 	maxWaiters = 16
@@ -26,41 +26,41 @@ const (
 	preparing state = iota // its row is queued or being written
 	pending
 	ending // its outcome is queued or being written; no other decision is taken meanwhile
-	parked // it is committed to going to the dead-letter topic
+	parked // it is in a stored manifest, and can only be dead-lettered
 )
 
-// transaction is one that has not ended.
+// transaction is the in-memory state of a transaction that has not ended.
 type transaction struct {
 	row
 	state   state
-	outcome outcome // from ending on
+	outcome outcome // valid in the states ending and parked
 	waiters []waiter
-	timer
+	checkTimer
 }
 
-// waiter is a TX_PREPARE, if its decision is TxUndecided, or a TX_END.
+// waiter is a request that waits for a write: a TX_PREPARE if its decision is TxUndecided, and otherwise a TX_END.
 type waiter struct {
 	client   port.Client
 	req      uint64
 	decision protocol.TxDecision
 }
 
-// Manager has the transactions of one journal. Call it in the turn of that journal's loop or during a pause.
+// Manager runs the transactions of one journal. Call it in the turn of that journal's loop or during a pause.
 type Manager struct {
 	Config
 	Journal
-	number    int        // of the journal
-	peers     []*Manager // of all journals, including this one
-	producers *producerTable
+	journalIndex int
+	peers        []*Manager // of all journals, including this one
+	producers    *producerTable
 
-	open  map[string]*transaction // by row key
-	bytes int                     // of their rows
+	open      map[string]*transaction // by row key
+	openBytes int                     // total size of the rows in open
 
 	// Rollbacks have a queue of their own, because they are accepted on a full disk.
 	writes, rollbacks writeQueue
 	// Every pending transaction is in one of these heaps. Those in overdue wait for their turn to be dead-lettered.
 	timers, overdue container.Heap[*transaction]
-	letters         deadLetters
+	deadLetters     deadLetterState
 	index           listIndex
 	totals          Stats
 
@@ -76,26 +76,26 @@ func (t *Manager) Restore() error {
 	}
 	for key, value := range t.Ledger.Table(pendingTable).All() {
 		if !validRow(key, value) {
-			return errRow
+			return errMalformedRow
 		}
 		tx := t.add(decodeRow(key, value))
 		t.startTimers(tx, true)
 	}
-	return t.restoreLetters()
+	return t.restoreParkedBatch()
 }
 
 func (t *Manager) add(r row) *transaction {
 	tx := &transaction{row: r}
 	t.open[tx.key] = tx
-	t.bytes += tx.size()
+	t.openBytes += tx.size()
 	t.index.add(tx)
 	return tx
 }
 
 func (t *Manager) remove(tx *transaction) {
 	delete(t.open, tx.key)
-	t.bytes -= tx.size()
-	t.index.changed()
+	t.openBytes -= tx.size()
+	t.index.countChange()
 }
 
 // Tick does what is due and returns when to call it again, or 0.

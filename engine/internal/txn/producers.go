@@ -13,8 +13,8 @@ import (
 const (
 	// maxListens bounds the topics and producer groups that one connection answers checks for.
 	maxListens = 64
-	// maxSilence is how long a producer group may answer no check before its unanswered ones count. It is twice the
-	// time that the Go client gives a checker.
+	// maxSilence is how long a producer group may go without responding before its pending checks count as failed. It
+	// is twice the time that the Go client gives a checker.
 	maxSilence = time.Minute
 	// assumedCheckers is how many checks a client without TxListen.Answers is assumed to run at once, in order.
 	assumedCheckers = 8
@@ -23,62 +23,63 @@ const (
 // producerGroup is the connections that answer the checks of one topic and producer group.
 type producerGroup struct {
 	producers []*producer
-	// heardAt is when one of them last answered a check, on the clock of the timers; 0 if none has.
-	heardAt atomic.Int64
+	// lastResponseAt is the Clock.Now at which a producer last responded to a check, or 0 if none has.
+	lastResponseAt atomic.Int64
 }
 
 // producer is one connection's membership of a producerGroup. Its plain fields change only during a pause.
 type producer struct {
-	client  port.Client
-	group   *producerGroup
-	answers bool // protocol.TxListen.Answers
-	closed  bool
-	// sent numbers its checks, and reached is the highest number that it has answered.
-	sent, reached atomic.Uint64
+	client         port.Client
+	group          *producerGroup
+	alwaysResponds bool // protocol.TxListen.Answers
+	closed         bool
+	// Checks are numbered for each producer. These are the highest numbers that were sent and responded to.
+	lastSent, lastResponded atomic.Uint64
 }
 
-// openCheck is a check that has no answer yet. The zero value is none.
-type openCheck struct {
+// pendingCheck is a check that has no response yet. The zero value means that there is none.
+type pendingCheck struct {
 	producer *producer
-	// first is the number of the producer's earliest check of the transaction, which an answer may belong to.
-	number, first uint64
-	at            time.Duration
+	// number is that of the latest check, and firstNumber that of the first check of this transaction that the producer
+	// was sent. A response may belong to either.
+	number, firstNumber uint64
+	sentAt              time.Duration
 }
 
-// put makes q a new check that was sent to p.
-func (q *openCheck) put(p *producer, now time.Duration) {
-	q.number, q.at = p.sent.Add(1), now
+// recordSent records that a new check was sent to p.
+func (q *pendingCheck) recordSent(p *producer, now time.Duration) {
+	q.number, q.sentAt = p.lastSent.Add(1), now
 	if q.producer != p {
-		q.producer, q.first = p, q.number
+		q.producer, q.firstNumber = p, q.number
 	}
 }
 
-// waits reports whether the check is still waiting for a checker, or running, and so has not failed.
-func (q *openCheck) waits(now time.Duration) bool {
+// inProgress reports whether the check is still waiting for a checker, or running, and so has not failed.
+func (q *pendingCheck) inProgress(now time.Duration) bool {
 	p := q.producer
 	if p == nil {
 		return false
 	}
-	heardAt := time.Duration(p.group.heardAt.Load())
-	if p.answers {
-		return p.closed || now < max(q.at, heardAt)+maxSilence
+	respondedAt := time.Duration(p.group.lastResponseAt.Load())
+	if p.alwaysResponds {
+		return p.closed || now < max(q.sentAt, respondedAt)+maxSilence
 	}
 	// Silence may mean undecided, unless the producer is visibly working through the checks before this one.
-	return heardAt != 0 && now < heardAt+maxSilence && q.number > p.reached.Load()+assumedCheckers
+	return respondedAt != 0 && now < respondedAt+maxSilence && q.number > p.lastResponded.Load()+assumedCheckers
 }
 
-// answered notes a TX_END for the transaction.
-func (q *openCheck) answered(by port.Client, decision protocol.TxDecision, now time.Duration) {
+// recordResponse records a TX_END for the transaction as progress of the producer group.
+func (q *pendingCheck) recordResponse(by port.Client, decision protocol.TxDecision, now time.Duration) {
 	p := q.producer
 	if p == nil {
 		return
 	}
-	p.group.heardAt.Store(int64(max(now, 1)))
-	if by.ID() == p.client.ID() && q.first > p.reached.Load() {
-		p.reached.Store(q.first) // a lower number from another loop may win, which the next answer corrects
+	p.group.lastResponseAt.Store(int64(max(now, 1)))
+	if by.ID() == p.client.ID() && q.firstNumber > p.lastResponded.Load() {
+		p.lastResponded.Store(q.firstNumber) // a lower number from another loop may win, which the next answer corrects
 	}
 	if decision == protocol.TxUndecided {
-		*q = openCheck{}
+		*q = pendingCheck{}
 	}
 }
 
@@ -89,7 +90,7 @@ type producerTable struct {
 }
 
 func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
-	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, 0)
+	topic, ok := t.requireTopic(r, m.TopicID, m.Incarnation, 0)
 	if !ok {
 		return
 	}
@@ -106,10 +107,10 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 			g = new(producerGroup)
 			p.byScope[key] = g
 			for _, peer := range t.peers {
-				peer.hasten(func(tx *transaction) bool { return tx.unasked && tx.scope == key })
+				peer.makeDue(func(tx *transaction) bool { return tx.needsProducer && tx.scope == key })
 			}
 		}
-		g.producers = append(g.producers, &producer{client: r.Client, group: g, answers: m.Answers})
+		g.producers = append(g.producers, &producer{client: r.Client, group: g, alwaysResponds: m.Answers})
 		p.byClient[id] = append(p.byClient[id], key)
 	}
 	t.reply(r.Client, r.Req, protocol.AppendOKEmpty(t.frame[:0], r.Op))
@@ -133,14 +134,14 @@ func (s *Service) ForgetProducer(c port.Client) {
 	delete(p.byClient, c.ID())
 }
 
-// onUndecided takes a producer's answer that it cannot decide yet, which makes the check count.
+// onUndecided handles a producer's response that it cannot decide yet. That ends the check, so the next one is counted.
 func (t *Manager) onUndecided(r *port.Request, m *protocol.TxEnd, tx *transaction) error {
 	if len(t.producers.byClient[r.Client.ID()]) == 0 {
 		const text = "TX_END without a decision only answers a check: send TX_LISTEN first"
 		return &protocol.Error{Code: protocol.CodeMalformedPayload, Message: text}
 	}
 	if tx != nil && tx.id == m.ID {
-		tx.asked.answered(r.Client, m.Decision, t.Clock.Now())
+		tx.lastCheck.recordResponse(r.Client, m.Decision, t.Clock.Now())
 	}
 	t.reply(r.Client, r.Req, new(protocol.TxEndResult).AppendOK(t.frame[:0]))
 	return nil

@@ -41,8 +41,8 @@ func (t *Manager) refuse(r *port.Request, code protocol.ErrorCode, text string) 
 	t.reply(r.Client, r.Req, protocol.AppendErr(t.frame[:0], code, r.Op, text))
 }
 
-// serves reports whether the loop can take transaction requests, and refuses the request if not.
-func (t *Manager) serves(r *port.Request) bool {
+// requireWritable reports whether the loop can take transaction requests, and refuses the request if not.
+func (t *Manager) requireWritable(r *port.Request) bool {
 	refusal := t.Ledger.Unwritable()
 	if refusal != nil {
 		t.refuse(r, refusal.Code, refusal.Text)
@@ -50,9 +50,9 @@ func (t *Manager) serves(r *port.Request) bool {
 	return refusal == nil
 }
 
-// topicFor finds the topic that a request names, or refuses the request.
-func (t *Manager) topicFor(r *port.Request, id uint32, incarnation uint64, partition uint16) (port.Topic, bool) {
-	if !t.serves(r) {
+// requireTopic finds the topic that a request names, or refuses the request.
+func (t *Manager) requireTopic(r *port.Request, id uint32, incarnation uint64, partition uint16) (port.Topic, bool) {
+	if !t.requireWritable(r) {
 		return port.Topic{}, false
 	}
 	topic, ok := t.Topics.Topic(uint16(id))
@@ -74,7 +74,7 @@ func (t *Manager) topicFor(r *port.Request, id uint32, incarnation uint64, parti
 }
 
 func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
-	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, m.Partition)
+	topic, ok := t.requireTopic(r, m.TopicID, m.Incarnation, m.Partition)
 	if !ok {
 		return
 	}
@@ -89,17 +89,17 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	w := waiter{client: r.Client, req: r.Req}
 	t.key = appendKey(t.key[:0], m.Token, topic, m.Partition, m.Group)
 	if tx := t.open[string(t.key)]; tx != nil && tx.state == preparing {
-		t.wait(tx, w)
+		t.addWaiter(tx, w)
 		return
 	} else if tx != nil {
-		t.answerPrepared(&w, tx.id)
+		t.replyPrepared(&w, tx.id)
 		return
 	}
 	if id, _, _, ended := t.storedOutcome(t.key); ended {
-		t.answerPrepared(&w, id)
+		t.replyPrepared(&w, id)
 		return
 	}
-	if err := t.admit(m); err != nil {
+	if err := t.checkPrepare(m); err != nil {
 		t.refuse(r, err.Code, err.Text)
 		return
 	}
@@ -107,22 +107,22 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	epoch, position := t.Ledger.Position()
 	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
 	tx := t.add(decodeRow(string(t.key), pendingValue(id, t.Clock.WallMs(), m)))
-	t.wait(tx, w)
+	t.addWaiter(tx, w)
 	t.writes.Push(tx)
 }
 
-// admit checks a new transaction, whose key is in t.key, against the rules and limits.
-func (t *Manager) admit(m *protocol.TxPrepare) *port.Refusal {
+// checkPrepare checks a new transaction, whose key is in t.key, against the rules and limits.
+func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 	var err error
 	switch {
 	case len(m.Batch) > protocol.MaxTxBatchLen:
 		text := fmt.Sprintf("the message takes %d bytes; a transactional message is limited to %d",
 			len(m.Batch), protocol.MaxTxBatchLen)
 		return &port.Refusal{Code: protocol.CodeBatchTooLarge, Text: text}
-	case len(t.open) >= maxPending || t.bytes+len(t.key)+pendingLen+len(m.Batch) > maxPendingBytes:
+	case len(t.open) >= maxPending || t.openBytes+len(t.key)+pendingHeaderLen+len(m.Batch) > maxPendingBytes:
 		t.totals.Refused++
 		text := fmt.Sprintf("this shard has %d pending transactions of %d bytes, and the limits are %d and %d: "+
-			"commit or roll back some (mortarmq tx list)", len(t.open), t.bytes, maxPending, maxPendingBytes)
+			"commit or roll back some (mortarmq tx list)", len(t.open), t.openBytes, maxPending, maxPendingBytes)
 		return &port.Refusal{Code: protocol.CodeTxLimit, Text: text}
 	}
 	if err = protocol.ValidateGroup(m.Group); err == nil {
@@ -141,7 +141,7 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 			"the transaction id is from a later leader epoch than this node knows: retry, and check the handle")
 		return nil
 	}
-	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, m.Partition)
+	topic, ok := t.requireTopic(r, m.TopicID, m.Incarnation, m.Partition)
 	if !ok {
 		return nil
 	}
@@ -152,44 +152,44 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 		return t.onUndecided(r, m, tx)
 	case tx == nil || tx.id != m.ID || tx.state == preparing:
 		if id, result, sequence, ok := t.storedOutcome(t.key); ok && id == m.ID {
-			t.answerEnded(&w, result, sequence)
+			t.replyEnded(&w, result, sequence)
 		} else {
 			t.refuse(r, protocol.CodeTxUnknown, "")
 		}
 	case tx.state == parked:
-		t.answerEnded(&w, deadLettered, 0)
+		t.replyEnded(&w, deadLettered, 0)
 	case tx.state == ending && tx.outcome == committed && m.Decision == protocol.TxRollback &&
 		mutant.Is("tx-decided-twice"):
-		t.answerEnded(&w, rolledBack, 0)
+		t.replyEnded(&w, rolledBack, 0)
 	default:
-		tx.asked.answered(r.Client, m.Decision, t.Clock.Now())
-		if t.wait(tx, w); tx.state == pending {
+		tx.lastCheck.recordResponse(r.Client, m.Decision, t.Clock.Now())
+		if t.addWaiter(tx, w); tx.state == pending {
 			t.decide(tx, outcome(m.Decision))
 		}
 	}
 	return nil
 }
 
-// wait queues w for a response when the transaction's write ends.
-func (t *Manager) wait(tx *transaction, w waiter) {
+// addWaiter queues w for a response when the transaction's write ends.
+func (t *Manager) addWaiter(tx *transaction, w waiter) {
 	if len(tx.waiters) == maxWaiters {
-		t.answerErr(&w, protocol.CodeBackpressure, "too many requests are waiting for this transaction: retry")
+		t.replyError(&w, protocol.CodeBackpressure, "too many requests are waiting for this transaction: retry")
 		return
 	}
 	tx.waiters = append(tx.waiters, w)
 }
 
-// answerWaiters calls answer for each request that waits for tx, and forgets them.
-func (tx *transaction) answerWaiters(answer func(*waiter)) {
+// replyToWaiters calls answer for each request that waits for tx, and forgets them.
+func (tx *transaction) replyToWaiters(reply func(*waiter)) {
 	for i := range tx.waiters {
-		answer(&tx.waiters[i])
+		reply(&tx.waiters[i])
 	}
 	clear(tx.waiters)
 	tx.waiters = tx.waiters[:0]
 }
 
 func (t *Manager) refuseWaiters(tx *transaction, code protocol.ErrorCode, text string) {
-	tx.answerWaiters(func(w *waiter) { t.answerErr(w, code, text) })
+	tx.replyToWaiters(func(w *waiter) { t.replyError(w, code, text) })
 }
 
 // reply responds with frame, which was built in t.frame.
@@ -198,7 +198,7 @@ func (t *Manager) reply(c port.Client, req uint64, frame []byte) {
 	t.Replies.Reply(c, req, frame)
 }
 
-func (t *Manager) answerErr(w *waiter, code protocol.ErrorCode, text string) {
+func (t *Manager) replyError(w *waiter, code protocol.ErrorCode, text string) {
 	op := protocol.OpTxEnd
 	if w.decision == protocol.TxUndecided {
 		op = protocol.OpTxPrepare
@@ -206,20 +206,20 @@ func (t *Manager) answerErr(w *waiter, code protocol.ErrorCode, text string) {
 	t.reply(w.client, w.req, protocol.AppendErr(t.frame[:0], code, op, text))
 }
 
-func (t *Manager) answerPrepared(w *waiter, id protocol.TxID) {
+func (t *Manager) replyPrepared(w *waiter, id protocol.TxID) {
 	t.reply(w.client, w.req, id.AppendOK(t.frame[:0]))
 }
 
-// conflicts are the responses to a decision that differs from the outcome.
-var conflicts = map[outcome]protocol.ErrorCode{
+// conflictCodes are the responses to a decision that differs from the outcome.
+var conflictCodes = map[outcome]protocol.ErrorCode{
 	committed:    protocol.CodeTxCommitted,
 	rolledBack:   protocol.CodeTxRolledBack,
 	deadLettered: protocol.CodeTxDeadLettered,
 }
 
-func (t *Manager) answerEnded(w *waiter, result outcome, sequence uint64) {
+func (t *Manager) replyEnded(w *waiter, result outcome, sequence uint64) {
 	if outcome(w.decision) != result {
-		t.answerErr(w, conflicts[result], "")
+		t.replyError(w, conflictCodes[result], "")
 		return
 	}
 	t.reply(w.client, w.req, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.frame[:0]))

@@ -20,18 +20,18 @@ import (
 // The key holds everything that a request names, so a request for another topic or group finds nothing. deadletters.go
 // describes the third table.
 const (
-	pendingTable ledger.TableID = 1
-	outcomeTable ledger.TableID = 2
-	letterTable  ledger.TableID = 11
+	pendingTable    ledger.TableID = 1
+	outcomeTable    ledger.TableID = 2
+	deadLetterTable ledger.TableID = 11
 
-	keyLen     = 12 + 2 + 8 + 2
-	pendingLen = 20 + 8 + 4 + 4 + 4 + 2 + 4
-	outcomeLen = 20 + 1 + 8
+	keyHeaderLen     = 12 + 2 + 8 + 2
+	pendingHeaderLen = 20 + 8 + 4 + 4 + 4 + 2 + 4
+	outcomeLen       = 20 + 1 + 8
 )
 
 var (
-	be     = binary.BigEndian
-	errRow = errors.New("a row of the transaction tables is malformed")
+	be              = binary.BigEndian
+	errMalformedRow = errors.New("a row of the transaction tables is malformed")
 )
 
 // outcome is how a transaction ended. The values are stored.
@@ -69,18 +69,18 @@ func appendKey(dst []byte, token protocol.TxToken, topic port.Topic, partition u
 }
 
 func pendingValue(id protocol.TxID, preparedMs uint64, m *protocol.TxPrepare) []byte {
-	b := append(make([]byte, 0, pendingLen+len(m.Batch)), id[:]...)
+	b := append(make([]byte, 0, pendingHeaderLen+len(m.Batch)), id[:]...)
 	b = be.AppendUint32(be.AppendUint64(b, preparedMs), m.DelayMs)
 	b = be.AppendUint32(be.AppendUint32(b, m.Schedule.CheckAfterMs), m.Schedule.CheckIntervalMs)
 	b = be.AppendUint32(be.AppendUint16(b, m.Schedule.MaxChecks), m.Schedule.TimeoutMs)
 	return append(b, m.Batch...)
 }
 
-// decodeRow keeps key and value, which are at least keyLen and pendingLen bytes long.
+// decodeRow returns a row that aliases key and value. They must have at least keyHeaderLen and pendingHeaderLen bytes.
 func decodeRow(key string, value []byte) row {
-	k := []byte(key[:keyLen])
+	k := []byte(key[:keyHeaderLen])
 	return row{
-		key: key, scope: scope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyLen:]},
+		key: key, scope: scope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyHeaderLen:]},
 		partition: be.Uint16(k[22:]), value: value, id: protocol.TxID(value),
 		preparedMs: be.Uint64(value[20:]), delayMs: be.Uint32(value[28:]),
 		schedule: protocol.TxSchedule{
@@ -92,7 +92,7 @@ func decodeRow(key string, value []byte) row {
 
 // validRow checks a stored row before decodeRow.
 func validRow(key string, value []byte) bool {
-	return len(key) > keyLen && len(value) > pendingLen && checkBatch(value[pendingLen:]) == nil
+	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && checkBatch(value[pendingHeaderLen:]) == nil
 }
 
 // checkBatch checks that b is a valid, uncompressed batch of one message.
@@ -109,7 +109,7 @@ func checkBatch(b []byte) error {
 }
 
 func (r *row) size() int     { return len(r.key) + len(r.value) }
-func (r *row) batch() []byte { return r.value[pendingLen:] }
+func (r *row) batch() []byte { return r.value[pendingHeaderLen:] }
 
 func (r *row) ageMs(wallMs uint64) uint64 { return wallMs - min(r.preparedMs, wallMs) }
 

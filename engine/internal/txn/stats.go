@@ -17,7 +17,7 @@ func (s *Service) Stats() (sum Stats) {
 		sum.Pending += uint64(table.Len())
 		sum.PendingBytes += uint64(table.Bytes())
 		for key, value := range table.All() {
-			if len(key) > keyLen && len(value) > pendingLen {
+			if len(key) > keyHeaderLen && len(value) > pendingHeaderLen {
 				r := decodeRow(key, value)
 				sum.OldestPending = max(sum.OldestPending, millis(r.ageMs(t.Clock.WallMs())))
 			}

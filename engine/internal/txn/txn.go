@@ -70,7 +70,7 @@ type Pause interface {
 	Requested() bool
 }
 
-// Service is the transactions of a broker.
+// Service holds the transaction managers of all journals, and the producers that they share.
 type Service struct {
 	cfg       Config
 	managers  []*Manager // by journal
@@ -85,7 +85,7 @@ func New(cfg Config) *Service {
 // Add returns the manager of the next journal. Add all journals, in order, before anything else is called.
 func (s *Service) Add(j Journal) *Manager {
 	t := &Manager{
-		Config: s.cfg, Journal: j, number: len(s.managers), producers: &s.producers,
+		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
 		open: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
 	}
 	s.managers = append(s.managers, t)
@@ -95,9 +95,9 @@ func (s *Service) Add(j Journal) *Manager {
 	return t
 }
 
-// TopicDeleted has the pending transactions of a topic rolled back. It needs a pause.
+// TopicDeleted schedules the rollback of a topic's pending transactions. It needs a pause.
 func (s *Service) TopicDeleted(topic uint16) {
 	for _, t := range s.managers {
-		t.hasten(func(tx *transaction) bool { return tx.topic == topic })
+		t.makeDue(func(tx *transaction) bool { return tx.topic == topic })
 	}
 }

@@ -10,40 +10,40 @@ import (
 )
 
 const (
-	// writeBytes is the size at which a write takes no more transactions.
-	writeBytes = 128 << 10
-	// maxFlightBytes bounds a queue's uncommitted bytes, to leave space in the rounds for publishes.
-	maxFlightBytes = 512 << 10
-	// maxSpareWrites is how many finished writes a queue keeps for their memory.
+	// targetWriteBytes is the size at which a write takes no more transactions.
+	targetWriteBytes = 128 << 10
+	// maxInFlightBytes bounds a queue's uncommitted bytes, to leave space in the rounds for publishes.
+	maxInFlightBytes = 512 << 10
+	// maxSpareWrites is how many finished writes a queue keeps for reuse.
 	maxSpareWrites = 8
-	// retryPause is how long the broker waits before it repeats a write of its own that was refused.
-	retryPause = time.Second
+	// retryDelay is how long the broker waits before it repeats a write of its own that was refused.
+	retryDelay = time.Second
 )
 
 // writeQueue holds transactions whose next state is to be written. Those of one turn share a write.
 type writeQueue struct {
 	container.Deque[*transaction]
-	essential   bool
-	flightBytes int
-	spare       []*sharedWrite
+	essential     bool
+	inFlightBytes int
+	spare         []*sharedWrite
 }
 
 // sharedWrite is a Write and the transactions in it.
 type sharedWrite struct {
 	port.Write
-	list  []*transaction
-	bytes int
+	transactions []*transaction
+	bytes        int
 }
 
 // flush proposes what is queued.
 func (t *Manager) flush(q *writeQueue) {
-	for q.Len() > 0 && q.flightBytes < maxFlightBytes {
+	for q.Len() > 0 && q.inFlightBytes < maxInFlightBytes {
 		w := t.newWrite(q)
-		for q.Len() > 0 && w.bytes < writeBytes {
-			t.encode(w, q.Pop())
+		for q.Len() > 0 && w.bytes < targetWriteBytes {
+			t.addToWrite(w, q.Pop())
 		}
 		w.Changes.Trim(outcomeTable, keptOutcomes)
-		q.flightBytes += w.bytes
+		q.inFlightBytes += w.bytes
 		if refusal := t.Ledger.Propose(&w.Write); refusal != nil {
 			w.Done(refusal)
 		}
@@ -57,18 +57,18 @@ func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 		return w
 	}
 	w := &sharedWrite{Write: port.Write{Essential: q.essential}}
-	w.Done = func(refusal *port.Refusal) { t.written(q, w, refusal) }
+	w.Done = func(refusal *port.Refusal) { t.onWriteDone(q, w, refusal) }
 	w.Stalled = func(code protocol.ErrorCode, text string) {
-		for _, tx := range w.list {
+		for _, tx := range w.transactions {
 			t.refuseWaiters(tx, code, text)
 		}
 	}
 	return w
 }
 
-// encode adds the next state of tx to w.
-func (t *Manager) encode(w *sharedWrite, tx *transaction) {
-	w.list, w.bytes = append(w.list, tx), w.bytes+tx.size()
+// addToWrite adds the next state of tx to w.
+func (t *Manager) addToWrite(w *sharedWrite, tx *transaction) {
+	w.transactions, w.bytes = append(w.transactions, tx), w.bytes+tx.size()
 	if tx.state == preparing {
 		w.Changes.Put(pendingTable, []byte(tx.key), tx.value)
 		return
@@ -84,39 +84,39 @@ func (t *Manager) encode(w *sharedWrite, tx *transaction) {
 	})
 }
 
-// written follows a write that has committed or was refused.
-func (t *Manager) written(q *writeQueue, w *sharedWrite, refusal *port.Refusal) {
+// onWriteDone updates the transactions of a write that has committed or was refused, and recycles the write.
+func (t *Manager) onWriteDone(q *writeQueue, w *sharedWrite, refusal *port.Refusal) {
 	message := -1
-	for _, tx := range w.list {
+	for _, tx := range w.transactions {
 		commits := tx.state == ending && tx.outcome == committed
 		if commits {
 			message++
 		}
 		switch {
 		case refusal == nil:
-			t.advance(tx)
+			t.onStored(tx)
 		case refusal.Message < 0 || commits && message == refusal.Message:
 			t.revert(tx, refusal)
 		default:
 			q.Push(tx) // another transaction's partition was the cause
 		}
 	}
-	q.flightBytes -= w.bytes
-	if w.bytes <= 2*writeBytes && len(q.spare) < maxSpareWrites {
-		clear(w.list)
+	q.inFlightBytes -= w.bytes
+	if w.bytes <= 2*targetWriteBytes && len(q.spare) < maxSpareWrites {
+		clear(w.transactions)
 		clear(w.Messages)
 		w.Changes.Reset()
-		w.list, w.Messages, w.bytes, q.spare = w.list[:0], w.Messages[:0], 0, append(q.spare, w)
+		w.transactions, w.Messages, w.bytes, q.spare = w.transactions[:0], w.Messages[:0], 0, append(q.spare, w)
 	}
 }
 
-// advance follows the commit of a transaction's row or outcome.
-func (t *Manager) advance(tx *transaction) {
+// onStored moves tx to its next state once its row or outcome has committed, and responds to its waiters.
+func (t *Manager) onStored(tx *transaction) {
 	if tx.state == preparing {
-		tx.value, _ = t.Ledger.Table(pendingTable).Get([]byte(tx.key)) // keep one copy
+		tx.value, _ = t.Ledger.Table(pendingTable).Get([]byte(tx.key)) // share the ledger's copy
 		t.totals.Prepared++
 		t.startTimers(tx, false)
-		tx.answerWaiters(func(w *waiter) { t.answerPrepared(w, tx.id) })
+		tx.replyToWaiters(func(w *waiter) { t.replyPrepared(w, tx.id) })
 		return
 	}
 	_, _, sequence, _ := t.storedOutcome([]byte(tx.key))
@@ -125,7 +125,7 @@ func (t *Manager) advance(tx *transaction) {
 	} else {
 		t.totals.RolledBack++
 	}
-	tx.answerWaiters(func(w *waiter) { t.answerEnded(w, tx.outcome, sequence) })
+	tx.replyToWaiters(func(w *waiter) { t.replyEnded(w, tx.outcome, sequence) })
 	t.remove(tx)
 }
 
@@ -137,10 +137,11 @@ func (t *Manager) revert(tx *transaction, refusal *port.Refusal) {
 		return
 	}
 	tx.state = pending
-	tx.scheduleIn(&t.timers, max(tx.due, t.Clock.Now()+retryPause))
+	tx.scheduleIn(&t.timers, max(tx.due, t.Clock.Now()+retryDelay))
 }
 
-// RefuseQueued answers the requests whose transactions wait for a write. Those in a write hear from Write.Stalled.
+// RefuseQueued refuses the requests whose transactions are queued for a write. Write.Stalled does the same for writes
+// in flight.
 func (t *Manager) RefuseQueued(code protocol.ErrorCode, text string) {
 	for _, q := range []*writeQueue{&t.writes, &t.rollbacks} {
 		for i := range q.Len() {
