@@ -8,24 +8,24 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// collector deletes the rows that hide nothing any more: aborted ranges that are empty or trimmed, the roots of
-// trimmed pages, and what deleted topics have left. Open ranges are left to their transactions. Only a leader has one.
+// collector deletes the rows that no longer hide any message: aborted ranges that are empty or trimmed, the roots of
+// trimmed pages, and the rows of deleted topics. It never deletes an open range. Only a leader has a collector.
 type collector struct {
 	index      *index
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
-	retries    *retries
+	retries    *retryQueue
 
 	queue container.Deque[*Partition]
-	// seen is the registry in which the partitions were last looked up.
-	seen *port.Registry
-	// busy: a write is in flight, or was refused a moment ago.
+	// lastRegistry is the registry that was last checked for deleted topics.
+	lastRegistry *port.Registry
+	// busy is set while a write is in flight, and for retryDelay after one was refused.
 	busy bool
 }
 
-// consider has the next step look at a partition.
-func (c *collector) consider(p *Partition) {
+// enqueue queues a partition to be checked for obsolete rows.
+func (c *collector) enqueue(p *Partition) {
 	if !p.queued {
 		p.queued = true
 		c.queue.Push(p)
@@ -40,26 +40,26 @@ func (c *collector) step() {
 	if topics.Quarantined() {
 		return // every topic would look deleted
 	}
-	if topics != c.seen {
-		for _, p := range c.index.sorted() {
-			if c.seen == nil || !exists(topics, p.ID) {
-				c.consider(p)
+	if topics != c.lastRegistry {
+		for _, p := range c.index.sortedPartitions() {
+			if c.lastRegistry == nil || !partitionExists(topics, p.ID) {
+				c.enqueue(p)
 			}
 		}
-		c.seen = topics
+		c.lastRegistry = topics
 	}
 	if c.queue.Len() > 0 {
-		c.collect(topics)
+		c.proposeDeletions(topics)
 	}
 }
 
-func (c *collector) collect(topics *port.Registry) {
-	w, room := &port.Write{Essential: true}, writeRows
+func (c *collector) proposeDeletions(topics *port.Registry) {
+	w, rowsLeft := &port.Write{Essential: true}, maxWriteRows
 	var changed []*Partition
-	for c.queue.Len() > 0 && room > 0 {
+	for c.queue.Len() > 0 && rowsLeft > 0 {
 		p, before := c.queue.Pop(), w.Changes.Len()
 		p.queued = false
-		if room -= c.addGarbage(w, p, c.live(topics, p), room); w.Changes.Len() > before {
+		if rowsLeft -= c.addDeletions(w, p, c.isLive(topics, p), rowsLeft); w.Changes.Len() > before {
 			changed = append(changed, p)
 		}
 	}
@@ -69,7 +69,7 @@ func (c *collector) collect(topics *port.Registry) {
 	c.busy = true
 	w.Done = func(refusal *port.Refusal) {
 		for _, p := range changed {
-			c.consider(p) // it may have more
+			c.enqueue(p) // it may have more rows to delete
 		}
 		c.busy = refusal != nil
 		if c.busy {
@@ -79,9 +79,9 @@ func (c *collector) collect(topics *port.Registry) {
 	propose(c.ledger, w)
 }
 
-// live reports whether p has messages that can be read, now or later. A node that continues alone may have messages
+// isLive reports whether p has messages that can be read, now or later. A node that continues alone may have messages
 // of a topic or an added partition that its metadata never received.
-func (c *collector) live(topics *port.Registry, p *Partition) bool {
+func (c *collector) isLive(topics *port.Registry, p *Partition) bool {
 	e := c.partitions.Extent(p.ID)
 	if t, ok := topics.Topic(p.ID.Topic); ok {
 		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
@@ -89,36 +89,37 @@ func (c *collector) live(topics *port.Registry, p *Partition) bool {
 	return e.Orphan
 }
 
-// addGarbage adds to w the deletion of up to most ranges of p, and returns how many rows it has changed.
-func (c *collector) addGarbage(w *port.Write, p *Partition, live bool, most int) (n int) {
+// addDeletions adds to w the deletion of up to limit obsolete ranges of p, and updates the floor and the roots to
+// match. It returns the number of rows changed.
+func (c *collector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
 	start := unbounded
 	if live {
 		start = c.partitions.Extent(p.ID).Start
 	}
-	// The write of a page in flight has the roots too, and this one would follow it.
-	pagesPassed := len(p.roots) > 0 && newestAt(p.roots) < start && !p.paging
-	var passed []*row
+	// Keep the roots while a page is being written, because this deletion would also remove that page's new root.
+	pagesTrimmed := len(p.roots) > 0 && lastPageSequence(p.roots) < start && !p.writingPage
+	var trimmedRows []*row
 	if !live {
-		if passed = p.endingBy(unbounded); p.Floor != 0 {
+		if trimmedRows = p.abortedUpTo(unbounded); p.Floor != 0 {
 			w.Changes.Delete(rangeTable, floorKey(p.ID))
 			n++
 		}
-	} else if start > 1 && p.anyRow(1, start-1) {
-		passed = p.endingBy(start - 1)
+	} else if start > 1 && p.anyAbortedRow(1, start-1) {
+		trimmedRows = p.abortedUpTo(start - 1)
 	}
 	// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden.
-	if live && (pagesPassed || len(passed) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
+	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
 		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 		n++
 	}
-	if pagesPassed {
+	if pagesTrimmed {
 		w.Changes.Delete(rangeTable, rootsKey(p.ID))
 		n++
 	}
-	for _, rows := range [][]*row{p.empty, passed} {
-		for _, r := range rows[:min(len(rows), most)] {
+	for _, rows := range [][]*row{p.emptyAborted, trimmedRows} {
+		for _, r := range rows[:min(len(rows), limit)] {
 			w.Changes.Delete(rangeTable, r.key())
-			n, most = n+1, most-1
+			n, limit = n+1, limit-1
 		}
 	}
 	return n

@@ -36,7 +36,7 @@ func (h host) Write(change kafkatxn.Write) {
 	addRows(&w.Changes, idTable, change.Rows)
 	addRows(&w.Changes, offsetTable, change.Offsets)
 	w.Done = func(refusal *port.Refusal) {
-		h.s.locked(func() {
+		h.s.withLock(func() {
 			if refusal != nil {
 				change.Stored(refusal)
 				return
@@ -48,7 +48,7 @@ func (h host) Write(change kafkatxn.Write) {
 	}
 	if change.Ends != nil && mutant.Is("kafka-tx-closed-early") {
 		for _, j := range h.s.journals[1:] {
-			j.ledger.Do(func() { j.close(*change.Ends, func() {}) })
+			j.ledger.Do(func() { j.closeRanges(*change.Ends, func() {}) })
 		}
 	}
 	first.ledger.Do(func() {
@@ -83,7 +83,7 @@ func (h host) Open(
 	var failure error
 	waiting := 0
 	finish := func(opened []kafkatxn.Range, err error) {
-		h.s.locked(func() {
+		h.s.withLock(func() {
 			all, failure = append(all, opened...), cmp.Or(failure, err)
 			if waiting--; waiting == 0 {
 				done(all, failure)
@@ -93,7 +93,7 @@ func (h host) Open(
 	for i, j := range h.s.journals {
 		if len(byJournal[i]) > 0 || len(partitions) == 0 {
 			waiting++
-			j.ledger.Do(func() { j.open(t, startedMs, byJournal[i], nil, finish) })
+			j.ledger.Do(func() { j.openRanges(t, startedMs, byJournal[i], nil, finish) })
 		}
 	}
 }
@@ -101,13 +101,13 @@ func (h host) Open(
 func (h host) Close(o kafkatxn.Outcome, done func()) {
 	waiting := len(h.s.journals)
 	finish := func() {
-		h.s.locked(func() {
+		h.s.withLock(func() {
 			if waiting--; waiting == 0 {
 				done()
 			}
 		})
 	}
 	for _, j := range h.s.journals {
-		j.ledger.Do(func() { j.close(o, finish) })
+		j.ledger.Do(func() { j.closeRanges(o, finish) })
 	}
 }

@@ -19,36 +19,36 @@ type index struct {
 	partitions map[kafkatxn.Partition]*Partition
 	open       map[kafkatxn.Txn]*openTxn
 	byAge      container.Heap[*openTxn]
-	// hiding counts the aborted rows that are not empty, and byTopic all ranges of each topic.
-	hiding  int
-	byTopic map[uint16]int
+	// abortedCount counts the aborted ranges that are not empty. rangesByTopic counts all ranges of each topic.
+	abortedCount  int
+	rangesByTopic map[uint16]int
 	// err is set once a row could not be decoded.
 	err error
 
 	// Any goroutine may read these: the number of ranges, and the start of the oldest open one or 0.
-	ranges   atomic.Int64
-	oldestMs atomic.Uint64
+	rangeCount atomic.Int64
+	oldestMs   atomic.Uint64
 }
 
 // openTxn is a transaction's open ranges in one journal.
 type openTxn struct {
-	rows      []*row
-	startedMs uint64
-	place     int
+	rows         []*row
+	startedMs    uint64
+	heapPosition int
 }
 
 func (t *openTxn) Before(o *openTxn) bool { return t.startedMs < o.startedMs }
-func (t *openTxn) Moved(place int)        { t.place = place }
+func (t *openTxn) Moved(place int)        { t.heapPosition = place }
 
 func newIndex() *index {
 	return &index{
 		rows: make(map[string]*row), partitions: make(map[kafkatxn.Partition]*Partition),
-		open: make(map[kafkatxn.Txn]*openTxn), byTopic: make(map[uint16]int),
+		open: make(map[kafkatxn.Txn]*openTxn), rangesByTopic: make(map[uint16]int),
 	}
 }
 
-// apply follows a change of the table; a nil value is a deletion. It returns the row's partition, or nil if the row is
-// malformed.
+// apply updates the index for a changed row; a nil value is a deletion. It returns the row's partition, or nil if the
+// row is malformed.
 func (x *index) apply(key string, value []byte) *Partition {
 	k := []byte(key)
 	r, isRange := decodeRow(k, value)
@@ -68,7 +68,7 @@ func (x *index) apply(key string, value []byte) *Partition {
 		p = &Partition{ID: id}
 		x.partitions[id] = p
 	}
-	x.hiding -= p.hiding
+	x.abortedCount -= p.abortedCount
 	if old := x.rows[key]; old != nil {
 		delete(x.rows, key)
 		x.remove(p, old)
@@ -84,16 +84,16 @@ func (x *index) apply(key string, value []byte) *Partition {
 	case isFloor:
 		p.Floor = wal.Sequence(binary.BigEndian.Uint64(value))
 	}
-	x.hiding += p.hiding
+	x.abortedCount += p.abortedCount
 	if p.unused() {
 		delete(x.partitions, id)
 	}
-	x.publish()
+	x.publishStats()
 	return p
 }
 
 func (x *index) add(p *Partition, r *row) {
-	x.byTopic[p.ID.Topic]++
+	x.rangesByTopic[p.ID.Topic]++
 	if p.add(r); r.aborted {
 		return
 	}
@@ -107,40 +107,40 @@ func (x *index) add(p *Partition, r *row) {
 }
 
 func (x *index) remove(p *Partition, r *row) {
-	x.byTopic[p.ID.Topic]--
-	if x.byTopic[p.ID.Topic] == 0 {
-		delete(x.byTopic, p.ID.Topic)
+	x.rangesByTopic[p.ID.Topic]--
+	if x.rangesByTopic[p.ID.Topic] == 0 {
+		delete(x.rangesByTopic, p.ID.Topic)
 	}
 	if p.remove(r); r.aborted {
 		return
 	}
 	t := x.open[r.txn]
-	t.rows = without(t.rows, r)
+	t.rows = removeRow(t.rows, r)
 	if len(t.rows) == 0 {
 		delete(x.open, r.txn)
-		x.byAge.Remove(t.place - 1)
+		x.byAge.Remove(t.heapPosition - 1)
 	}
 }
 
-func (x *index) publish() {
+func (x *index) publishStats() {
 	oldest := uint64(0)
 	if len(x.byAge) > 0 {
 		oldest = x.byAge[0].startedMs
 	}
 	x.oldestMs.Store(oldest)
-	x.ranges.Store(int64(len(x.rows)))
+	x.rangeCount.Store(int64(len(x.rows)))
 }
 
-// rowsOf returns a transaction's open ranges. The caller only reads them.
-func (x *index) rowsOf(t kafkatxn.Txn) []*row {
+// openRows returns a transaction's open ranges. The caller only reads them.
+func (x *index) openRows(t kafkatxn.Txn) []*row {
 	if o := x.open[t]; o != nil {
 		return o.rows
 	}
 	return nil
 }
 
-// sorted returns the partitions in an order that is the same in every run.
-func (x *index) sorted() []*Partition {
+// sortedPartitions returns the partitions in an order that is the same in every run.
+func (x *index) sortedPartitions() []*Partition {
 	return slices.SortedFunc(maps.Values(x.partitions), func(p, q *Partition) int {
 		a, b := p.ID, q.ID
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition),

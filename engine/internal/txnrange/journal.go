@@ -16,13 +16,14 @@ import (
 const (
 	// MaxRanges bounds the ranges in a journal's ledger, because every checkpoint encodes them.
 	MaxRanges = 1 << 18
-	// Beyond that bound, 1/reserveShare more is admitted for topics that hold less than 1/modestShare of it.
-	reserveShare = 4
-	modestShare  = 16
-	// writeRows bounds the ranges of one write.
-	writeRows = 2048
-	// retryPause is how long a write that must succeed waits after a refusal.
-	retryPause = 100 * time.Millisecond
+	// Topics that hold fewer than MaxRanges/smallTopicDivisor ranges share a reserve of MaxRanges/reserveDivisor more,
+	// so that one topic cannot block the others.
+	reserveDivisor    = 4
+	smallTopicDivisor = 16
+	// maxWriteRows bounds the ranges of one write.
+	maxWriteRows = 2048
+	// retryDelay is how long a write that must succeed waits after a refusal.
+	retryDelay = 100 * time.Millisecond
 )
 
 // Ledger reads and writes the keyed tables of a journal's ledger.
@@ -34,73 +35,73 @@ type Ledger interface {
 	Do(f func()) bool
 }
 
-// Partitions is a journal's partitions, as its delivery loop and its shard have them.
+// Partitions gives access to a journal's partitions in its delivery loop and its shard.
 type Partitions interface {
-	// Show makes the readers of a partition follow its rows.
+	// Show applies the partition's current rows to its readers.
 	Show(p *Partition)
-	// Extent describes the partition that has those numbers now, whatever its incarnation.
+	// Extent describes the current partition with id's topic and partition number. It ignores the incarnation.
 	Extent(id kafkatxn.Partition) Extent
 	// OpenGates takes effect before any later append.
 	OpenGates(gates []port.Gate)
 	// ReadControl passes the value of a control record to then, possibly before it returns. The value is valid only
 	// during that call. It is nil if the partition has no such record at that sequence.
 	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
-	// Tiny is true in tests that treat a few aborts like millions.
+	// Tiny reports whether to use very small limits, with which a test needs only a few aborts to fill pages.
 	Tiny() bool
 }
 
-// Extent is what a leader has of a partition.
+// Extent is the range of sequences that the leader stores for a partition.
 type Extent struct {
-	// Start is where the committed trims have left it, and Last its last committed sequence.
+	// Start is the first sequence after all committed trims. Last is the last committed sequence.
 	Start, Last wal.Sequence
-	// Damaged: it is quarantined, so Last may be too low.
+	// Damaged is set if the partition is quarantined, so Last may be too low.
 	Damaged bool
-	// Orphan: the node continues alone, and keeps the messages although its metadata never received their topic.
+	// Orphan is set if the node continues alone, and keeps messages of a topic that its metadata never received.
 	Orphan bool
 }
 
-// journal has the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
+// journal manages the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
 type journal struct {
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
 	index      *index
-	reader     *pageReader // nil until show
+	reader     *pageReader // nil until publishRanges
 
 	// Only a leader uses these.
-	limit       int
-	opening     int // ranges in writes that have not ended
-	overhanging int // rows that bound has yet to end
-	retries     retries
-	collector   *collector
-	writer      *pageWriter
+	maxRanges          int
+	pendingOpens       int // ranges that the writes in flight will open
+	pendingTruncations int // writes of proposeTruncation that have not committed
+	retries            retryQueue
+	collector          *collector
+	writer             *pageWriter
 }
 
-// retries holds work that starts again after retryPause.
-type retries struct {
-	work []func()
-	at   time.Duration // 0 until tick has seen the work
+// retryQueue holds work that starts again after retryDelay.
+type retryQueue struct {
+	work  []func()
+	dueAt time.Duration // 0 until tick has seen the work
 }
 
-func (q *retries) add(f func()) { q.work = append(q.work, f) }
+func (q *retryQueue) add(f func()) { q.work = append(q.work, f) }
 
-func (q *retries) run(now time.Duration) {
-	if q.at == 0 || now < q.at {
+func (q *retryQueue) runDue(now time.Duration) {
+	if q.dueAt == 0 || now < q.dueAt {
 		return
 	}
 	work := q.work
-	*q = retries{}
+	*q = retryQueue{}
 	for _, f := range work {
 		f()
 	}
 }
 
-// next returns when run is due, or 0.
-func (q *retries) next(now time.Duration) time.Duration {
-	if q.at == 0 && len(q.work) > 0 {
-		q.at = now + retryPause
+// schedule starts the delay if work is waiting. It returns when to call runDue, or 0.
+func (q *retryQueue) schedule(now time.Duration) time.Duration {
+	if q.dueAt == 0 && len(q.work) > 0 {
+		q.dueAt = now + retryDelay
 	}
-	return q.at
+	return q.dueAt
 }
 
 func (j *journal) rowChanged(key string, value []byte) {
@@ -110,45 +111,45 @@ func (j *journal) rowChanged(key string, value []byte) {
 	}
 	p.reader = j.reader
 	if j.partitions.Show(p); j.collector != nil && value != nil {
-		j.collector.consider(p)
+		j.collector.enqueue(p)
 	}
 }
 
-// show passes the recovered rows to their partitions, and from then on every change.
-func (j *journal) show() {
+// publishRanges passes the recovered rows to their partitions, and from then on every change.
+func (j *journal) publishRanges() {
 	if j.reader == nil {
-		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: usualLimits}
+		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
 		if j.partitions.Tiny() {
 			j.reader.limits = tinyLimits
 		}
 	}
-	for _, p := range j.index.sorted() {
+	for _, p := range j.index.sortedPartitions() {
 		p.reader = j.reader
 		j.partitions.Show(p)
 	}
 }
 
-// lead reopens the gates and returns the open ranges. A range whose outcome is decided gets its gate back too: that is
-// its state between the decision and the closing write in any term.
-func (j *journal) lead() (open []kafkatxn.Range) {
+// becomeLeader reopens the gates, truncates the rows that extend past their partitions, and returns the open ranges. It
+// also reopens the gate of a range whose outcome is decided, because a gate always stays open until the closing write.
+func (j *journal) becomeLeader() (open []kafkatxn.Range) {
 	j.collector = &collector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		retries: &j.retries}
 	j.writer = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		collector: j.collector, limits: j.reader.limits}
-	j.boundPages()
+	j.truncatePageRefs()
 	var gates []port.Gate
 	for key := range j.ledger.Table(rangeTable).All() {
 		r := j.index.rows[key]
 		if r == nil {
 			continue
 		}
-		live := exists(j.topics.Registry(), r.partition)
+		live := partitionExists(j.topics.Registry(), r.partition)
 		switch {
 		case !r.aborted:
 			open = append(open, r.asRange())
-		case live && j.overhangs(r):
-			j.overhanging++
-			j.bound(func(w *port.Write) { r.close(w, false) })
+		case live && j.extendsPastEnd(r):
+			j.pendingTruncations++
+			j.proposeTruncation(func(w *port.Write) { r.addClosing(w, false) })
 		default:
 			continue
 		}
@@ -162,41 +163,42 @@ func (j *journal) lead() (open []kafkatxn.Range) {
 	return open
 }
 
-// overhangs reports whether an aborted range reaches beyond its partition, where it would hide what its producer sends
-// later. It was aborted during a quarantine or by a restore, or a repair has cut the partition short.
-func (j *journal) overhangs(r *row) bool {
+// extendsPastEnd reports whether an aborted range reaches beyond its partition, where it would hide what its producer
+// sends later. It was aborted during a quarantine or by a restore, or a repair has cut the partition short.
+func (j *journal) extendsPastEnd(r *row) bool {
 	e := j.partitions.Extent(r.partition)
 	return r.last > e.Last && r.last >= r.first && !e.Damaged
 }
 
-// boundPages ends the references to pages that a repair has cut off their partitions.
-func (j *journal) boundPages() {
-	for _, p := range j.index.sorted() {
-		if !exists(j.topics.Registry(), p.ID) {
+// truncatePageRefs truncates the references to pages that were lost when a repair shortened their partition.
+func (j *journal) truncatePageRefs() {
+	for _, p := range j.index.sortedPartitions() {
+		if !partitionExists(j.topics.Registry(), p.ID) {
 			continue
 		}
-		if e := j.partitions.Extent(p.ID); newestAt(p.roots) > e.Last && !e.Damaged {
-			j.overhanging++
-			j.bound(func(w *port.Write) { cutRoots(w, p, e.Last) })
+		if e := j.partitions.Extent(p.ID); lastPageSequence(p.roots) > e.Last && !e.Damaged {
+			j.pendingTruncations++
+			j.proposeTruncation(func(w *port.Write) { truncateRoots(w, p, e.Last) })
 		}
 	}
 }
 
-// bound commits, in a later turn, a change that ends a row at the end of its partition.
-func (j *journal) bound(change func(*port.Write)) {
+// proposeTruncation proposes, in a later turn, a change that truncates a row to the end of its partition. It retries
+// until the change commits.
+func (j *journal) proposeTruncation(change func(*port.Write)) {
 	w := &port.Write{Essential: true}
 	change(w)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {
-			j.retries.add(func() { j.bound(change) })
+			j.retries.add(func() { j.proposeTruncation(change) })
 			return
 		}
-		j.overhanging--
+		j.pendingTruncations--
 	}
 	j.ledger.Do(func() { propose(j.ledger, w) })
 }
 
-func exists(topics *port.Registry, id kafkatxn.Partition) bool {
+func partitionExists(topics *port.Registry, id kafkatxn.Partition) bool {
 	t, ok := topics.Topic(id.Topic)
 	return ok && t.Incarnation == id.Incarnation && id.Partition < t.Partitions
 }
@@ -208,22 +210,22 @@ func propose(l Ledger, w *port.Write) {
 	}
 }
 
-// open gives a transaction a range in each of the partitions, which are distinct, and appends them to opened.
-func (j *journal) open(
+// openRanges gives a transaction a range in each of the partitions, which are distinct, and appends them to opened.
+func (j *journal) openRanges(
 	t kafkatxn.Txn, startedMs uint64, ids []kafkatxn.Partition, opened []kafkatxn.Range,
 	done func([]kafkatxn.Range, error),
 ) {
 	w, next := &port.Write{}, 0
 	var added []kafkatxn.Partition
 	var err error
-	for ; next < len(ids) && len(added) < writeRows; next++ {
+	for ; next < len(ids) && len(added) < maxWriteRows; next++ {
 		r := row{partition: ids[next], txn: t, startedMs: startedMs}
 		if old := j.index.rows[string(r.key())]; old != nil && !old.aborted {
 			opened = append(opened, old.asRange())
 		} else if refusal := j.checkOpen(&r, old, len(added)); refusal != nil {
 			err = refusal
 		} else {
-			r.open(w)
+			r.addOpening(w)
 			added = append(added, r.partition)
 		}
 	}
@@ -231,9 +233,9 @@ func (j *journal) open(
 		done(opened, err)
 		return
 	}
-	j.opening += len(added)
+	j.pendingOpens += len(added)
 	w.Done = func(refusal *port.Refusal) {
-		j.opening -= len(added)
+		j.pendingOpens -= len(added)
 		if refusal != nil {
 			done(opened, refusal)
 			return
@@ -244,65 +246,68 @@ func (j *journal) open(
 				opened = append(opened, stored.asRange())
 			}
 		}
-		j.open(t, startedMs, ids[next:], opened, done)
+		j.openRanges(t, startedMs, ids[next:], opened, done)
 	}
 	propose(j.ledger, w)
 }
 
-// checkOpen returns why r cannot be opened in addition to so many others, or nil. old is the row that has its key.
+// checkOpen returns why r cannot be opened, or nil. old is the existing row with r's key, if any, and others is the
+// number of ranges that the same write already opens.
 func (j *journal) checkOpen(r, old *row, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {
-	case !exists(j.topics.Registry(), r.partition):
+	case !partitionExists(j.topics.Registry(), r.partition):
 		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
-	case old != nil || j.overhanging > 0 || p != nil && p.hasOpen(r.txn.Producer):
+	case old != nil || j.pendingTruncations > 0 || p != nil && p.hasOpen(r.txn.Producer):
 		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
-	return j.checkRoom(r.partition.Topic, len(j.index.rows)+j.opening+others)
+	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)
 }
 
-// checkRoom returns why a topic gets no range while the ledger holds so many, or nil.
-func (j *journal) checkRoom(topic uint16, held int) *port.Refusal {
+// checkCapacity returns why a topic cannot open another range, or nil. held counts the stored and pending ranges.
+func (j *journal) checkCapacity(topic uint16, held int) *port.Refusal {
 	switch {
-	case held < j.limit, held < j.limit+j.limit/reserveShare && j.index.byTopic[topic] < j.limit/modestShare:
+	case held < j.maxRanges,
+		held < j.maxRanges+j.maxRanges/reserveDivisor && j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
 	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
 		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
-			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions", j.limit))
-	case j.index.hiding > j.writer.limits.resident:
+			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
+			j.maxRanges))
+	case j.index.abortedCount > j.writer.limits.ledgerRanges:
 		return port.Refused(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
 	}
 	return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
-		"end some, or use fewer partitions in each", j.limit))
+		"end some, or use fewer partitions in each", j.maxRanges))
 }
 
-// addClosing adds the end of a transaction's ranges to w, as many as fit.
+// addClosing adds to w the closing of up to maxWriteRows ranges of a transaction.
 func (j *journal) addClosing(w *port.Write, o kafkatxn.Outcome) {
-	rows := j.index.rowsOf(o.Txn)
-	for _, r := range rows[:min(len(rows), writeRows)] {
+	rows := j.index.openRows(o.Txn)
+	for _, r := range rows[:min(len(rows), maxWriteRows)] {
 		if o.Commit {
-			r.close(w, true)
+			r.addClosing(w, true)
 		} else {
 			j.addAbort(w, *r)
 		}
 	}
 }
 
-// addAbort adds the abort of r to w. It absorbs an aborted range of its producer that ends right before it.
+// addAbort adds the abort of r to w. If an aborted range of the same producer ends right before r, they are merged.
 func (j *journal) addAbort(w *port.Write, r row) {
-	before := j.index.partitions[r.partition].rowAt(r.producerID(), r.first-1)
-	if before == nil || j.overhanging > 0 {
-		r.close(w, false)
+	before := j.index.partitions[r.partition].abortedRowAt(r.producerID(), r.first-1)
+	if before == nil || j.pendingTruncations > 0 {
+		r.addClosing(w, false)
 		return
 	}
 	r.first = before.first
-	r.close(w, false)
+	r.addClosing(w, false)
 	w.Changes.Delete(rangeTable, before.key())
 }
 
-// close ends all ranges of a transaction, however long that takes.
-func (j *journal) close(o kafkatxn.Outcome, done func()) {
-	if len(j.index.rowsOf(o.Txn)) == 0 {
+// closeRanges closes all ranges of a transaction, retrying refused writes, and then calls done.
+func (j *journal) closeRanges(o kafkatxn.Outcome, done func()) {
+	if len(j.index.openRows(o.Txn)) == 0 {
 		done()
 		return
 	}
@@ -310,19 +315,19 @@ func (j *journal) close(o kafkatxn.Outcome, done func()) {
 	j.addClosing(w, o)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {
-			j.retries.add(func() { j.close(o, done) })
+			j.retries.add(func() { j.closeRanges(o, done) })
 			return
 		}
-		j.close(o, done)
+		j.closeRanges(o, done)
 	}
 	propose(j.ledger, w)
 }
 
-func (j *journal) trimmed(topic, partition uint16) {
+func (j *journal) onTrimmed(topic, partition uint16) {
 	if t, ok := j.topics.Registry().Topic(topic); ok && j.collector != nil {
 		id := kafkatxn.Partition{Topic: topic, Partition: partition, Incarnation: t.Incarnation}
 		if p := j.index.partitions[id]; p != nil {
-			j.collector.consider(p)
+			j.collector.enqueue(p)
 		}
 	}
 }
@@ -332,11 +337,11 @@ func (j *journal) tick(now time.Duration) time.Duration {
 	if j.collector == nil {
 		return 0
 	}
-	j.retries.run(now)
+	j.retries.runDue(now)
 	j.collector.step()
 	var resume time.Duration
-	if j.overhanging == 0 { // a page never changes, so its ranges must have their final ends
+	if j.pendingTruncations == 0 { // a page never changes, so its ranges must have their final ends
 		resume = j.writer.step(now)
 	}
-	return cmp.Or(j.retries.next(now), resume) // retries are never far off
+	return cmp.Or(j.retries.schedule(now), resume) // a retry is due within retryDelay, so the writer can wait for it
 }

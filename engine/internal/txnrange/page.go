@@ -21,17 +21,17 @@ const (
 	pageKind      = 1
 	pageHeaderLen = 2
 	refLen        = 1 + 8 + 8 + 8
-	pagedLen      = 8 + 8 + 8
+	pagedRangeLen = 8 + 8 + 8
 	rootsKeyLen   = floorKeyLen + 1
-	// atFromEnd is how far before the end of a reference its last field begins.
-	atFromEnd = 8
+	// sequenceFromEnd is how far before the end of a reference its last field begins.
+	sequenceFromEnd = 8
 )
 
 // pageRef refers to the page at a sequence. Its span includes the ranges of the page and of all pages below it.
 type pageRef struct {
 	span
-	at     wal.Sequence
-	height uint8
+	sequence wal.Sequence
+	height   uint8
 }
 
 // pagedRange is an aborted range in a page. producer is the id that its records carry.
@@ -48,8 +48,8 @@ type page struct {
 
 func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind) }
 
-// newPage returns the next page of a partition, and the roots that remain beside it. It adopts the newest fanOut roots
-// if they have one height, so the number of roots is logarithmic in that of the pages.
+// newPage returns the next page of a partition, and the other roots. If the newest fanOut roots have the same height,
+// they become its children. That keeps the number of roots logarithmic in the number of pages.
 func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others []pageRef) {
 	if n := len(roots) - fanOut; n >= 0 && roots[n].height == roots[len(roots)-1].height {
 		return page{roots[n:], ranges}, slices.Clone(roots[:n])
@@ -57,25 +57,25 @@ func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others [
 	return page{nil, ranges}, slices.Clone(roots)
 }
 
-// hull returns the smallest span that includes some ranges.
-func hull(ranges []pagedRange) span {
+// enclosingSpan returns the smallest span that includes all ranges. There must be at least one.
+func enclosingSpan(ranges []pagedRange) span {
 	s := ranges[0].span
 	for _, r := range ranges {
-		s = s.with(r.span)
+		s = s.extendedBy(r.span)
 	}
 	return s
 }
 
 func (pg page) ref(at wal.Sequence) pageRef {
-	ref := pageRef{span: hull(pg.ranges), at: at}
+	ref := pageRef{span: enclosingSpan(pg.ranges), sequence: at}
 	for _, c := range pg.children {
-		ref.span, ref.height = ref.with(c.span), max(ref.height, c.height+1)
+		ref.span, ref.height = ref.extendedBy(c.span), max(ref.height, c.height+1)
 	}
 	return ref
 }
 
 func (pg page) encode() []byte {
-	b := make([]byte, 0, pageHeaderLen+len(pg.children)*refLen+len(pg.ranges)*pagedLen)
+	b := make([]byte, 0, pageHeaderLen+len(pg.children)*refLen+len(pg.ranges)*pagedRangeLen)
 	b = appendRefs(append(b, pageKind, byte(len(pg.children))), pg.children)
 	for _, r := range pg.ranges {
 		b = appendSpan(binary.BigEndian.AppendUint64(b, r.producer), r.span)
@@ -89,30 +89,30 @@ func decodePage(b []byte, ref pageRef) (pg page, ok bool) {
 		return pg, false
 	}
 	n := pageHeaderLen + int(b[1])*refLen
-	if len(b) <= n || (len(b)-n)%pagedLen != 0 {
+	if len(b) <= n || (len(b)-n)%pagedRangeLen != 0 {
 		return pg, false
 	}
 	pg.children, ok = decodeRefs(b[pageHeaderLen:n])
-	pg.ranges = make([]pagedRange, 0, (len(b)-n)/pagedLen)
-	for item := range slices.Chunk(b[n:], pagedLen) {
+	pg.ranges = make([]pagedRange, 0, (len(b)-n)/pagedRangeLen)
+	for item := range slices.Chunk(b[n:], pagedRangeLen) {
 		r := pagedRange{binary.BigEndian.Uint64(item), decodeSpan(item[8:])}
 		pg.ranges, ok = append(pg.ranges, r), ok && r.first <= r.last
 	}
-	cyclic := slices.ContainsFunc(pg.children, func(c pageRef) bool { return c.at >= ref.at })
-	return pg, ok && !cyclic && pg.ref(ref.at) == ref
+	cyclic := slices.ContainsFunc(pg.children, func(c pageRef) bool { return c.sequence >= ref.sequence })
+	return pg, ok && !cyclic && pg.ref(ref.sequence) == ref
 }
 
 func appendRefs(b []byte, refs []pageRef) []byte {
 	for _, r := range refs {
-		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.height), r.span), uint64(r.at))
+		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.height), r.span), uint64(r.sequence))
 	}
 	return b
 }
 
 func decodeRefs(b []byte) (refs []pageRef, ok bool) {
 	for ; len(b) >= refLen; b = b[refLen:] {
-		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[refLen-atFromEnd:])), b[0]}
-		if r.first == 0 || r.first > r.last || r.last > r.at || r.at < newestAt(refs) {
+		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[refLen-sequenceFromEnd:])), b[0]}
+		if r.first == 0 || r.first > r.last || r.last > r.sequence || r.sequence < lastPageSequence(refs) {
 			return nil, false
 		}
 		refs = append(refs, r)
@@ -120,12 +120,12 @@ func decodeRefs(b []byte) (refs []pageRef, ok bool) {
 	return refs, len(b) == 0
 }
 
-// newestAt returns the sequence of the last page, or 0.
-func newestAt(refs []pageRef) wal.Sequence {
+// lastPageSequence returns the sequence of the last page, or 0.
+func lastPageSequence(refs []pageRef) wal.Sequence {
 	if len(refs) == 0 {
 		return 0
 	}
-	return refs[len(refs)-1].at
+	return refs[len(refs)-1].sequence
 }
 
 func appendSpan(b []byte, s span) []byte {

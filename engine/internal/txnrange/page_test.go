@@ -46,7 +46,7 @@ func FuzzPage(f *testing.F) {
 func TestPage_AMillionHaveFewRoots(t *testing.T) {
 	var roots []pageRef
 	for at := wal.Sequence(1); at <= 1e6; at++ {
-		pg, others := newPage(roots, samplePage.ranges, usualLimits.fanOut)
+		pg, others := newPage(roots, samplePage.ranges, defaultLimits.fanOut)
 		if roots = append(others, pg.ref(at)); len(roots) > 50 {
 			t.Fatalf("%d pages have %d roots", at, len(roots))
 		}
@@ -132,7 +132,7 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 				x = x.restartWithPages()
 			case n < 4:
 				x.extent.Start = max(x.extent.Start, min(x.extent.Last+1, wal.Sequence(rng.Uint64N(step+1))))
-				x.trimmed(testPartition.Topic, testPartition.Partition)
+				x.onTrimmed(testPartition.Topic, testPartition.Partition)
 			case n < 300 && len(x.posted) > 0:
 				f := x.posted[0]
 				x.posted = x.posted[1:]
@@ -158,17 +158,17 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 			case open[id] == nil:
 				txn := kafkatxn.Txn{Producer: id, Number: step}
 				busy[id] = true
-				x.open(txn, 1, []kafkatxn.Partition{testPartition}, nil, func([]kafkatxn.Range, error) { send(txn) })
+				x.openRanges(txn, 1, []kafkatxn.Partition{testPartition}, nil, func([]kafkatxn.Range, error) { send(txn) })
 			case n < 750:
 				send(open[id][0].txn)
 			default:
 				o := kafkatxn.Outcome{Txn: open[id][0].txn, Commit: rng.IntN(3) == 0}
 				busy[id], commits[o.Txn] = true, o.Commit
-				x.close(o, func() { ended, open[id], busy[id] = append(ended, open[id]...), nil, false })
+				x.closeRanges(o, func() { ended, open[id], busy[id] = append(ended, open[id]...), nil, false })
 			}
 		}
-		if x.settle(); x.index.hiding > tinyLimits.resident || len(x.rows().windows) > tinyLimits.cacheWindows {
-			t.Fatalf("seed %d: %d rows and %d windows are in memory", seed, x.index.hiding, len(x.rows().windows))
+		if x.settle(); x.index.abortedCount > tinyLimits.ledgerRanges || len(x.rows().windows) > tinyLimits.cacheWindows {
+			t.Fatalf("seed %d: %d rows and %d windows are in memory", seed, x.index.abortedCount, len(x.rows().windows))
 		}
 		for _, r := range x.rows().roots {
 			highest = max(highest, r.height)
@@ -181,7 +181,7 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 
 func TestPages_AFullTableStopsOnlyItsTopicAndDrainsAtTheNextLevel(t *testing.T) {
 	x, txn := newRig(t, nil, Extent{}).atLevel(feature.KafkaTransactions), kafkatxn.Txn{Producer: 100}
-	x.limit = 32
+	x.maxRanges = 32
 	x.abortEach(32)
 	if _, err := x.begin(txn, testPartition); !errors.Is(err, protocol.CodeTxLimit) || len(x.control) > 0 {
 		t.Fatalf("in the topic that has filled the table: error %v, with %d pages", err, len(x.control))
@@ -207,16 +207,16 @@ func TestPages_OnAFullDiskTheRowsStayAndAbortsWork(t *testing.T) {
 	if !x.turn(port.Refused(protocol.CodeStorageHighWatermark, "")) {
 		t.Fatal("no page was tried")
 	}
-	x.close(kafkatxn.Outcome{Txn: txn}, func() {})
+	x.closeRanges(kafkatxn.Outcome{Txn: txn}, func() {})
 	if slices.ContainsFunc(x.queued, func(w *port.Write) bool { return !w.Essential }) {
 		t.Error("the abort needs free space")
 	}
-	if x.settle(); x.index.hiding != 6 {
-		t.Fatalf("%d rows, want 6", x.index.hiding)
+	if x.settle(); x.index.abortedCount != 6 {
+		t.Fatalf("%d rows, want 6", x.index.abortedCount)
 	}
 	x.now = x.tick(x.now)
-	if x.settle(); x.index.hiding != 0 {
-		t.Fatalf("%d rows remain after the pause", x.index.hiding)
+	if x.settle(); x.index.abortedCount != 0 {
+		t.Fatalf("%d rows remain after the pause", x.index.abortedCount)
 	}
 	x.want(100, 6, true, nil)
 }
@@ -264,11 +264,11 @@ func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
 	x.mustBegin(kafkatxn.Txn{}, added)
 	x.extent.Last++
 	x.end(kafkatxn.Txn{}, false)
-	if x.atLevel(feature.AbortedRanges).settle(); x.index.hiding != 1 { // the topic now has one partition
+	if x.atLevel(feature.AbortedRanges).settle(); x.index.abortedCount != 1 { // the topic now has one partition
 		t.Error("the range of the added partition is forgotten")
 	}
 	x.topics.Load(metadata.NewState())
-	if x.settle(); x.index.hiding != 0 {
+	if x.settle(); x.index.abortedCount != 0 {
 		t.Error("the range has outlived its topic")
 	}
 }

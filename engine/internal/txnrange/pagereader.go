@@ -16,71 +16,72 @@ type pageReader struct {
 	limits     pageLimits
 
 	// loads has an entry for each reader that waits. The first one is running.
-	loads container.Deque[load]
-	// cache has the windows, oldest first, and cached counts their ranges.
-	cache  container.Deque[*window]
-	cached int
+	loads container.Deque[loadRequest]
+	// cache holds the windows, oldest first, and cachedRanges counts their ranges.
+	cache        container.Deque[*window]
+	cachedRanges int
 }
 
-type load struct {
+type loadRequest struct {
 	part *Partition
 	seq  wal.Sequence
 	then func(error)
 }
 
-func (x *pageReader) load(l load) {
+func (x *pageReader) enqueue(l loadRequest) {
 	if x.loads.Push(l); x.loads.Len() == 1 {
-		x.ledger.Do(x.begin)
+		x.ledger.Do(x.startLoad)
 	}
 }
 
-func (x *pageReader) begin() {
+func (x *pageReader) startLoad() {
 	if l := x.loads.Front(); l.part.Loaded(l.seq) {
-		x.finish(nil)
+		x.finishLoad(nil)
 	} else {
-		x.advance(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unbounded}})
+		x.readNextPage(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unbounded}})
 	}
 }
 
-func (x *pageReader) advance(s *windowSearch) {
-	ref, more := s.next()
+func (x *pageReader) readNextPage(s *windowSearch) {
+	ref, more := s.nextPage()
 	if !more {
-		x.keep(newWindow(s.part, s.span, s.ranges))
-		x.finish(nil)
+		x.cacheWindow(newWindow(s.part, s.span, s.ranges))
+		x.finishLoad(nil)
 		return
 	}
-	x.partitions.ReadControl(s.part.ID, ref.at, func(value []byte, err error) {
+	x.partitions.ReadControl(s.part.ID, ref.sequence, func(value []byte, err error) {
 		pg, ok := decodePage(value, ref)
 		switch {
 		case err == nil && ok:
-			s.take(ref, pg)
-		case s.doWithout(ref):
+			s.addPage(ref, pg)
+		case s.excludePage(ref):
 		case err == nil:
-			x.finish(fmt.Errorf("record %d, which says what was aborted from sequence %d to %d, is missing: "+
-				"restore the partition's files, or purge those messages: %w", ref.at, ref.first, ref.last, wal.ErrCorrupt))
+			x.finishLoad(fmt.Errorf("record %d, which says what was aborted from sequence %d to %d, is missing: "+
+				"restore the partition's files, or purge those messages: %w",
+				ref.sequence, ref.first, ref.last, wal.ErrCorrupt))
 			return
 		default:
-			x.finish(err)
+			x.finishLoad(err)
 			return
 		}
-		x.advance(s)
+		x.readNextPage(s)
 	})
 }
 
-func (x *pageReader) finish(err error) {
+func (x *pageReader) finishLoad(err error) {
 	l := x.loads.Pop()
 	if x.loads.Len() > 0 {
-		x.ledger.Do(x.begin)
+		x.ledger.Do(x.startLoad)
 	}
 	l.then(err)
 }
 
-// keep caches w in place of the oldest windows.
-func (x *pageReader) keep(w *window) {
-	x.cached += len(w.ranges)
-	for x.cache.Len() >= x.limits.cacheWindows || x.cache.Len() > 0 && x.cached > x.limits.cacheRanges {
+// cacheWindow adds w to the cache, and evicts the oldest windows if the cache is full.
+func (x *pageReader) cacheWindow(w *window) {
+	x.cachedRanges += len(w.ranges)
+	for x.cache.Len() >= x.limits.cacheWindows || x.cache.Len() > 0 && x.cachedRanges > x.limits.cacheRanges {
 		old := x.cache.Pop()
-		x.cached -= len(old.ranges)
+		x.cachedRanges -= len(old.ranges)
 		old.part.windows = slices.DeleteFunc(old.part.windows, func(o *window) bool { return o == old })
 	}
 	x.cache.Push(w)
@@ -96,21 +97,21 @@ type pages struct {
 
 // AnyControl reports whether a page, or a range in one, may lie from first to last.
 func (p *pages) AnyControl(first, last wal.Sequence) bool {
-	return slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.first <= last && first <= r.at })
+	return slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
 }
 
-// Loaded reports whether all that the pages say of seq is in memory.
+// Loaded reports whether seq can be checked against the aborted ranges without reading a page.
 func (p *pages) Loaded(seq wal.Sequence) bool {
-	return seq > newestAt(p.roots) || p.windowOf(seq) != nil ||
-		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.has(seq) })
+	return seq > lastPageSequence(p.roots) || p.windowOf(seq) != nil ||
+		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.contains(seq) })
 }
 
 func (p *pages) windowOf(seq wal.Sequence) *window {
-	if seq > newestAt(p.roots) {
+	if seq > lastPageSequence(p.roots) {
 		return nil
 	}
 	for i, w := range p.windows {
-		if w.has(seq) {
+		if w.contains(seq) {
 			p.windows[0], p.windows[i] = w, p.windows[0]
 			return w
 		}

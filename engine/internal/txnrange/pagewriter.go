@@ -13,13 +13,13 @@ import (
 
 const (
 	// pagedPerWrite is the number of ranges at which a write takes no further page.
-	pagedPerWrite = 4 * writeRows
+	pagedPerWrite = 4 * maxWriteRows
 	// pagesPerWrite bounds the pages of a write.
 	pagesPerWrite = 1024
-	// pagePause is how long the writer waits when it can write nothing, as on a full disk.
-	pagePause = time.Second
-	// refusedPause is how long it leaves out a partition that has refused a page.
-	refusedPause = time.Minute
+	// pageRetryDelay is how long the writer waits when it can write nothing, as on a full disk.
+	pageRetryDelay = time.Second
+	// refusalBackoff is how long the writer skips a partition that has refused a page.
+	refusalBackoff = time.Minute
 )
 
 // pageWriter moves aborted ranges from the ledger into pages while there are too many. One write appends the pages and
@@ -38,11 +38,11 @@ type pageWriter struct {
 
 // step starts a write if one is due. It returns when to call it again, or 0.
 func (x *pageWriter) step(now time.Duration) time.Duration {
-	if x.busy || x.index.hiding <= x.limits.resident || x.topics.FeatureLevel() < feature.AbortedRanges.Level {
+	if x.busy || x.index.abortedCount <= x.limits.ledgerRanges || x.topics.FeatureLevel() < feature.AbortedRanges.Level {
 		return 0
 	}
 	if now >= x.resumeAt {
-		x.write(now)
+		x.writePages(now)
 	}
 	if x.busy {
 		return 0
@@ -50,33 +50,34 @@ func (x *pageWriter) step(now time.Duration) time.Duration {
 	return x.resumeAt
 }
 
-// fullest returns the partitions that are worth a page, the one with the most ranges first.
-func (x *pageWriter) fullest(now time.Duration) []*Partition {
-	list := slices.DeleteFunc(x.index.sorted(), func(p *Partition) bool {
-		return p.hiding == 0 || now < p.refusedUntil || !exists(x.topics.Registry(), p.ID) ||
+// fullestPartitions returns the writable partitions with the most aborted ranges, in descending order. It omits those
+// with less than half as many as the first.
+func (x *pageWriter) fullestPartitions(now time.Duration) []*Partition {
+	list := slices.DeleteFunc(x.index.sortedPartitions(), func(p *Partition) bool {
+		return p.abortedCount == 0 || now < p.backoffUntil || !partitionExists(x.topics.Registry(), p.ID) ||
 			x.partitions.Extent(p.ID).Damaged
 	})
-	slices.SortStableFunc(list, func(p, q *Partition) int { return cmp.Compare(q.hiding, p.hiding) })
-	if i := slices.IndexFunc(list, func(p *Partition) bool { return 2*p.hiding < list[0].hiding }); i >= 0 {
+	slices.SortStableFunc(list, func(p, q *Partition) int { return cmp.Compare(q.abortedCount, p.abortedCount) })
+	if i := slices.IndexFunc(list, func(p *Partition) bool { return 2*p.abortedCount < list[0].abortedCount }); i >= 0 {
 		return list[:i]
 	}
 	return list
 }
 
-func (x *pageWriter) write(now time.Duration) {
+func (x *pageWriter) writePages(now time.Duration) {
 	w, moved := new(port.Write), 0
-	var paged []*Partition // by message
-	for _, p := range x.fullest(now) {
+	var paged []*Partition // parallel to w.Messages
+	for _, p := range x.fullestPartitions(now) {
 		if moved >= pagedPerWrite || len(paged) == pagesPerWrite {
 			break
 		}
-		if rows := p.endingBy(x.partitions.Extent(p.ID).Last); len(rows) > 0 {
+		if rows := p.abortedUpTo(x.partitions.Extent(p.ID).Last); len(rows) > 0 {
 			rows = rows[:min(len(rows), x.limits.pageRanges)]
 			x.addPage(w, p, rows)
-			paged, moved, p.paging = append(paged, p), moved+len(rows), true
+			paged, moved, p.writingPage = append(paged, p), moved+len(rows), true
 		}
 	}
-	x.resumeAt = now + pagePause
+	x.resumeAt = now + pageRetryDelay
 	if len(paged) == 0 {
 		return
 	}
@@ -84,15 +85,15 @@ func (x *pageWriter) write(now time.Duration) {
 	w.Done = func(refusal *port.Refusal) {
 		x.busy = false
 		for _, p := range paged {
-			p.paging = false
+			p.writingPage = false
 			if x.index.partitions[p.ID] == p {
-				x.collector.consider(p)
+				x.collector.enqueue(p)
 			}
 		}
 		if refusal == nil {
 			x.resumeAt = 0
 		} else if refusal.Message >= 0 {
-			paged[refusal.Message].refusedUntil = now + refusedPause
+			paged[refusal.Message].backoffUntil = now + refusalBackoff
 		}
 	}
 	propose(x.ledger, w)
@@ -111,19 +112,19 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*row) {
 	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: p.ID.Topic, Partition: p.ID.Partition, Incarnation: p.ID.Incarnation,
-		Record: wal.Record{Flags: wal.FlagControl, Value: pg.encode()}, SequenceAt: w.Changes.Len() - atFromEnd,
+		Record: wal.Record{Flags: wal.FlagControl, Value: pg.encode()}, SequenceAt: w.Changes.Len() - sequenceFromEnd,
 	})
 	for _, r := range rows {
 		w.Changes.Delete(rangeTable, r.key())
 	}
 }
 
-// cutRoots adds to w that p has lost its records after last. What a lost page has described stays unreadable, but the
-// messages that get those sequences next are not affected.
-func cutRoots(w *port.Write, p *Partition, last wal.Sequence) {
+// truncateRoots adds to w the roots of p, truncated to last because the later records are lost. The messages that a
+// lost page covered stay unreadable, but new messages that reuse the lost sequences are not affected.
+func truncateRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
 	for _, r := range p.roots {
-		r.last, r.at = min(r.last, last), min(r.at, last)
+		r.last, r.sequence = min(r.last, last), min(r.sequence, last)
 		if r.first <= last {
 			roots = append(roots, r)
 		}

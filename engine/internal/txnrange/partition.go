@@ -17,29 +17,29 @@ type Partition struct {
 	Floor wal.Sequence
 
 	// All lists are ordered by first. The ranges of one producer do not overlap.
-	open    []*row
-	aborted map[uint64][]*row // by the producer id of their records
-	empty   []*row            // aborted before anything was appended to the partition
-	// covered is the union of the aborted ranges, in order, unless it is stale.
-	covered []span
-	stale   bool
-	// hiding counts the rows in aborted, and peak the most that its memory has held.
-	hiding, peak int
+	open         []*row
+	aborted      map[uint64][]*row // by the producer id of their records
+	emptyAborted []*row            // aborted before anything was appended to the partition
+	// abortedSpans caches the sorted union of the aborted ranges. It is invalid while spansStale is set.
+	abortedSpans []span
+	spansStale   bool
+	// abortedCount counts the rows in aborted. peakAborted is its maximum since the last shrink.
+	abortedCount, peakAborted int
 
 	pages
 	reader *pageReader
 
-	// queued: the collector will look at the partition. paging: a page is being written.
-	queued, paging bool
-	// refusedUntil is when the pageWriter may try the partition again.
-	refusedUntil time.Duration
+	// queued is set while the partition is in the collector's queue, and writingPage while a page write is in flight.
+	queued, writingPage bool
+	// backoffUntil is when the pageWriter may try the partition again.
+	backoffUntil time.Duration
 }
 
 type span struct{ first, last wal.Sequence }
 
-func (s span) has(seq wal.Sequence) bool { return s.first <= seq && seq <= s.last }
-func (s span) meets(o span) bool         { return s.first <= o.last && o.first <= s.last }
-func (s span) with(o span) span          { return span{min(s.first, o.first), max(s.last, o.last)} }
+func (s span) contains(seq wal.Sequence) bool { return s.first <= seq && seq <= s.last }
+func (s span) overlaps(o span) bool           { return s.first <= o.last && o.first <= s.last }
+func (s span) extendedBy(o span) span         { return span{min(s.first, o.first), max(s.last, o.last)} }
 
 // FirstOpen returns the lowest sequence that an open transaction may have, or 0 if none is open.
 func (p *Partition) FirstOpen() wal.Sequence {
@@ -50,16 +50,18 @@ func (p *Partition) FirstOpen() wal.Sequence {
 }
 
 // Load makes Loaded true for seq and calls then, in a later turn.
-func (p *Partition) Load(seq wal.Sequence, then func(error)) { p.reader.load(load{p, seq, then}) }
+func (p *Partition) Load(seq wal.Sequence, then func(error)) {
+	p.reader.enqueue(loadRequest{p, seq, then})
+}
 
 // Aborted reports whether an aborted range of a producer covers seq, which must be Loaded.
 func (p *Partition) Aborted(producerID uint64, seq wal.Sequence) bool {
 	w := p.windowOf(seq)
-	return w != nil && w.aborted(producerID, seq) || p.rowAt(producerID, seq) != nil
+	return w != nil && w.aborted(producerID, seq) || p.abortedRowAt(producerID, seq) != nil
 }
 
-// rowAt returns the aborted row of a producer that covers seq, or nil.
-func (p *Partition) rowAt(producerID uint64, seq wal.Sequence) *row {
+// abortedRowAt returns the aborted row of a producer that covers seq, or nil.
+func (p *Partition) abortedRowAt(producerID uint64, seq wal.Sequence) *row {
 	rows := p.aborted[producerID]
 	if i := sort.Search(len(rows), func(i int) bool { return rows[i].first > seq }); i > 0 && seq <= rows[i-1].last {
 		return rows[i-1]
@@ -69,11 +71,11 @@ func (p *Partition) rowAt(producerID uint64, seq wal.Sequence) *row {
 
 // AnyAborted reports whether a record from first to last may be hidden. It is exact where there are no pages.
 func (p *Partition) AnyAborted(first, last wal.Sequence) bool {
-	return p.AnyControl(first, last) || p.anyRow(first, last)
+	return p.AnyControl(first, last) || p.anyAbortedRow(first, last)
 }
 
-func (p *Partition) anyRow(first, last wal.Sequence) bool {
-	spans := p.union()
+func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
+	spans := p.abortedUnion()
 	i := sort.Search(len(spans), func(i int) bool { return spans[i].last >= first })
 	return i < len(spans) && spans[i].first <= last
 }
@@ -83,7 +85,7 @@ func (p *Partition) Restricts() bool {
 	return len(p.open) > 0 || len(p.aborted) > 0 || len(p.roots) > 0
 }
 
-func (p *Partition) unused() bool { return !p.Restricts() && len(p.empty) == 0 && p.Floor == 0 }
+func (p *Partition) unused() bool { return !p.Restricts() && len(p.emptyAborted) == 0 && p.Floor == 0 }
 
 func (p *Partition) hasOpen(producer int64) bool {
 	return slices.ContainsFunc(p.open, func(r *row) bool { return r.txn.Producer == producer })
@@ -92,20 +94,20 @@ func (p *Partition) hasOpen(producer int64) bool {
 func (p *Partition) add(r *row) {
 	switch {
 	case !r.aborted:
-		p.open = insert(p.open, r)
+		p.open = insertRow(p.open, r)
 	case r.last < r.first:
-		p.empty = insert(p.empty, r)
+		p.emptyAborted = insertRow(p.emptyAborted, r)
 	default:
 		if p.aborted == nil {
 			p.aborted = make(map[uint64][]*row)
 		}
-		p.aborted[r.producerID()] = insert(p.aborted[r.producerID()], r)
-		p.hiding++
-		p.peak = max(p.peak, p.hiding)
-		if n := len(p.covered); p.stale || n > 0 && r.last < p.covered[n-1].last {
-			p.stale = true
+		p.aborted[r.producerID()] = insertRow(p.aborted[r.producerID()], r)
+		p.abortedCount++
+		p.peakAborted = max(p.peakAborted, p.abortedCount)
+		if n := len(p.abortedSpans); p.spansStale || n > 0 && r.last < p.abortedSpans[n-1].last {
+			p.spansStale = true
 		} else {
-			p.cover(span{r.first, r.last})
+			p.mergeSpan(span{r.first, r.last})
 		}
 	}
 }
@@ -113,20 +115,20 @@ func (p *Partition) add(r *row) {
 func (p *Partition) remove(r *row) {
 	switch {
 	case !r.aborted:
-		p.open = without(p.open, r)
+		p.open = removeRow(p.open, r)
 	case r.last < r.first:
-		p.empty = without(p.empty, r)
+		p.emptyAborted = removeRow(p.emptyAborted, r)
 	default:
 		id := r.producerID()
-		p.aborted[id] = without(p.aborted[id], r)
+		p.aborted[id] = removeRow(p.aborted[id], r)
 		if len(p.aborted[id]) == 0 {
 			delete(p.aborted, id)
 		}
-		if merged := p.rowAt(id, r.first); merged == nil || merged.last < r.last {
-			p.covered, p.stale = nil, true
+		if merged := p.abortedRowAt(id, r.first); merged == nil || merged.last < r.last {
+			p.abortedSpans, p.spansStale = nil, true
 		}
-		p.hiding--
-		if p.hiding < p.peak/4 {
+		p.abortedCount--
+		if p.abortedCount < p.peakAborted/4 {
 			p.shrink()
 		}
 	}
@@ -138,30 +140,30 @@ func (p *Partition) shrink() {
 	for id, rows := range p.aborted {
 		aborted[id] = slices.Clone(rows)
 	}
-	p.aborted, p.peak = aborted, p.hiding
+	p.aborted, p.peakAborted = aborted, p.abortedCount
 }
 
-// cover extends the union by a span that does not end before it.
-func (p *Partition) cover(s span) {
-	n := len(p.covered)
-	for ; n > 0 && p.covered[n-1].last >= s.first-1; n-- {
-		s.first = min(s.first, p.covered[n-1].first)
+// mergeSpan adds s to abortedSpans. s must not end before the last span does.
+func (p *Partition) mergeSpan(s span) {
+	n := len(p.abortedSpans)
+	for ; n > 0 && p.abortedSpans[n-1].last >= s.first-1; n-- {
+		s.first = min(s.first, p.abortedSpans[n-1].first)
 	}
-	p.covered = append(p.covered[:n], s)
+	p.abortedSpans = append(p.abortedSpans[:n], s)
 }
 
-func (p *Partition) union() []span {
-	if p.stale {
-		p.covered, p.stale = nil, false
-		for _, r := range p.endingBy(unbounded) {
-			p.cover(span{r.first, r.last})
+func (p *Partition) abortedUnion() []span {
+	if p.spansStale {
+		p.abortedSpans, p.spansStale = nil, false
+		for _, r := range p.abortedUpTo(unbounded) {
+			p.mergeSpan(span{r.first, r.last})
 		}
 	}
-	return p.covered
+	return p.abortedSpans
 }
 
-// endingBy returns the aborted ranges that are not empty and end at or before seq, ordered by their ends.
-func (p *Partition) endingBy(seq wal.Sequence) (list []*row) {
+// abortedUpTo returns the aborted ranges that are not empty and end at or before seq, ordered by their ends.
+func (p *Partition) abortedUpTo(seq wal.Sequence) (list []*row) {
 	for _, rows := range p.aborted {
 		list = append(list, rows[:sort.Search(len(rows), func(i int) bool { return rows[i].last > seq })]...)
 	}
@@ -171,13 +173,13 @@ func (p *Partition) endingBy(seq wal.Sequence) (list []*row) {
 	return list
 }
 
-func insert(rows []*row, r *row) []*row {
+func insertRow(rows []*row, r *row) []*row {
 	return slices.Insert(rows, sort.Search(len(rows), func(i int) bool { return rows[i].first > r.first }), r)
 }
 
-// without takes constant time for the first row, which is usually the one that goes, and for the last but one, which
-// goes in a merge.
-func without(rows []*row, r *row) []*row {
+// removeRow returns rows without r. It takes constant time in the two usual cases: r is the first row or, after a
+// merge, the second to last.
+func removeRow(rows []*row, r *row) []*row {
 	i := len(rows) - 2
 	if i < 0 || rows[i] != r {
 		i = slices.Index(rows, r)

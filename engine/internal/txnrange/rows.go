@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The ledger tables that transactions use. The first two are only in journal 0, and others define their rows.
+// The ledger tables that transactions use. The first two exist only in journal 0, and other packages encode their rows.
 const (
 	offsetTable ledger.TableID = 3
 	idTable     ledger.TableID = 4
@@ -44,7 +44,7 @@ const (
 // unbounded is the last sequence of a range that is open, or was aborted while its partition's end was unknown.
 const unbounded wal.Sequence = port.UnknownEnd
 
-// row is a range.
+// row is the range of one transaction in one partition, as stored in rangeTable.
 type row struct {
 	partition   kafkatxn.Partition
 	txn         kafkatxn.Txn
@@ -110,15 +110,15 @@ func (r *row) asRange() kafkatxn.Range {
 	return kafkatxn.Range{Txn: r.txn, Partition: r.partition, StartedMs: r.startedMs, First: uint64(r.first)}
 }
 
-// open adds r to w as a new range, which begins where its partition ends when w is appended.
-func (r row) open(w *port.Write) {
+// addOpening adds r to w as a new range, which begins where its partition ends when w is appended.
+func (r row) addOpening(w *port.Write) {
 	r.last = unbounded
 	w.Changes.Put(rangeTable, r.key(), r.value())
 	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstFromEnd})
 }
 
-// close adds the end of r to w. An aborted range ends where its partition does when w is appended.
-func (r row) close(w *port.Write, commit bool) {
+// addClosing adds the end of r to w. An aborted range ends where its partition does when w is appended.
+func (r row) addClosing(w *port.Write, commit bool) {
 	stamp := port.Stamp{Gate: r.gate()}
 	if commit {
 		w.Changes.Delete(rangeTable, r.key())

@@ -24,7 +24,7 @@ type Clock interface {
 	AgingMs(wallMs, keptMs uint64) uint64
 }
 
-// Service is the Kafka transactions of a broker: the ranges of all journals and, on a leader, the coordinator.
+// Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the coordinator.
 type Service struct {
 	topics   *port.Topics
 	place    port.Placement
@@ -35,7 +35,7 @@ type Service struct {
 	// mu guards machine. It is taken on the delivery loops, so nothing blocks while it is held.
 	mu      sync.Mutex
 	machine *kafkatxn.Machine // nil until the node leads
-	// deadline is the machine's, or wal.Never.
+	// deadline caches machine.Deadline, so that Tick can read it without mu. It is wal.Never if there is none.
 	deadline atomic.Int64
 }
 
@@ -46,9 +46,9 @@ func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logge
 	return s
 }
 
-// Add takes the next journal. Add all journals, in order, before their ledgers are recovered.
+// Add registers the next journal. Add all journals, in order, before their ledgers are recovered.
 func (s *Service) Add(l Ledger, partitions Partitions) {
-	j := &journal{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), limit: MaxRanges}
+	j := &journal{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
 	l.Table(rangeTable).Watch(j.rowChanged)
 	s.journals = append(s.journals, j)
 }
@@ -56,7 +56,7 @@ func (s *Service) Add(l Ledger, partitions Partitions) {
 // Follow makes the ranges take effect on a node that does not lead. Call it in a pause after recovery, before any read.
 func (s *Service) Follow() {
 	for _, j := range s.journals {
-		j.show()
+		j.publishRanges()
 	}
 }
 
@@ -75,14 +75,14 @@ func (s *Service) Lead() (errs map[int]error) {
 	}
 	var open []kafkatxn.Range
 	for _, j := range s.journals {
-		open = append(open, j.lead()...)
+		open = append(open, j.becomeLeader()...)
 	}
 	table := s.journals[0].ledger.Table(idTable)
 	rows := make([]kafkatxn.Row, 0, table.Len())
 	for key, value := range table.All() {
 		rows = append(rows, kafkatxn.Row{Key: key, Value: value})
 	}
-	s.locked(func() {
+	s.withLock(func() {
 		var err error
 		s.machine, err = kafkatxn.New(host{s}, rows, open)
 		if err != nil {
@@ -98,7 +98,7 @@ func (s *Service) Do(f func(*kafkatxn.Machine)) error {
 	if err != nil {
 		return err
 	}
-	s.locked(func() {
+	s.withLock(func() {
 		if s.machine == nil {
 			err = port.Refused(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 			return
@@ -108,8 +108,8 @@ func (s *Service) Do(f func(*kafkatxn.Machine)) error {
 	return err
 }
 
-// locked runs f under mu, and wakes the first loop if the machine is due earlier afterwards.
-func (s *Service) locked(f func()) {
+// withLock runs f under mu, and wakes the loop of journal 0 if f has brought the machine's deadline forward.
+func (s *Service) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f(); s.machine == nil {
@@ -126,7 +126,7 @@ func (s *Service) locked(f func()) {
 
 // Trimmed reports, in a pause, that a partition's start has moved.
 func (s *Service) Trimmed(topic, partition uint16) {
-	s.journals[s.place(topic, partition)].trimmed(topic, partition)
+	s.journals[s.place(topic, partition)].onTrimmed(topic, partition)
 }
 
 // Tick does what is due in a leader's journal, and returns when to call it again, or 0. Call it in that loop's turn.
@@ -137,7 +137,7 @@ func (s *Service) Tick(number int, now time.Duration) time.Duration {
 	}
 	if time.Duration(s.deadline.Load()) <= now {
 		var timedOut []string
-		if s.locked(func() { timedOut = s.machine.Tick() }); len(timedOut) > 0 {
+		if s.withLock(func() { timedOut = s.machine.Tick() }); len(timedOut) > 0 {
 			s.log.Warn("aborting Kafka transactions that have timed out", logevent.KafkaTxTimedOut.Attr(),
 				"transactions", len(timedOut), "first", timedOut[0])
 		}
@@ -162,12 +162,12 @@ func (s *Service) Stats() Stats {
 	_, _, wallMs := s.clock.Read()
 	st := Stats{MaxRanges: MaxRanges}
 	for _, j := range s.journals {
-		st.Ranges = max(st.Ranges, int(j.index.ranges.Load()))
+		st.Ranges = max(st.Ranges, int(j.index.rangeCount.Load()))
 		if ms := j.index.oldestMs.Load(); ms != 0 && ms < wallMs {
 			st.OldestOpen = max(st.OldestOpen, time.Duration(wallMs-ms)*time.Millisecond)
 		}
 	}
-	s.locked(func() {
+	s.withLock(func() {
 		if s.machine != nil {
 			n := s.machine.Totals()
 			st.IDs, st.Committed, st.Aborted, st.TimedOut = s.machine.IDs(), n.Committed, n.Aborted, n.TimedOut

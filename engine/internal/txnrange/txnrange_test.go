@@ -74,7 +74,7 @@ type rig struct {
 
 var testPartition = kafkatxn.Partition{Topic: 1}
 
-const testPartitions = writeRows + 10
+const testPartitions = maxWriteRows + 10
 
 func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	x, meta := &rig{t: t, book: ledger.NewBook(nil, nil), extent: extent}, metadata.NewState()
@@ -92,8 +92,8 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 			t.Fatal(err)
 		}
 	}
-	x.show()
-	x.lead()
+	x.publishRanges()
+	x.becomeLeader()
 	return x
 }
 
@@ -164,7 +164,7 @@ func (x *rig) settle() {
 
 func (x *rig) begin(t kafkatxn.Txn, ids ...kafkatxn.Partition) (opened []kafkatxn.Range, err error) {
 	err = errors.New("no response")
-	x.open(t, 1, ids, nil, func(r []kafkatxn.Range, e error) { opened, err = r, e })
+	x.openRanges(t, 1, ids, nil, func(r []kafkatxn.Range, e error) { opened, err = r, e })
 	x.settle()
 	return opened, err
 }
@@ -179,13 +179,13 @@ func (x *rig) mustBegin(t kafkatxn.Txn, ids ...kafkatxn.Partition) []kafkatxn.Ra
 }
 
 func (x *rig) end(t kafkatxn.Txn, commit bool) {
-	x.close(kafkatxn.Outcome{Txn: t, Commit: commit}, func() {})
+	x.closeRanges(kafkatxn.Outcome{Txn: t, Commit: commit}, func() {})
 	x.settle()
 }
 
 func (x *rig) trim(start wal.Sequence) {
 	x.extent.Start = start
-	x.trimmed(testPartition.Topic, testPartition.Partition)
+	x.onTrimmed(testPartition.Topic, testPartition.Partition)
 	x.settle()
 }
 
@@ -245,7 +245,7 @@ func compare(t *testing.T, rng *rand.Rand, x *rig, open map[int64]row, aborted [
 			firstOpen = r.first
 		}
 	}
-	if n := int(x.index.ranges.Load()); p.FirstOpen() != firstOpen || n != len(open)+len(aborted) {
+	if n := int(x.index.rangeCount.Load()); p.FirstOpen() != firstOpen || n != len(open)+len(aborted) {
 		t.Fatalf("%d ranges, open from %d; want %d, from %d", n, p.FirstOpen(), len(open)+len(aborted), firstOpen)
 	}
 	for range 20 {
@@ -286,8 +286,8 @@ func TestJournal_ALargeTransactionTakesSeveralWrites(t *testing.T) {
 
 func TestJournal_AtTheLimitItAbortsButOpensNothing(t *testing.T) {
 	x, a, b := newRig(t, nil, Extent{}), kafkatxn.Txn{Producer: 1}, kafkatxn.Txn{Producer: 2}
-	x.limit = 1
-	x.open(a, 1, []kafkatxn.Partition{testPartition}, nil, func([]kafkatxn.Range, error) {})
+	x.maxRanges = 1
+	x.openRanges(a, 1, []kafkatxn.Partition{testPartition}, nil, func([]kafkatxn.Range, error) {})
 	if _, err := x.begin(b, testPartition); !errors.Is(err, protocol.CodeTxLimit) {
 		t.Fatalf("beside a range in flight: %v", err)
 	}
@@ -303,7 +303,7 @@ func TestJournal_AtTheLimitItAbortsButOpensNothing(t *testing.T) {
 func TestJournal_RefusedWritesAreRepeatedAfterAPause(t *testing.T) {
 	x, txn, closed := newRig(t, nil, Extent{}), kafkatxn.Txn{Producer: 1}, false
 	x.mustBegin(txn, testPartition)
-	x.close(kafkatxn.Outcome{Txn: txn}, func() { closed = true })
+	x.closeRanges(kafkatxn.Outcome{Txn: txn}, func() { closed = true })
 	for _, what := range []string{"the abort", "the deletion of its empty range"} {
 		if !x.turn(port.Refused(protocol.CodeReadOnlyDegraded, "")) || x.turn(nil) {
 			t.Fatalf("%s is not tried exactly once", what)
@@ -338,7 +338,7 @@ func TestJournal_ARangeWithoutAnEndGetsOneBeforeAnotherOpens(t *testing.T) {
 	x.settle()
 	x.mustBegin(next, testPartition)
 	if p := x.rows(); !p.AnyAborted(5, 5) || p.AnyAborted(6, unbounded) {
-		t.Errorf("aborted: %v, want 1 to 5", p.union())
+		t.Errorf("aborted: %v, want 1 to 5", p.abortedUnion())
 	}
 }
 
