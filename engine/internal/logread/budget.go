@@ -3,13 +3,14 @@ package logread
 import "time"
 
 const (
-	// liveFor is how long the budget applies after a message was committed.
-	liveFor = time.Second
-	// A MiB costs delayFactor times the delay of a file read, within these bounds: 1 GiB/s down to 64 MiB/s.
-	delayFactor          = 4
-	leastCost, worstCost = time.Second / 1024, time.Second / 64
-	// Each committed byte lets catchUpFactor bytes pass free, so that readers can catch up with any publisher. At most
-	// maxFreeBytes are saved up.
+	// liveTrafficWindow is how long the budget applies after a message was committed.
+	liveTrafficWindow = time.Second
+	// Sending a MiB is charged delayFactor times the delay of a file read. The bounds keep the rate between 64 MiB/s
+	// and 1 GiB/s.
+	delayFactor                  = 4
+	minCostPerMiB, maxCostPerMiB = time.Second / 1024, time.Second / 64
+	// Each committed byte exempts catchUpFactor bytes from the budget, so that readers can catch up with any publisher.
+	// At most maxFreeBytes accumulate.
 	catchUpFactor = 4
 	maxFreeBytes  = 16 << 20
 	// budgetBurst is how far senders may get ahead of the budget before they wait. It saves wake-ups.
@@ -26,32 +27,34 @@ const (
 //
 // Senders pay after they send. Each then waits for its own bytes and all earlier ones, which gives them equal shares.
 type FileBudget struct {
-	liveUntil, paidAt time.Duration
-	delay             time.Duration // a moving average
-	free              int64
+	liveUntil, busyUntil time.Duration
+	readDelay            time.Duration // a moving average
+	freeBytes            int64
 }
 
 // Live notes that bytes of messages have been committed.
 func (b *FileBudget) Live(now time.Duration, bytes int) {
-	b.liveUntil, b.free = now+liveFor, min(b.free+catchUpFactor*int64(bytes), maxFreeBytes)
+	b.liveUntil, b.freeBytes = now+liveTrafficWindow, min(b.freeBytes+catchUpFactor*int64(bytes), maxFreeBytes)
 }
 
 // Applies reports whether there is live traffic to protect.
 func (b *FileBudget) Applies(now time.Duration) bool { return now < b.liveUntil }
 
 // Observe notes how long a read took that returned a file range.
-func (b *FileBudget) Observe(delay time.Duration) { b.delay += (min(delay, worstCost) - b.delay) / 4 }
+func (b *FileBudget) Observe(delay time.Duration) {
+	b.readDelay += (min(delay, maxCostPerMiB) - b.readDelay) / 4
+}
 
 // Spend charges bytes, and returns how long their sender has to wait.
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
-	free := min(b.free, bytes)
-	b.free -= free
+	free := min(b.freeBytes, bytes)
+	b.freeBytes -= free
 	if !b.Applies(now) || free == bytes {
 		return 0
 	}
-	cost := min(max(delayFactor*b.delay, leastCost), worstCost)
-	b.paidAt = min(max(b.paidAt, now)+time.Duration(bytes-free)*cost>>20, now+maxBudgetWait)
-	if wait := b.paidAt - now; wait > budgetBurst {
+	cost := min(max(delayFactor*b.readDelay, minCostPerMiB), maxCostPerMiB)
+	b.busyUntil = min(max(b.busyUntil, now)+time.Duration(bytes-free)*cost>>20, now+maxBudgetWait)
+	if wait := b.busyUntil - now; wait > budgetBurst {
 		return wait - budgetBurst/2
 	}
 	return 0

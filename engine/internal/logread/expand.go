@@ -17,7 +17,8 @@ const (
 	maxExpandedBatches = 1024
 )
 
-// Message is one message of a record. Its bytes are valid until the Expander's next call, and no longer than the record.
+// Message is one message of a record. Its bytes are valid until the Expander's next call, and no longer than the
+// record.
 type Message struct {
 	batch.Message
 	ProducerSeq uint64
@@ -25,20 +26,21 @@ type Message struct {
 	InRecord bool
 }
 
-// Expander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently indexed and
-// decompressed batches. The zero value is ready to use.
+// Expander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently
+// indexed and decompressed batches. The zero value is ready to use.
 type Expander struct {
-	cache  map[batchKey]*expanded
-	order  container.Deque[*expanded]
-	recent *expanded
-	spare  *expanded
-	bytes  int
-	work   int
+	cache         map[batchKey]*expandedBatch
+	evictionOrder container.Deque[*expandedBatch]
+	lastUsed      *expandedBatch
+	spare         *expandedBatch
+	cachedBytes   int
+	workBytes     int
 }
 
-// TakeWork returns how many bytes were decompressed or indexed since the last call, so that the caller can bound its turn.
+// TakeWork returns how many bytes were decompressed or indexed since the last call, so that the caller can bound its
+// turn.
 func (x *Expander) TakeWork() (bytes int) {
-	bytes, x.work = x.work, 0
+	bytes, x.workBytes = x.workBytes, 0
 	return bytes
 }
 
@@ -58,16 +60,16 @@ func keyOf(p *Partition, rec *wal.Record) batchKey {
 	return key
 }
 
-type expanded struct {
+type expandedBatch struct {
 	key     batchKey
 	header  batch.Header
 	offsets []uint32                   // of the messages in the body
 	body    *bytebufferpool.ByteBuffer // nil if the batch is not compressed
 }
 
-var bodies bytebufferpool.Pool
+var bodyPool bytebufferpool.Pool
 
-func (e *expanded) size() int {
+func (e *expandedBatch) size() int {
 	if e.body == nil {
 		return 4 * cap(e.offsets)
 	}
@@ -75,7 +77,7 @@ func (e *expanded) size() int {
 }
 
 // bodyOf returns the decompressed body of rec, the record that e was made of.
-func (e *expanded) bodyOf(rec *wal.Record) []byte {
+func (e *expandedBatch) bodyOf(rec *wal.Record) []byte {
 	if e.body != nil {
 		return e.body.B
 	}
@@ -102,54 +104,54 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 	return nil
 }
 
-func (x *Expander) expand(p *Partition, rec *wal.Record) (*expanded, error) {
+func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error) {
 	key := keyOf(p, rec)
-	if x.recent == nil || x.recent.key != key {
-		x.recent = x.cache[key]
+	if x.lastUsed == nil || x.lastUsed.key != key {
+		x.lastUsed = x.cache[key]
 	}
-	if x.recent != nil {
-		return x.recent, nil
+	if x.lastUsed != nil {
+		return x.lastUsed, nil
 	}
-	for x.bytes > maxExpandedBytes || x.order.Len() >= maxExpandedBatches {
+	for x.cachedBytes > maxExpandedBytes || x.evictionOrder.Len() >= maxExpandedBatches {
 		x.evict()
 	}
 	e := x.spare
 	x.spare = nil
 	if e == nil {
-		e = new(expanded)
+		e = new(expandedBatch)
 	}
 	if err := e.load(rec.Value); err != nil {
 		return nil, err
 	}
 	if x.cache == nil {
-		x.cache = map[batchKey]*expanded{}
+		x.cache = map[batchKey]*expandedBatch{}
 	}
-	e.key, x.cache[key], x.recent = key, e, e
-	x.order.Push(e)
-	x.bytes += e.size()
-	x.work += e.header.RawLen
+	e.key, x.cache[key], x.lastUsed = key, e, e
+	x.evictionOrder.Push(e)
+	x.cachedBytes += e.size()
+	x.workBytes += e.header.RawLen
 	return e, nil
 }
 
 func (x *Expander) evict() {
-	e := x.order.Pop()
-	x.bytes -= e.size()
+	e := x.evictionOrder.Pop()
+	x.cachedBytes -= e.size()
 	delete(x.cache, e.key)
 	if e.body != nil {
-		bodies.Put(e.body)
+		bodyPool.Put(e.body)
 	}
-	*e = expanded{offsets: e.offsets[:0]}
+	*e = expandedBatch{offsets: e.offsets[:0]}
 	x.spare = e
 }
 
-func (e *expanded) load(value []byte) (err error) {
+func (e *expandedBatch) load(value []byte) (err error) {
 	e.header, err = batch.ParseHeader(value)
 	if err != nil {
 		return err
 	}
 	body := value[batch.HeaderLen+e.header.TagsLen:]
 	if e.header.Codec != batch.None {
-		e.body = bodies.Get()
+		e.body = bodyPool.Get()
 		if body, err = batch.Inflate(value, &e.body.B); err != nil {
 			return err
 		}
@@ -171,7 +173,8 @@ func (e *expanded) load(value []byte) (err error) {
 	return nil
 }
 
-// Describe returns the header of a batch record, or the equivalent for a single message. A batch whose header is unreadable has Count 0.
+// Describe returns the header of a batch record, or the equivalent for a single message. A batch whose header is
+// unreadable has Count 0.
 func Describe(rec *wal.Record) batch.Header {
 	if rec.Flags&wal.FlagBatch == 0 {
 		n := len(rec.Key) + len(rec.Value)

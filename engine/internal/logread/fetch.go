@@ -17,10 +17,10 @@ const (
 	maxFetches          = 1 << 16
 	maxPartitionFetches = 1024
 	maxFetchReads       = 32
-	// fetchPause is how long a fetch waits for a read slot, for memory or for its connection to drain. After
+	// fetchRetryDelay is how long a fetch waits for a read slot, for memory or for its connection to drain. After
 	// fetchGrace beyond its deadline it ends without records.
-	fetchPause = time.Millisecond
-	fetchGrace = time.Second
+	fetchRetryDelay = time.Millisecond
+	fetchGrace      = time.Second
 )
 
 // Sink receives the outcome of a FETCH: at most one Send or SendFile, and then Finish, or else Fail. Values must be
@@ -44,13 +44,13 @@ type Sink interface {
 // fileVerifier is a Sink that may verify its file ranges. That slows it down as copying does, so no FileBudget applies.
 type fileVerifier interface{ VerifiesFiles() bool }
 
-// Result is the outcome of a FETCH, whose Last is the end that its reader sees.
+// Result is the outcome of a FETCH. Its Last is the last sequence that the reader's isolation level allows.
 type Result struct {
 	protocol.FetchResult
 	Extent
 }
 
-// Extent describes a partition whatever the reader sees of it.
+// Extent describes a partition regardless of the reader's isolation level.
 type Extent struct {
 	// Dense is the sequence from which records are stored as they were published.
 	Dense uint64
@@ -69,43 +69,43 @@ type Fetcher struct {
 	Sent *atomic.Uint64
 	// Delivered, if set, is called with the range of sequences that each response covers, unless it begins at or
 	// before Partition.LastGap.
-	Delivered func(topic, partition uint16, first wal.Sequence, count uint32)
+	Delivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
-	open    int
-	timers  container.Heap[*fetch] // every open fetch that has no read in progress
-	reading []*fetch
-	now     time.Duration
-	wallMs  uint64
+	openCount int
+	timers    container.Heap[*fetch] // every open fetch that has no read in progress
+	reading   []*fetch
+	now       time.Duration
+	wallMs    uint64
 }
 
 type fetch struct {
 	view
-	sink     Sink
-	req      uint64
-	asked    wal.Sequence // the position as requested; 0 for a time
-	it       Iterator
-	read     wal.ReadRequest // MaxBytes and the position, whether or not the store is asked
-	file     *wal.FileRange  // a result that waits for the budget
-	watched  *Bounds         // nil unless it is a watch
-	deadline time.Duration
-	wakeAt   time.Duration
-	place    int
-	noFile   bool // a file range has turned out to hold records that must not be sent
+	sink          Sink
+	req           uint64
+	requestedFrom wal.Sequence // the position as requested; 0 for a time
+	it            Iterator
+	read          wal.ReadRequest // MaxBytes and the position, whether or not the store is asked
+	file          *wal.FileRange  // a result that waits for the budget
+	knownBounds   *Bounds         // nil unless it is a watch
+	deadline      time.Duration
+	wakeAt        time.Duration
+	heapPosition  int
+	noFile        bool // a file range has turned out to hold records that must not be sent
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
-func (f *fetch) Moved(place int)      { f.place = place }
+func (f *fetch) Moved(place int)      { f.heapPosition = place }
 
 // Open returns the number of fetches in progress.
-func (x *Fetcher) Open() int { return x.open }
+func (x *Fetcher) Open() int { return x.openCount }
 
 // Start takes a request for p. It is served by the next Step, or waits for records until deadline.
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	refusal := ""
 	switch {
-	case x.open >= maxFetches || len(p.fetches) >= maxPartitionFetches:
+	case x.openCount >= maxFetches || len(p.fetches) >= maxPartitionFetches:
 		refusal = "too many FETCH requests are waiting; retry later"
 	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.sink == sink }):
 		refusal = "this connection already has a FETCH for the partition; wait for its response"
@@ -114,7 +114,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	v := view{part: p, uncommitted: sink.ReadsUncommitted(), gaps: m.Gaps}
+	v := view{part: p, uncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
 	opts := Options{Sparse: sparse, untilHole: !m.Gaps}
 	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, it: x.Store.Iterator(p, opts)}
@@ -128,14 +128,14 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		f.read.From = f.end() + 1
 	}
 	if w, ok := sink.(Watcher); ok {
-		f.watched = w.Watches()
+		f.knownBounds = w.Watches()
 	}
 	if v, ok := sink.(fileVerifier); ok {
 		f.read.Verifiable = v.VerifiesFiles()
 	}
 	f.beginTimeLookup()
-	f.asked = f.read.From
-	x.open++
+	f.requestedFrom = f.read.From
+	x.openCount++
 	p.fetches = append(p.fetches, f)
 	x.timers.Push(f)
 }
@@ -143,9 +143,9 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 // Committed wakes the fetches that wait for new records of p, and the watches whose bounds have changed.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
-		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.due() {
+		if f.heapPosition > 0 && f.wakeAt > 0 && f.file == nil && f.isReady() {
 			f.wakeAt = 0
-			x.timers.Fix(f.place - 1)
+			x.timers.Fix(f.heapPosition - 1)
 		}
 	}
 }
@@ -193,23 +193,23 @@ func (x *Fetcher) serve(f *fetch) {
 		r.ByTime = false
 	}
 	switch {
-	case !f.due() && x.now < f.deadline:
+	case !f.isReady() && x.now < f.deadline:
 		x.sleep(f, f.deadline)
 	case r.From > end:
 		x.finish(f, r.From)
-	case f.watched != nil:
+	case f.knownBounds != nil:
 		x.noteDelivered(f, end+1) // the watcher reads them in a later turn, which is not timed
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
-	case !r.ByTime && r.Times == nil && f.it.gather(r.From, r.MaxBytes):
+	case !r.ByTime && r.Times == nil && f.it.fillFromTail(r.From, r.MaxBytes):
 		x.respond(f)
 	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
 	default:
 		r.AllowFile = !r.ByTime && !f.noFile && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
-		f.it.loadRecords(*r, x.await(f))
+		f.it.loadRecords(*r, x.trackRead(f))
 	}
 }
 
@@ -222,7 +222,7 @@ func (x *Fetcher) sleep(f *fetch, until time.Duration) {
 func (x *Fetcher) retry(f *fetch) {
 	switch {
 	case x.now < f.deadline+fetchGrace:
-		x.sleep(f, x.now+fetchPause)
+		x.sleep(f, x.now+fetchRetryDelay)
 	case f.read.ByTime, f.read.Times != nil: // there is no sequence to report
 		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
 	default:
@@ -230,16 +230,16 @@ func (x *Fetcher) retry(f *fetch) {
 	}
 }
 
-// await counts f as reading, and returns the callback of its read.
-func (x *Fetcher) await(f *fetch) func(Outcome) {
+// trackRead counts f as reading, and returns the callback of its read.
+func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 	x.reading = append(x.reading, f)
 	return func(o Outcome) {
 		x.reading = slices.DeleteFunc(x.reading, func(other *fetch) bool { return other == f })
 		switch {
 		case !o.Ranges:
 			x.now, x.wallMs = x.Store.Clock()
-			x.loaded(f, &o)
-		case o.moved || f.part.dropped:
+			x.onLoaded(f, &o)
+		case o.startMoved || f.part.dropped:
 			x.sleep(f, 0)
 		case o.Err != nil:
 			x.readFailed(f, o.Err)
@@ -249,10 +249,10 @@ func (x *Fetcher) await(f *fetch) func(Outcome) {
 	}
 }
 
-// loaded continues a fetch whose records have been read.
-func (x *Fetcher) loaded(f *fetch, o *Outcome) {
+// onLoaded continues a fetch whose records have been read.
+func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 	switch p, r, file := f.part, &f.read, o.File; {
-	case o.moved, file != nil && (!f.whole(file.First, file.Last) || f.straddles(file.First)):
+	case o.startMoved, file != nil && (!f.allVisible(file.First, file.Last) || f.straddlesTrim(file.First)):
 		f.noFile = f.noFile || file != nil
 		x.serve(f)
 	case o.empty:
@@ -279,7 +279,7 @@ func (x *Fetcher) loaded(f *fetch, o *Outcome) {
 	case o.Chunk == nil: // a time after everything in the segments
 		r.ByTime, r.From = false, min(max(p.FirstSince(r.TimeMs), p.First), f.end()+1)
 		x.serve(f)
-	case !o.parcel && o.Chunk.First < p.First: // a time before the start
+	case !o.fromParcel && o.Chunk.First < p.First: // a time before the start
 		r.ByTime, r.From = false, p.First
 		x.serve(f)
 	default:
@@ -297,10 +297,10 @@ func (x *Fetcher) readFailed(f *fetch, err error) {
 	x.fail(f, code, text)
 }
 
-// straddles reports whether a record that begins at first has messages that were asked for and are deleted. A batch is
-// sent whole, so the reader has to learn the new start first.
-func (f *fetch) straddles(first wal.Sequence) bool {
-	return first < f.read.From && f.asked < f.read.From
+// straddlesTrim reports whether a record that begins at first has messages that were asked for and are deleted. A batch
+// is sent whole, so the reader has to learn the new start first.
+func (f *fetch) straddlesTrim(first wal.Sequence) bool {
+	return first < f.read.From && f.requestedFrom < f.read.From
 }
 
 // respond sends what f may see of the records that its iterator holds.
@@ -311,13 +311,13 @@ func (x *Fetcher) respond(f *fetch) {
 		first = b.chunk.First // the buffer also covers the gap before a survivor
 	}
 	switch {
-	case f.straddles(first):
+	case f.straddlesTrim(first):
 		records, next = nil, from
-	case !f.knows(from):
-		f.it.loadRanges(from, x.await(f))
+	case !f.visibilityKnown(from):
+		f.it.loadRanges(from, x.trackRead(f))
 		return
-	case from < f.part.First || !f.whole(first, b.last) || b.mayHaveControl(f.part):
-		s := f.sift(records, from, f.read.MaxBytes)
+	case from < f.part.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.part):
+		s := f.selectVisible(records, from, f.read.MaxBytes)
 		records, next, f.read.From = s.records, s.next, s.first
 		if s.copy != nil {
 			b.release()
@@ -325,7 +325,7 @@ func (x *Fetcher) respond(f *fetch) {
 		}
 	}
 	if len(records) > 0 {
-		x.count(len(records))
+		x.countSent(len(records))
 		f.sink.Send(f.part.Stream, records, b.ref)
 		*b = buffer{} // the sink has taken over the reference
 	}
@@ -335,12 +335,12 @@ func (x *Fetcher) respond(f *fetch) {
 func (x *Fetcher) sendFile(f *fetch) {
 	file, next := f.file, f.file.Last+1
 	f.file, f.read.From = nil, max(f.read.From, file.First)
-	x.count(int(file.Length))
+	x.countSent(int(file.Length))
 	f.sink.SendFile(f.part.Stream, file)
 	x.finish(f, next)
 }
 
-func (x *Fetcher) count(sent int) {
+func (x *Fetcher) countSent(sent int) {
 	if x.Sent != nil {
 		x.Sent.Add(uint64(sent))
 	}
@@ -375,7 +375,7 @@ func (x *Fetcher) close(f *fetch) {
 	if f.it.Close(); f.file != nil {
 		f.file.Release()
 	}
-	x.open--
+	x.openCount--
 	i := slices.Index(f.part.fetches, f)
 	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)
 }

@@ -9,7 +9,7 @@ import (
 // value has none.
 type Files struct {
 	current, ahead *wal.FileRange
-	at             int // in current.Heads()
+	headIndex      int // in current.Heads()
 }
 
 // Empty reports whether there is no range.
@@ -32,13 +32,13 @@ func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 	for f.current != nil && f.current.Last < seq {
 		f.pop()
 	}
-	if f.current == nil || f.current.Heads()[f.at].Sequence > seq {
+	if f.current == nil || f.current.Heads()[f.headIndex].Sequence > seq {
 		return nil, nil
 	}
-	for f.current.Heads()[f.at].Last() < seq {
-		f.at++
+	for f.current.Heads()[f.headIndex].Last() < seq {
+		f.headIndex++
 	}
-	return f.current, f.current.Heads()[f.at:]
+	return f.current, f.current.Heads()[f.headIndex:]
 }
 
 // Drop releases the ranges.

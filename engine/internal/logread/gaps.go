@@ -18,14 +18,15 @@ func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 
 // NextDelayed returns the lowest sequence from seq on at which the partition may have a delayed message.
 func (p *Partition) NextDelayed(seq wal.Sequence) wal.Sequence {
-	if pc, ok := p.delayedFrom(seq); ok {
+	if pc, ok := p.nextDelayedParcel(seq); ok {
 		return max(seq, pc.First)
 	}
 	return max(seq, p.First)
 }
 
-// nextInSegments returns where a reader continues after o, if the store has learned of a trim before the partition has.
-// A compacted partition has to wait for that, because the trim may bring parcels into use.
+// nextInSegments returns where a reader continues after o. The store may have applied a trim that the partition does
+// not know of yet, and the reader then skips ahead. In a compacted partition it must not, because some of the trimmed
+// messages may survive in parcels.
 func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
 	if p.Survivors != nil {
 		return o.From
@@ -95,8 +96,8 @@ func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
 // view is what one FETCH may see of a partition.
 type view struct {
 	part *Partition
-	// uncommitted shows open and aborted transactions, and gaps allows them within a response.
-	uncommitted, gaps bool
+	// uncommitted includes open and aborted transactions. allowGaps allows missing sequences within a response.
+	uncommitted, allowGaps bool
 }
 
 // end returns the last sequence that may be read.
@@ -107,8 +108,8 @@ func (v view) end() wal.Sequence {
 	return v.part.Stable()
 }
 
-// whole reports whether stored records from first to last can be sent without looking at them.
-func (v view) whole(first, last wal.Sequence) bool {
+// allVisible reports whether stored records from first to last can be sent without looking at them.
+func (v view) allVisible(first, last wal.Sequence) bool {
 	if v.uncommitted {
 		return last <= v.end() && !v.part.mayHaveControl(first, last)
 	}
@@ -119,29 +120,31 @@ func (v view) hides(rec *wal.Record) bool {
 	return rec.Flags&wal.FlagControl != 0 || !v.uncommitted && v.part.hides(rec)
 }
 
-func (v view) knows(seq wal.Sequence) bool { return v.uncommitted || v.part.knows(seq) }
+func (v view) visibilityKnown(seq wal.Sequence) bool {
+	return v.uncommitted || v.part.visibilityKnown(seq)
+}
 
-// selection is the part of some records that a FETCH gets.
+// selection is the visible records that a FETCH returns from one buffer.
 type selection struct {
 	records []byte
-	// copy, if set, holds the records. Otherwise they lie where they were.
-	copy *gathered
+	// copy, if set, owns the records. Otherwise they alias the input.
+	copy *pooledRecords
 	// first is the first visible sequence, and next the one after everything that was examined. They are equal if there
 	// are no records.
 	first, next wal.Sequence
 }
 
-// sift selects from data, whose first record reaches from, one record or at most limit bytes. It copies only to close
-// a hidden record's gap.
-func (v view) sift(data []byte, from wal.Sequence, limit int) selection {
+// selectVisible returns the visible records of data: at most limit bytes, unless the first one is larger. The first
+// record of data must end at or after from. Records are copied only if a hidden one lies between them.
+func (v view) selectVisible(data []byte, from wal.Sequence, limit int) selection {
 	s := selection{first: from, next: from}
 	var rec wal.Record
 	for end, adjacent := v.end(), false; len(data) > 0; {
 		size := wal.PeekRecord(data, &rec)
 		hidden := v.hides(&rec)
 		gap := hidden || rec.Sequence != s.next
-		if rec.Last() > end || hidden && !v.knows(rec.Last()) ||
-			len(s.records) > 0 && (gap && !v.gaps || len(s.records)+size > limit) {
+		if rec.Last() > end || hidden && !v.visibilityKnown(rec.Last()) ||
+			len(s.records) > 0 && (gap && !v.allowGaps || len(s.records)+size > limit) {
 			break
 		}
 		switch {
@@ -152,7 +155,7 @@ func (v view) sift(data []byte, from wal.Sequence, limit int) selection {
 			s.records = s.records[:len(s.records)+size]
 		default:
 			if s.copy == nil {
-				s.copy = (*gathered)(gatherBuffers.Get())
+				s.copy = (*pooledRecords)(gatherBuffers.Get())
 				s.copy.B = append(s.copy.B, s.records...)
 			}
 			s.copy.B = append(s.copy.B, data[:size]...)

@@ -19,8 +19,9 @@ type Transactions interface {
 	AnyControl(first, last wal.Sequence) bool
 }
 
-// knows reports whether hides is valid for the record that holds seq. If not, its aborted ranges have to be read.
-func (p *Partition) knows(seq wal.Sequence) bool {
+// visibilityKnown reports whether hides is valid for the record that holds seq. If not, its aborted ranges have to be
+// read.
+func (p *Partition) visibilityKnown(seq wal.Sequence) bool {
 	return p.Transactions == nil || seq < p.First || p.Transactions.Loaded(seq)
 }
 
@@ -35,14 +36,14 @@ func (p *Partition) Stable() wal.Sequence {
 }
 
 // hides reports whether a record, or the head of one, belongs to an aborted transaction or is a control record. It is
-// also true if that is not known, so a reader checks knows before it skips the record.
+// also true if that is not known, so a reader checks visibilityKnown before it skips the record.
 func (p *Partition) hides(rec *wal.Record) bool {
 	return rec.Flags&wal.FlagControl != 0 || p.Transactions != nil && p.aborted(rec)
 }
 
 func (p *Partition) aborted(rec *wal.Record) bool {
 	last := rec.Last() // a purge may have removed the first messages of a batch
-	return !p.knows(last) || p.Transactions.Aborted(rec.ProducerID, last)
+	return !p.visibilityKnown(last) || p.Transactions.Aborted(rec.ProducerID, last)
 }
 
 // mayHaveControl reports whether a control record may lie in a range.

@@ -51,11 +51,11 @@ type Iterator struct {
 	part    *Partition
 	store   *Store
 	opts    Options
-	tail    position
+	tail    tailPosition
 	buf     buffer
-	pending *read
-	// undecided is the latest sequence that was Pending for its aborted ranges.
-	undecided wal.Sequence
+	pending *pendingRead
+	// awaitingRanges is the latest sequence that was Pending for its aborted ranges.
+	awaitingRanges wal.Sequence
 }
 
 // Iterator returns an iterator over p.
@@ -86,8 +86,8 @@ func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence)
 		return p.WhyMissing(seq), rec.Sequence
 	case it.opts.OnlyDelayed && rec.DelayMs == 0:
 		return Undelayed, rec.Last() + 1
-	case !p.knows(seq):
-		it.undecided = seq
+	case !p.visibilityKnown(seq):
+		it.awaitingRanges = seq
 		return Pending, seq
 	case p.hides(rec):
 		return Aborted, rec.Last() + 1
@@ -113,7 +113,7 @@ func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 	case it.opts.Pin:
 		it.buf.pin(p.runOf(&it.tail, seq))
 	default:
-		p.find(&it.tail, seq, hit)
+		p.findInTail(&it.tail, seq, hit)
 		return true
 	}
 	it.buf.find(seq, hit)
@@ -123,44 +123,46 @@ func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 // gatherBelow is the size below which records from several rounds are copied together, not used in place.
 const gatherBelow = 16 << 10
 
-// gather fills the buffer with one record or at most limit bytes from seq on, and reports whether the tail has them.
-func (it *Iterator) gather(seq wal.Sequence, limit int) bool {
+// fillFromTail fills the buffer with one record or at most limit bytes from seq on, and reports whether the tail has
+// them.
+func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	p := it.part
 	if it.buf.release(); !p.servesFromTail(seq) {
 		return false
 	}
 	var hit Hit
-	p.find(&it.tail, seq, &hit)
+	p.findInTail(&it.tail, seq, &hit)
 	first := hit.Record.Sequence
-	records, next := hit.take(max(limit, hit.Size))
+	records, next := hit.takeRecords(max(limit, hit.Size))
 	if len(records) >= gatherBelow {
 		it.buf.pin(&run{owner: hit.Owner, data: records, first: first, last: next - 1})
 		return true
 	}
 	buf := gatherBuffers.Get()
 	for buf.B = append(buf.B, records...); len(records) > 0 && next <= p.Last; buf.B = append(buf.B, records...) {
-		p.find(&it.tail, next, &hit)
-		records, next = hit.take(limit - len(buf.B))
+		p.findInTail(&it.tail, next, &hit)
+		records, next = hit.takeRecords(limit - len(buf.B))
 	}
-	it.buf.run, it.buf.ref = run{data: buf.B, first: first, last: next - 1}, (*gathered)(buf)
+	it.buf.run, it.buf.ref = run{data: buf.B, first: first, last: next - 1}, (*pooledRecords)(buf)
 	return true
 }
 
-// Holds reports whether seq is in the memory that the iterator retains. Before the partition's start only a parcel
-// counts; see Outcome.Overtaken.
+// Holds reports whether seq is in the memory that the iterator retains. Before the partition's start, only records from
+// a parcel are valid; see Outcome.Overtaken.
 func (it *Iterator) Holds(seq wal.Sequence) bool {
-	return it.buf.has(seq) && (seq >= it.part.First || it.buf.parcel)
+	return it.buf.has(seq) && (seq >= it.part.First || it.buf.fromParcel)
 }
 
 // Undecided reports whether seq is Pending for its aborted ranges, rather than for its record.
 func (it *Iterator) Undecided(seq wal.Sequence) bool {
-	return seq == it.undecided && !it.part.knows(seq)
+	return seq == it.awaitingRanges && !it.part.visibilityKnown(seq)
 }
 
 // Loading reports whether a read is in flight.
 func (it *Iterator) Loading() bool { return it.pending != nil }
 
-// Load reads what req.From is Pending for, and calls then in a later turn. After an error it may be called again.
+// Load reads the records or aborted ranges that are missing at req.From, and calls then in a later turn. After an error
+// it may be called again.
 func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 	if it.Undecided(req.From) {
 		it.loadRanges(req.From, then)
@@ -172,10 +174,10 @@ func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 // loadRecords replaces the iterator's records with the result of req.
 func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	it.buf.release()
-	it.await(it.store.start(it.part, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
+	it.setPending(it.store.startRead(it.part, req, it.opts, it.opts.OnlyDelayed, func(o Outcome) {
 		it.pending = nil
 		if o.Chunk != nil {
-			it.buf.hold(&o)
+			it.buf.holdChunk(&o)
 		}
 		then(o)
 	}))
@@ -183,20 +185,20 @@ func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 
 // loadRanges reads the aborted ranges around seq. Without an error, they are known during the call of then.
 func (it *Iterator) loadRanges(seq wal.Sequence, then func(Outcome)) {
-	p, r := it.part, &read{first: it.part.First}
-	it.await(r)
+	p, r := it.part, &pendingRead{firstAtStart: it.part.First}
+	it.setPending(r)
 	p.Transactions.Load(seq, func(err error) {
-		if p.knows(seq) { // also if a trim has overtaken the read
+		if p.visibilityKnown(seq) { // also if a trim has overtaken the read
 			err = nil
 		}
 		if it.pending == r {
 			it.pending = nil
-			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, moved: p.First != r.first})
+			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, startMoved: p.First != r.firstAtStart})
 		}
 	})
 }
 
-func (it *Iterator) await(r *read) {
+func (it *Iterator) setPending(r *pendingRead) {
 	if it.pending != nil {
 		panic("logread: an iterator has two reads in flight")
 	}

@@ -6,8 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// What a partition has left before Partition.First is in parcels: records of a hidden topic whose values are the
-// original records. They hold either the survivors of compaction or delayed messages, and nothing that is aborted.
+// Messages that remain before Partition.First are stored in parcels: records of a hidden topic whose values are the
+// original records. A parcel holds either messages that compaction has kept or delayed messages, and never aborted
+// ones.
 
 // Survivors is the messages that compaction has kept.
 type Survivors interface {
@@ -15,7 +16,7 @@ type Survivors interface {
 	Next(seq wal.Sequence) wal.Sequence
 	// Removed returns a sequence before which retention or a purge has removed everything.
 	Removed() wal.Sequence
-	// Read is wal.Store.Read. If a parcel has the first message that is asked for, the result is the rest of that.
+	// Read is like wal.Store.Read. If the first requested message is in a parcel, it returns the rest of that parcel.
 	Read(*wal.ReadRequest)
 }
 
@@ -31,7 +32,7 @@ type Parcel struct {
 	At, First, Last wal.Sequence
 }
 
-// Unpack returns the parcel's records from one on, in the memory of c, which begins with record At.
+// Unpack returns the parcel's records, starting at sequence from. They alias c, which must begin with record At.
 func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
 	records, err := c.Embedded(from)
 	if err == nil && (records == nil || records.Last() != pc.Last || records.First < pc.First) {
@@ -45,9 +46,9 @@ func (pc Parcel) Damaged() error {
 	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.At, pc.Topic, wal.ErrCorrupt)
 }
 
-// delayedFrom returns the first parcel in use with a delayed message from seq on. Those at or after First are not in
-// use: their trim is not committed, and may never be.
-func (p *Partition) delayedFrom(seq wal.Sequence) (Parcel, bool) {
+// nextDelayedParcel returns the first parcel in use with a delayed message from seq on. Those at or after First are not
+// in use: their trim is not committed, and may never be.
+func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
 	if seq >= p.First || p.Delayed == nil {
 		return Parcel{}, false
 	}
@@ -65,10 +66,10 @@ func (p *Partition) InFiles(seq wal.Sequence) bool {
 }
 
 // unpack returns the records of a successful read that includes delayed messages.
-func (r *read) unpack() (*wal.Chunk, error) {
+func (r *pendingRead) unpack() (*wal.Chunk, error) {
 	at, chunk, direct := r.req.From, r.req.Chunk, r.parcel == Parcel{}
 	found := chunk != nil && chunk.First <= at
-	switch now, inParcel := r.part.delayedFrom(r.from); {
+	switch now, inParcel := r.part.nextDelayedParcel(r.from); {
 	case direct && (found || !inParcel):
 		return chunk, nil
 	case found:

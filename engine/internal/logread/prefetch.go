@@ -17,7 +17,7 @@ const (
 type Receiver interface {
 	// TakesFiles reports whether the fresh messages from seq on may be read as a file range.
 	TakesFiles(seq wal.Sequence) bool
-	// Loaded follows every read. The messages from o.From up to o.Next have been removed.
+	// Loaded is called after every read. The messages from o.From up to o.Next have been removed.
 	Loaded(o Outcome, retry bool)
 }
 
@@ -25,17 +25,17 @@ type Receiver interface {
 // chunk or file range ahead, and gives retries a buffer of their own. It includes both kinds of parcel.
 type Prefetcher struct {
 	it Iterator // its buffer has the fresh messages
-	// Files takes the place of that buffer and of ahead for what is sent from files.
+	// Files replaces it.buf and ahead for messages that are sent from files.
 	Files        Files
 	ahead, retry buffer
 	kept         []buffer // see Keep
 	keptBytes    int64
-	// noMore is where reading ahead has found nothing.
-	noMore wal.Sequence
+	// emptyAt is the sequence at which reading ahead last found nothing. It is not tried there again.
+	emptyAt wal.Sequence
 
-	receiver Receiver
-	into     *buffer       // of the read in flight
-	done     func(Outcome) // bound once, so that a read allocates nothing
+	receiver   Receiver
+	readTarget *buffer       // the buffer that the read in flight fills
+	done       func(Outcome) // bound once, so that a read allocates nothing
 }
 
 // Prefetcher returns a prefetching iterator over p.
@@ -48,11 +48,11 @@ func (s *Store) Prefetcher(p *Partition, r Receiver) Prefetcher {
 func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
 	p := x.it.part
 	switch {
-	case !p.knows(seq):
+	case !p.visibilityKnown(seq):
 		return Pending, seq
 	case p.servesFromTail(seq):
 		x.ReleaseBefore(seq)
-		p.find(&x.it.tail, seq, hit)
+		p.findInTail(&x.it.tail, seq, hit)
 	case !x.find(seq, hit):
 		return Pending, seq
 	case hit.Record.Sequence > seq && p.Survivors == nil: // a read tells the receiver what a timer parcel lacks
@@ -61,7 +61,7 @@ func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence
 		return Compacted, hit.Record.Sequence
 	}
 	kind := Record
-	for more := true; more && p.hides(&hit.Record) && p.knows(hit.Record.Last()); more = hit.Advance() {
+	for more := true; more && p.hides(&hit.Record) && p.visibilityKnown(hit.Record.Last()); more = hit.Advance() {
 		kind, seq = Aborted, hit.Record.Last()+1
 	}
 	return kind, seq
@@ -72,7 +72,7 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 	fresh, first := &x.it.buf, x.it.part.First
 	if seq < first { // see Outcome.Overtaken
 		for _, b := range [...]*buffer{fresh, &x.ahead, &x.retry} {
-			if !b.parcel && b.first < first {
+			if !b.fromParcel && b.first < first {
 				x.release(b)
 			}
 		}
@@ -88,25 +88,25 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 		return true
 	}
 	for i := len(x.kept) - 1; i >= 0; i-- {
-		if b := &x.kept[i]; (seq >= first || b.parcel) && b.find(seq, hit) {
+		if b := &x.kept[i]; (seq >= first || b.fromParcel) && b.find(seq, hit) {
 			return true
 		}
 	}
 	return x.retry.find(seq, hit)
 }
 
-// Load reads what seq is Pending for, unless a read is in flight.
+// Load reads the records or aborted ranges that are missing at seq, unless a read is in flight.
 func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 	switch s := x.it.store; {
 	case x.it.Loading():
-	case !x.it.part.knows(seq):
+	case !x.it.part.visibilityKnown(seq):
 		x.it.loadRanges(seq, func(o Outcome) { x.receiver.Loaded(o, false) })
 	case retry:
-		x.read(seq, &x.retry, RetryReadBytes)
+		x.startRead(seq, &x.retry, RetryReadBytes)
 	case s.prefetched < s.PrefetchLimit:
-		x.read(seq, &x.it.buf, wal.DefaultReadBytes)
+		x.startRead(seq, &x.it.buf, wal.DefaultReadBytes)
 	default:
-		x.read(seq, &x.it.buf, RetryReadBytes)
+		x.startRead(seq, &x.it.buf, RetryReadBytes)
 	}
 }
 
@@ -125,16 +125,16 @@ func (x *Prefetcher) readAhead(next wal.Sequence) {
 	if p.Survivors != nil {
 		next = p.NextStored(next)
 	}
-	if next <= p.Last && next != x.noMore && !p.servesFromTail(next) && s.prefetched < s.PrefetchLimit {
-		x.read(next, &x.ahead, wal.DefaultReadBytes)
+	if next <= p.Last && next != x.emptyAt && !p.servesFromTail(next) && s.prefetched < s.PrefetchLimit {
+		x.startRead(next, &x.ahead, wal.DefaultReadBytes)
 	}
 }
 
-// read starts to refill a buffer.
-func (x *Prefetcher) read(seq wal.Sequence, into *buffer, size int) {
+// startRead starts to refill a buffer.
+func (x *Prefetcher) startRead(seq wal.Sequence, into *buffer, size int) {
 	s, files := x.it.store, into != &x.retry && x.receiver.TakesFiles(seq)
 	req := wal.ReadRequest{From: seq, MaxBytes: size, AllowFile: files, Heads: files}
-	if size == wal.DefaultReadBytes { // a small read is to hold little memory
+	if size == wal.DefaultReadBytes { // small reads stay small, to save memory
 		if s.prefetched < s.PrefetchLimit/2 {
 			req.DiskBytes = wal.MaxReadBytes
 		}
@@ -142,7 +142,7 @@ func (x *Prefetcher) read(seq wal.Sequence, into *buffer, size int) {
 		if into == &x.ahead && s.prefetched <= wal.MaxReadBytes {
 			req.MaxBytes, req.DiskBytes = wal.MaxReadBytes, wal.MaxReadBytes
 		}
-		if fresh := &x.it.buf; fresh.last+1 == seq && !fresh.parcel {
+		if fresh := &x.it.buf; fresh.last+1 == seq && !fresh.fromParcel {
 			req.After = fresh.chunk
 		}
 	}
@@ -151,16 +151,16 @@ func (x *Prefetcher) read(seq wal.Sequence, into *buffer, size int) {
 		req.DiskBytes = wal.MaxRangeBytes // a range that follows another; if it is read instead, the store reads less
 	}
 	if x.done == nil {
-		x.done = x.loaded
+		x.done = x.onLoaded
 	}
-	x.it.await(s.start(x.it.part, req, x.it.opts, true, x.done))
-	x.into, x.it.pending.reserved = into, reserved
+	x.it.setPending(s.startRead(x.it.part, req, x.it.opts, true, x.done))
+	x.readTarget, x.it.pending.reservedBytes = into, reserved
 	s.prefetched += reserved
 	x.release(into)
 }
 
-func (x *Prefetcher) loaded(o Outcome) {
-	p, ahead := x.it.part, x.into == &x.ahead
+func (x *Prefetcher) onLoaded(o Outcome) {
+	p, ahead := x.it.part, x.readTarget == &x.ahead
 	switch x.it.pending = nil; {
 	case o.File != nil:
 		if !ahead {
@@ -170,23 +170,23 @@ func (x *Prefetcher) loaded(o Outcome) {
 	case o.Overtaken && p.Survivors != nil: // the next read finds the parcel
 		o = Outcome{}
 	case o.empty && ahead: // it is still in the tail, or has left it a moment ago
-		x.noMore, o.Err = o.From, nil
+		x.emptyAt, o.Err = o.From, nil
 	case o.empty && o.Overtaken:
 		o.Err = nil
 	case o.Chunk != nil:
-		x.hold(x.into, &o)
+		x.hold(x.readTarget, &o)
 	}
-	if ahead || o.sparse { // Seek reports that gap when the receiver gets there
+	if ahead || o.compactedGap { // Seek reports that gap when the receiver gets there
 		o.Next = o.From
 	} else if o.Next > o.From {
 		p.First = max(p.First, o.Next)
 	}
-	x.receiver.Loaded(o, x.into == &x.retry)
+	x.receiver.Loaded(o, x.readTarget == &x.retry)
 }
 
 func (x *Prefetcher) hold(b *buffer, o *Outcome) {
 	x.release(b)
-	b.hold(o)
+	b.holdChunk(o)
 	x.it.store.prefetched += int64(b.chunk.Size())
 }
 
@@ -205,20 +205,20 @@ func (x *Prefetcher) Keep(hit *Hit) {
 		return
 	}
 	size := int64(c.Size())
-	for x.keptBytes+size > maxKeptBytes || s.kept+size > s.PrefetchLimit/4 {
+	for x.keptBytes+size > maxKeptBytes || s.keptBytes+size > s.PrefetchLimit/4 {
 		if len(x.kept) == 0 {
 			return
 		}
 		x.releaseOldest()
 	}
-	x.kept, x.keptBytes, s.kept = append(x.kept, buffer{}), x.keptBytes+size, s.kept+size
-	x.hold(&x.kept[len(x.kept)-1], &Outcome{Chunk: c, parcel: x.it.buf.parcel})
+	x.kept, x.keptBytes, s.keptBytes = append(x.kept, buffer{}), x.keptBytes+size, s.keptBytes+size
+	x.hold(&x.kept[len(x.kept)-1], &Outcome{Chunk: c, fromParcel: x.it.buf.fromParcel})
 }
 
 func (x *Prefetcher) releaseOldest() {
 	size := int64(x.kept[0].chunk.Size())
 	x.release(&x.kept[0])
-	x.kept, x.keptBytes, x.it.store.kept = slices.Delete(x.kept, 0, 1), x.keptBytes-size, x.it.store.kept-size
+	x.kept, x.keptBytes, x.it.store.keptBytes = slices.Delete(x.kept, 0, 1), x.keptBytes-size, x.it.store.keptBytes-size
 }
 
 // ReleaseKept undoes Keep for the oldest chunks, as far as they end at or before last.
@@ -241,7 +241,7 @@ func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
 // ReleaseRetries releases the chunk that was read for a retry.
 func (x *Prefetcher) ReleaseRetries() { x.release(&x.retry) }
 
-// All is a bound for ReleaseKept and ReleaseBefore that spares nothing.
+// All makes ReleaseKept and ReleaseBefore release every chunk.
 const All = ^wal.Sequence(0)
 
 // Close is Iterator.Close.
@@ -251,5 +251,5 @@ func (x *Prefetcher) Close() {
 	x.ReleaseKept(All)
 	x.Files.Drop()
 	x.it.Close()
-	x.noMore = 0
+	x.emptyAt = 0
 }

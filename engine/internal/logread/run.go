@@ -24,7 +24,7 @@ type Hit struct {
 	Size  int
 	Owner Owner
 
-	at *mark // the reader's position
+	position *recordMark // the reader's position
 }
 
 // Advance moves to the next record in Data and reports whether there is one.
@@ -32,14 +32,14 @@ func (h *Hit) Advance() bool {
 	if len(h.Data) == h.Size {
 		return false
 	}
-	*h.at = mark{h.at.off + h.Size, h.Record.Last() + 1}
+	*h.position = recordMark{h.position.off + h.Size, h.Record.Last() + 1}
 	h.Data = h.Data[h.Size:]
 	h.Size = wal.PeekRecord(h.Data, &h.Record)
 	return true
 }
 
-// take advances over at most limit bytes of whole records, and returns them and the sequence that follows.
-func (h *Hit) take(limit int) (records []byte, next wal.Sequence) {
+// takeRecords advances over at most limit bytes of whole records, and returns them and the sequence that follows.
+func (h *Hit) takeRecords(limit int) (records []byte, next wal.Sequence) {
 	records, next = h.Data[:0], h.Record.Sequence
 	for more := true; more && len(records)+h.Size <= limit; more = h.Advance() {
 		records, next = records[:len(records)+h.Size], h.Record.Last()+1
@@ -54,22 +54,22 @@ type run struct {
 	first, last wal.Sequence
 	// marks locate every markStride-th record, as far as a lookup has gone. Sequential reads do not need them; retries
 	// do.
-	marks []mark
+	marks []recordMark
 }
 
 const markStride = 64
 
-// mark is where a record begins.
-type mark struct {
+// recordMark is where a record begins.
+type recordMark struct {
 	off int
 	seq wal.Sequence
 }
 
 func (r *run) has(seq wal.Sequence) bool { return r.owner != nil && r.first <= seq && seq <= r.last }
 
-// find looks up seq, which the run has. It first tries the record at at and the next one, and leaves at on the record
-// found.
-func (r *run) find(at *mark, seq wal.Sequence, hit *Hit) {
+// find looks up seq, which must be in the run. It first tries the record that at points to and the next one, and moves
+// at to the record found.
+func (r *run) find(at *recordMark, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
 		if r.load(at, hit); hit.Record.Last() >= seq || hit.Advance() && hit.Record.Last() >= seq {
 			return
@@ -83,14 +83,14 @@ func (r *run) find(at *mark, seq wal.Sequence, hit *Hit) {
 	}
 }
 
-func (r *run) load(at *mark, hit *Hit) {
-	hit.Data, hit.Owner, hit.at = r.data[at.off:], r.owner, at
+func (r *run) load(at *recordMark, hit *Hit) {
+	hit.Data, hit.Owner, hit.position = r.data[at.off:], r.owner, at
 	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
 }
 
 // markBefore returns a mark fewer than markStride records before seq.
-func (r *run) markBefore(seq wal.Sequence) mark {
-	m := mark{0, r.first}
+func (r *run) markBefore(seq wal.Sequence) recordMark {
+	m := recordMark{0, r.first}
 	i := sort.Search(len(r.marks), func(i int) bool { return r.marks[i].seq > seq })
 	if i > 0 {
 		m = r.marks[i-1]
@@ -104,7 +104,7 @@ func (r *run) markBefore(seq wal.Sequence) mark {
 		if rec.Last() >= seq {
 			break
 		}
-		if m = (mark{m.off + n, rec.Last() + 1}); walked%markStride == 0 {
+		if m = (recordMark{m.off + n, rec.Last() + 1}); walked%markStride == 0 {
 			r.marks = append(r.marks, m)
 		}
 	}
@@ -115,17 +115,17 @@ func (r *run) markBefore(seq wal.Sequence) mark {
 type buffer struct {
 	chunk *wal.Chunk // nil unless they were read from disk
 	run
-	at     mark
-	ref    interface{ Release() }
-	parcel bool
+	position   recordMark
+	ref        interface{ Release() }
+	fromParcel bool
 }
 
-// hold replaces the contents with the chunk of a read.
-func (b *buffer) hold(o *Outcome) {
+// holdChunk replaces the contents with the chunk of a read.
+func (b *buffer) holdChunk(o *Outcome) {
 	c := o.Chunk
 	b.pin(&run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
-	b.chunk, b.parcel = c, o.parcel
-	if o.sparse {
+	b.chunk, b.fromParcel = c, o.fromParcel
+	if o.compactedGap {
 		b.first = min(o.From, c.First)
 	}
 }
@@ -158,13 +158,13 @@ func (b *buffer) find(seq wal.Sequence, hit *Hit) bool {
 	if !b.has(seq) {
 		return false
 	}
-	b.run.find(&b.at, seq, hit)
+	b.run.find(&b.position, seq, hit)
 	return true
 }
 
-// gathered is a pooled copy of records.
-type gathered bytebufferpool.ByteBuffer
+// pooledRecords is a pooled copy of records.
+type pooledRecords bytebufferpool.ByteBuffer
 
 var gatherBuffers bytebufferpool.Pool
 
-func (g *gathered) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }
+func (g *pooledRecords) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }

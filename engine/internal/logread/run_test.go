@@ -34,7 +34,7 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 				offsets = append(offsets, off)
 			}
 		}
-		var at mark
+		var at recordMark
 		var hit Hit
 		for range 200 {
 			i := rng.IntN(len(offsets))
@@ -57,11 +57,11 @@ func TestExpander_StaysWithinItsBounds(t *testing.T) {
 		if err := x.Read(&p, &rec, first+7, &m); err != nil || m.TimeMs != int64(first+7) || m.InRecord {
 			t.Fatalf("message %d: time %d, %v", first+7, m.TimeMs, err)
 		}
-		if work := x.TakeWork(); work != x.recent.header.RawLen {
+		if work := x.TakeWork(); work != x.lastUsed.header.RawLen {
 			t.Fatalf("%d bytes of work for one batch", work)
 		}
-		if x.bytes > maxExpandedBytes+x.recent.size() || len(x.cache) != x.order.Len() {
-			t.Fatalf("%d bytes in %d batches", x.bytes, len(x.cache))
+		if x.cachedBytes > maxExpandedBytes+x.lastUsed.size() || len(x.cache) != x.evictionOrder.Len() {
+			t.Fatalf("%d bytes in %d batches", x.cachedBytes, len(x.cache))
 		}
 	}
 }

@@ -53,15 +53,15 @@ type Search struct {
 	// Older reports that SinceMs has ruled out a stored message, and Aborted that one was left out for its transaction.
 	Older, Aborted bool
 
-	x     *Searcher
-	ended bool
-	it    Iterator
-	hit   Hit
-	msg   batch.Message
-	// The index has named candidates for the sequences before indexed, and has nothing for those from there up to
-	// scanTo.
-	candidates      []wal.Sequence
-	indexed, scanTo wal.Sequence
+	searcher *Searcher
+	ended    bool
+	it       Iterator
+	hit      Hit
+	msg      batch.Message
+	// candidates are the possible matches that the index has returned for the sequences before indexedTo. The sequences
+	// from there up to scanTo have no index, and must be scanned.
+	candidates        []wal.Sequence
+	indexedTo, scanTo wal.Sequence
 }
 
 // Complete reports whether the search has reached To.
@@ -80,7 +80,7 @@ type Searcher struct {
 
 // Start begins or queues s. Done may be called before it returns.
 func (x *Searcher) Start(s *Search) {
-	switch s.x, s.it = x, x.Store.Iterator(s.Partition, Options{}); {
+	switch s.searcher, s.it = x, x.Store.Iterator(s.Partition, Options{}); {
 	case len(x.running) < maxRunningSearches:
 		x.running = append(x.running, s)
 		s.begin()
@@ -103,7 +103,7 @@ func (x *Searcher) Refuse() {
 
 // finish ends a running search and gives its place to the next one.
 func (s *Search) finish(err error) {
-	x := s.x
+	x := s.searcher
 	s.it.Close()
 	s.ended, x.running = true, slices.DeleteFunc(x.running, func(o *Search) bool { return o == s })
 	if x.waiting.Len() > 0 {
@@ -123,20 +123,21 @@ func (s *Search) yield(f func()) {
 			f()
 		}
 	}
-	if !s.x.Store.post(resume) {
+	if !s.searcher.Store.post(resume) {
 		s.finish(ErrSearchEnded)
 	}
 }
 
-// resume returns the callback of a read. It continues in then, unless the read has failed or compaction has moved on.
-func (s *Search) resume(then func(Outcome)) func(Outcome) {
+// afterRead returns a callback that passes the outcome of a read to then. It handles three cases itself: an error, a
+// read of aborted ranges, and compaction during the read.
+func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 	return func(o Outcome) {
 		switch {
 		case o.Err != nil && !o.empty:
 			s.finish(o.Err)
 		case o.Ranges:
 			s.step()
-		case o.moved && s.Partition.Survivors != nil:
+		case o.startMoved && s.Partition.Survivors != nil:
 			s.it.Close()
 			s.begin()
 		default:
@@ -155,11 +156,11 @@ func (s *Search) begin() {
 	}
 	first := p.FirstSince(s.SinceMs) // before the read: the tail may lose records that the store has not seen
 	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: hitReadBytes}
-	s.it.loadRecords(req, s.resume(func(o Outcome) {
+	s.it.loadRecords(req, s.afterRead(func(o Outcome) {
 		if o.Chunk != nil {
 			first = o.Next
 		}
-		if !o.parcel { // no survivor is that late
+		if !o.fromParcel { // all messages in parcels are older
 			first = max(first, p.First)
 		}
 		s.From, s.Older = max(s.From, first), first > p.Oldest()
@@ -171,7 +172,7 @@ func (s *Search) begin() {
 func (s *Search) step() {
 	p, budget := s.Partition, s.Budget
 	for {
-		s.skip()
+		s.skipExcluded()
 		switch {
 		case p.dropped:
 			s.finish(ErrTopicGone)
@@ -183,12 +184,12 @@ func (s *Search) step() {
 			s.yield(s.step)
 			return
 		case s.Keys != nil && s.From >= max(s.scanTo, p.First): // survivors have no index
-			s.lookUp()
+			s.queryIndex()
 			return
 		}
 		switch kind, next := s.it.Seek(s.From, &s.hit); kind {
 		case Record:
-			if more, err := s.examine(); !more {
+			if more, err := s.visitRecord(); !more {
 				s.finish(err)
 				return
 			}
@@ -199,7 +200,7 @@ func (s *Search) step() {
 			s.load()
 			return
 		case Aborted:
-			s.charge(s.hit.Size)
+			s.spendBudget(s.hit.Size)
 			s.From, s.Aborted = next, true
 		default:
 			s.From = next
@@ -207,27 +208,27 @@ func (s *Search) step() {
 	}
 }
 
-// skip moves From past what is no longer stored and what the index rules out.
-func (s *Search) skip() {
+// skipExcluded moves From past what is no longer stored and what the index rules out.
+func (s *Search) skipExcluded() {
 	s.From = s.Partition.NextStored(s.From)
-	if s.From >= s.indexed {
+	if s.From >= s.indexedTo {
 		return
 	}
 	for len(s.candidates) > 0 && s.candidates[0] < s.From {
 		s.candidates = s.candidates[1:]
 	}
-	s.From = s.indexed
+	s.From = s.indexedTo
 	if len(s.candidates) > 0 {
 		s.From = s.candidates[0]
 	}
 	s.From = s.Partition.NextStored(s.From)
 }
 
-func (s *Search) lookUp() {
+func (s *Search) queryIndex() {
 	q := s.Keys
 	q.UntilMs = s.UntilMs
-	s.it.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.resume(func(Outcome) {
-		s.candidates, s.indexed, s.scanTo = q.Candidates, q.Next, q.ScanTo
+	s.it.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.afterRead(func(Outcome) {
+		s.candidates, s.indexedTo, s.scanTo = q.Candidates, q.Next, q.ScanTo
 		s.Budget -= q.Cost
 		if q.Past {
 			s.To = min(s.To, q.Next-1)
@@ -238,65 +239,65 @@ func (s *Search) lookUp() {
 
 func (s *Search) load() {
 	req := wal.ReadRequest{From: s.From}
-	if s.From < s.indexed || s.From == s.To {
+	if s.From < s.indexedTo || s.From == s.To {
 		req.MaxBytes = hitReadBytes
 	}
-	s.it.Load(req, s.resume(func(o Outcome) {
+	s.it.Load(req, s.afterRead(func(o Outcome) {
 		s.From = s.Partition.nextInSegments(&o)
 		if o.empty && s.From == o.From {
 			s.finish(o.Err)
 			return
 		}
 		if req.MaxBytes != 0 {
-			s.Budget = max(s.Budget-hitReadCost, 1) // what was read is examined
+			s.Budget = max(s.Budget-hitReadCost, 1) // leave enough to examine what was read
 		}
 		s.step()
 	}))
 }
 
-// examine visits the messages of s.hit from s.From on, and reports whether the search goes on.
-func (s *Search) examine() (more bool, err error) {
+// visitRecord visits the messages of s.hit from s.From on, and reports whether the search goes on.
+func (s *Search) visitRecord() (more bool, err error) {
 	rec := &s.hit.Record
 	if s.UntilMs != 0 && rec.TimestampMs >= s.UntilMs {
 		s.To = s.From - 1
 		return false, nil
 	}
 	if rec.Flags&wal.FlagBatch == 0 {
-		s.charge(s.hit.Size)
+		s.spendBudget(s.hit.Size)
 		s.msg = batch.Message{Key: rec.Key, Value: rec.Value}
-		return s.visit(), nil
+		return s.visitMessage(), nil
 	}
 	var body []byte
 	h, err := batch.ParseHeader(rec.Value)
 	if err == nil {
-		body, err = batch.Inflate(rec.Value, &s.x.scratch)
+		body, err = batch.Inflate(rec.Value, &s.searcher.scratch)
 	}
 	if err != nil {
 		return false, fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
 	}
-	s.charge(max(s.hit.Size, len(body)))
+	s.spendBudget(max(s.hit.Size, len(body)))
 	for seq, last := rec.Sequence, rec.Last(); seq <= min(last, s.To); seq++ {
 		n := batch.NextMessage(body, &h, &s.msg)
 		if n == 0 {
 			return false, fmt.Errorf("%w: the message at sequence %d is malformed", wal.ErrCorrupt, seq)
 		}
-		if body = body[n:]; seq == s.From && !s.visit() {
+		if body = body[n:]; seq == s.From && !s.visitMessage() {
 			return false, nil
 		}
 	}
 	return true, nil
 }
 
-func (s *Search) charge(bytes int) {
+func (s *Search) spendBudget(bytes int) {
 	s.Budget -= bytes
-	s.x.Examined.Add(uint64(bytes))
+	s.searcher.Examined.Add(uint64(bytes))
 }
 
-func (s *Search) visit() bool {
+func (s *Search) visitMessage() bool {
 	if !s.Visit(&s.hit.Record, s.From, &s.msg) {
 		return false
 	}
-	if s.From >= s.indexed {
+	if s.From >= s.indexedTo {
 		s.Scanned++
 	}
 	s.From++

@@ -10,8 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Sparse batches end here. Every read of one passes through the Store, which splits it into ordinary batches unless
-// the reader has asked for Options.Sparse. No file range has one, and the tail does not serve one directly.
+// Most readers never see a sparse batch. Every read of one passes through the Store, which splits it into ordinary
+// batches unless the reader has asked for Options.Sparse. No file range has one, and the tail does not serve one
+// directly.
 
 const (
 	// maxSplitBytes bounds the work and the memory of splitting for one read. One message may exceed it.
@@ -53,7 +54,7 @@ func hasSparse(c *wal.Chunk) bool {
 }
 
 // split returns the beginning of c, the result of r, without sparse batches. An error matches wal.ErrCorrupt.
-func (x *splitter) split(r *read, c *wal.Chunk) (*wal.Chunk, error) {
+func (x *splitter) split(r *pendingRead, c *wal.Chunk) (*wal.Chunk, error) {
 	x.part, x.out, x.next = r.part, x.out[:0], c.First
 	if !r.req.ByTime {
 		x.next = max(r.from, c.First)
@@ -72,8 +73,8 @@ func (x *splitter) split(r *read, c *wal.Chunk) (*wal.Chunk, error) {
 	return wal.ChunkOf(c.Stream, slices.Clone(x.out)), nil
 }
 
-// fits reports whether the result takes size more bytes. If not, it is complete.
-func (x *splitter) fits(size int) bool {
+// checkFit reports whether size more bytes fit in the result. If not, it clears the budget, which ends the split.
+func (x *splitter) checkFit(size int) bool {
 	if len(x.out) > 0 && len(x.out)+size > x.limit {
 		x.budget = 0
 		return false
@@ -82,7 +83,7 @@ func (x *splitter) fits(size int) bool {
 }
 
 func (x *splitter) copyRecord(encoded []byte, last wal.Sequence) {
-	if x.fits(len(encoded)) {
+	if x.checkFit(len(encoded)) {
 		x.out, x.next = append(x.out, encoded...), last+1
 		x.budget -= len(encoded)
 	}
@@ -129,21 +130,21 @@ func (x *splitter) endRun(source *wal.Record, first wal.Sequence, stored batch.C
 		codec = batch.Snappy // the fastest one
 	}
 	x.value = x.run.Finish(x.value[:0], codec)
-	if !x.fits(wal.RecordSize(0, len(x.value))) {
+	if !x.checkFit(wal.RecordSize(0, len(x.value))) {
 		return
 	}
 	if x.fillHoles && first > x.next {
-		x.put(&wal.Record{
+		x.appendRecord(&wal.Record{
 			Flags: wal.GapFlags, Sequence: x.next, TimestampMs: source.TimestampMs, LeaderEpoch: source.LeaderEpoch,
 			Value: wal.GapValue(uint32(first - x.next)),
 		})
 	}
 	part := PartOf(source, first, x.value)
-	x.put(&part)
+	x.appendRecord(&part)
 	x.budget -= x.run.Len() - len(x.value)
 }
 
-func (x *splitter) put(rec *wal.Record) {
+func (x *splitter) appendRecord(rec *wal.Record) {
 	at, size := len(x.out), wal.RecordSize(0, len(rec.Value))
 	x.out = slices.Grow(x.out, size)[:at+size]
 	wal.PutRecord(x.out[at:], rec)
@@ -170,7 +171,7 @@ func (p *Partition) readsTail(req *wal.ReadRequest) bool {
 // copyTail returns the result of such a request.
 func (p *Partition) copyTail(req *wal.ReadRequest) *wal.Chunk {
 	var hit Hit
-	p.find(new(position), req.From, &hit)
-	records, _ := hit.take(max(cmp.Or(req.MaxBytes, wal.DefaultReadBytes), hit.Size))
+	p.findInTail(new(tailPosition), req.From, &hit)
+	records, _ := hit.takeRecords(max(cmp.Or(req.MaxBytes, wal.DefaultReadBytes), hit.Size))
 	return wal.ChunkOf(p.Stream, slices.Clone(records))
 }

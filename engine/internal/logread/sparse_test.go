@@ -55,7 +55,7 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 	record, want := sparseRecord()
 	stored := wal.ChunkOf(wal.StreamID{}, record)
 	header, _ := batch.ParseHeader(record[wal.RecordHeaderLen:])
-	for _, r := range []read{
+	for _, r := range []pendingRead{
 		{req: wal.ReadRequest{MaxBytes: 1}},
 		{req: wal.ReadRequest{MaxBytes: 5000}},
 		{req: wal.ReadRequest{MaxBytes: wal.MaxReadBytes}},

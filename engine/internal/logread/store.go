@@ -13,7 +13,7 @@ var ErrNotReadable = fmt.Errorf("the records are neither in memory nor in a segm
 
 // Store reads partitions from disk, from their segments or their parcels. Every read ends in Finish.
 type Store struct {
-	// Done brings a finished read to Finish, or else to Discard. Any goroutine calls it. NewStore sets a default.
+	// Done must pass a finished read to Finish or Discard. Any goroutine may call it. NewStore sets a default.
 	Done func(*wal.ReadRequest)
 	// Clock returns the time of the turn. Only fetches and file ranges need it.
 	Clock func() (now time.Duration, wallMs uint64)
@@ -24,18 +24,18 @@ type Store struct {
 	// PrefetchLimit bounds Prefetched. Above it nothing is read ahead and reads are small.
 	PrefetchLimit int64
 
-	submit           func(*wal.ReadRequest)
-	post             func(func()) bool
-	prefetched, kept int64 // kept is the part of prefetched that Prefetcher.Keep has added
-	pending          map[*wal.ReadRequest]*read
-	spare            []*read
-	splitter         splitter
+	submit                func(*wal.ReadRequest)
+	post                  func(func()) bool
+	prefetched, keptBytes int64 // keptBytes is the part of prefetched that Prefetcher.Keep has added
+	pending               map[*wal.ReadRequest]*pendingRead
+	spare                 []*pendingRead
+	splitter              splitter
 }
 
 // NewStore returns a store. submit is wal.Store.Read. post runs a function on the loop in a later turn, and reports
 // false if there will be none; any goroutine calls it.
 func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
-	s := &Store{submit: submit, post: post, pending: make(map[*wal.ReadRequest]*read)}
+	s := &Store{submit: submit, post: post, pending: make(map[*wal.ReadRequest]*pendingRead)}
 	s.Done = func(req *wal.ReadRequest) {
 		if !post(func() { s.Finish(req) }) {
 			Discard(req)
@@ -44,19 +44,19 @@ func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 	return s
 }
 
-// read is a read in flight.
-type read struct {
+// pendingRead is a read in flight.
+type pendingRead struct {
 	req  wal.ReadRequest
 	then func(Outcome) // nil once the read is canceled
 	part *Partition
 	opts Options
-	// from is what was asked for, and first was Partition.First at that time.
-	from, first wal.Sequence
-	// delayed includes the parcels of delayed messages. If parcel is set, req reads that.
-	delayed  bool
-	parcel   Parcel
-	reserved int64 // its share of Store.prefetched
-	began    time.Duration
+	// from is the requested sequence, and firstAtStart was Partition.First when the read began.
+	from, firstAtStart wal.Sequence
+	// includeDelayed allows reading from the parcels of delayed messages. If parcel is set, req reads that parcel.
+	includeDelayed bool
+	parcel         Parcel
+	reservedBytes  int64 // its share of Store.prefetched
+	startedAt      time.Duration
 }
 
 // Outcome is the result of a read. Its memory and its file are borrowed for the duration of the callback.
@@ -78,10 +78,10 @@ type Outcome struct {
 	// have aborted or compacted messages that can no longer be told from the others.
 	Overtaken bool
 
-	moved  bool // Partition.First has changed during the read
-	empty  bool // the segments have nothing from From on
-	parcel bool // Chunk comes from a parcel
-	sparse bool // and compaction has removed what lies between From and Next
+	startMoved   bool // Partition.First has changed during the read
+	empty        bool // the segments have nothing from From on
+	fromParcel   bool // Chunk comes from a parcel
+	compactedGap bool // compaction has removed any messages between From and Next
 }
 
 // Head returns a borrowed chunk that begins with the first record.
@@ -99,29 +99,30 @@ func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outc
 		return
 	}
 	var hit Hit
-	p.find(new(position), seq, &hit)
+	p.findInTail(new(tailPosition), seq, &hit)
 	then(Outcome{From: seq, Next: seq, Records: hit.Data})
 }
 
 // Read reads from p's segments or parcels, and calls then in a later turn. It applies no isolation, so it is for
 // callers that know what they are looking for. Others use an Iterator. req.Done, if set, replaces Store.Done.
 func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
-	s.start(p, req, Options{}, !req.ByTime, then)
+	s.startRead(p, req, Options{}, !req.ByTime, then)
 }
 
-// start chooses the source of a read and submits it.
-func (s *Store) start(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *read {
+// startRead chooses the source of a read and submits it.
+func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *pendingRead {
 	r := s.newRead()
-	*r = read{req: req, then: then, part: p, opts: opts, from: req.From, first: p.First, delayed: delayed}
+	*r = pendingRead{req: req, then: then, part: p, opts: opts, from: req.From, firstAtStart: p.First,
+		includeDelayed: delayed}
 	r.req.Stream, r.req.Nested = p.Stream, p.Nested
-	if pc, ok := p.delayedFrom(req.From); ok && delayed {
+	if pc, ok := p.nextDelayedParcel(req.From); ok && delayed {
 		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.Timers, From: pc.At, MaxBytes: 1, Nested: true, Done: req.Done}
 	}
 	if r.req.After != nil {
 		r.req.After.Retain()
 	}
 	if r.req.AllowFile {
-		r.began, _ = s.Clock()
+		r.startedAt, _ = s.Clock()
 	}
 	if r.req.Done == nil {
 		r.req.Done = s.Done
@@ -142,12 +143,12 @@ func (s *Store) start(p *Partition, req wal.ReadRequest, opts Options, delayed b
 	return r
 }
 
-func (s *Store) newRead() (r *read) {
+func (s *Store) newRead() (r *pendingRead) {
 	if n := len(s.spare); n > 0 {
 		r, s.spare = s.spare[n-1], s.spare[:n-1]
 		return r
 	}
-	return new(read)
+	return new(pendingRead)
 }
 
 // Awaits reports whether req is one of the store's reads in flight.
@@ -167,24 +168,24 @@ func (s *Store) Finish(req *wal.ReadRequest) {
 		return
 	}
 	delete(s.pending, req)
-	s.prefetched -= r.reserved
+	s.prefetched -= r.reservedBytes
 	if req.File != nil {
 		now, _ := s.Clock()
-		s.Budget.Observe(now - r.began)
+		s.Budget.Observe(now - r.startedAt)
 	}
 	if r.then != nil {
 		r.then(r.outcome(&s.splitter))
 	}
 	Discard(req)
-	*r = read{}
+	*r = pendingRead{}
 	s.spare = append(s.spare, r)
 }
 
-// outcome compares a finished read with what has become of its partition meanwhile.
-func (r *read) outcome(x *splitter) Outcome {
+// outcome builds the result of a finished read, allowing for trims and compaction since the read began.
+func (r *pendingRead) outcome(x *splitter) Outcome {
 	p, req, chunk := r.part, &r.req, r.req.Chunk
-	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err, moved: p.First != r.first}
-	if o.Err == nil && r.delayed {
+	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err, startMoved: p.First != r.firstAtStart}
+	if o.Err == nil && r.includeDelayed {
 		chunk, o.Err = r.unpack()
 	}
 	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparse(chunk) {
@@ -195,9 +196,9 @@ func (r *read) outcome(x *splitter) Outcome {
 	case req.File != nil:
 		o.File = req.File
 	case chunk != nil:
-		o.Chunk, o.Records, o.Next, o.parcel = chunk, chunk.Bytes(), max(r.from, chunk.First), chunk.Stream != p.Stream
-		o.Overtaken = bySequence && !o.parcel && r.from < p.First
-		o.sparse = bySequence && o.parcel && p.Survivors != nil
+		o.Chunk, o.Records, o.Next, o.fromParcel = chunk, chunk.Bytes(), max(r.from, chunk.First), chunk.Stream != p.Stream
+		o.Overtaken = bySequence && !o.fromParcel && r.from < p.First
+		o.compactedGap = bySequence && o.fromParcel && p.Survivors != nil
 	case bySequence:
 		o.Err, o.empty, o.Next, o.Overtaken = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
 	}

@@ -36,7 +36,7 @@ type Partition struct {
 	dropped bool
 }
 
-// Drop marks the partition of a deleted topic. Its rounds leave the tail in their turn.
+// Drop marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
 func (p *Partition) Drop() { p.runs, p.dropped = container.Deque[run]{}, true }
 
 // Dropped reports whether the topic was deleted.
@@ -52,25 +52,25 @@ func (p *Partition) servesFromTail(seq wal.Sequence) bool {
 	return seq >= p.First && seq > p.LastSparse && p.InTail(seq)
 }
 
-// position speeds up a reader's next lookup in the tail. The zero value is valid.
-type position struct {
+// tailPosition speeds up a reader's next lookup in the tail. The zero value is valid.
+type tailPosition struct {
 	run uint64
-	at  mark
+	at  recordMark
 }
 
-// find looks up a message that is in the tail.
-func (p *Partition) find(pos *position, seq wal.Sequence, hit *Hit) {
+// findInTail looks up a message that is in the tail.
+func (p *Partition) findInTail(pos *tailPosition, seq wal.Sequence, hit *Hit) {
 	p.runOf(pos, seq).find(&pos.at, seq, hit)
 }
 
 // runOf moves pos to the run that has seq.
-func (p *Partition) runOf(pos *position, seq wal.Sequence) *run {
+func (p *Partition) runOf(pos *tailPosition, seq wal.Sequence) *run {
 	i := int(pos.run - p.runs.Popped())
 	if !p.runHas(i, seq) {
 		if i++; !p.runHas(i, seq) {
-			i = p.search(seq)
+			i = p.searchRuns(seq)
 		}
-		*pos = position{run: p.runs.Popped() + uint64(i)}
+		*pos = tailPosition{run: p.runs.Popped() + uint64(i)}
 	}
 	return p.runs.At(i)
 }
@@ -79,8 +79,8 @@ func (p *Partition) runHas(i int, seq wal.Sequence) bool {
 	return i >= 0 && i < p.runs.Len() && p.runs.At(i).has(seq)
 }
 
-// search returns the index of the first run that reaches seq.
-func (p *Partition) search(seq wal.Sequence) int {
+// searchRuns returns the index of the first run that reaches seq.
+func (p *Partition) searchRuns(seq wal.Sequence) int {
 	return sort.Search(p.runs.Len(), func(i int) bool { return p.runs.At(i).last >= seq })
 }
 
@@ -132,7 +132,7 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 	added := run{owner: r, data: r.Data(e), first: e.First, last: e.Last()}
 	if e.First < from {
 		var hit Hit
-		added.find(new(mark), from, &hit)
+		added.find(new(recordMark), from, &hit)
 		added.data, added.first, added.marks = hit.Data, hit.Record.Sequence, nil
 	}
 	if t.rounds.Len() == 0 || t.rounds.Back().round != r {

@@ -10,12 +10,12 @@ type Watcher interface {
 	Watches() *Bounds
 }
 
-// due reports whether f has no more reason to wait.
-func (f *fetch) due() bool {
+// isReady reports whether f has no more reason to wait.
+func (f *fetch) isReady() bool {
 	if f.read.From <= f.end() {
 		return true
 	}
-	return f.watched != nil && (f.part.dropped || *f.watched != f.bounds())
+	return f.knownBounds != nil && (f.part.dropped || *f.knownBounds != f.bounds())
 }
 
 func (f *fetch) bounds() Bounds {
