@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// adopt makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
-func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
-	route, adopted, err := r.admitAdoption(encoded)
+// adoptTopic makes a plain topic a spread topic, and returns its route. The request and the result are encoded routes.
+func (r *linkRequest) adoptTopic(encoded []byte) ([]byte, error) {
+	route, adopted, err := r.validateAdoption(encoded)
 	if err != nil {
 		return nil, err
 	}
@@ -24,9 +24,9 @@ func (r *linkRequest) adopt(encoded []byte) ([]byte, error) {
 	return route.Append(nil), nil
 }
 
-// checkAdoption runs the checks of adopt, changes nothing, and returns who uses the topic.
+// checkAdoption runs the checks of adoptTopic without changing anything, and returns the topic's clients.
 func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error) {
-	route, adopted, err := r.admitAdoption(encoded)
+	route, adopted, err := r.validateAdoption(encoded)
 	if err != nil || adopted {
 		return kafkahome.TopicUsers{}, err
 	}
@@ -36,9 +36,9 @@ func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error
 	return r.usersOf(route.Topic)
 }
 
-// admitAdoption has the checks that the engine does not make. If an earlier attempt has adopted the topic, it returns
-// that attempt's route.
-func (r *linkRequest) admitAdoption(encoded []byte) (route protocol.TopicRoute, adopted bool, err error) {
+// validateAdoption decodes the route and runs the checks that the engine does not. If an earlier attempt has adopted
+// the topic, it returns that attempt's route.
+func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRoute, adopted bool, err error) {
 	if err := route.Decode(encoded); err != nil {
 		return route, false, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
 	}
@@ -50,7 +50,7 @@ func (r *linkRequest) admitAdoption(encoded []byte) (route protocol.TopicRoute, 
 	}
 	// A transaction that begins after this check fails like any that writes a spread topic, and aborts.
 	if id := r.openTransaction(route.Topic); id != "" {
-		return route, false, conflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
+		return route, false, routeConflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
 			"and transactions cannot write spread topics", route.Topic, id)
 	}
 	return route, false, nil
@@ -77,7 +77,7 @@ func (r *linkRequest) openTransaction(topic string) (id string) {
 func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err error) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {
-		return users, conflict("topic %.64q was created meanwhile; repeat the command", topic)
+		return users, routeConflict("topic %.64q was created meanwhile; repeat the command", topic)
 	}
 	producers, err := r.view.Engine.KafkaProducers(r.ctx, t.ID)
 	if err != nil {
@@ -105,7 +105,7 @@ func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err err
 func (r *linkRequest) extendGroups(e kafkahome.Extension) (kafkahome.Rewound, error) {
 	t, ok := r.view.Registry.ByName(e.Topic)
 	if !ok || t.Route == nil || t.Route.ID != e.Route {
-		return kafkahome.Rewound{}, conflict("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
+		return kafkahome.Rewound{}, routeConflict("the home has no spread topic %.64q with route id %d", e.Topic, e.Route)
 	}
 	added, ok := r.s.groups.Extend(t, int(e.Partitions))
 	if !ok {

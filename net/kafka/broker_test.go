@@ -105,7 +105,7 @@ func (b *testBroker) stop() {
 		!m.login.TryAcquire(loginBudget) || !m.fetch.TryAcquire(fetchBudget) || !m.readAhead.TryAcquire(readAheadBudget) {
 		b.t.Error("a memory budget was not given back")
 	}
-	if n := m.loans.Load(); n != 0 {
+	if n := m.borrowedReads.Load(); n != 0 {
 		b.t.Errorf("%d reads were not given back to the engine", n)
 	}
 }

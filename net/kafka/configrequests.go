@@ -23,8 +23,8 @@ import (
 
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 
-// entries lists configs by name. Those in set override the defaults.
-func entries(defaults, set configs) (list []configEntry) {
+// listConfigEntries lists configs by name. Those in set override the defaults.
+func listConfigEntries(defaults, set configs) (list []configEntry) {
 	maps.Copy(defaults, set)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
 		e := configEntry{Name: name, Value: new(defaults[name]), IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig}
@@ -40,7 +40,7 @@ func entries(defaults, set configs) (list []configEntry) {
 // majority is the number of nodes that a write with acks=all waits for.
 func (c *conn) majority() int { return len(c.s.nodes())/2 + 1 }
 
-// topicConfigs never reports more in-sync replicas than writes wait for.
+// topicConfigs lists a topic's configs. It caps min.insync.replicas at the majority that writes wait for.
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 	set := configs(t.Settings.ReportedKafkaConfigs())
 	if set.minInSync() > c.majority() {
@@ -52,11 +52,11 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 		defaults[metadata.ConfigMinCompactionLag] = strconv.FormatUint(times.MinLagMs, 10)
 		defaults[metadata.ConfigDeleteRetention] = strconv.FormatUint(times.TombstoneMs, 10)
 	}
-	return entries(defaults, set)
+	return listConfigEntries(defaults, set)
 }
 
 func (c *conn) brokerConfigs() []configEntry {
-	list := entries(configs{
+	list := listConfigEntries(configs{
 		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes())),
 		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
 		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.majority()),
@@ -102,7 +102,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 
 // configChange is one resource of AlterConfigs or IncrementalAlterConfigs.
 type configChange struct {
-	resource
+	configResource
 	// replace clears the configs before the edits.
 	replace bool
 	edits   []configEdit
@@ -112,7 +112,7 @@ type configChange struct {
 
 type configEdit = kmsg.IncrementalAlterConfigsRequestResourceConfig
 
-type resource struct {
+type configResource struct {
 	kind kmsg.ConfigResourceType
 	name string
 }
@@ -123,13 +123,13 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
 	}
 	changes := make([]configChange, len(req.Resources))
 	for i, asked := range req.Resources {
-		changes[i] = configChange{resource: resource{asked.ResourceType, asked.ResourceName}, replace: true}
+		changes[i] = configChange{configResource: configResource{asked.ResourceType, asked.ResourceName}, replace: true}
 		for _, e := range asked.Configs {
 			changes[i].edits = append(changes[i].edits, configEdit{Name: e.Name, Value: e.Value})
 		}
 	}
 	resp := kmsg.NewPtrAlterConfigsResponse()
-	for i, r := range c.alterAll(changes, req.ValidateOnly) {
+	for i, r := range c.applyConfigChanges(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
 			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
@@ -143,11 +143,12 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 	}
 	changes := make([]configChange, len(req.Resources))
 	for i, asked := range req.Resources {
-		changes[i] = configChange{resource: resource{asked.ResourceType, asked.ResourceName}, edits: asked.Configs}
+		changes[i] = configChange{configResource: configResource{asked.ResourceType, asked.ResourceName},
+			edits: asked.Configs}
 		_, changes[i].finishesImport = importTag(&asked.UnknownTags)
 	}
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
-	for i, r := range c.alterAll(changes, req.ValidateOnly) {
+	for i, r := range c.applyConfigChanges(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
 			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
@@ -155,39 +156,39 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 	return resp
 }
 
-// alterAll returns the result of each change.
-func (c *conn) alterAll(changes []configChange, validateOnly bool) []refusal {
+// applyConfigChanges applies each change separately, and returns the results in the same order.
+func (c *conn) applyConfigChanges(changes []configChange, validateOnly bool) []refusal {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	results := make([]refusal, len(changes))
-	twice := repeated(changes, func(ch configChange) resource { return ch.resource })
+	twice := duplicateKeys(changes, func(ch configChange) configResource { return ch.configResource })
 	for i, ch := range changes {
 		switch {
-		case twice[ch.resource]:
+		case twice[ch.configResource]:
 			results[i] = refuse(api.ErrInvalidRequest, "the request names this resource more than once")
-		case len(repeated(ch.edits, func(e configEdit) string { return e.Name })) > 0:
+		case len(duplicateKeys(ch.edits, func(e configEdit) string { return e.Name })) > 0:
 			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
 		case ch.kind == kmsg.ConfigResourceTypeGroupConfig:
 			results[i].code, results[i].text = c.s.shares.AlterConfigs(ctx, &c.Call, share.ConfigChange{
 				Group: ch.name, Edits: ch.edits, Replace: ch.replace, ValidateOnly: validateOnly,
 			})
 		default:
-			results[i] = c.alter(ctx, ch, validateOnly)
+			results[i] = c.alterTopicConfigs(ctx, ch, validateOnly)
 		}
 	}
 	return results
 }
 
-// alter commits a change of a topic's configs.
-func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) refusal {
+// alterTopicConfigs commits a change of a topic's configs.
+func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateOnly bool) refusal {
 	if ch.kind != kmsg.ConfigResourceTypeTopic {
 		return refuse(api.ErrPolicyViolation,
 			"only topic and group configs can be changed; the broker's are in mortard's configuration")
 	}
-	c.s.altering.Lock()
-	defer c.s.altering.Unlock()
+	c.s.configMu.Lock()
+	defer c.s.configMu.Unlock()
 	c.Refresh()
-	if r := c.mayManage(ch.name); r.code != 0 {
+	if r := c.checkManageTopic(ch.name); r.code != 0 {
 		return r
 	}
 	t, code := c.Topic(ch.name)
@@ -195,7 +196,7 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 		return refusal{code: code}
 	}
 	set := configs(t.Settings.AllKafkaConfigs())
-	if ch.concernsCleanup() { // otherwise a policy that is only implied must not be stored: it would suspend retention
+	if ch.affectsCleanup() { // otherwise a policy that is only implied must not be stored: it would suspend retention
 		set = t.Settings.ReportedKafkaConfigs()
 	}
 	if ch.replace {
@@ -210,8 +211,8 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if err != nil {
 		return refuse(api.ErrInvalidConfig, "%v", err)
 	}
-	if ch.concernsCleanup() {
-		settings = c.followPolicy(t.Settings, settings)
+	if ch.affectsCleanup() {
+		settings = c.applyCleanupPolicy(t.Settings, settings)
 	}
 	if ch.finishesImport {
 		if r := finishImport(&settings); r.code != 0 {
@@ -221,40 +222,40 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if validateOnly {
 		return refusal{}
 	}
-	_, r := c.declare(ctx, updateOp, &protocol.Declare{
+	_, r := c.declareTopic(ctx, updateOp, &protocol.Declare{
 		Topic: []byte(ch.name), Settings: configPatch(t.Settings, settings),
 		Flags: protocol.DeclareFlagUpdate | protocol.DeclareFlagSettings | protocol.DeclareFlagMerge,
 	})
 	if r.code == 0 {
-		c.logUnmet(ch.name, settings, 0)
+		c.logUnmetSettings(ch.name, settings, 0)
 	}
 	return r
 }
 
-// concernsCleanup reports whether the change may touch the cleanup policy or a retention limit.
-func (ch *configChange) concernsCleanup() bool {
+// affectsCleanup reports whether the change may touch the cleanup policy or a retention limit.
+func (ch *configChange) affectsCleanup() bool {
 	return ch.replace || slices.ContainsFunc(ch.edits, func(e configEdit) bool {
 		return e.Name == cleanupPolicy || e.Name == retentionMs || e.Name == retentionBytes
 	})
 }
 
-// followPolicy maps a new cleanup.policy to the native setting. Below feature level 3 it is only stored.
-func (c *conn) followPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
+// applyCleanupPolicy maps a new cleanup.policy to the native setting. Below feature level 3 it is only stored.
+func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
 	if feature.Level(c.View.Registry.FeatureLevel()) < feature.Compaction.Level {
 		return s
 	}
 	return s.FollowPolicy(was)
 }
 
-// configPatch names only what changes, so that a concurrent native change of other settings survives. A change of the
-// policy also names the limits that it puts into force.
+// configPatch returns a JSON patch of the settings. It omits unchanged native settings, so that a concurrent change of
+// those survives. If the topic begins to delete messages, the patch includes both retention limits.
 func configPatch(was, s metadata.TopicSettings) []byte {
 	patch := map[string]any{"kafka": s.Kafka.Map()}
-	wakes := s.Deletes() && !was.Deletes()
-	if wakes || s.Retention.Ms != was.Retention.Ms {
+	startsDeleting := s.Deletes() && !was.Deletes()
+	if startsDeleting || s.Retention.Ms != was.Retention.Ms {
 		patch["retention_ms"] = s.Retention.Ms
 	}
-	if wakes || s.Retention.Bytes != was.Retention.Bytes {
+	if startsDeleting || s.Retention.Bytes != was.Retention.Bytes {
 		patch["retention_bytes"] = s.Retention.Bytes
 	}
 	if s.Retention.Unread != was.Retention.Unread {
@@ -270,10 +271,11 @@ func configPatch(was, s metadata.TopicSettings) []byte {
 	return text
 }
 
-// logUnmet logs what a client asked of a topic and does not get. replicas is the requested replication factor, or 0.
-func (c *conn) logUnmet(topic string, s metadata.TopicSettings, replicas int) {
+// logUnmetSettings logs configs that have no effect, and requests for more replicas than the topic gets. replicas is
+// the requested replication factor, or 0.
+func (c *conn) logUnmetSettings(topic string, s metadata.TopicSettings, replicas int) {
 	set, log := configs(s.Kafka.Map()), c.s.opts.Logger
-	if names := set.inert(s.Compaction == metadata.Compacting); len(names) > 0 {
+	if names := set.ineffectiveNames(s.Compaction == metadata.Compacting); len(names) > 0 {
 		log.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(),
 			"topic", topic, "configs", strings.Join(names, ","))
 	}

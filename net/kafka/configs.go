@@ -66,8 +66,8 @@ func (c configs) minInSync() int {
 	return n
 }
 
-// inert returns the names of the configs in c that do not do what they do in Kafka.
-func (c configs) inert(compacting bool) (names []string) {
+// ineffectiveNames returns the names of the configs in c that do not do what they do in Kafka.
+func (c configs) ineffectiveNames(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
 		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
@@ -87,8 +87,8 @@ func (c configs) inert(compacting bool) (names []string) {
 	return names
 }
 
-// repeated returns the keys that occur more than once among items.
-func repeated[T any, K comparable](items []T, key func(T) K) map[K]bool {
+// duplicateKeys returns the keys that occur more than once among items.
+func duplicateKeys[T any, K comparable](items []T, key func(T) K) map[K]bool {
 	seen, again := map[K]bool{}, map[K]bool{}
 	for _, item := range items {
 		k := key(item)

@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errBadRequest marks what closes a connection because Kafka has no response for it.
+// errBadRequest marks errors for which Kafka has no response. They close the connection.
 var errBadRequest = errors.New("bad request")
 
 func badRequest(format string, args ...any) error {
@@ -38,18 +38,18 @@ type conn struct {
 	// external says that the client came through Options.ExternalAddr.
 	external bool
 
-	// cancel ends Context. due is for waits other than those of the pipeline.
-	cancel  context.CancelCauseFunc
-	due     dueTick
-	reading readAge
+	// cancel ends Context. watchdogDeadline covers waits outside the pipeline, whose requests have their own.
+	cancel           context.CancelCauseFunc
+	watchdogDeadline tickDeadline
+	readAge          readAge
 
-	login    login
-	listing  listing
-	pipeline pipeline
-	fetcher  fetcher
-	ahead    readAhead
+	login      loginState
+	info       connInfo
+	pipeline   pipeline
+	fetcher    fetcher
+	prefetched readAhead
 
-	// ingress leads to engine. unflushed is set while it holds requests.
+	// ingress queues requests for engine. unflushed is set while it holds some.
 	engine    *engine.Engine
 	ingress   *engine.Ingress
 	unflushed bool
@@ -59,7 +59,7 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c := &conn{s: s, tcp: tcp, nc: tcp}
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
-	c.socket.init(tcp, c.flush)
+	c.socket.init(tcp, c.flushIngress)
 	c.Queues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
 	return c
@@ -68,25 +68,25 @@ func newConn(s *Server, tcp *net.TCPConn) *conn {
 func (c *conn) serve() {
 	err := c.startTLS()
 	for err == nil && c.Context.Err() == nil {
-		err = c.next()
+		err = c.serveNextRequest()
 	}
-	c.flush()
+	c.flushIngress()
 	c.pipeline.close()
-	c.ahead.discard()
+	c.prefetched.discard()
 	c.fetcher.incremental.abandon(&c.s.fetchSessions)
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
-		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
+		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remoteAttr(), slog.Any("error", err))
 	}
 	c.logTLSFailure(err)
-	if c.login.lapsing {
+	if c.login.needsRenewal {
 		if c.cancel(api.ErrLoginLapsed); c.Session.Expired() {
 			c.Session.LogExpired()
 		}
 	}
-	turnedAway := errors.Is(err, errNoData) || errors.Is(err, errNoHome)
-	if turnedAway || c.login.lapsing && c.login.step != rejected { // a refusal must reach the client
-		c.reset()
+	unavailable := errors.Is(err, errDataIncomplete) || errors.Is(err, errHomeUnavailable)
+	if unavailable || c.login.needsRenewal && c.login.step != rejected { // a refusal must reach the client
+		c.closeWithReset()
 	}
 	_ = c.nc.Close()
 	c.verifySentFiles()
@@ -103,22 +103,22 @@ func (c *conn) logTLSFailure(err error) {
 		msg = "Kafka connection closed: too many TLS key updates in a row; " +
 			"raise a Java client's jdk.tls.keyLimits, or have it use TLS 1.2"
 	}
-	c.s.warn(logevent.KafkaTLSFailed, msg, c.remote(), slog.String("client", c.ClientID), slog.Any("error", err))
+	c.s.warn(logevent.KafkaTLSFailed, msg, c.remoteAttr(), slog.String("client", c.ClientID), slog.Any("error", err))
 }
 
-// reset turns a client away for now; the protocol has no way to say why. It must not see an orderly close: before the
-// first response, franz-go takes that for a missing TLS or SASL setting and fails its buffered records.
-func (c *conn) reset() {
+// closeWithReset ends the connection with a TCP reset, so that the client tries again later. After an orderly close
+// before the first response, franz-go would assume a missing TLS or SASL setting and fail its buffered records.
+func (c *conn) closeWithReset() {
 	_ = c.tcp.SetLinger(0)
 	_ = c.tcp.Close()
 }
 
-func (c *conn) remote() slog.Attr { return slog.String("remote", c.tcp.RemoteAddr().String()) }
+func (c *conn) remoteAttr() slog.Attr { return slog.String("remote", c.tcp.RemoteAddr().String()) }
 
-// next reads and handles one request.
-func (c *conn) next() error {
+// serveNextRequest reads and handles one request.
+func (c *conn) serveNextRequest() error {
 	c.expireReadAhead()
-	size, err := c.nextSize()
+	size, err := c.readRequestSize()
 	if err != nil {
 		return err
 	}
@@ -130,14 +130,14 @@ func (c *conn) next() error {
 		return err
 	}
 	c.s.counters.requests.Add(1)
-	if kmsg.Key(h.key) == kmsg.Produce && !r.unserved {
+	if kmsg.Key(h.key) == kmsg.Produce && !r.unsupported {
 		return c.readProduce(h, size)
 	}
-	c.flush()
+	c.flushIngress()
 	if c.pipeline.wait(); c.Context.Err() != nil {
 		return c.Context.Err() // the client may have given up on this request long ago
 	}
-	held, err := c.reserve(size, charge{c.s.memory.decoded, int64(size) * decodedFactor})
+	held, err := c.reserveMemory(size, reservation{c.s.memory.decoded, int64(size) * decodedSizeFactor})
 	if err != nil {
 		return err
 	}
@@ -147,35 +147,35 @@ func (c *conn) next() error {
 	if _, err := io.ReadFull(c.in, frame); err != nil {
 		return err
 	}
-	return c.handle(h, r, frame)
+	return c.handleRequest(h, r, frame)
 }
 
-// nextSize waits for a request and consumes its size.
-func (c *conn) nextSize() (int, error) {
-	c.socket.makeRoom(sizeLen)
-	c.readWithin(idleTimeout)
+// readRequestSize waits for a request and consumes its size.
+func (c *conn) readRequestSize() (int, error) {
+	c.socket.flushIfFull(sizeLen)
+	c.setReadTimeout(idleTimeout)
 	b, err := c.in.Peek(sizeLen)
 	if err != nil {
 		return 0, err
 	}
 	size := int(int32(be.Uint32(b)))
-	c.socket.makeRoom(size)
+	c.socket.flushIfFull(size)
 	if _, err = c.in.Discard(sizeLen); size > c.in.Buffered() {
-		c.readWithin(transferTimeout)
+		c.setReadTimeout(transferTimeout)
 	}
 	return size, err
 }
 
-func (c *conn) readWithin(d time.Duration) {
+func (c *conn) setReadTimeout(d time.Duration) {
 	deadline := c.login.deadline
-	if !c.mustLogIn() && !c.login.lapsing {
+	if !c.mustLogIn() && !c.login.needsRenewal {
 		deadline = time.Now().Add(d)
 	}
 	_ = c.nc.SetReadDeadline(deadline) // a closed connection fails the read
 }
 
-// peekHeader decides from a request's first bytes whether it is read at all.
-func (c *conn) peekHeader(size int) (h header, r route, err error) {
+// peekHeader checks a request's size, key and version, and the login state, before the body is read.
+func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	if size < minRequestLen || size > maxProduceBytes {
 		return h, r, badRequest("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
 	}
@@ -183,18 +183,18 @@ func (c *conn) peekHeader(size int) (h header, r route, err error) {
 	if err != nil {
 		return h, r, err
 	}
-	h = header{int16(be.Uint16(b)), int16(be.Uint16(b[2:])), int32(be.Uint32(b[4:]))}
+	h = requestHeader{int16(be.Uint16(b)), int16(be.Uint16(b[2:])), int32(be.Uint32(b[4:]))}
 	r, known := c.s.routeOf(h)
 	if !known {
 		return h, r, badRequest("%s (key %d) version %d is unknown", kmsg.NameForKey(h.key), h.key, h.version)
 	}
-	if err := c.admit(h, r); err != nil {
+	if err := c.admitRequest(h, r); err != nil {
 		return h, r, err
 	}
 	limit := maxRequestBytes
 	if c.Session == nil {
 		limit = maxLoginBytes
-	} else if kmsg.Key(h.key) == kmsg.Produce && !r.unserved {
+	} else if kmsg.Key(h.key) == kmsg.Produce && !r.unsupported {
 		limit = maxProduceBytes
 	}
 	if size > limit {
@@ -203,41 +203,42 @@ func (c *conn) peekHeader(size int) (h header, r route, err error) {
 	return h, r, nil
 }
 
-// reserve waits for the memory of a request. large is what it costs unless it is small.
-func (c *conn) reserve(size int, large charge) (charge, error) {
+// reserveMemory waits until a request fits in its memory budget. large is the reservation to make if size exceeds
+// smallRequestBytes. Before login, it fails instead of waiting.
+func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 	held := large
 	switch {
 	case c.Session == nil:
-		if held = (charge{c.s.memory.login, int64(size)}); size <= smallRequestBytes {
-			return charge{}, nil
+		if held = (reservation{c.s.memory.login, int64(size)}); size <= smallRequestBytes {
+			return reservation{}, nil
 		} else if !held.budget.TryAcquire(held.bytes) {
-			return charge{}, badRequest("too many large requests before login are in progress")
+			return reservation{}, badRequest("too many large requests before login are in progress")
 		}
 		return held, nil
 	case size <= smallRequestBytes:
 		if _, err := c.in.Peek(size); err != nil {
-			return charge{}, err
+			return reservation{}, err
 		}
-		held = charge{c.s.memory.small, int64(size)}
+		held = reservation{c.s.memory.small, int64(size)}
 	}
 	if !held.budget.TryAcquire(held.bytes) {
-		c.flush()
-		c.s.watchdog.start(&c.due, c.Broker.View().Writable)
-		defer c.due.stop()
+		c.flushIngress()
+		c.s.watchdog.start(&c.watchdogDeadline, c.Broker.View().Writable)
+		defer c.watchdogDeadline.stop()
 		if err := held.budget.Acquire(c.Context, held.bytes); err != nil {
-			return charge{}, err
+			return reservation{}, err
 		}
-		c.readWithin(transferTimeout)
+		c.setReadTimeout(transferTimeout)
 	}
 	return held, nil
 }
 
-// begin sets up c.Call for a request and returns a cursor at its body.
-func (c *conn) begin(h header, frame []byte, flexible bool) cursor {
-	body := cursor{rest: frame[minRequestLen:]}
+// beginRequest sets up c.Call for a request, and returns a reader positioned at its body.
+func (c *conn) beginRequest(h requestHeader, frame []byte, flexible bool) wireReader {
+	body := wireReader{rest: frame[minRequestLen:]}
 	if id := body.string(); string(id) != c.ClientID { // never compact
 		c.ClientID = string(id)
-		c.listing.client.Store(new(protocol.CleanClientName(c.ClientID)))
+		c.info.client.Store(new(protocol.CleanClientName(c.ClientID)))
 	}
 	body.flexible = flexible
 	body.skipTags()
@@ -246,45 +247,45 @@ func (c *conn) begin(h header, frame []byte, flexible bool) cursor {
 	return body
 }
 
-// decode sets up c.Call for a request and decodes it.
-func (c *conn) decode(h header, frame []byte) (kmsg.Request, error) {
+// decodeRequest sets up c.Call for a request and decodes it.
+func (c *conn) decodeRequest(h requestHeader, frame []byte) (kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.key)
 	req.SetVersion(h.version)
-	if body := c.begin(h, frame, req.IsFlexible()); body.bad || req.ReadFrom(body.rest) != nil {
+	if body := c.beginRequest(h, frame, req.IsFlexible()); body.malformed || req.ReadFrom(body.rest) != nil {
 		return nil, badRequest("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
 	}
 	return req, nil
 }
 
 // reject fails a whole request. It closes the connection only if no response could carry the error.
-func (c *conn) reject(h header, req kmsg.Request, code int16, reason string) error {
+func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason string) error {
 	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
 	resp := api.Reject(req, code, reason)
 	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || ok && produce.Acks == 0 {
 		return badRequest("%s", reason)
 	}
-	c.s.warn(logevent.KafkaRequestRefused, "Kafka request refused", c.remote(), slog.String("reason", reason))
+	c.s.warn(logevent.KafkaRequestRefused, "Kafka request refused", c.remoteAttr(), slog.String("reason", reason))
 	return c.write(appendResponse(nil, h, resp))
 }
 
-func (c *conn) rejectOverLimit(h header, req kmsg.Request) error {
+func (c *conn) rejectOverLimit(h requestHeader, req kmsg.Request) error {
 	return c.reject(h, req, api.ErrInvalidRequest, "exceeds a limit; see docs/reference/limits.md")
 }
 
-// handle serves any request but a served version of Produce.
-func (c *conn) handle(h header, r route, frame []byte) error {
+// handleRequest serves one request. Supported versions of Produce go to readProduce instead.
+func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 	if kmsg.Key(h.key) == kmsg.ApiVersions {
 		return c.respond(c.s.apiVersions(h)) // nothing in its body matters
 	}
-	req, err := c.decode(h, frame)
+	req, err := c.decodeRequest(h, frame)
 	if err != nil {
 		return err
-	} else if c.View.Refilling && !c.s.racks.applyTo(req) { // a consumer with a rack is sent to the leader instead
-		return errNoData
-	} else if r.unserved {
+	} else if c.View.Refilling && !c.s.racks.isRackAwareFetch(req) { // a consumer with a rack is sent to the leader instead
+		return errDataIncomplete
+	} else if r.unsupported {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/clients/kafka.md")
 	}
-	switch response, relayed, err := c.relay(h, frame); {
+	switch response, relayed, err := c.relayRequest(h, frame); {
 	case err != nil:
 		return err
 	case relayed && len(response) == 0:
@@ -293,14 +294,14 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 		return c.write(response)
 	}
 	defer c.fetcher.release()
-	c.s.watchdog.start(&c.due, c.View.Writable)
-	defer c.due.stop()
+	c.s.watchdog.start(&c.watchdogDeadline, c.View.Writable)
+	defer c.watchdogDeadline.stop()
 	resp := r.serve(c, req)
 	if resp == nil {
 		if err := c.Context.Err(); err != nil {
 			return err
 		}
-		c.due.stop()
+		c.watchdogDeadline.stop()
 		return c.rejectOverLimit(h, req)
 	}
 	if err := c.respond(h, resp); err != nil || c.login.step != rejected {
@@ -309,12 +310,12 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	return errLoginFailed
 }
 
-func (c *conn) respond(h header, resp kmsg.Response) error {
+func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
 		return c.respondToFetch(h, fetched)
 	}
-	c.due.stop()                                         // only the response to a Fetch still needs the disk
-	buf := getBuffer(4096 + int(c.fetcher.held.bytes/2)) // see shareFetch
+	c.watchdogDeadline.stop()                                // only the response to a Fetch still needs the disk
+	buf := getBuffer(4096 + int(c.fetcher.reserved.bytes/2)) // see shareFetch
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
 	return c.write(*buf)
@@ -330,10 +331,11 @@ func (c *conn) write(frames []byte) error {
 	return err
 }
 
-// intake returns the way into c.View.Engine, which is not nil. Call flush before waiting for what it is given.
-func (c *conn) intake() *engine.Ingress {
+// ensureIngress returns the request queue of c.View.Engine, which must not be nil. Call flushIngress before waiting for
+// a queued request.
+func (c *conn) ensureIngress() *engine.Ingress {
 	if c.engine != c.View.Engine {
-		c.flush()
+		c.flushIngress()
 		c.engine, c.ingress = c.View.Engine, c.View.Engine.NewIngress()
 	}
 	c.unflushed = true
@@ -342,23 +344,23 @@ func (c *conn) intake() *engine.Ingress {
 
 // awaitReads flushes, and waits for reads that may need the disk.
 func (c *conn) awaitReads(g *readGroup) {
-	c.reading.start()
-	c.flush()
+	c.readAge.start()
+	c.flushIngress()
 	g.Wait()
-	c.reading.stop()
+	c.readAge.stop()
 }
 
-// flush hands the queued requests to the engine. On an idle broker the engine runs them on this goroutine, which then writes the responses
-// too: a lone publish wakes no other thread.
-func (c *conn) flush() {
+// flushIngress hands the queued requests to the engine. On an idle broker the engine runs them on this goroutine, which
+// then writes the responses too: a lone publish wakes no other thread.
+func (c *conn) flushIngress() {
 	if !c.unflushed {
 		return
 	}
-	c.unflushed, c.socket.queued = false, 0
+	c.unflushed, c.socket.queuedBytes = false, 0
 	if c.ingress.Flush() {
-		c.pipeline.inline.Store(true)
+		c.pipeline.runningInline.Store(true)
 		c.ingress.Lend()
-		c.pipeline.inline.Store(false)
-		c.writeFinished()
+		c.pipeline.runningInline.Store(false)
+		c.writeFinishedResponses()
 	}
 }

@@ -23,8 +23,8 @@ type Connection struct {
 	BytesIn, BytesOut uint64
 }
 
-// listing is what Connections reads of a conn. The id is set under Server.mu.
-type listing struct {
+// connInfo holds the fields of a conn that Connections reports. The id is set under Server.mu.
+type connInfo struct {
 	id     uint64
 	opened time.Time
 	client atomic.Pointer[string]
@@ -37,12 +37,12 @@ func (s *Server) Connections() []Connection {
 	list := make([]Connection, len(conns))
 	for i, c := range conns {
 		v := &list[i]
-		v.ID, v.Addr, v.Age = c.listing.id, c.tcp.RemoteAddr().String(), time.Since(c.listing.opened)
-		v.BytesIn, v.BytesOut = transferred(c.tcp)
+		v.ID, v.Addr, v.Age = c.info.id, c.tcp.RemoteAddr().String(), time.Since(c.info.opened)
+		v.BytesIn, v.BytesOut = transferredBytes(c.tcp)
 		if session := c.login.session.Load(); session != nil {
 			v.User = session.User()
 		}
-		if name := c.listing.client.Load(); name != nil {
+		if name := c.info.client.Load(); name != nil {
 			v.Client = *name
 		}
 	}
@@ -50,8 +50,8 @@ func (s *Server) Connections() []Connection {
 	return list
 }
 
-// transferred asks the system, so that requests count nothing. It returns zeros for a closed connection.
-func transferred(tcp *net.TCPConn) (in, out uint64) {
+// transferredBytes reads the kernel's counters, which cost requests nothing. It returns zeros for a closed connection.
+func transferredBytes(tcp *net.TCPConn) (in, out uint64) {
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return 0, 0

@@ -22,10 +22,10 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrCreatePartitionsResponse()
-	twice := repeated(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) string { return t.Topic })
+	twice := duplicateKeys(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) string { return t.Topic })
 	answered := map[string]bool{}
 	for i := range req.Topics {
-		name, r := req.Topics[i].Topic, namedTwice
+		name, r := req.Topics[i].Topic, duplicateTopicRefusal
 		if answered[name] {
 			continue
 		}
@@ -33,7 +33,7 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 			r = c.checkGrowth(&req.Topics[i])
 		}
 		if r.code == 0 {
-			r = c.grow(ctx, name, uint16(req.Topics[i].Count), req.ValidateOnly)
+			r = c.growTopic(ctx, name, uint16(req.Topics[i].Count), req.ValidateOnly)
 		}
 		resp.Topics = append(resp.Topics,
 			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: r.code, ErrorMessage: r.text})
@@ -41,9 +41,10 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 	return resp
 }
 
-// checkGrowth checks the count and the assignment. Whatever that is, every node gets every partition.
+// checkGrowth validates the new count and the replica assignment. A valid assignment is then ignored, because every
+// node stores every partition.
 func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
-	if r := c.mayManage(asked.Topic); r.code != 0 {
+	if r := c.checkManageTopic(asked.Topic); r.code != 0 {
 		return r
 	}
 	t, code := c.Topic(asked.Topic)
@@ -57,7 +58,7 @@ func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
 	}
 	switch added := int(asked.Count) - int(t.Partitions); {
 	case added <= 0 || asked.Count > metadata.MaxPartitionsPerTopic:
-		return notMore(t.Partitions)
+		return refusePartitionCount(t.Partitions)
 	case asked.Assignment != nil && len(asked.Assignment) != added:
 		return refuse(errInvalidReplicaAssignment, "assign each of the %d new partitions, or none", added)
 	}
@@ -69,13 +70,13 @@ func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
 	return refusal{}
 }
 
-func notMore(partitions uint16) refusal {
+func refusePartitionCount(partitions uint16) refusal {
 	return refuse(api.ErrInvalidPartitions, "the topic has %d partitions: ask for more, up to %d",
 		partitions, metadata.MaxPartitionsPerTopic)
 }
 
-// grow commits and audits a topic's new partition count.
-func (c *conn) grow(ctx context.Context, topic string, partitions uint16, validateOnly bool) refusal {
+// growTopic commits and audits a topic's new partition count.
+func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, validateOnly bool) refusal {
 	if ctx.Err() != nil {
 		return refusal{code: api.ErrRequestTimedOut}
 	}
@@ -91,9 +92,9 @@ func (c *conn) grow(ctx context.Context, topic string, partitions uint16, valida
 	change := access.Change{Op: growOp, Topic: topic, Detail: fmt.Sprintf("partitions=%d", partitions)}
 	switch {
 	case err != nil:
-		return c.failedChange(change, err)
+		return c.reportFailedChange(change, err)
 	case result.Added == 0: // another request was faster
-		return notMore(partitions)
+		return refusePartitionCount(partitions)
 	case !validateOnly:
 		c.Session.Changed(change)
 	}

@@ -29,7 +29,7 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 		asked := &req.Topics[i]
 		out := kmsg.DeleteRecordsResponseTopic{Topic: asked.Topic}
 		bounds, codes := c.purgeBounds(asked)
-		starts, failed := c.purge(ctx, asked.Topic, bounds)
+		starts, failed := c.purgeTopic(ctx, asked.Topic, bounds)
 		for k, p := range asked.Partitions {
 			part := kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1}
 			part.ErrorCode = cmp.Or(codes[k], failed)
@@ -46,21 +46,21 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 // purgeBounds returns the bounds of the partitions that are not refused, in ascending order, and a code for each
 // partition of the request.
 func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
-	t, code := c.ledTopic(asked.Topic, access.ManageTopic)
+	t, code := c.topicOnLeader(asked.Topic, access.ManageTopic)
 	if code == 0 && t.Route != nil { // a spread topic can only be purged whole
 		code = api.ErrPolicyViolation
 	}
 	allowed := code == 0 && c.Enabled() == nil && (policyDeletes(t) || t.Settings.Import.Copying())
-	extents := make([]extent, len(asked.Partitions))
+	extents := make([]partitionExtent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
-		e := extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
+		e := partitionExtent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
 		if e.code == 0 && !allowed {
 			e.code = api.ErrPolicyViolation
 		}
 		extents[i] = e
 	}
 	if code == 0 {
-		c.measure(extents)
+		c.measureExtents(extents)
 	}
 	for i, e := range extents {
 		offset := asked.Partitions[i].Offset
@@ -85,8 +85,8 @@ func policyDeletes(t *coord.Topic) bool {
 	return !named || strings.Contains(policy, "delete")
 }
 
-// purge commits and audits a bounded purge. It returns the first sequence of each partition afterwards.
-func (c *conn) purge(ctx context.Context, topic string, bounds []protocol.PurgeBound) (map[uint16]uint64, int16) {
+// purgeTopic commits and audits a bounded purge. It returns the first sequence of each partition afterwards.
+func (c *conn) purgeTopic(ctx context.Context, topic string, bounds []protocol.PurgeBound) (map[uint16]uint64, int16) {
 	if len(bounds) == 0 || ctx.Err() != nil {
 		return nil, api.ErrRequestTimedOut
 	}
@@ -99,7 +99,7 @@ func (c *conn) purge(ctx context.Context, topic string, bounds []protocol.PurgeB
 	}
 	change := access.Change{Op: purgeOp, Topic: topic, Detail: access.DescribeBounds(bounds)}
 	if err != nil {
-		code := c.failedChange(change, err).code
+		code := c.reportFailedChange(change, err).code
 		if code == api.ErrNotController { // clients send this request to the partition's leader
 			code = api.ErrNotLeaderOrFollower
 		}

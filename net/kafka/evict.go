@@ -1,7 +1,7 @@
 package kafka
 
-// minEvictable is how many connections of a full port must have yet to log in before a new one evicts any. A few are
-// ordinary clients in the middle of their login.
+// minEvictable is the number of unauthenticated connections at which a full port begins to evict them. A smaller number
+// is probably ordinary clients that are logging in.
 const minEvictable = 16
 
 // evictIfFull closes a connection that has not logged in if the next one would otherwise be refused.
@@ -14,11 +14,11 @@ func (s *Server) evictIfFull() {
 	}
 }
 
-// slot is a connection's place among the server's connections.
-type slot struct{ c *conn }
+// connSlot is a connection's entry in Server.conns, which counts toward the connection limit.
+type connSlot struct{ c *conn }
 
-// Close closes the socket and frees the place at once.
-func (p slot) Close() error {
+// Close closes the socket and frees the slot at once.
+func (p connSlot) Close() error {
 	s := p.c.s
 	err := p.c.tcp.Close()
 	s.unauthenticated.Remove(p)

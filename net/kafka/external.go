@@ -15,7 +15,7 @@ import (
 // ErrExternalPort is part of the error of Listen if it concerns Options.ExternalAddr.
 var ErrExternalPort = errors.New("opening the external Kafka port")
 
-// externalPort is a second socket for clients on another network. They differ only in the addresses that they are told.
+// externalPort is a second listener, for clients on another network. Only the advertised addresses differ.
 type externalPort struct {
 	listener  *net.TCPListener // nil without one
 	endpoints atomic.Pointer[[]endpoint]
@@ -55,9 +55,9 @@ func (p *externalPort) setNodes(o Options) error {
 	return nil
 }
 
-// readdress replaces the brokers' addresses in a response from the leader, which names their internal ones. It fails
-// if the response has brokers of a secondary: the node has yet to learn that its replica group is a member.
-func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
+// rewriteAddresses replaces the brokers' addresses in a response from the leader, which names their internal ones. It
+// fails if the response has brokers of a secondary: the node has yet to learn that its replica group is a member.
+func (p *externalPort) rewriteAddresses(h requestHeader, response []byte) ([]byte, error) {
 	if key := kmsg.Key(h.key); key != kmsg.Metadata && key != kmsg.DescribeCluster {
 		return response, nil
 	}
@@ -70,14 +70,14 @@ func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
 	case *kmsg.MetadataResponse:
 		for i, b := range resp.Brokers {
 			if b.NodeID >= kafkahome.BrokersPerSlot {
-				return nil, errNoData
+				return nil, errDataIncomplete
 			}
 			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
 		}
 	case *kmsg.DescribeClusterResponse:
 		for i, b := range resp.Brokers {
 			if b.NodeID >= kafkahome.BrokersPerSlot {
-				return nil, errNoData
+				return nil, errDataIncomplete
 			}
 			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
 		}

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// pollEvery paces a Fetch that got no memory or no watch.
-	pollEvery = 10 * time.Millisecond
+	// fetchPollInterval is how often a Fetch retries while it is throttled, or lacks memory or a watch.
+	fetchPollInterval = 10 * time.Millisecond
 	// maxReadBytes bounds one read from the engine, apart from its first record.
 	maxReadBytes = 1 << 20
 	// maxGapReads is how many reads in a row one request spends on a gap.
@@ -26,7 +26,7 @@ const (
 	readCommitted = 1
 )
 
-var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
+var encoderPool = sync.Pool{New: func() any { return new(record.Encoder) }}
 
 // fetcher is a connection's state for Fetch.
 //
@@ -42,21 +42,21 @@ type fetcher struct {
 	incremental incrementalFetch
 	// usedFiles is set once a response has had bodies in files.
 	usedFiles atomic.Bool
-	gathering
+	responseBuilder
 }
 
-// gathering is the state of one response.
-type gathering struct {
-	// outcomes has every planned partition, and parts, in the same order, those that are read.
+// responseBuilder collects the results of one Fetch response.
+type responseBuilder struct {
+	// outcomes has an entry for every planned partition. parts has those that are read, in the same order.
 	outcomes []*kmsg.FetchResponseTopicPartition
 	parts    []fetchPart
-	// bytes counts the records gathered, between minimum and limit if possible. held is their share of the budget.
-	bytes, minimum, limit int
-	held                  charge
-	failed                bool
-	acquired              *[]byte // the records of a ShareFetch, or nil
-	// filled is set once a batch has not fitted within limit.
-	filled bool
+	// bytes is the size of the records so far, which should end between minBytes and maxBytes. reserved covers them.
+	bytes, minBytes, maxBytes int
+	reserved                  reservation
+	respondNow                bool
+	shareRecords              *[]byte // the records of a ShareFetch, or nil
+	// limitReached is set once a batch has not fitted within maxBytes.
+	limitReached bool
 }
 
 // fetchPart is one partition of a Fetch.
@@ -64,15 +64,15 @@ type fetchPart struct {
 	out     *kmsg.FetchResponseTopicPartition
 	read    engine.Read // From is the next sequence wanted
 	batches *batchList  // nil until it has some
-	// first and maxBytes are what the request asks for.
-	first    uint64
-	maxBytes int
+	// firstSequence and maxBytes come from the request.
+	firstSequence uint64
+	maxBytes      int
 	// lastEpoch is the leader epoch of the last record that the client has, or negative.
 	lastEpoch int32
-	// room is how many more bytes it may get. It is 0 when the partition is finished.
-	room  int
-	atEnd bool
-	watch *watch // nil until it needs one
+	// bytesLeft is how many more bytes it may get. It is 0 when the partition is finished.
+	bytesLeft int
+	atEnd     bool
+	watch     *watch // nil until it needs one
 	// gapReads counts the latest reads that have returned only a gap.
 	gapReads int
 }
@@ -107,20 +107,20 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		return resp
 	}
 	c.planFetch(req, resp)
-	f.referrals.refer(c, req.Rack)
-	c.allowFiles()
+	f.referrals.referToFollowers(c, req.Rack)
+	c.allowFileReads()
 	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	for {
 		throttle := c.Session.ConsumeDelay()
 		stalled := throttle > 0 || !c.readAvailable()
-		ready := f.failed || f.bytes >= f.minimum || (f.bytes > 0 && (stalled || f.full()))
+		ready := f.respondNow || f.bytes >= f.minBytes || (f.bytes > 0 && (stalled || f.isFull()))
 		if ready || !c.awaitRecords(deadline, stalled) {
 			break
 		}
 		f.incremental.planDue(c, req)
 	}
-	c.finishFiles()
+	c.finishFileReads()
 	c.measureUnread()
 	f.follower.finish(c)
 	if mayWait(req) {
@@ -143,8 +143,8 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		f.watches = watchSet{byPartition: map[partitionKey]*watch{}, wake: make(chan struct{}, 1)}
 		f.sentFiles, f.oversized = sentFiles{}, oversizedBatches{}
 	}
-	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
-	f.minimum = int(req.MinBytes)
+	f.maxBytes, f.reserved.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
+	f.minBytes = int(req.MinBytes)
 	if s := f.incremental.session; s != nil {
 		f.watches.prune(len(s.partitions))
 		f.incremental.planDue(c, req)
@@ -153,7 +153,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f.watches.prune(countPartitions(req))
 	resp.Topics = make([]kmsg.FetchResponseTopic, len(req.Topics))
 	for i, asked := range req.Topics {
-		t, code := c.fetchedTopic(req.Version, topicRef{asked.Topic, asked.TopicID})
+		t, code := c.resolveFetchTopic(req.Version, topicRef{asked.Topic, asked.TopicID})
 		resp.Topics[i].Topic, resp.Topics[i].TopicID = asked.Topic, asked.TopicID
 		resp.Topics[i].Partitions = make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
 		for k := range asked.Partitions {
@@ -169,7 +169,7 @@ func countPartitions(req *kmsg.FetchRequest) (n int) {
 	return n
 }
 
-// planPartition continues from the result of fetchedTopic. The partition's outcome goes to out.
+// planPartition adds a partition to the plan. t and code come from resolveFetchTopic, and the result goes to out.
 func (c *conn) planPartition(
 	req *kmsg.FetchRequest, t *coord.Topic, code int16, p fetchPosition, out *kmsg.FetchResponseTopicPartition,
 ) {
@@ -182,14 +182,14 @@ func (c *conn) planPartition(
 		out.ErrorCode = api.ErrOffsetOutOfRange
 	}
 	if out.ErrorCode != 0 {
-		f.failed = true
+		f.respondNow = true
 		return
 	}
-	part := fetchPart{out: out, first: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
-	part.room, part.lastEpoch = part.maxBytes, p.lastEpoch
-	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.first, Sink: &f.reads}
+	part := fetchPart{out: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
+	part.bytesLeft, part.lastEpoch = part.maxBytes, p.lastEpoch
+	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.reads}
 	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
-	if w := f.watches.at(&part); w != nil && mayWait(req) {
+	if w := f.watches.armedAt(&part); w != nil && mayWait(req) {
 		part.atEnd, part.watch = true, w
 		out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
 	}
@@ -198,12 +198,14 @@ func (c *conn) planPartition(
 
 func (p *fetchPart) hasRecords() bool { return p.batches != nil && p.batches.Len() > 0 }
 
-// idle reports whether p has neither an error nor anything to read.
-func (p *fetchPart) idle() bool { return p.atEnd && p.room > 0 && p.read.From == p.first }
+// isIdle reports whether p has neither an error nor anything to read.
+func (p *fetchPart) isIdle() bool {
+	return p.atEnd && p.bytesLeft > 0 && p.read.From == p.firstSequence
+}
 
-func (p *fetchPart) key() partitionKey { return keyOf(p.read.Topic, p.read.Partition) }
+func (p *fetchPart) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
 
-// measureUnread gives a high watermark to the partitions that got no turn, so that the consumer's lag stays right.
+// measureUnread fills in the offsets of the partitions that were not read, so that the consumer can compute its lag.
 func (c *conn) measureUnread() {
 	f := &c.fetcher
 	var unread []*fetchPart
@@ -214,7 +216,7 @@ func (c *conn) measureUnread() {
 	}
 	c.readExtents(unread)
 	for _, p := range unread {
-		p.out.ErrorCode = readError(p.read.Code)
+		p.out.ErrorCode = readErrorCode(p.read.Code)
 		if p.out.ErrorCode == 0 {
 			p.reportExtent()
 		}
@@ -239,88 +241,89 @@ func (p *fetchPart) reportExtent() {
 func (c *conn) readAll(parts []*fetchPart) {
 	c.fetcher.reads.Add(len(parts))
 	for _, p := range parts {
-		c.intake().Read(&p.read)
+		c.ensureIngress().Read(&p.read)
 	}
 	c.awaitReads(&c.fetcher.reads)
 }
 
-// full reports whether the response, or any partition's part of it, can take no more. Batches are sent whole, so it
+// isFull reports whether the response, or any partition's part of it, can take no more. Batches are sent whole, so it
 // may still be short of the request's minimum. Waiting for other partitions would then only slow down a backlog.
-func (f *fetcher) full() bool {
+func (f *fetcher) isFull() bool {
 	for i := range f.parts {
-		if f.parts[i].room == 0 {
+		if f.parts[i].bytesLeft == 0 {
 			return true
 		}
 	}
-	return f.bytes >= f.limit
+	return f.bytes >= f.maxBytes
 }
 
-// readAvailable reads until every partition is full or at its end. It returns false if the broker has no memory or no time for that now.
+// readAvailable reads until the response is full, or every partition is full or at its end. It returns false if the
+// memory budget is exhausted or the reads make no progress.
 func (c *conn) readAvailable() bool {
 	f := &c.fetcher
-	for f.bytes < f.limit && !f.filled {
-		wave, left := f.planWave()
-		if len(wave) == 0 {
+	for f.bytes < f.maxBytes && !f.limitReached {
+		parts, left := f.planReads()
+		if len(parts) == 0 {
 			break
 		}
-		if !f.hold(f.limit-left) || !c.readWave(wave) {
+		if !f.resizeReservation(f.maxBytes-left) || !c.readParts(parts) {
 			return false
 		}
 	}
 	return true
 }
 
-// planWave returns as many reads as could fit in the response, and the bytes that they would leave.
-func (f *fetcher) planWave() (wave []*fetchPart, left int) {
-	left = f.limit - f.bytes
+// planReads returns as many reads as could fit in the response, and the bytes that they would leave.
+func (f *fetcher) planReads() (parts []*fetchPart, left int) {
+	left = f.maxBytes - f.bytes
 	for i := 0; i < len(f.parts) && left > 0; i++ {
 		p := &f.parts[i]
-		if p.room == 0 || p.atEnd {
+		if p.bytesLeft == 0 || p.atEnd {
 			continue
 		}
-		tooLittle, oversized := f.oversized.at(p)
+		tooLittle, oversized := f.oversized.lookUp(p)
 		switch {
-		case oversized && f.bytes > 0 && min(p.room, f.limit-f.bytes) <= tooLittle:
-			p.room = 0
-		case oversized && len(wave) > 0:
-			return wave, left // the reads before it decide whether it can be sent
+		case oversized && f.bytes > 0 && min(p.bytesLeft, f.maxBytes-f.bytes) <= tooLittle:
+			p.bytesLeft = 0
+		case oversized && len(parts) > 0:
+			return parts, left // the reads before it decide whether it can be sent
 		default:
-			p.read.MaxBytes = min(p.room, left, maxReadBytes)
-			wave, left = append(wave, p), left-p.read.MaxBytes
+			p.read.MaxBytes = min(p.bytesLeft, left, maxReadBytes)
+			parts, left = append(parts, p), left-p.read.MaxBytes
 		}
 	}
-	return wave, left
+	return parts, left
 }
 
-// hold adjusts the request's share of the budget to n bytes, and reports whether it could.
-func (f *fetcher) hold(n int) bool {
-	if more := int64(n) - f.held.bytes; more < 0 {
-		f.held.budget.Release(-more)
-	} else if more > 0 && !f.held.budget.TryAcquire(more) {
+// resizeReservation sets the request's memory reservation to n bytes without waiting, and reports whether it could.
+func (f *fetcher) resizeReservation(n int) bool {
+	if more := int64(n) - f.reserved.bytes; more < 0 {
+		f.reserved.budget.Release(-more)
+	} else if more > 0 && !f.reserved.budget.TryAcquire(more) {
 		return false
 	}
-	f.held.bytes = int64(n)
+	f.reserved.bytes = int64(n)
 	return true
 }
 
-// readWave reads some partitions at once, and reports whether it got anywhere.
-func (c *conn) readWave(wave []*fetchPart) (progress bool) {
+// readParts reads some partitions concurrently into the response, and reports whether any made progress.
+func (c *conn) readParts(parts []*fetchPart) (progress bool) {
 	f := &c.fetcher
-	c.readAll(wave)
-	encoder := encoders.Get().(*record.Encoder)
-	defer encoders.Put(encoder)
-	for _, p := range wave {
+	c.readAll(parts)
+	encoder := encoderPool.Get().(*record.Encoder)
+	defer encoderPool.Put(encoder)
+	for _, p := range parts {
 		from, allowed := p.read.From, p.read.AllowFile
 		if code := c.takeRecords(p, encoder); code != 0 {
-			p.room = 0
+			p.bytesLeft = 0
 			if !p.hasRecords() { // otherwise the next request gets the error
-				p.out.ErrorCode, f.failed = code, true
+				p.out.ErrorCode, f.respondNow = code, true
 			}
 		}
 		p.read.Release()
-		progress = progress || p.room == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
+		progress = progress || p.bytesLeft == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
 	}
-	f.hold(f.bytes)
+	f.resizeReservation(f.bytes)
 	return progress
 }
 
@@ -328,7 +331,7 @@ func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 	f, r := &c.fetcher, &p.read
 	if r.Code != 0 {
-		return readError(r.Code)
+		return readErrorCode(r.Code)
 	}
 	p.reportExtent()
 	if r.Follower && (r.Result.Oldest > r.From || r.From > r.Extent.End+1) {
@@ -343,24 +346,24 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		}
 		// The client has records that the log does not. It is told at once where to truncate.
 		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Extent.End)
-		p.room, f.failed = 0, true
+		p.bytesLeft, f.respondNow = 0, true
 	}
 	if len(r.Records) > 0 || r.File != nil {
 		if err := c.addBatches(p, encoder); err != nil {
 			return api.ErrKafkaStorageError
 		}
 	} else if r.Result.Next > r.From {
-		c.passGap(p)
+		c.skipGap(p)
 	}
 	p.atEnd = r.From > r.Result.Last
 	return 0
 }
 
-// passGap moves p past a read that has found only aborted or compacted messages.
+// skipGap moves p past a read that has found only aborted or compacted messages.
 //
 // Streams and Connect read until their position is the end offset, so a gap at the end gets a control batch. So does
 // one that is too long for one request. Others get none: kafka-go hands control batches to the application.
-func (c *conn) passGap(p *fetchPart) {
+func (c *conn) skipGap(p *fetchPart) {
 	r := &p.read
 	r.From = r.Result.Next
 	p.gapReads++
@@ -368,28 +371,28 @@ func (c *conn) passGap(p *fetchPart) {
 		return
 	}
 	if p.batches == nil {
-		p.batches = &batchList{loans: &c.s.memory.loans}
+		p.batches = &batchList{borrowCount: &c.s.memory.borrowedReads}
 	}
 	c.fetcher.bytes += p.batches.addMarker(r.From-1, c.LeaderEpoch(), int64(r.Result.NowMs))
-	p.room = 0
+	p.bytesLeft = 0
 }
 
-// addBatches encodes as much of p's read as there is room for.
+// addBatches encodes as much of p's read as fits in the response.
 func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
 	encoder.AppendTime, encoder.EpochBase = usesAppendTime(r.Topic), c.EpochBase()
 	if p.batches == nil {
-		p.batches = &batchList{loans: &c.s.memory.loans}
+		p.batches = &batchList{borrowCount: &c.s.memory.borrowedReads}
 	}
 	var next uint64
 	before := p.batches.Len()
-	limit, force := before+min(p.room, f.limit-f.bytes), f.bytes == 0
+	limit, force := before+min(p.bytesLeft, f.maxBytes-f.bytes), f.bytes == 0
 	if r.File == nil {
-		next, err = p.batches.add(encoder, r, limit, force, c.maxLoans())
+		next, err = p.batches.add(encoder, r, limit, force, c.maxBorrowedReads())
 	} else {
 		next, r.AllowFile = p.batches.addFile(encoder, r, limit, force)
 		if !r.AllowFile {
-			return nil // the next wave reads the records themselves
+			return nil // the next read returns the records in memory
 		}
 	}
 	if err != nil {
@@ -397,26 +400,26 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	}
 	added, cut := p.batches.Len()-before, next < r.Result.Next
 	if cut && !p.hasRecords() {
-		f.oversized.note(p, limit)
+		f.oversized.record(p, limit)
 		c.s.counters.droppedReads.Add(1)
 	}
-	f.filled = f.filled || (cut && f.limit-f.bytes < p.room)
+	f.limitReached = f.limitReached || (cut && f.maxBytes-f.bytes < p.bytesLeft)
 	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
-	p.room = max(p.room-added, 0)
+	p.bytesLeft = max(p.bytesLeft-added, 0)
 	// In a backlog, another read for the small remainder would probably return a record that does not fit.
-	if cut || (p.room < added && next <= r.Result.Last && f.bytes >= f.minimum) {
-		p.room = 0
+	if cut || (p.bytesLeft < added && next <= r.Result.Last && f.bytes >= f.minBytes) {
+		p.bytesLeft = 0
 	}
 	return nil
 }
 
-// bareSocket reports whether responses are written straight to the socket, which is so without TLS.
-func (c *conn) bareSocket() bool { return c.nc == net.Conn(c.tcp) }
+// isPlaintext reports whether responses are written straight to the socket, which is so without TLS.
+func (c *conn) isPlaintext() bool { return c.nc == net.Conn(c.tcp) }
 
-// maxLoans returns how many reads the listener may hold when this connection borrows one. A loan ends with a write
-// timeout, after which TLS cannot continue.
-func (c *conn) maxLoans() int {
-	if !c.bareSocket() {
+// maxBorrowedReads returns how many of the engine's read buffers the listener may hold when this connection borrows
+// one. It is 0 with TLS: borrowTimeout is enforced by a write timeout, after which TLS cannot continue.
+func (c *conn) maxBorrowedReads() int {
+	if !c.isPlaintext() {
 		return 0
 	}
 	return c.View.Engine.MaxKeptReads()
@@ -425,7 +428,7 @@ func (c *conn) maxLoans() int {
 // beyondEnd reports whether a sequence lies past the next one to be assigned. A producer can know of offsets that readers do not have yet.
 func (c *conn) beyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
 	probe := []engine.Append{{Topic: t, Partition: partition}}
-	c.probe(probe)
+	c.probeEnds(probe)
 	return probe[0].Code != 0 || sequence > probe[0].Last+1
 }
 
@@ -438,13 +441,13 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	}
 	f.copyBorrowed()
 	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.room > 0 && !f.watches.arm(c, p) {
+		if p := &f.parts[i]; p.atEnd && p.bytesLeft > 0 && !f.watches.arm(c, p) {
 			poll = true
 		}
 	}
-	c.flush()
+	c.flushIngress()
 	if poll {
-		wait = min(wait, pollEvery)
+		wait = min(wait, fetchPollInterval)
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -455,7 +458,7 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 		return false
 	}
 	for i := range f.parts {
-		if p := &f.parts[i]; p.atEnd && p.room > 0 && !p.watch.armed.Load() {
+		if p := &f.parts[i]; p.atEnd && p.bytesLeft > 0 && !p.watch.armed.Load() {
 			// A grant may have been withdrawn during the wait. The next request reports it.
 			if !c.Session.Allowed(access.Need{Action: access.Read, Topic: p.read.Topic.Name}) {
 				return false
@@ -467,7 +470,7 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 }
 
 // copyBorrowed gives the engine its memory back, before a wait whose length the client decides.
-func (g *gathering) copyBorrowed() {
+func (g *responseBuilder) copyBorrowed() {
 	for i := range g.parts {
 		if b := g.parts[i].batches; b != nil {
 			b.copyBorrowed()
@@ -476,19 +479,19 @@ func (g *gathering) copyBorrowed() {
 }
 
 // release frees the memory of a response that has been written.
-func (g *gathering) release() {
+func (g *responseBuilder) release() {
 	for i := range g.parts {
 		if b := g.parts[i].batches; b != nil {
 			b.release()
 		}
 	}
-	if g.acquired != nil {
-		putBuffer(g.acquired)
-		g.acquired = nil
+	if g.shareRecords != nil {
+		putBuffer(g.shareRecords)
+		g.shareRecords = nil
 	}
 	clear(g.parts)
 	clear(g.outcomes)
-	g.held.release()
+	g.reserved.release()
 	g.parts, g.outcomes = g.parts[:0], g.outcomes[:0]
-	g.bytes, g.failed, g.filled = 0, false, false
+	g.bytes, g.respondNow, g.limitReached = 0, false, false
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// minLoanBytes is the smallest read that is worth holding on to the engine's memory for.
-const minLoanBytes = 32 << 10
+// minBorrowBytes is the smallest read that is worth holding on to the engine's memory for.
+const minBorrowBytes = 32 << 10
 
 // fileRange is an engine.Read.File that a response holds.
 type fileRange interface {
@@ -18,37 +18,37 @@ type fileRange interface {
 	Release()
 }
 
-// batchList is what a Fetch response has of one partition, together with the memory that this lies in.
+// batchList holds one partition's batches in a Fetch response, and the buffers and files that contain them.
 type batchList struct {
 	record.Batches
 	buf *[]byte // the pooled memory of Own
-	// kept are the reads that bodies were borrowed from. They count in loans, which the whole listener shares.
-	kept  []coord.Releaser
-	loans *atomic.Int32
+	// borrowedReads are the reads whose buffers contain bodies. borrowCount counts them for the whole listener.
+	borrowedReads []coord.Releaser
+	borrowCount   *atomic.Int32
 	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
 	files   []fileRange
 	fileEnd uint64
 }
 
-// add encodes the result of r; see record.Encoder.Append. It borrows from r unless that would exceed maxLoans.
-func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxLoans int) (
+// add encodes the result of r; see record.Encoder.Append. It borrows from r unless that would exceed maxBorrowed.
+func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxBorrowed int) (
 	next uint64, err error,
 ) {
-	e.Borrow = int(b.loans.Add(1)) <= maxLoans && len(r.Records) >= minLoanBytes
+	e.Borrow = int(b.borrowCount.Add(1)) <= maxBorrowed && len(r.Records) >= minBorrowBytes
 	b.buf = growBuffer(b.buf, e.Copies(r.Records))
 	b.Own = *b.buf
 	before := len(b.Borrowed)
 	next, err = e.Append(&b.Batches, r.Records, r.From, limit, force)
 	*b.buf = b.Own
 	if len(b.Borrowed) > before {
-		b.kept = append(b.kept, r.Keep())
+		b.borrowedReads = append(b.borrowedReads, r.Keep())
 	} else {
-		b.loans.Add(-1)
+		b.borrowCount.Add(-1)
 	}
 	return next, err
 }
 
-// addFile is add for a read that has returned a file range; see record.Encoder.AppendFile.
+// addFile encodes the result of a read that has returned a file range; see record.Encoder.AppendFile.
 func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force bool) (next uint64, ok bool) {
 	b.buf = growBuffer(b.buf, len(r.File.Heads())*record.HeaderLen)
 	b.Own = *b.buf
@@ -72,25 +72,25 @@ func (b *batchList) addMarker(sequence uint64, epoch uint32, timeMs int64) int {
 
 // copyBorrowed replaces the bodies that lie in the engine's memory with copies.
 func (b *batchList) copyBorrowed() {
-	if len(b.kept) == 0 {
+	if len(b.borrowedReads) == 0 {
 		return
 	}
 	for i := range b.Borrowed {
 		b.Borrowed[i].Data = bytes.Clone(b.Borrowed[i].Data)
 	}
-	b.endLoans()
+	b.releaseBorrowed()
 }
 
-// endLoans gives the engine's memory back. The bodies that were borrowed from it must not be used again.
-func (b *batchList) endLoans() {
-	for _, read := range b.kept {
+// releaseBorrowed gives the engine's memory back. The bodies that were borrowed from it must not be used again.
+func (b *batchList) releaseBorrowed() {
+	for _, read := range b.borrowedReads {
 		read.Release()
 	}
-	b.loans.Add(-int32(len(b.kept)))
-	b.kept = nil
+	b.borrowCount.Add(-int32(len(b.borrowedReads)))
+	b.borrowedReads = nil
 }
 
-// releaseFiles is endLoans for the bodies that lie in files.
+// releaseFiles releases the file ranges. The bodies in them must not be used again.
 func (b *batchList) releaseFiles() {
 	for _, f := range b.files {
 		f.Release()
@@ -99,7 +99,7 @@ func (b *batchList) releaseFiles() {
 }
 
 func (b *batchList) release() {
-	b.endLoans()
+	b.releaseBorrowed()
 	b.releaseFiles()
 	putBuffer(b.buf)
 }

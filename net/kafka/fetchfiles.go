@@ -23,32 +23,32 @@ type sentRange struct {
 // maxSentFiles bounds a sentFiles, which would otherwise keep every partition that a connection has stopped reading.
 const maxSentFiles = 4096
 
-// allowFiles lets the reads of a planned response return file ranges, where the connection can send them.
-func (c *conn) allowFiles() {
+// allowFileReads lets the reads of a planned response return file ranges, where the connection can send them.
+func (c *conn) allowFileReads() {
 	f := &c.fetcher
 	switch {
-	case !c.s.sendfile.Load() || !c.bareSocket():
+	case !c.s.sendfile.Load() || !c.isPlaintext():
 	case !c.s.opts.Sendfile:
-		f.verifier.allow(f.parts)
+		f.verifier.allowFileReads(f.parts)
 	case !f.follower.serving: // verifySentFiles needs the leader
-		f.sentFiles.allow(f.parts)
+		f.sentFiles.allowFileReads(f.parts)
 	}
 }
 
-// finishFiles verifies what a complete response has in files, or records it if that is left to the consumer.
-func (c *conn) finishFiles() {
+// finishFileReads verifies what a complete response has in files, or records it if that is left to the consumer.
+func (c *conn) finishFileReads() {
 	f := &c.fetcher
 	if !slices.ContainsFunc(f.parts, func(p fetchPart) bool { return p.hasFiles() }) {
 		return
 	}
 	f.usedFiles.Store(true)
 	if c.s.opts.Sendfile {
-		f.sentFiles.note(f.parts)
+		f.sentFiles.recordSent(f.parts)
 		return
 	}
-	c.reading.start() // some file systems cannot refuse a read that would wait
-	intact := f.verifier.verify(&f.gathering)
-	c.reading.stop()
+	c.readAge.start() // some file systems cannot refuse a read that would wait
+	intact := f.verifier.verify(&f.responseBuilder)
+	c.readAge.stop()
 	if !intact {
 		c.s.counters.sendfileFallbacks.Add(1)
 		c.readAvailable()
@@ -57,24 +57,24 @@ func (c *conn) finishFiles() {
 
 func (p *fetchPart) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
 
-// allow lets reads return file ranges, unless they ask for batches again.
-func (s sentFiles) allow(parts []fetchPart) {
+// allowFileReads lets reads return file ranges, unless they ask for batches again.
+func (s sentFiles) allowFileReads(parts []fetchPart) {
 	for i := range parts {
 		p := &parts[i]
-		p.read.AllowFile = p.first >= s[p.key()].end
+		p.read.AllowFile = p.firstSequence >= s[p.key()].end
 		if p.read.AllowFile {
 			delete(s, p.key())
 		}
 	}
 }
 
-func (s sentFiles) note(parts []fetchPart) {
+func (s sentFiles) recordSent(parts []fetchPart) {
 	for i := range parts {
 		if p := &parts[i]; p.hasFiles() {
 			if len(s) >= maxSentFiles {
 				clear(s)
 			}
-			s[p.key()] = sentRange{p.read.Topic, p.first, p.batches.fileEnd}
+			s[p.key()] = sentRange{p.read.Topic, p.firstSequence, p.batches.fileEnd}
 		}
 	}
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// copyBelow is the size below which a partition's batches are copied into the response instead of being written from where they lie.
-const copyBelow = 16 << 10
+// minZeroCopyBytes is the size below which a partition's batches are copied into the response instead of being written
+// from where they lie.
+const minZeroCopyBytes = 16 << 10
 
 // encodeFetch returns the pieces of a Fetch response: slices of *buf, and the larger batches, which kmsg would copy.
 // The batches come from parts, which are in the order of resp.
 // It leaves out what is never offered: aborted transactions and most tagged fields.
-func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
+func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
 	resp.SetVersion(h.version)
-	e := appender{b: *buf, flexible: resp.IsFlexible()}
+	e := wireWriter{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size
 	e.int32(h.correlation)
 	e.noTags()
@@ -29,7 +30,7 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchP
 	e.length(len(resp.Topics))
 	start, external := 0, 0
 	for _, t := range resp.Topics {
-		if h.version >= fetchByTopicID {
+		if h.version >= fetchByTopicIDSince {
 			e.b = append(e.b, t.TopicID[:]...)
 		} else {
 			e.string(t.Topic)
@@ -55,7 +56,7 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchP
 			if len(parts) > 0 && parts[0].out == p {
 				b, parts = parts[0].batches.Batches, parts[1:]
 			}
-			if e.length(b.Len()); len(b.Borrowed) == 0 && b.Len() < copyBelow {
+			if e.length(b.Len()); len(b.Borrowed) == 0 && b.Len() < minZeroCopyBytes {
 				e.b = append(e.b, b.Own...)
 			} else {
 				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())
@@ -71,18 +72,18 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchP
 	return frame
 }
 
-// appender is the counterpart of cursor.
-type appender struct {
+// wireWriter encodes Kafka's primitive types.
+type wireWriter struct {
 	b        []byte
 	flexible bool
 }
 
-func (a *appender) int16(v int16) { a.b = be.AppendUint16(a.b, uint16(v)) }
-func (a *appender) int32(v int32) { a.b = be.AppendUint32(a.b, uint32(v)) }
-func (a *appender) int64(v int64) { a.b = be.AppendUint64(a.b, uint64(v)) }
+func (a *wireWriter) int16(v int16) { a.b = be.AppendUint16(a.b, uint16(v)) }
+func (a *wireWriter) int32(v int32) { a.b = be.AppendUint32(a.b, uint32(v)) }
+func (a *wireWriter) int64(v int64) { a.b = be.AppendUint64(a.b, uint64(v)) }
 
 // length appends the length of an array or of bytes; -1 means null.
-func (a *appender) length(n int) {
+func (a *wireWriter) length(n int) {
 	if a.flexible {
 		a.b = binary.AppendUvarint(a.b, uint64(n+1))
 	} else {
@@ -90,7 +91,7 @@ func (a *appender) length(n int) {
 	}
 }
 
-func (a *appender) string(s string) {
+func (a *wireWriter) string(s string) {
 	if a.flexible {
 		a.length(len(s))
 	} else {
@@ -99,13 +100,13 @@ func (a *appender) string(s string) {
 	a.b = append(a.b, s...)
 }
 
-func (a *appender) noTags() {
+func (a *wireWriter) noTags() {
 	if a.flexible {
 		a.b = append(a.b, 0)
 	}
 }
 
-func (a *appender) partitionTags(p *kmsg.FetchResponseTopicPartition) {
+func (a *wireWriter) partitionTags(p *kmsg.FetchResponseTopicPartition) {
 	if !a.flexible || p.DivergingEpoch.EndOffset < 0 {
 		a.noTags()
 		return

@@ -12,7 +12,8 @@ import (
 func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.ThrottleMillis, resp.ErrorCode, resp.SessionID = 1, 2, 3
-	for _, sizes := range [][]int{{copyBelow, 0, copyBelow - 1, 3 * copyBelow}, {}, {5, copyBelow}} {
+	for _, sizes := range [][]int{{minZeroCopyBytes, 0, minZeroCopyBytes - 1, 3 * minZeroCopyBytes}, {},
+		{5, minZeroCopyBytes}} {
 		topic := kmsg.FetchResponseTopic{Topic: "orders"[:len(sizes)], TopicID: [16]byte{9, byte(len(sizes))}}
 		for i, size := range sizes {
 			p := kmsg.NewFetchResponseTopicPartition()
@@ -35,8 +36,8 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 		}
 	}
 	served := startBroker(t, Options{}).kafka.routes[int16(kmsg.Fetch)]
-	for version := served.min; version <= served.max; version++ {
-		h := header{int16(kmsg.Fetch), version, 77}
+	for version := served.minVersion; version <= served.maxVersion; version++ {
+		h := requestHeader{int16(kmsg.Fetch), version, 77}
 		var parts [][]byte
 		for _, piece := range encodeFetch(new([]byte), h, resp, gathered) {
 			parts = append(parts, piece.Data)

@@ -13,11 +13,11 @@ import (
 // Topics are kept as the client names them, so each read resolves and authorizes them like any other Fetch. A session
 // belongs to the one request that has taken it from the sessionCache.
 type fetchSession struct {
-	partitions []*sessionPartition
-	byName     map[partitionName]*sessionPartition
-	lastTurn   uint64
-	// largest is the most partitions that it has had. Its memory does not shrink.
-	largest int
+	partitions    []*sessionPartition
+	byName        map[partitionName]*sessionPartition
+	lastReadOrder uint64
+	// peakPartitions is the most partitions that it has had. Its memory does not shrink.
+	peakPartitions int
 }
 
 // partitionName is how a request names a partition.
@@ -28,19 +28,19 @@ type partitionName struct {
 
 // sessionPartition is one partition of a fetchSession.
 type sessionPartition struct {
-	topic    topicRef
-	asked    fetchPosition
-	reported logOffsets
-	// turn orders the reads. A partition that returns records goes to the back, so that none starves.
-	turn uint64
+	topic     topicRef
+	requested fetchPosition
+	reported  logOffsets
+	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
+	readOrder uint64
 	// watch is set if the consumer has all of the partition and knows its offsets. That holds while it stays armed.
 	watch *watch
 	// planned is set while the partition is part of the current request.
 	planned, forgotten bool
 }
 
-// unreported differs from the offsets of every response without an error.
-var unreported = logOffsets{-1, -1, -1}
+// unreportedOffsets differs from the offsets of every response without an error.
+var unreportedOffsets = logOffsets{-1, -1, -1}
 
 // update adds, changes and then removes the partitions that a request names.
 func (s *fetchSession) update(req *kmsg.FetchRequest) {
@@ -49,7 +49,7 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) {
 	}
 	for _, t := range req.Topics {
 		for i := range t.Partitions {
-			s.put(topicRef{t.Topic, t.TopicID}, positionOf(&t.Partitions[i]))
+			s.setPosition(topicRef{t.Topic, t.TopicID}, positionOf(&t.Partitions[i]))
 		}
 	}
 	if isFullFetch(req) {
@@ -69,31 +69,31 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) {
 	}
 }
 
-func (s *fetchSession) put(topic topicRef, asked fetchPosition) {
+func (s *fetchSession) setPosition(topic topicRef, asked fetchPosition) {
 	name := partitionName{topic, asked.partition}
 	p := s.byName[name]
 	if p == nil {
-		p = &sessionPartition{topic: topic, reported: unreported}
+		p = &sessionPartition{topic: topic, reported: unreportedOffsets}
 		s.moveToBack(p)
 		s.byName[name], s.partitions = p, append(s.partitions, p)
-		s.largest = max(s.largest, len(s.partitions))
+		s.peakPartitions = max(s.peakPartitions, len(s.partitions))
 	}
-	p.asked, p.watch = asked, nil
+	p.requested, p.watch = asked, nil
 }
 
 func (s *fetchSession) moveToBack(p *sessionPartition) {
-	s.lastTurn++
-	p.turn = s.lastTurn
+	s.lastReadOrder++
+	p.readOrder = s.lastReadOrder
 }
 
-// dropWatches makes every partition due.
+// dropWatches makes the next plan include every partition.
 func (s *fetchSession) dropWatches() {
 	for _, p := range s.partitions {
 		p.watch = nil
 	}
 }
 
-// takeDue returns, by turn, the partitions that may have changed and are not planned yet. It marks them as planned.
+// takeDue returns, in read order, the unplanned partitions that may have changed, and marks them as planned.
 func (s *fetchSession) takeDue() (due []*sessionPartition) {
 	for _, p := range s.partitions {
 		if !p.planned && (p.watch == nil || !p.watch.armed.Load()) {
@@ -101,20 +101,20 @@ func (s *fetchSession) takeDue() (due []*sessionPartition) {
 			due = append(due, p)
 		}
 	}
-	slices.SortFunc(due, func(a, b *sessionPartition) int { return cmp.Compare(a.turn, b.turn) })
+	slices.SortFunc(due, func(a, b *sessionPartition) int { return cmp.Compare(a.readOrder, b.readOrder) })
 	return due
 }
 
-// settle records the outcome for a planned partition, and reports whether the response must include it.
-func (s *fetchSession) settle(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
+// recordOutcome records the outcome for a planned partition, and reports whether the response must include it.
+func (s *fetchSession) recordOutcome(p *sessionPartition, out *kmsg.FetchResponseTopicPartition, hasRecords bool) bool {
 	before := p.reported
 	p.planned, p.reported = false, offsetsIn(out)
 	if out.ErrorCode != 0 {
-		p.reported = unreported // so that the consumer also learns when the error ends
+		p.reported = unreportedOffsets // so that the consumer also learns when the error ends
 	}
 	if hasRecords {
 		s.moveToBack(p)
 	}
 	redirected := out.PreferredReadReplica >= 0 || out.DivergingEpoch.EndOffset >= 0
-	return hasRecords || redirected || p.reported != before || p.reported == unreported
+	return hasRecords || redirected || p.reported != before || p.reported == unreportedOffsets
 }

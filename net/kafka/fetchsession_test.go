@@ -38,7 +38,7 @@ func (c *testConn) consume(partitions ...int32) *sessionConsumer {
 }
 
 func (s *sessionConsumer) useTopicID() *sessionConsumer {
-	s.req.Version = fetchByTopicID
+	s.req.Version = fetchByTopicIDSince
 	s.req.Topics[0].TopicID = ask[*kmsg.MetadataResponse](s.testConn, metadataRequest("orders")).Topics[0].TopicID
 	return s
 }
@@ -310,7 +310,7 @@ func TestFetchSession_AnEvictedConsumerContinues(t *testing.T) {
 	var last *cachedSession
 	await.True(t, "other sessions fill the cache", func() bool {
 		last = cache.open(filler, sessionSlots/4-slotsPerSession)
-		return cache.report(filler.now).Slots == sessionSlots
+		return cache.currentStats(filler.now).Slots == sessionSlots
 	})
 	producer.storeVisibly(0, "a")
 	s.testConn = b.dial()

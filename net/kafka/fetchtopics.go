@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// fetchByTopicID is the first version of Fetch that names topics by id.
-const fetchByTopicID = 13
+// fetchByTopicIDSince is the first version of Fetch that names topics by id.
+const fetchByTopicIDSince = 13
 
 // topicDirectory finds topics by their Kafka id, without hashing every topic for each Fetch.
 type topicDirectory struct{ latest atomic.Pointer[topicNames] }
@@ -45,14 +45,14 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 	return names.byID[id]
 }
 
-// fetchedTopic finds a topic of a Fetch, or returns the error code.
-func (c *conn) fetchedTopic(version int16, asked topicRef) (*coord.Topic, int16) {
-	if version < fetchByTopicID {
-		return c.fetcher.follower.topic(c, asked.name)
+// resolveFetchTopic finds a topic of a Fetch, or returns the error code.
+func (c *conn) resolveFetchTopic(version int16, asked topicRef) (*coord.Topic, int16) {
+	if version < fetchByTopicIDSince {
+		return c.fetcher.follower.resolveTopic(c, asked.name)
 	}
-	switch name := c.s.directory.name(&c.Call, asked.id); {
+	switch name := c.s.topicDirectory.name(&c.Call, asked.id); {
 	case name != "":
-		return c.fetcher.follower.topic(c, name)
+		return c.fetcher.follower.resolveTopic(c, name)
 	case !c.View.Writable, api.Secondary(&c.View):
 		return nil, api.ErrNotLeaderOrFollower
 	case c.View.Registry.Quarantined():

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// verifiedFor is how long after its verification a response may be sent from files. The rest is copied and
+	// verificationLifetime is how long after its verification a response may be sent from files. The rest is copied and
 	// verified again.
-	verifiedFor = 100 * time.Millisecond
+	verificationLifetime = 100 * time.Millisecond
 	// slowConsumerFetches is how many fetches use ordinary reads after that, so that a slow consumer's batches are
 	// seldom read twice.
 	slowConsumerFetches = 32
@@ -31,14 +31,14 @@ var (
 type fileVerifier struct {
 	// expiry is when the verification of the latest response with files ends.
 	expiry time.Time
-	// pause counts the fetches that have yet to use ordinary reads.
-	pause int
+	// fetchesToSkip counts the fetches that have yet to use ordinary reads.
+	fetchesToSkip int
 }
 
-// allow lets the reads of a planned response return file ranges.
-func (v *fileVerifier) allow(parts []fetchPart) {
-	if v.pause > 0 {
-		v.pause--
+// allowFileReads lets the reads of a planned response return file ranges.
+func (v *fileVerifier) allowFileReads(parts []fetchPart) {
+	if v.fetchesToSkip > 0 {
+		v.fetchesToSkip--
 		return
 	}
 	for i := range parts {
@@ -48,12 +48,12 @@ func (v *fileVerifier) allow(parts []fetchPart) {
 
 // verify checks the files of a complete response, including those that were read ahead. If it returns false, some
 // partitions have lost their batches and have to be read again, which reports any damage.
-func (v *fileVerifier) verify(g *gathering) (intact bool) {
-	v.expiry, intact = time.Now().Add(verifiedFor), true
+func (v *fileVerifier) verify(g *responseBuilder) (intact bool) {
+	v.expiry, intact = time.Now().Add(verificationLifetime), true
 	for i := range g.parts {
 		p := &g.parts[i]
 		if p.hasFiles() && slices.ContainsFunc(p.batches.files, func(f fileRange) bool { return !f.Verify() }) {
-			g.rewind(p)
+			g.discardBatches(p)
 			intact = false
 		}
 	}
@@ -65,12 +65,12 @@ func (v *fileVerifier) verify(g *gathering) (intact bool) {
 	return intact
 }
 
-// rewind takes p's batches out of the response.
-func (g *gathering) rewind(p *fetchPart) {
+// discardBatches takes p's batches out of the response.
+func (g *responseBuilder) discardBatches(p *fetchPart) {
 	g.bytes -= p.batches.Len()
-	g.filled = false
+	g.limitReached = false
 	p.batches.release()
-	p.batches, p.read.From, p.room = nil, p.first, p.maxBytes
+	p.batches, p.read.From, p.bytesLeft = nil, p.firstSequence, p.maxBytes
 	p.atEnd, p.gapReads = false, 0
 }
 

@@ -175,7 +175,7 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := fetchWriter{
-			s: new(Server), response: new(gathering), verifier: new(fileVerifier),
+			s: new(Server), response: new(responseBuilder), verifier: new(fileVerifier),
 			frame: []record.Piece{body, body}, fileSent: 3,
 		}
 		err := w.copyFiles()
@@ -185,7 +185,7 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 		}
 		for i := range slowConsumerFetches + 1 {
 			parts := make([]fetchPart, 1)
-			if w.verifier.allow(parts); parts[0].read.AllowFile != (i == slowConsumerFetches) {
+			if w.verifier.allowFileReads(parts); parts[0].read.AllowFile != (i == slowConsumerFetches) {
 				t.Fatalf("fetch %d after the copy may use files: %v", i, parts[0].read.AllowFile)
 			}
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 )
 
-// watchFor is how long a watch waits before it has to be renewed.
-const watchFor = 5 * time.Second
+// watchTimeout is how long a watch waits before it has to be renewed.
+const watchTimeout = 5 * time.Second
 
 // logOffsets is what a Fetch response says about the ends of a partition.
 type logOffsets struct{ highWatermark, lastStable, logStart int64 }
@@ -43,8 +43,8 @@ func (w *watch) ReadDone(r *engine.Read) {
 	signal(w.wake)
 }
 
-// serves reports whether w, which may be nil, is armed and will signal by the time r has something to read.
-func (w *watch) serves(r *engine.Read) bool {
+// coversRead reports whether w, which may be nil, is armed and will signal by the time r has something to read.
+func (w *watch) coversRead(r *engine.Read) bool {
 	return w != nil && w.armed.Load() && w.from <= r.From && w.uncommitted == r.Uncommitted
 }
 
@@ -56,9 +56,9 @@ type watchSet struct {
 	wake chan struct{}
 }
 
-// at returns the armed watch at exactly p's position, or nil.
-func (s *watchSet) at(p *fetchPart) *watch {
-	if w := s.byPartition[p.key()]; w.serves(&p.read) && w.from == p.read.From {
+// armedAt returns the armed watch at exactly p's position, or nil.
+func (s *watchSet) armedAt(p *fetchPart) *watch {
+	if w := s.byPartition[p.key()]; w.coversRead(&p.read) && w.from == p.read.From {
 		return w
 	}
 	return nil
@@ -71,7 +71,7 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	}
 	w := p.watch
 	switch {
-	case w.serves(&p.read):
+	case w.coversRead(&p.read):
 		return true
 	case w == nil || w.armed.Load():
 		w = &watch{wake: s.wake}
@@ -81,11 +81,11 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	}
 	w.from, w.uncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.out)
 	w.read = engine.Read{
-		Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, Wait: watchFor, Watch: new(w.bounds()),
+		Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, Wait: watchTimeout, Watch: new(w.bounds()),
 		Uncommitted: w.uncommitted, Follower: p.read.Follower, Sink: w,
 	}
 	w.armed.Store(true)
-	c.intake().Read(&w.read)
+	c.ensureIngress().Read(&w.read)
 	return true
 }
 
@@ -93,11 +93,11 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 // never waits, and each of its requests would otherwise read them all.
 func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
 	for i := range parts {
-		if p := &parts[i]; p.idle() {
+		if p := &parts[i]; p.isIdle() {
 			s.arm(c, p)
 		}
 	}
-	c.flush()
+	c.flushIngress()
 }
 
 // prune forgets the watches that have ended, if there are far more than the consumer has partitions.

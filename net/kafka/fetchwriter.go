@@ -19,15 +19,15 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// loanTimeout is how long a response may be written from the engine's memory. The rest is copied, so that a stalled
+// borrowTimeout is how long a response may be written from the engine's memory. The rest is copied, so that a stalled
 // consumer takes no memory from publishers.
-const loanTimeout = time.Second
+const borrowTimeout = time.Second
 
 // fetchWriter sends one Fetch response.
 type fetchWriter struct {
 	s        *Server
 	nc       net.Conn
-	response *gathering
+	response *responseBuilder
 	frame    []record.Piece // what is left to send
 	// fileSent is how much of frame[0] has been sent, if that is in a file.
 	fileSent int
@@ -43,21 +43,21 @@ func (w *fetchWriter) write() error {
 			return err
 		}
 		if err := w.copyFiles(); err != nil {
-			return w.fail(err) // the consumer's next attempt makes the store report any damage
+			return w.logFileError(err) // the consumer's next attempt makes the store report any damage
 		}
 	}
-	if w.hasLoans() {
-		if err := w.writeUntil(began.Add(loanTimeout)); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if w.hasBorrowed() {
+		if err := w.writeUntil(began.Add(borrowTimeout)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
-		w.endLoans()
+		w.copyBorrowed()
 	}
 	return w.writeUntil(began.Add(transferTimeout))
 }
 
 // copyFiles replaces the bodies that are still in files with verified copies. The response's budget covers them.
 func (w *fetchWriter) copyFiles() error {
-	w.verifier.pause = slowConsumerFetches
+	w.verifier.fetchesToSkip = slowConsumerFetches
 	defer w.s.counters.sendfileFallbacks.Add(1)
 	for i := range w.frame {
 		if !inFile(w.frame[i]) {
@@ -77,22 +77,22 @@ func (w *fetchWriter) copyFiles() error {
 	return nil
 }
 
-func (w *fetchWriter) hasLoans() bool {
+func (w *fetchWriter) hasBorrowed() bool {
 	for i := range w.response.parts {
-		if b := w.response.parts[i].batches; b != nil && len(b.kept) > 0 {
+		if b := w.response.parts[i].batches; b != nil && len(b.borrowedReads) > 0 {
 			return true
 		}
 	}
 	return false
 }
 
-func (w *fetchWriter) endLoans() {
+func (w *fetchWriter) copyBorrowed() {
 	for i := range w.frame {
 		w.frame[i].Data = bytes.Clone(w.frame[i].Data)
 	}
 	for i := range w.response.parts {
 		if b := w.response.parts[i].batches; b != nil {
-			b.endLoans()
+			b.releaseBorrowed()
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 			return err // the rest is copied
 		}
 	}
-	return w.fail(cmp.Or(err, io.ErrUnexpectedEOF))
+	return w.logFileError(cmp.Or(err, io.ErrUnexpectedEOF))
 }
 
 // sendfileRefused reports whether the file system or a sandbox rules sendfile out.
@@ -181,8 +181,8 @@ func sendfileRefused(err error) bool {
 	return errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM)
 }
 
-// fail logs and returns an error that concerns a file.
-func (w *fetchWriter) fail(err error) error {
+// logFileError logs and returns an error that concerns a file.
+func (w *fetchWriter) logFileError(err error) error {
 	w.s.warn(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
 		slog.String("remote", w.nc.RemoteAddr().String()), slog.Any("error", err))
 	return err

@@ -31,20 +31,20 @@ type followerFetch struct {
 // begin starts every Fetch. If this node serves it as a follower, c.View.Engine becomes the follower's.
 func (f *followerFetch) begin(c *conn, req *kmsg.FetchRequest) {
 	racks := c.s.racks
-	f.active = !c.View.Writable && racks.applyTo(req)
+	f.active = !c.View.Writable && racks.isRackAwareFetch(req)
 	f.sameRack = f.active && req.Rack == racks.rack
-	f.serving = f.sameRack && racks.serves(&c.View)
+	f.serving = f.sameRack && racks.servesConsumers(&c.View)
 	if f.serving {
 		c.View.Engine = c.View.Follower
 		racks.noteConsumer()
 	}
 }
 
-// topic is ledTopic for a Fetch.
-func (f *followerFetch) topic(c *conn, name string) (*coord.Topic, int16) {
+// resolveTopic authorizes a read and finds the topic. Unlike topicOnLeader, it also succeeds on a serving follower.
+func (f *followerFetch) resolveTopic(c *conn, name string) (*coord.Topic, int16) {
 	switch {
 	case !f.serving:
-		return c.ledTopic(name, access.Read)
+		return c.topicOnLeader(name, access.Read)
 	case !c.May(access.Need{Action: access.Read, Topic: name}):
 		return nil, api.ErrTopicAuthorizationFailed
 	}
@@ -57,11 +57,12 @@ func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 	if !f.serving {
 		return left
 	}
-	if now := c.Broker.View(); !c.s.racks.serves(&now) || now.Follower != c.View.Engine || now.Epoch != c.View.Epoch {
+	if now := c.Broker.View(); !c.s.racks.servesConsumers(&now) || now.Follower != c.View.Engine ||
+		now.Epoch != c.View.Epoch {
 		return 0
 	}
 	c.s.racks.noteConsumer()
-	c.s.watchdog.extend(&c.due, followerWaitSlice)
+	c.s.watchdog.extend(&c.watchdogDeadline, followerWaitSlice)
 	return min(left, followerWaitSlice)
 }
 
@@ -73,13 +74,13 @@ func (f *followerFetch) finish(c *conn) {
 	if f.serving {
 		f.catchUp(c)
 		c.s.counters.followerBytes.Add(uint64(c.fetcher.bytes))
-		c.s.watchdog.extend(&c.due, transferTimeout) // a slow consumer is no sign of a hung disk
+		c.s.watchdog.extend(&c.watchdogDeadline, transferTimeout) // a slow consumer is no sign of a hung disk
 	}
 	for _, out := range c.fetcher.outcomes {
 		switch out.ErrorCode {
 		case 0, api.ErrTopicAuthorizationFailed, api.ErrFencedLeaderEpoch: // the leader would say the same
 		default:
-			f.sendToLeader(c, out)
+			f.redirectToLeader(c, out)
 		}
 	}
 }
@@ -90,27 +91,27 @@ func (f *followerFetch) catchUp(c *conn) {
 	var ahead []*fetchPart
 	for i := range c.fetcher.parts {
 		p := &c.fetcher.parts[i]
-		if r := &p.read; p.out.ErrorCode != 0 && r.Code == 0 && p.first > r.Extent.End+1 {
-			r.From, r.MaxBytes, r.Wait, r.Uncommitted = p.first-1, 1, catchUpWait, true
+		if r := &p.read; p.out.ErrorCode != 0 && r.Code == 0 && p.firstSequence > r.Extent.End+1 {
+			r.From, r.MaxBytes, r.Wait, r.Uncommitted = p.firstSequence-1, 1, catchUpWait, true
 			ahead = append(ahead, p)
 		}
 	}
 	c.readAll(ahead)
 	for _, p := range ahead {
 		p.read.Release()
-		if p.read.Code == 0 && p.first <= p.read.Extent.End+1 {
+		if p.read.Code == 0 && p.firstSequence <= p.read.Extent.End+1 {
 			p.out.ErrorCode = 0
 			p.reportExtent()
 		}
 	}
 }
 
-// sendToLeader names the leader as the replica to read from. An error would not do: after one, franz-go and older Java
-// clients ask the same follower again. The error is added only if the consumer needs new metadata as well.
-func (f *followerFetch) sendToLeader(c *conn, out *kmsg.FetchResponseTopicPartition) {
+// redirectToLeader names the leader as the replica to read from. An error would not do: after one, franz-go and older
+// Java clients ask the same follower again. The error is added only if the consumer needs new metadata as well.
+func (f *followerFetch) redirectToLeader(c *conn, out *kmsg.FetchResponseTopicPartition) {
 	out.ErrorCode, out.HighWatermark, out.LastStableOffset, out.LogStartOffset = 0, -1, -1, -1
 	leader := int32(c.View.Leader)
-	role, known := c.s.role.of(&c.View)
+	role, known := c.s.role.currentRole(&c.View)
 	if leader < 0 || !f.sameRack || !known {
 		out.ErrorCode = api.ErrNotLeaderOrFollower
 	}

@@ -21,22 +21,22 @@ import (
 // A forwarded request is the digest of the caller's token, the caller's address as a Kafka string, and the request
 // without its size. The response is Kafka's with its size, or empty if the request exceeds a limit.
 
-// loginPrefix takes the place of the digest for a caller without a static token, and the caller's access.Identity
-// follows as JSON in Kafka bytes. An older leader sees an unknown digest, and declines.
+// loginPrefix replaces the digest for a caller without a static token. The caller's access.Identity follows as
+// length-prefixed JSON. An older leader sees an unknown digest, and declines.
 const loginPrefix = "mortarmq kafka identity, form 1\n"
 
-// forwarding says how a follower treats a request.
-type forwarding uint8
+// forwardMode says how a follower treats a request.
+type forwardMode uint8
 
 const (
-	notForwarded forwarding = iota
+	notForwarded forwardMode = iota
 	// forwardedRead may be repeated. That includes Metadata that creates topics.
 	forwardedRead
 	// forwardedChange reaches a leader at most once.
 	forwardedChange
 )
 
-var forwarded = map[kmsg.Key]forwarding{
+var forwardModes = map[kmsg.Key]forwardMode{
 	kmsg.Metadata: forwardedRead, kmsg.DescribeCluster: forwardedRead, kmsg.DescribeConfigs: forwardedRead,
 	kmsg.CreateTopics: forwardedChange, kmsg.DeleteTopics: forwardedChange,
 	kmsg.DeleteRecords: forwardedChange, kmsg.CreatePartitions: forwardedChange,
@@ -46,26 +46,26 @@ var forwarded = map[kmsg.Key]forwarding{
 // These close a connection, which sends the client to another broker.
 var (
 	errOutcomeUnknown = errors.New("the leader did not respond to a forwarded change")
-	errNoData         = errors.New("this node's data is incomplete")
+	errDataIncomplete = errors.New("this node's data is incomplete")
 )
 
-// forward returns the leader's response to a request. If relayed is false, the request has changed nothing and this
-// node must answer it, with the refreshed c.View.
-func (c *conn) forward(h header, kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
+// forwardToLeader returns the leader's response to a request. If relayed is false and err is nil, the request has
+// changed nothing, and this node must serve it with the refreshed c.View.
+func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) (response []byte, relayed bool, err error) {
 	cluster := c.s.opts.Cluster
 	if cluster == nil || kind == notForwarded || c.View.Writable {
 		return nil, false, nil
 	}
-	request := c.envelope(frame)
+	request := c.encodeEnvelope(frame)
 	needsAddresses := c.external && !bytes.HasPrefix(request, []byte(externalPrefix))
 	waitCtx, cancel := context.WithTimeout(c.Context, leaderWait)
 	defer cancel()
 	for !c.View.Writable {
 		if c.View.Leader >= 0 {
-			response, err = c.askLeader(waitCtx, kind, request)
+			response, err = c.forwardOnce(waitCtx, kind, request)
 			if err == nil {
-				if needsAddresses && len(response) > len(hangUp) {
-					response, err = c.s.external.readdress(h, response)
+				if needsAddresses && len(response) > len(disconnectMarker) {
+					response, err = c.s.external.rewriteAddresses(h, response)
 				}
 				return response, true, err
 			} else if errors.Is(err, ErrCannotForward) {
@@ -75,20 +75,20 @@ func (c *conn) forward(h header, kind forwarding, frame []byte) (response []byte
 			}
 		}
 		// An election is worth waiting for only if this node can take part in it.
-		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPoll) == nil
+		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
 		if c.Refresh(); !waited {
 			break
 		}
 	}
-	if _, known := c.s.role.of(&c.View); !known || c.View.Registry == nil || c.View.Refilling {
-		return nil, false, errNoData
+	if _, known := c.s.role.currentRole(&c.View); !known || c.View.Registry == nil || c.View.Refilling {
+		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil
 }
 
-// askLeader forwards a request once. A read ends with waitCtx, or as soon as the node no longer leads. A change gives a
-// former leader a moment to report the outcome, which it cannot if its disk hangs.
-func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byte) ([]byte, error) {
+// forwardOnce forwards a request once. A read ends with waitCtx, or as soon as the node no longer leads. A change gives
+// a former leader a moment to report the outcome, which it cannot if its disk hangs.
+func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []byte) ([]byte, error) {
 	leader, grace := c.View.Leader, time.Duration(0)
 	if kind == forwardedChange {
 		waitCtx, grace = c.Context, formerLeaderWait
@@ -96,10 +96,10 @@ func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byt
 	ctx, cancel := context.WithTimeout(waitCtx, workTimeout+leaderWait)
 	defer cancel()
 	go func() {
-		for gone := time.Duration(0); ctxtime.Sleep(ctx, leaderPoll) == nil; {
+		for gone := time.Duration(0); ctxtime.Sleep(ctx, leaderPollInterval) == nil; {
 			if c.s.opts.Broker.View().Leader == leader {
 				gone = 0
-			} else if gone += leaderPoll; gone > grace {
+			} else if gone += leaderPollInterval; gone > grace {
 				cancel()
 			}
 		}
@@ -123,19 +123,19 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 	return s.serveEnvelope(ctx, request)
 }
 
-// serveEnvelope is ServeForwarded for a Kafka request, from another node or another replica group.
+// serveEnvelope serves a Kafka request that another node or replica group has forwarded, with the caller's rights.
 func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []byte, served bool) {
 	request, external := bytes.CutPrefix(request, []byte(externalPrefix))
-	in := cursor{rest: request}
+	in := wireReader{rest: request}
 	id := readIdentity(&in)
 	frame := in.rest
-	h := header{in.int16(), in.int16(), in.int32()}
+	h := requestHeader{in.int16(), in.int16(), in.int32()}
 	r := s.routes[h.key]
-	if in.bad || !s.takesForwarded(kmsg.Key(h.key)) || h.version < r.min || h.version > r.max ||
+	if in.malformed || !s.acceptsForwarded(kmsg.Key(h.key)) || h.version < r.minVersion || h.version > r.maxVersion ||
 		len(frame) > maxRequestBytes || external && s.external.listener == nil {
 		return nil, false
 	}
-	session, known := s.opts.Access.Resume(id, transport)
+	session, known := s.opts.Access.Resume(id, auditTransport)
 	if !known {
 		return nil, false
 	}
@@ -143,7 +143,7 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	if len(frame) > smallRequestBytes {
-		held := charge{s.memory.decoded, int64(len(frame)) * decodedFactor}
+		held := reservation{s.memory.decoded, int64(len(frame)) * decodedSizeFactor}
 		if !held.budget.TryAcquire(held.bytes) {
 			return nil, false
 		}
@@ -151,13 +151,13 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	}
 	c := &conn{s: s, external: external}
 	c.Context, c.Broker, c.Session = ctx, s.opts.Broker, session
-	req, err := c.decode(h, frame)
+	req, err := c.decodeRequest(h, frame)
 	if err != nil || !c.View.Writable {
 		return nil, false
 	}
-	switch response, relayed, err := c.askHome(c.forwardingOf(kmsg.Key(h.key)), frame); {
+	switch response, relayed, err := c.forwardToHome(c.forwardModeOf(kmsg.Key(h.key)), frame); {
 	case err != nil:
-		return []byte(hangUp), true
+		return []byte(disconnectMarker), true
 	case relayed:
 		return response, true
 	}
@@ -175,12 +175,12 @@ func appendIdentity(dst []byte, id access.Identity) []byte {
 	return append(be.AppendUint16(append(dst, id.Digest[:]...), uint16(len(id.Addr))), id.Addr...)
 }
 
-func readIdentity(in *cursor) (id access.Identity) {
+func readIdentity(in *wireReader) (id access.Identity) {
 	if head := in.take(int64(len(id.Digest))); string(head) != loginPrefix {
 		copy(id.Digest[:], head)
 		id.Addr = string(in.string())
 	} else if json.Unmarshal(in.bytes(), &id) != nil {
-		in.bad = true
+		in.malformed = true
 	}
 	return id
 }
@@ -193,8 +193,8 @@ func reachesMajority(peers []Peer) bool {
 const (
 	// leaderWait is how long a follower waits for an election, and for the leader's response to a read. It is below
 	// the 5 s that command-line clients wait for Metadata.
-	leaderWait = 4 * time.Second
-	leaderPoll = 20 * time.Millisecond
+	leaderWait         = 4 * time.Second
+	leaderPollInterval = 20 * time.Millisecond
 	// formerLeaderWait is how long a forwarded change outlasts the term of the node that has it.
 	formerLeaderWait = 500 * time.Millisecond
 )

@@ -187,7 +187,7 @@ func (c *testConn) storeIn(partition int32, list ...string) {
 func (c *testConn) fetchOne(id [16]byte, partition, epoch int32) kmsg.FetchResponseTopicPartition {
 	c.t.Helper()
 	req := fetchRequest("", 0)
-	req.Version, req.Topics[0].TopicID = fetchByTopicID, id
+	req.Version, req.Topics[0].TopicID = fetchByTopicIDSince, id
 	req.Topics[0].Partitions[0].Partition, req.Topics[0].Partitions[0].CurrentLeaderEpoch = partition, epoch
 	return c.fetch(req)[0]
 }
@@ -316,7 +316,7 @@ func TestHome_TwoReplicaGroupsAreOneCluster(t *testing.T) {
 		p := home.transactor("id", time.Minute)
 		p.expect(p.add("orders"))
 		p.expect(p.batch("refused"), kerr.InvalidRecord)
-		p.expect(inVersion(addingProduce, p.batch("refused")), kerr.InvalidRecord)
+		p.expect(inVersion(implicitAddSince, p.batch("refused")), kerr.InvalidRecord)
 		remote := p.batch("refused")
 		remote.Topics[0].Partitions[0].Partition = 2
 		secondary.expect(remote, kerr.InvalidRecord)
@@ -421,7 +421,7 @@ func TestHome_AForwardedRequestHasExactlyItsCallersGrants(t *testing.T) {
 	unknown := access.New(access.Options{Logger: log, Rules: rules(lenient)})
 	c := &conn{s: g.secondary.kafka}
 	c.Session = must(unknown.Login([]byte("unknown"), access.Origin{}))
-	m := protocol.KafkaLink{Kind: protocol.KafkaLinkRead, Body: c.envelope(new(testConn).frame(operationsOf)[sizeLen:])}
+	m := protocol.KafkaLink{Kind: protocol.KafkaLinkRead, Body: c.encodeEnvelope(new(testConn).frame(operationsOf)[sizeLen:])}
 	if _, err := g.home.kafka.ServeLink(g.home.ctx(), controller, m); !errors.Is(err, protocol.CodeRouteConflict) {
 		t.Errorf("a caller that the home does not know: got %v", err)
 	}

@@ -35,17 +35,17 @@ type incrementalFetch struct {
 // fetchConditions is what the outcome for a partition depends on, apart from its position and its log. After any
 // change, all partitions of a session are checked again.
 type fetchConditions struct {
-	view      engine.View
-	login     *access.Session
-	rules     <-chan struct{} // each reload makes a new one
-	follower  followerFetch
-	isolation int8
+	view           engine.View
+	login          *access.Session
+	accessReloaded <-chan struct{} // each reload makes a new one
+	follower       followerFetch
+	isolation      int8
 }
 
 // begin starts every Fetch. It opens, continues or closes a session, or returns the error code for the request.
 func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	cache, before := &c.s.fetchSessions, f.conditions
-	caller := sessionCaller{user: c.Session.User(), topicIDs: req.Version >= fetchByTopicID, now: time.Now()}
+	caller := sessionCaller{user: c.Session.User(), topicIDs: req.Version >= fetchByTopicIDSince, now: time.Now()}
 	continues := !isFullFetch(req) && req.SessionID == f.id && req.SessionEpoch == f.nextEpoch
 	if !continues {
 		f.abandon(cache)
@@ -60,7 +60,7 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	}
 	f.id, f.nextEpoch = f.session.id, epochAfter(req.SessionEpoch)
 	f.conditions = fetchConditions{
-		view: c.View, login: c.Session, rules: c.s.opts.Access.Reloaded(),
+		view: c.View, login: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
 		follower: c.fetcher.follower, isolation: req.IsolationLevel,
 	}
 	// Watches signal one connection, and any other Fetch on it may have moved them.
@@ -97,7 +97,7 @@ func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchR
 		cache.close(s.user, s.id)
 		req.Topics = nil
 		return nil, 0
-	case !cache.grow(s, chargedPartitions(req, s.largest)):
+	case !cache.grow(s, chargedPartitions(req, s.peakPartitions)):
 		return nil, api.ErrFetchSessionIDNotFound
 	}
 	return s, 0
@@ -132,18 +132,18 @@ func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 	outcomes := make([]kmsg.FetchResponseTopicPartition, len(due))
 	for i, p := range due {
 		if i == 0 || p.topic != due[i-1].topic {
-			t, code = f.topic(c, req, p.topic)
+			t, code = f.resolveTopic(c, req, p.topic)
 		}
-		c.planPartition(req, t, code, p.asked, &outcomes[i])
+		c.planPartition(req, t, code, p.requested, &outcomes[i])
 	}
 	f.planned = append(f.planned, due...)
 }
 
-// topic is fetchedTopic in a session. An id that no topic has makes this response the session's last: a client that
+// resolveTopic finds a topic of the session, or returns the error code. An unknown id closes the session: a client that
 // tracks topics by name might never remove the id, and its error would keep every later request from waiting.
-func (f *incrementalFetch) topic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
-	t, code := c.fetchedTopic(req.Version, ref)
-	if code != 0 && f.session.topicIDs && !isFullFetch(req) && c.s.directory.name(&c.Call, ref.id) == "" {
+func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
+	t, code := c.resolveFetchTopic(req.Version, ref)
+	if code != 0 && f.session.topicIDs && !isFullFetch(req) && c.s.topicDirectory.name(&c.Call, ref.id) == "" {
 		c.s.fetchSessions.close(f.session.user, f.session.id)
 	}
 	return t, code
@@ -161,13 +161,13 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 		if len(parts) > 0 && parts[0].out == out {
 			part, parts = &parts[0], parts[1:]
 		}
-		if part.idle() {
-			p.watch = c.fetcher.watches.at(part)
+		if part.isIdle() {
+			p.watch = c.fetcher.watches.armedAt(part)
 		}
-		if f.session.settle(p, out, part.hasRecords()) {
+		if f.session.recordOutcome(p, out, part.hasRecords()) {
 			included = append(included, *out)
 			part.out = &included[len(included)-1]
-			t := lastTopic(resp, p.topic)
+			t := ensureLastTopic(resp, p.topic)
 			t.Partitions = included[len(included)-len(t.Partitions)-1:]
 		}
 	}
@@ -176,9 +176,9 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	f.session, f.planned = nil, nil
 }
 
-// lastTopic returns the last topic of a response, after adding one if that is not ref. As in Kafka, the partitions keep
-// their order, so a topic may appear more than once.
-func lastTopic(resp *kmsg.FetchResponse, ref topicRef) *kmsg.FetchResponseTopic {
+// ensureLastTopic returns the last topic of a response, after adding one if that is not ref. As in Kafka, the
+// partitions keep their order, so a topic may appear more than once.
+func ensureLastTopic(resp *kmsg.FetchResponse, ref topicRef) *kmsg.FetchResponseTopic {
 	if n := len(resp.Topics); n == 0 || ref != (topicRef{resp.Topics[n-1].Topic, resp.Topics[n-1].TopicID}) {
 		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: ref.name, TopicID: ref.id})
 	}

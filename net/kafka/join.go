@@ -21,8 +21,8 @@ const (
 	// joinPrefix begins a forwarded request that is a membersVersion in JSON.
 	joinPrefix = "mortarmq kafka join\n"
 	// joinProbe is a forwarded request that only shows that the node has a Kafka listener. 0.5.0 declines it.
-	joinProbe    = "mortarmq kafka probe\n"
-	joinNeedsAll = "joining a Kafka cluster needs every node, with its Kafka listener"
+	joinProbe        = "mortarmq kafka probe\n"
+	joinNeedsAllText = "joining a Kafka cluster needs every node, with its Kafka listener"
 	// joinWait is how long a leader waits for the nodes. It is below the controller's timeout.
 	joinWait = 3 * time.Second
 )
@@ -45,10 +45,10 @@ func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.C
 	}
 	text, _ := json.Marshal(versionOf(&c)) // it has only numbers
 	if problem := s.sendToPeers(ctx, append([]byte(joinPrefix), text...)); problem != "" {
-		return conflict("%s", problem)
+		return routeConflict("%s", problem)
 	}
 	if !s.recordJoin(versionOf(&c)) {
-		return conflict("%s; see the leader's log", joinNeedsAll)
+		return routeConflict("%s; see the leader's log", joinNeedsAllText)
 	}
 	return nil
 }
@@ -66,14 +66,14 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 	peers := s.opts.Cluster.Peers()
 	for _, p := range peers {
 		if !p.Connected {
-			return fmt.Sprintf("%s; start node %d", joinNeedsAll, p.ID)
+			return fmt.Sprintf("%s; start node %d", joinNeedsAllText, p.ID)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()
 	for _, p := range peers {
 		if _, err := s.opts.Cluster.Forward(ctx, p.ID, request); err != nil {
-			return fmt.Sprintf("%s; see the log of node %d: %v", joinNeedsAll, p.ID, err)
+			return fmt.Sprintf("%s; see the log of node %d: %v", joinNeedsAllText, p.ID, err)
 		}
 	}
 	return ""
@@ -94,9 +94,9 @@ func (s *Server) recordJoin(m membersVersion) bool {
 	return err == nil
 }
 
-// watchRole returns the broker's view, and keeps the role current. A node that was restored or refilled has missed the
-// announcement, and gets its record here. So does one whose file is damaged.
-func (s *Server) watchRole() engine.View {
+// refreshRole returns the broker's view, and keeps the role current. A node that was restored or refilled has missed
+// the announcement, and gets its record here. So does one whose file is damaged.
+func (s *Server) refreshRole() engine.View {
 	v := s.opts.Broker.View()
 	s.role.observe(&v)
 	if state := api.Membership(&v); state != nil && !s.role.join.intact() {

@@ -21,18 +21,18 @@ type membersVersion struct {
 
 func versionOf(c *kafkahome.Cluster) membersVersion { return membersVersion{c.ID, c.Version} }
 
-// follows reports whether m is that version or a later one. None follows the zero value.
-func (m membersVersion) follows(o membersVersion) bool {
+// atLeast reports whether m is version o of the same cluster, or a later one. It is false if either is zero.
+func (m membersVersion) atLeast(o membersVersion) bool {
 	return m.Cluster != 0 && m.Cluster == o.Cluster && m.Version >= o.Version
 }
 
-// joinFile records that a node's replica group has joined a Kafka cluster, or is about to. It is beside the node's
-// data, because it matters while that is closed or behind. A node without it has no reason to doubt its own copy.
-// Any goroutine may call its methods.
+// joinFile records that a node's replica group has joined a Kafka cluster, or is about to. It is a separate file,
+// because it is needed while the node's data is closed or lagging. A node without it trusts its own metadata. Any
+// goroutine may call its methods.
 type joinFile struct {
 	// dir is empty if the record is only in memory.
 	dir     string
-	writing sync.Mutex
+	writeMu sync.Mutex
 	// version is nil without a record, and zero if the file cannot be read.
 	version atomic.Pointer[membersVersion]
 }
@@ -48,7 +48,7 @@ func (f *joinFile) open(dir string) {
 	}
 	var m membersVersion
 	if err != nil || json.Unmarshal(text, &m) != nil {
-		m = membersVersion{} // that it exists is reason enough for doubt
+		m = membersVersion{} // even an unreadable file shows that a join was announced
 	}
 	f.version.Store(&m)
 }
@@ -60,9 +60,9 @@ func (f *joinFile) intact() bool {
 
 // store returns when the record is durable.
 func (f *joinFile) store(m membersVersion) error {
-	f.writing.Lock()
-	defer f.writing.Unlock()
-	if was := f.version.Load(); was != nil && was.follows(m) {
+	f.writeMu.Lock()
+	defer f.writeMu.Unlock()
+	if was := f.version.Load(); was != nil && was.atLeast(m) {
 		return nil
 	}
 	if f.dir != "" {

@@ -31,15 +31,15 @@ func (s *Server) ServeLink(ctx context.Context, session *access.Session, m proto
 	case protocol.KafkaLinkConfigure:
 		return kafkahome.Serve(m.Body, r.configure)
 	case protocol.KafkaLinkAdopt:
-		return kafkahome.Serve(m.Body, r.adopt)
+		return kafkahome.Serve(m.Body, r.adoptTopic)
 	case protocol.KafkaLinkRestored:
-		return kafkahome.Serve(m.Body, r.restored)
+		return kafkahome.Serve(m.Body, r.recordRestore)
 	case protocol.KafkaLinkRewind:
-		return kafkahome.Serve(m.Body, r.rewind)
+		return kafkahome.Serve(m.Body, r.rewindOffsets)
 	case protocol.KafkaLinkReport:
 		return kafkahome.Serve(m.Body, s.link.Receive)
 	default:
-		return r.forwarded(m.Body)
+		return r.serveForwarded(m.Body)
 	}
 }
 
@@ -51,13 +51,13 @@ type linkRequest struct {
 	view    engine.View
 }
 
-func conflict(format string, args ...any) error {
+func routeConflict(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
 }
 
-func (r *linkRequest) forwarded(request []byte) ([]byte, error) {
+func (r *linkRequest) serveForwarded(request []byte) ([]byte, error) {
 	if !api.Membership(&r.view).Includes(r.view.ClusterID) {
-		return nil, conflict("this replica group is not a member of a Kafka cluster")
+		return nil, routeConflict("this replica group is not a member of a Kafka cluster")
 	}
 	response, served := r.s.serveEnvelope(r.ctx, request)
 	switch {
@@ -66,12 +66,12 @@ func (r *linkRequest) forwarded(request []byte) ([]byte, error) {
 	case !r.s.opts.Broker.View().Writable:
 		return nil, ErrNotLeading
 	}
-	return nil, conflict("this replica group does not know the caller's login, lacks its listener, or is out of memory")
+	return nil, routeConflict("this replica group does not know the caller's login, lacks its listener, or is out of memory")
 }
 
 func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error) {
 	o, registry := &r.s.opts, r.view.Registry
-	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.listeners()}
+	status := kafkahome.Status{FeatureLevel: registry.FeatureLevel(), Listeners: r.describeListeners()}
 	status.Silent = r.s.link.Unheard(&r.view)
 	if o.LinkAccess != nil {
 		status.Access = o.LinkAccess()
@@ -100,7 +100,7 @@ func (r *linkRequest) status(q kafkahome.StatusRequest) (kafkahome.Status, error
 	return status, nil
 }
 
-func (r *linkRequest) listeners() string {
+func (r *linkRequest) describeListeners() string {
 	o := &r.s.opts
 	facts := []string{"no TLS"}
 	if o.TLS != nil && o.TLSOptional {
@@ -140,12 +140,12 @@ func (r *linkRequest) requireHome() error {
 	if s := api.Membership(&r.view); s.IsHome() && s.Includes(r.view.ClusterID) {
 		return nil
 	}
-	return conflict("this replica group is not the home of a Kafka cluster")
+	return routeConflict("this replica group is not the home of a Kafka cluster")
 }
 
-// restored records where the partitions end, unless this copy has done so before. A copy takes no messages until the
-// routes name it, which the controller arranges only afterward.
-func (r *linkRequest) restored(kafkahome.None) (kafkahome.Restore, error) {
+// recordRestore records where the partitions end, unless this copy has done so before. A copy takes no messages until
+// the routes name it, which the controller arranges only afterward.
+func (r *linkRequest) recordRestore(kafkahome.None) (kafkahome.Restore, error) {
 	extents, err := homelink.Measure(r.ctx, r.view.Engine)
 	if err != nil {
 		return kafkahome.Restore{}, err
@@ -168,7 +168,7 @@ func (r *linkRequest) restored(kafkahome.None) (kafkahome.Restore, error) {
 	return r.view.Engine.View().Registry.KafkaHome().Restore, nil
 }
 
-func (r *linkRequest) rewind(req kafkahome.Rewind) (kafkahome.Rewound, error) {
+func (r *linkRequest) rewindOffsets(req kafkahome.Rewind) (kafkahome.Rewound, error) {
 	if err := r.requireHome(); err != nil {
 		return kafkahome.Rewound{}, err
 	}
@@ -196,7 +196,7 @@ type Membership struct {
 	Silent []string
 }
 
-// Membership does not block.
+// Membership returns the replica group's current membership. It does not block.
 func (s *Server) Membership() (m Membership) {
 	v := s.opts.Broker.View()
 	if state := api.Membership(&v); state != nil {

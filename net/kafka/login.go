@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// transport names the listener in the audit log.
-	transport = "kafka"
+	// auditTransport names the listener in the audit log.
+	auditTransport = "kafka"
 	// tlsHello begins a TLS connection. As the first byte of a size it would exceed maxProduceBytes.
 	tlsHello = 0x16
 )
@@ -36,14 +36,14 @@ const (
 	rejected
 )
 
-type login struct {
+type loginState struct {
 	step     loginStep
 	deadline time.Time
-	exchange exchange // in progress
-	// lapsing is set from the start of a renewal until it succeeds, and by a request after the token has expired.
-	lapsing bool
-	// certificate has the names of the client certificate.
-	certificate []string
+	exchange saslExchange // in progress
+	// needsRenewal is set from the start of a renewal until it succeeds, and by a request after the token has expired.
+	needsRenewal bool
+	// certificateNames has the names of the client certificate.
+	certificateNames []string
 	// session is conn.Session for other goroutines.
 	session atomic.Pointer[access.Session]
 }
@@ -61,24 +61,25 @@ func (c *conn) startTLS() error {
 		}
 		if first == tlsHello {
 			gated := c.s.handshakes.Begin(c.tcp, c.login.deadline, func(waiting bool) {
-				c.s.unauthenticated.SetWaiting(slot{c}, waiting)
+				c.s.unauthenticated.SetWaiting(connSlot{c}, waiting)
 			})
 			secure, err := tlsio.ServerVia(c.tcp, gated, o.TLS, nil)
 			c.login.deadline = c.login.deadline.Add(gated.Finish())
 			if err != nil {
 				c.s.counters.tlsFailures.Add(1)
-				c.s.warn(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remote(), slog.Any("error", err))
+				c.s.warn(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remoteAttr(),
+					slog.Any("error", err))
 				return err
 			}
 			secure.ReadThrough(source)
 			c.nc, source = secure, secure
 			// At once, because such a client may stay idle beyond the login deadline.
-			c.login.certificate = access.CertificateNames(secure.ConnectionState())
-			if session := o.Access.CertificateSession(c.login.certificate, c.auditOrigin()); session != nil {
+			c.login.certificateNames = access.CertificateNames(secure.ConnectionState())
+			if session := o.Access.CertificateSession(c.login.certificateNames, c.auditOrigin()); session != nil {
 				c.setSession(session)
 			}
 		} else if !o.TLSOptional {
-			c.s.warn(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remote())
+			c.s.warn(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remoteAttr())
 			return errLoginFailed
 		}
 	}
@@ -87,31 +88,31 @@ func (c *conn) startTLS() error {
 }
 
 func (c *conn) auditOrigin() access.Origin {
-	return access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: transport}
+	return access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: auditTransport}
 }
 
-// admit checks that the connection may send a request at this point. It logs in a client that needs no SASL.
-func (c *conn) admit(h header, r route) error {
+// admitRequest checks that the connection may send a request at this point. It logs in a client that needs no SASL.
+func (c *conn) admitRequest(h requestHeader, r route) error {
 	switch key := kmsg.Key(h.key); {
 	case c.Session != nil && c.Session.Revoked():
 		return errLoginFailed
 	case c.Session != nil && c.Session.Expired() && key != kmsg.SASLHandshake && key != kmsg.SASLAuthenticate:
-		c.login.lapsing = true
+		c.login.needsRenewal = true
 		return errLoginFailed
 	case r.beforeLogin:
 		return nil
 	case c.Session == nil && !c.logInWithoutSASL():
 		return badRequest("%s came before login; use SASL PLAIN with a token as the password", key.Name())
 	}
-	c.login.step, c.login.lapsing = loggedIn, false
+	c.login.step, c.login.needsRenewal = loggedIn, false
 	return nil
 }
 
 func (c *conn) logInWithoutSASL() bool {
-	if c.mustLogIn() && c.login.certificate == nil {
+	if c.mustLogIn() && c.login.certificateNames == nil {
 		return false
 	}
-	session, err := c.s.opts.Access.LoginCertificate(c.login.certificate, c.auditOrigin())
+	session, err := c.s.opts.Access.LoginCertificate(c.login.certificateNames, c.auditOrigin())
 	if err == nil {
 		c.setSession(session)
 	}
@@ -124,11 +125,11 @@ func (c *conn) setSession(session *access.Session) {
 	}
 	c.Session = session
 	c.login.session.Store(session)
-	c.s.unauthenticated.Remove(slot{c})
+	c.s.unauthenticated.Remove(connSlot{c})
 }
 
-// mayRenew reports whether the connection has a login that expires, which a new exchange can renew (KIP-368).
-func (c *conn) mayRenew() (expires bool) {
+// mayRenewLogin reports whether the connection has a login that expires, which a new exchange can renew (KIP-368).
+func (c *conn) mayRenewLogin() (expires bool) {
 	if c.login.step == loggedIn {
 		_, expires = c.Session.Lifetime()
 	}
@@ -137,18 +138,18 @@ func (c *conn) mayRenew() (expires bool) {
 
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest) kmsg.Response {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
-	resp.SupportedMechanisms = mechanisms(c.s.opts.Access)
+	resp.SupportedMechanisms = offeredMechanisms(c.s.opts.Access)
 	c.login.exchange = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
 	switch {
-	case c.mayRenew() && c.login.exchange != nil && req.Version > 0:
+	case c.mayRenewLogin() && c.login.exchange != nil && req.Version > 0:
 		// The deadline frees the records of a client that is waiting for its issuer, before their locks expire.
-		c.login.step, c.login.lapsing, c.login.deadline = awaitingToken, true, time.Now().Add(c.s.opts.LoginTimeout)
+		c.login.step, c.login.needsRenewal, c.login.deadline = awaitingToken, true, time.Now().Add(c.s.opts.LoginTimeout)
 	case c.login.step != anonymous:
 		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, rejected
 	case c.login.exchange == nil: // the client may try another
 		resp.ErrorCode = api.ErrUnsupportedSaslMechanism
 	default:
-		c.Session, c.login.certificate, c.login.step = nil, nil, awaitingToken // SASL overrides a certificate
+		c.Session, c.login.certificateNames, c.login.step = nil, nil, awaitingToken // SASL overrides a certificate
 		c.login.session.Store(nil)
 		if req.Version == 0 {
 			c.login.step = awaitingRawToken
@@ -171,7 +172,7 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 		return nil
 	case err != nil:
 		resp.ErrorCode, resp.ErrorMessage = api.ErrSaslAuthenticationFailed, new("authentication failed: "+err.Error())
-	case c.mayRenew():
+	case c.mayRenewLogin():
 		left, _ := c.Session.Lifetime()
 		resp.SessionLifetimeMillis = max(left.Milliseconds(), 1) // 0 would mean forever
 	}
@@ -187,11 +188,11 @@ func (c *conn) saslStep(message []byte) ([]byte, error) {
 	if err != nil {
 		c.login.step = rejected
 		c.s.counters.authFailures.Add(1)
-		_ = ctxtime.Sleep(c.Context, loginDelay)
+		_ = ctxtime.Sleep(c.Context, failedLoginDelay)
 		return nil, err
 	}
 	if session != nil {
-		c.login.step, c.login.exchange, c.login.lapsing = loggedIn, nil, false
+		c.login.step, c.login.exchange, c.login.needsRenewal = loggedIn, nil, false
 		c.setSession(session)
 	}
 	return response, nil
@@ -202,7 +203,7 @@ func (c *conn) readRawToken(size int) error {
 	if size < 0 || size > maxLoginBytes {
 		return badRequest("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
 	}
-	held, err := c.reserve(size, charge{})
+	held, err := c.reserveMemory(size, reservation{})
 	if err != nil {
 		return err
 	}

@@ -151,7 +151,7 @@ func TestRequests_SurviveDamageInEveryVersion(t *testing.T) {
 	c.create("orders", 1)
 	for _, op := range operations {
 		key := op.req.Key()
-		for version := b.kafka.routes[key].min; version <= b.kafka.routes[key].max; version++ {
+		for version := b.kafka.routes[key].minVersion; version <= b.kafka.routes[key].maxVersion; version++ {
 			req := withVersion(op.req, version)
 			c.receiveAfter(req)
 			for range 6 {

@@ -15,55 +15,56 @@ const (
 	smallRequestBytes = 16 << 10
 	smallBudget       = 32 << 20
 	produceBudget     = 256 << 20
-	// lightBudget is for the first lightConnectionBytes of each connection's Produce requests. Nobody waits for it.
+	// lightBudget is for the first lightConnectionBytes of each connection's Produce requests. When it is exhausted,
+	// requests use the other budgets.
 	lightBudget          = 32 << 20
 	lightConnectionBytes = 64 << 10
 	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up those of ordinary size.
 	hugeRequestBytes = 2 << 20
 	hugeBudget       = 2 * maxProduceBytes
-	// Larger requests other than Produce are charged decodedFactor times their size, because kmsg's structs are that much larger than their
-	// encoding at worst.
-	decodedBudget = 256 << 20
-	decodedFactor = 64
-	// loginBudget is for larger requests before login. Nobody waits for it.
+	// Larger requests other than Produce are charged decodedSizeFactor times their size, because kmsg's structs are
+	// that much larger than their encoding at worst.
+	decodedBudget     = 256 << 20
+	decodedSizeFactor = 64
+	// loginBudget is for larger requests before login. When it is exhausted, they are refused.
 	loginBudget = 32 << 20
 	fetchBudget = 256 << 20
-	// readAheadBudget is separate, so that requests that may never come take nothing from those that have.
+	// readAheadBudget is separate, so that speculative reads take no memory from actual requests.
 	readAheadBudget = 64 << 20
 )
 
-type memory struct {
+type memoryBudgets struct {
 	small, light, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
-	// inflating has a token for each batch that is being decompressed.
-	inflating chan struct{}
-	// loans counts the reads whose memory responses have borrowed from the engine.
-	loans atomic.Int32
+	// inflateTokens has a token for each batch that is being decompressed.
+	inflateTokens chan struct{}
+	// borrowedReads counts the reads whose memory responses have borrowed from the engine.
+	borrowedReads atomic.Int32
 }
 
-func newMemory() *memory {
-	return &memory{
+func newMemory() *memoryBudgets {
+	return &memoryBudgets{
 		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
 		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
-		readAhead: semaphore.NewWeighted(readAheadBudget), inflating: make(chan struct{}, inflateSlots),
+		readAhead: semaphore.NewWeighted(readAheadBudget), inflateTokens: make(chan struct{}, inflateSlots),
 		light: semaphore.NewWeighted(lightBudget),
 	}
 }
 
-// forProduce returns the charge for a Produce request that is not small.
-func (m *memory) forProduce(size int) charge {
+// forProduce returns the reservation that a Produce request above smallRequestBytes needs.
+func (m *memoryBudgets) forProduce(size int) reservation {
 	if size > hugeRequestBytes {
-		return charge{m.huge, int64(size)}
+		return reservation{m.huge, int64(size)}
 	}
-	return charge{m.produce, int64(size)}
+	return reservation{m.produce, int64(size)}
 }
 
-// charge is a share of a budget.
-type charge struct {
+// reservation is a number of bytes in a memory budget.
+type reservation struct {
 	budget *semaphore.Weighted
 	bytes  int64
 }
 
-func (c *charge) release() {
+func (c *reservation) release() {
 	if c.bytes > 0 {
 		c.budget.Release(c.bytes)
 		c.bytes = 0
@@ -75,13 +76,13 @@ func (c *charge) release() {
 // a copy, only with a whole block to spare.
 var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<20)) }}
 
-// buffers[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
-var buffers [26]sync.Pool
+// bufferPools[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
+var bufferPools [26]sync.Pool
 
-// getBuffer returns an empty buffer with room for n bytes.
+// getBuffer returns an empty buffer with a capacity of at least n bytes.
 func getBuffer(n int) *[]byte {
-	if class := bits.Len(uint(max(n, 512) - 1)); class < len(buffers) {
-		if b, ok := buffers[class].Get().(*[]byte); ok {
+	if class := bits.Len(uint(max(n, 512) - 1)); class < len(bufferPools) {
+		if b, ok := bufferPools[class].Get().(*[]byte); ok {
 			return b
 		}
 		n = 1 << class
@@ -90,7 +91,8 @@ func getBuffer(n int) *[]byte {
 	return &b
 }
 
-// growBuffer returns b, which may be nil, or a replacement with room for n more bytes. Growing by append would bypass the pools.
+// growBuffer returns b, which may be nil, or a replacement with capacity for n more bytes. Growing by append would
+// bypass the pools.
 func growBuffer(b *[]byte, n int) *[]byte {
 	if b == nil {
 		return getBuffer(n)
@@ -105,8 +107,8 @@ func growBuffer(b *[]byte, n int) *[]byte {
 }
 
 func putBuffer(b *[]byte) {
-	if class := bits.Len(uint(cap(*b))) - 1; class < len(buffers) {
+	if class := bits.Len(uint(cap(*b))) - 1; class < len(bufferPools) {
 		*b = (*b)[:0]
-		buffers[class].Put(b)
+		bufferPools[class].Put(b)
 	}
 }

@@ -36,7 +36,7 @@ func (c *conn) endpoints() []endpoint {
 	return nodes
 }
 
-// leader returns an id of -1 if there is none.
+// leader returns the leader's endpoint, whose id is -1 if there is no leader.
 func (c *conn) leader() endpoint {
 	nodes := c.endpoints()
 	for _, n := range nodes {
@@ -47,17 +47,17 @@ func (c *conn) leader() endpoint {
 	return endpoint{id: -1, port: -1}
 }
 
-// origin is the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
-func (c *conn) origin() [16]byte {
+// originID is the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
+func (c *conn) originID() [16]byte {
 	return api.Origin(&c.View)
 }
 
 func (c *conn) clusterID() string {
-	id := c.origin()
+	id := c.originID()
 	return base64.RawURLEncoding.EncodeToString(id[:])
 }
 
-// topicUUID differs between a topic and any later one with its name or id. It is zero, which means none, until the cluster has an id.
+// topicUUID returns a topic's Kafka id, which no later topic reuses. It is zero until the cluster has an id.
 func (c *conn) topicUUID(t *coord.Topic) [16]byte {
 	return api.IDOf(&c.View, t)
 }
@@ -74,7 +74,7 @@ func (c *conn) visibleTopics() []*coord.Topic {
 
 // visibleName returns the name of the visible topic that has an id, or "".
 func (c *conn) visibleName(id [16]byte) string {
-	if t := c.visibleTopic(c.s.directory.name(&c.Call, id)); t != nil {
+	if t := c.visibleTopic(c.s.topicDirectory.name(&c.Call, id)); t != nil {
 		return t.Name
 	}
 	return ""
@@ -106,7 +106,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
 	where := c.placement()
 	if api.Secondary(&c.View) {
-		newStandIn(&c.Call, where.layout).metadata(req, resp)
+		newFallbackMetadata(&c.Call, where.layout).metadata(req, resp)
 		return resp
 	}
 	if api.AwaitsReplacement(&c.View) {
@@ -115,7 +115,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	}
 	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{
-			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
+			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.rackOf(n.id, time.Now()),
 		})
 	}
 	resp.Brokers = append(resp.Brokers, where.layout.SecondaryBrokers()...)
@@ -124,7 +124,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 			resp.Topics = append(resp.Topics, c.describeTopic(t, where))
 		}
 	} else {
-		resp.Topics = c.describeNamed(req, where)
+		resp.Topics = c.describeRequestedTopics(req, where)
 	}
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations(c.Session)
@@ -137,8 +137,8 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	return resp
 }
 
-// describeNamed describes the topics that a request lists, and creates them if both sides allow it.
-func (c *conn) describeNamed(req *kmsg.MetadataRequest, where placement) (topics []kmsg.MetadataResponseTopic) {
+// describeRequestedTopics describes the topics that a request lists, and creates them if both sides allow it.
+func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest, where placement) (topics []kmsg.MetadataResponseTopic) {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
@@ -148,27 +148,28 @@ func (c *conn) describeNamed(req *kmsg.MetadataRequest, where placement) (topics
 			asked.Topic = new(c.visibleName(asked.TopicID))
 			if *asked.Topic == "" {
 				out := kmsg.NewMetadataResponseTopic()
-				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, c.ifLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
+				out.Topic, out.TopicID, out.ErrorCode =
+					asked.Topic, asked.TopicID, c.codeIfLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
 				topics = append(topics, out)
 				continue
 			}
 		}
 		if asked.Topic != nil && !seen[*asked.Topic] {
 			seen[*asked.Topic] = true
-			topics = append(topics, c.describeName(ctx, *asked.Topic, create, where))
+			topics = append(topics, c.describeTopicByName(ctx, *asked.Topic, create, where))
 		}
 	}
 	return topics
 }
 
-func (c *conn) ifLeading(code, otherwise int16) int16 {
+func (c *conn) codeIfLeading(code, otherwise int16) int16 {
 	if c.View.Writable {
 		return code
 	}
 	return otherwise
 }
 
-func (c *conn) describeName(ctx context.Context, name string, create bool, where placement) kmsg.MetadataResponseTopic {
+func (c *conn) describeTopicByName(ctx context.Context, name string, create bool, where placement) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic = &name
 	t, code := c.Topic(name)
@@ -226,18 +227,18 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 	}
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	if req.Version < 4 {
-		n := c.coordinator(req.CoordinatorType, req.CoordinatorKey)
+		n := c.coordinatorFor(req.CoordinatorType, req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = n.ErrorCode, n.ErrorMessage, n.NodeID, n.Host, n.Port
 	}
 	for _, key := range req.CoordinatorKeys {
-		resp.Coordinators = append(resp.Coordinators, c.coordinator(req.CoordinatorType, key))
+		resp.Coordinators = append(resp.Coordinators, c.coordinatorFor(req.CoordinatorType, key))
 	}
 	return resp
 }
 
-func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
-	role, known := c.s.role.of(&c.View)
+	role, known := c.s.role.currentRole(&c.View)
 	switch n := c.leader(); {
 	case kind == transactionCoordinator && c.TransactionsEnabled() != nil:
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
@@ -272,7 +273,7 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	}
 	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
-			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.of(n.id, time.Now()),
+			NodeID: n.id, Host: n.host, Port: n.port, Rack: c.s.racks.rackOf(n.id, time.Now()),
 		})
 	}
 	resp.Brokers = append(resp.Brokers, clusterBrokers(where.layout.SecondaryBrokers())...)

@@ -35,27 +35,26 @@ type Peer struct {
 }
 
 const (
-	// A connected node that is not current stays among the brokers for maxLagSamples times lagSampleEvery.
-	lagSampleEvery = time.Second
-	maxLagSamples  = 30
+	// A connected node that is not current stays among the brokers for maxLagSamples times lagSampleInterval.
+	lagSampleInterval = time.Second
+	maxLagSamples     = 30
 )
 
-// lagWatch tells a node that lags for a moment from one that is being refilled or repaired, and so serves no client.
-//
-// The former must stay among the brokers. A former leader lags while it reopens its data, and librdkafka's transactions
-// can hang if their coordinator leaves the list while it is still connected.
-type lagWatch struct {
+// lagTracker distinguishes a node that lags briefly from one that is being refilled or repaired and serves no clients.
+// A briefly lagging node must stay in the broker list: a former leader lags while it reopens its data, and librdkafka's
+// transactions can hang if their coordinator leaves the list while it is still connected.
+type lagTracker struct {
 	// samples has, for each connected node, the consecutive samples in which it was not current.
 	samples atomic.Pointer[map[int]int]
 }
 
-func (w *lagWatch) run(ctx context.Context, cluster Cluster) {
-	for ctxtime.Sleep(ctx, lagSampleEvery) == nil {
+func (w *lagTracker) run(ctx context.Context, cluster Cluster) {
+	for ctxtime.Sleep(ctx, lagSampleInterval) == nil {
 		w.sample(cluster.Peers())
 	}
 }
 
-func (w *lagWatch) sample(peers []Peer) {
+func (w *lagTracker) sample(peers []Peer) {
 	next := map[int]int{}
 	for _, p := range peers {
 		if p.Connected && !p.Current {
@@ -65,18 +64,19 @@ func (w *lagWatch) sample(peers []Peer) {
 	w.samples.Store(&next)
 }
 
-func (w *lagWatch) count(node int) int {
+func (w *lagTracker) count(node int) int {
 	if samples := w.samples.Load(); samples != nil {
 		return (*samples)[node]
 	}
 	return 0
 }
 
-// absent returns the ids of the nodes that are offline, and of those that only lag. The leader is in neither list.
+// unavailableNodes returns the ids of the nodes that are offline, and of those that only lag. The leader is in neither
+// list.
 //
 // Followers report themselves current only a moment after an election, which is just when clients ask. A client that
 // learned of no other broker could not outlive the leader, so all connected nodes count while too few are current.
-func (s *Server) absent(leader int) (offline, lagging []int32) {
+func (s *Server) unavailableNodes(leader int) (offline, lagging []int32) {
 	if s.opts.Cluster == nil {
 		return nil, nil
 	}
@@ -99,7 +99,7 @@ func (s *Server) absent(leader int) (offline, lagging []int32) {
 	return append(offline, recovering...), lagging
 }
 
-// placement is where every partition is at one moment. A response takes it once, so that its parts agree.
+// placement is a snapshot of the brokers and replicas. A response uses only one, so that it is consistent.
 type placement struct {
 	brokers                   []endpoint
 	replicas, inSync, offline []int32
@@ -109,7 +109,7 @@ type placement struct {
 
 func (c *conn) placement() placement {
 	layout := c.s.link.Layout(c.Context, &c.View, c.external)
-	offline, lagging := c.s.absent(c.View.Leader)
+	offline, lagging := c.s.unavailableNodes(c.View.Leader)
 	p := placement{offline: offline, layout: layout}
 	for _, n := range c.endpoints() {
 		p.replicas = append(p.replicas, n.id)

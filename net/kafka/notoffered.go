@@ -8,22 +8,22 @@ import (
 )
 
 const (
-	noACLs        = "MortarMQ has no Kafka ACLs; edit the user's grants in the auth file"
-	editQuotas    = "quotas are set in the auth file; edit the user's entry there"
-	editPasswords = "passwords are set in the auth file; put the output of \"mortarmq hash-password\" there"
-	needsAdmin    = "this needs an admin grant for all topics"
+	noACLsText        = "MortarMQ has no Kafka ACLs; edit the user's grants in the auth file"
+	editQuotasText    = "quotas are set in the auth file; edit the user's entry there"
+	editPasswordsText = "passwords are set in the auth file; put the output of \"mortarmq hash-password\" there"
+	needsAdminText    = "this needs an admin grant for all topics"
 )
 
-// notOffered has the requests for things that MortarMQ lacks or changes in another way. They are advertised so that
-// tools show the reason. The responses reveal nothing, so they need no grant.
-var notOffered = []api.Route{
+// unsupportedRoutes has the requests for things that MortarMQ lacks or changes in another way. They are advertised so
+// that tools show the reason. The responses reveal nothing, so they need no grant.
+var unsupportedRoutes = []api.Route{
 	api.Handle(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 		return kmsg.NewPtrListPartitionReassignmentsResponse() // every node has every partition
 	}),
-	alwaysRefuse(kmsg.DescribeACLs, 3, api.ErrSecurityDisabled, noACLs),
-	alwaysRefuse(kmsg.CreateACLs, 3, api.ErrSecurityDisabled, noACLs),
-	alwaysRefuse(kmsg.DeleteACLs, 3, api.ErrSecurityDisabled, noACLs),
-	alwaysRefuse(kmsg.AlterClientQuotas, 1, api.ErrPolicyViolation, editQuotas),
+	alwaysRefuse(kmsg.DescribeACLs, 3, api.ErrSecurityDisabled, noACLsText),
+	alwaysRefuse(kmsg.CreateACLs, 3, api.ErrSecurityDisabled, noACLsText),
+	alwaysRefuse(kmsg.DeleteACLs, 3, api.ErrSecurityDisabled, noACLsText),
+	alwaysRefuse(kmsg.AlterClientQuotas, 1, api.ErrPolicyViolation, editQuotasText),
 	api.Handle(0, 0, refusePasswordChanges),
 }
 
@@ -46,7 +46,7 @@ func refusePasswordChanges(_ *api.Call, req *kmsg.AlterUserSCRAMCredentialsReque
 		if !seen[user] {
 			seen[user] = true
 			resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{
-				User: user, ErrorCode: api.ErrPolicyViolation, ErrorMessage: new(editPasswords),
+				User: user, ErrorCode: api.ErrPolicyViolation, ErrorMessage: new(editPasswordsText),
 			})
 		}
 	}
@@ -64,7 +64,7 @@ func refuseUnlessClusterAdmin(c *api.Call, req kmsg.Request) kmsg.Response {
 	if c.May(access.Need{Action: access.ManageCluster}) {
 		return nil
 	}
-	if resp := api.Reject(req, api.ErrClusterAuthorizationFailed, needsAdmin); resp != nil {
+	if resp := api.Reject(req, api.ErrClusterAuthorizationFailed, needsAdminText); resp != nil {
 		return resp
 	}
 	return req.ResponseKind() // it asked for nothing

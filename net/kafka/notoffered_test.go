@@ -42,10 +42,10 @@ func TestRequests_ThatAreNotServedGetAnErrorOnAnOpenConnection(t *testing.T) {
 	c := b.dial()
 	for key := range int16(kmsg.MaxKey + 1) {
 		for version := int16(0); kmsg.RequestForKey(key) != nil; version++ {
-			r, known := b.kafka.routeOf(header{key: key, version: version})
+			r, known := b.kafka.routeOf(requestHeader{key: key, version: version})
 			if !known || kmsg.Key(key) == kmsg.ApiVersions {
 				break
-			} else if !r.unserved || kmsg.Key(key) == kmsg.ControlledShutdown && version == 0 { // it has another header
+			} else if !r.unsupported || kmsg.Key(key) == kmsg.ControlledShutdown && version == 0 { // it has another header
 				continue
 			}
 			req := kmsg.RequestForKey(key)

@@ -27,64 +27,65 @@ const maxTimestampSince = 7
 // pastTheEnd is a sequence from which a read returns only the partition's extent.
 const pastTheEnd = math.MaxInt64
 
-// ownFlushWait bounds how long a request waits for this node to flush what it has acknowledged.
-const ownFlushWait = 3 * time.Second
+// localFlushTimeout bounds how long a request waits for this node to flush what it has acknowledged.
+const localFlushTimeout = 3 * time.Second
 
-// extent is the range of a partition's committed sequences.
-type extent struct {
+// partitionExtent is the range of a partition's committed sequences.
+type partitionExtent struct {
 	topic        *coord.Topic
 	partition    uint16
 	oldest, last uint64
 	flushed      uint64 // the last sequence that this node has flushed, stable or not
 	code         int16
-	// committed has last be the stable end.
-	committed bool
+	// readCommitted limits last to the last stable sequence.
+	readCommitted bool
 }
 
-// read performs one read and waits for it.
-func (c *conn) read(r *engine.Read) {
+// readAndWait performs one read and waits for it.
+func (c *conn) readAndWait(r *engine.Read) {
 	var g readGroup
 	g.Add(1)
 	r.Sink = &g
-	c.intake().Read(r)
+	c.ensureIngress().Read(r)
 	c.awaitReads(&g)
 }
 
-// probe asks the shards where partitions end, and waits for them.
-func (c *conn) probe(probes []engine.Append) {
+// probeEnds asks the shards where partitions end, and waits for them.
+func (c *conn) probeEnds(probes []engine.Append) {
 	var g readGroup
 	g.Add(len(probes))
 	for i := range probes {
 		probes[i].Sink = &g
-		c.intake().Append(&probes[i])
+		c.ensureIngress().Append(&probes[i])
 	}
-	c.flush()
+	c.flushIngress()
 	g.Wait()
 }
 
-// measure fills in the extents that have no error yet. It asks the shards as well as the delivery loops, because a leader may acknowledge a
-// round that its followers have stored before its own disk has, and readers get the round only then.
-func (c *conn) measure(extents []extent) {
+// measureExtents fills in the extents that have no error yet. It asks the shards as well as the delivery loops, because
+// a leader may acknowledge a round that its followers have stored before its own disk has, and readers get the round
+// only then.
+func (c *conn) measureExtents(extents []partitionExtent) {
 	var probes []engine.Append
-	var probed []*extent
+	var probed []*partitionExtent
 	for i := range extents {
 		if e := &extents[i]; e.code == 0 {
 			c.readExtent(e)
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
 		}
 	}
-	c.probe(probes)
-	deadline := time.Now().Add(ownFlushWait)
+	c.probeEnds(probes)
+	deadline := time.Now().Add(localFlushTimeout)
 	for i, e := range probed {
 		switch acknowledged := probes[i].Committed; {
-		case !e.committed:
+		case !e.readCommitted:
 			e.last = max(e.last, acknowledged)
 		case e.code == 0 && e.flushed < acknowledged: // only the loop can tell whether those records are stable
 			r := engine.Read{
 				Topic: e.topic, Partition: e.partition, From: acknowledged, MaxBytes: 1, Uncommitted: true,
 				Wait: max(time.Until(deadline), 0),
 			}
-			c.read(&r)
+			c.readAndWait(&r)
 			r.Release()
 			if c.readExtent(e); e.code == 0 && e.flushed < acknowledged {
 				e.code = api.ErrNotLeaderOrFollower // clients retry it
@@ -98,20 +99,20 @@ func (c *conn) measure(extents []extent) {
 	}
 }
 
-func (c *conn) readExtent(e *extent) {
-	r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.committed}
-	c.read(&r)
-	e.oldest, e.last, e.flushed, e.code = r.Result.Oldest, r.Result.Last, r.Extent.End, readError(r.Code)
+func (c *conn) readExtent(e *partitionExtent) {
+	r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.readCommitted}
+	c.readAndWait(&r)
+	e.oldest, e.last, e.flushed, e.code = r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
 }
 
 func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
-	var extents []extent
+	var extents []partitionExtent
 	repeated := mergeListOffsetsRepeats(req)
 	for i, asked := range req.Topics {
-		t, code := c.ledTopic(asked.Topic, access.Describe)
+		t, code := c.topicOnLeader(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			e := extent{topic: t, partition: api.LocalPartition(t, p.Partition)}
-			e.committed = req.IsolationLevel == readCommitted
+			e := partitionExtent{topic: t, partition: api.LocalPartition(t, p.Partition)}
+			e.readCommitted = req.IsolationLevel == readCommitted
 			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			switch {
 			case code == api.ErrTopicAuthorizationFailed:
@@ -123,7 +124,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 			extents = append(extents, e)
 		}
 	}
-	c.measure(extents)
+	c.measureExtents(extents)
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrListOffsetsResponse()
@@ -144,7 +145,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	return resp
 }
 
-func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (record.Match, int16) {
+func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int64) (record.Match, int16) {
 	switch {
 	case e.code != 0:
 		return record.Match{}, e.code
@@ -154,7 +155,7 @@ func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (reco
 		return record.Match{Sequence: e.oldest, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	}
 	found, code := c.findTime(ctx, e, timestamp)
-	if found.Sequence > e.last && e.committed {
+	if found.Sequence > e.last && e.readCommitted {
 		return record.Match{}, code
 	}
 	return found, code
@@ -163,16 +164,16 @@ func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (reco
 // offsetForLeaderEpoch tells consumers that nothing they have read was truncated, which holds because only committed
 // records are read. The exception is a consumer that comes from the original of a restored secondary.
 func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
-	var extents []extent
+	var extents []partitionExtent
 	for _, asked := range req.Topics {
-		t, code := c.ledTopic(asked.Topic, access.Describe)
+		t, code := c.topicOnLeader(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			e := extent{topic: t, partition: api.LocalPartition(t, p.Partition)}
+			e := partitionExtent{topic: t, partition: api.LocalPartition(t, p.Partition)}
 			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			extents = append(extents, e)
 		}
 	}
-	c.measure(extents)
+	c.measureExtents(extents)
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
 	for _, asked := range req.Topics {
 		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}

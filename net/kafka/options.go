@@ -88,7 +88,7 @@ const (
 	// maxProduceBytes is Kafka's own default, up to which stock clients fill a request.
 	maxProduceBytes = 100 << 20
 	maxRequestBytes = 1 << 20
-	// maxLoginBytes bounds a request before login: it has room for the longest token.
+	// maxLoginBytes bounds a request before login. The longest token fits.
 	maxLoginBytes = 68 << 10
 	// These bound the entries of one request, and with them its response. maxAdminEntries is for changes of topics.
 	maxProduceBatches     = 1 << 14
@@ -114,8 +114,8 @@ const (
 	transferTimeout = 30 * time.Second
 	// workTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second
-	// loginDelay precedes the response to a wrong token.
-	loginDelay = 100 * time.Millisecond
+	// failedLoginDelay precedes the response to a wrong token.
+	failedLoginDelay = 100 * time.Millisecond
 )
 
 // endpoint is a parsed Node. An empty host stands for the connection's local address.

@@ -16,13 +16,13 @@ type partitionKey struct {
 	topic, partition uint16
 }
 
-func keyOf(t *coord.Topic, partition uint16) partitionKey {
+func partitionKeyOf(t *coord.Topic, partition uint16) partitionKey {
 	return partitionKey{t.Incarnation, t.ID, partition}
 }
 
-// ledTopic finds a topic for a request that only the leader serves. Authorization comes first, so that a refusal does not tell whether the
-// topic exists.
-func (c *conn) ledTopic(name string, action access.Action) (*coord.Topic, int16) {
+// topicOnLeader finds a topic for a request that only the leader serves. Authorization comes first, so that a refusal
+// does not tell whether the topic exists.
+func (c *conn) topicOnLeader(name string, action access.Action) (*coord.Topic, int16) {
 	switch {
 	case !c.May(access.Need{Action: action, Topic: name}):
 		return nil, api.ErrTopicAuthorizationFailed
@@ -32,7 +32,8 @@ func (c *conn) ledTopic(name string, action access.Action) (*coord.Topic, int16)
 	return c.Topic(name)
 }
 
-// checkPartition continues from the result of ledTopic. After 0, api.LocalPartition gives the partition's number in t.
+// checkPartition validates a partition and a leader epoch. t and code come from topicOnLeader. If it returns 0,
+// api.LocalPartition gives the partition's number in t.
 func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch int32) int16 {
 	switch {
 	case code != 0:
@@ -55,9 +56,9 @@ func (c *conn) stillLeads() bool {
 	return now.Writable && now.Engine == c.View.Engine
 }
 
-// readError translates the engine's refusal of a read.
-func readError(code protocol.ErrorCode) int16 {
-	switch code { //nolint:exhaustive // anything else passes, and the client should look for the leader and retry
+// readErrorCode translates the engine's refusal of a read.
+func readErrorCode(code protocol.ErrorCode) int16 {
+	switch code { //nolint:exhaustive // other errors are temporary, so the client should find the leader and retry
 	case 0:
 		return 0
 	case protocol.CodeUnknownTopic, protocol.CodeUnknownPartition:

@@ -10,47 +10,48 @@ import (
 // pipeline holds a connection's Produce requests until their responses are written, in order. The reading goroutine pushes them. Both it
 // and a writer goroutine, started by the first request, write responses.
 type pipeline struct {
-	// slots has a token for each request, and open counts them.
-	slots chan struct{}
-	open  sync.WaitGroup
-	// heldBytes is the memory that they are charged for.
-	heldBytes atomic.Int64
+	// slots has a token for each request, and inFlight counts them.
+	slots    chan struct{}
+	inFlight sync.WaitGroup
+	// reservedBytes is the memory that they are charged for.
+	reservedBytes atomic.Int64
 	// hadRefusal is set once a batch has been refused, before any later batch of its partition is appended.
 	hadRefusal atomic.Bool
-	// inline is set while the reading goroutine runs the engine. It writes responses next, so the writer need not be woken.
-	inline     atomic.Bool
-	wake, stop chan struct{}
+	// runningInline is set while the reading goroutine runs the engine. It writes responses next, so the writer need
+	// not be woken.
+	runningInline atomic.Bool
+	wake, stop    chan struct{}
 
-	// writing is held while responses are popped and written. It guards timedOut, after which none is written.
-	writing  sync.Mutex
+	// writeMu is held while responses are popped and written. It guards timedOut, after which none is written.
+	writeMu  sync.Mutex
 	timedOut bool
 
 	mu    sync.Mutex
-	queue container.Deque[*produce]
+	queue container.Deque[*pendingProduce]
 }
 
-// takeSlot waits until the connection may have another Produce request in progress. push must follow.
-func (c *conn) takeSlot() {
+// acquirePipelineSlot waits until the connection may have another Produce request in progress. push must follow.
+func (c *conn) acquirePipelineSlot() {
 	p := &c.pipeline
 	if p.slots == nil {
 		p.slots, p.wake, p.stop = make(chan struct{}, maxPipelined), make(chan struct{}, 1), make(chan struct{})
 		go c.writeLoop()
 	}
 	if len(p.slots) == cap(p.slots) {
-		c.flush()
+		c.flushIngress()
 	}
 	p.slots <- struct{}{}
 }
 
-func (p *pipeline) push(r *produce) {
-	p.open.Add(1)
+func (p *pipeline) push(r *pendingProduce) {
+	p.inFlight.Add(1)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.queue.Push(r)
 }
 
 // at returns the request that has i others before it, or nil.
-func (p *pipeline) at(i int) *produce {
+func (p *pipeline) at(i int) *pendingProduce {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i >= p.queue.Len() {
@@ -59,10 +60,10 @@ func (p *pipeline) at(i int) *produce {
 	return *p.queue.At(i)
 }
 
-func (p *pipeline) oldest() *produce { return p.at(0) }
+func (p *pipeline) oldest() *pendingProduce { return p.at(0) }
 
 // pop removes the oldest request, and returns the next one or nil.
-func (p *pipeline) pop() *produce {
+func (p *pipeline) pop() *pendingProduce {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.queue.Pop(); p.queue.Len() == 0 {
@@ -72,7 +73,7 @@ func (p *pipeline) pop() *produce {
 }
 
 // wait returns when every response has been written.
-func (p *pipeline) wait() { p.open.Wait() }
+func (p *pipeline) wait() { p.inFlight.Wait() }
 
 func (p *pipeline) close() {
 	if p.wait(); p.stop != nil {
@@ -84,28 +85,29 @@ func (c *conn) writeLoop() {
 	for {
 		select {
 		case <-c.pipeline.wake:
-			c.writeFinished()
+			c.writeFinishedResponses()
 		case <-c.pipeline.stop:
 			return
 		}
 	}
 }
 
-// writeFinished writes the responses that are next in order. After a failure it closes the connection and discards them.
-func (c *conn) writeFinished() {
+// writeFinishedResponses writes the responses that are next in order. After a failure it closes the connection and
+// discards them.
+func (c *conn) writeFinishedResponses() {
 	p := &c.pipeline
-	p.writing.Lock()
-	defer p.writing.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	buf, n, hangUp := getBuffer(0), 0, false
 	defer putBuffer(buf)
-	// A request stays in the watchdog's sight while its response is made, which may read the log.
+	// A request stays queued, where the watchdog sees it, while its response is built. That may read the log.
 	for r := p.oldest(); r != nil && r.finished.Load(); r = p.pop() {
 		if n++; p.timedOut {
 			continue
 		}
 		hangUp = hangUp || r.mustReconnect.Load()
-		if resp, ok := r.response(); r.acks != 0 {
-			*buf = appendResponse(*buf, r.header, resp)
+		if resp, ok := r.buildResponse(); r.acks != 0 {
+			*buf = appendResponse(*buf, r.requestHeader, resp)
 		} else if !ok {
 			hangUp = true // the only way to tell a producer that reads no responses
 		}
@@ -115,7 +117,7 @@ func (c *conn) writeFinished() {
 	}
 	for range n {
 		<-p.slots
-		p.open.Done()
+		p.inFlight.Done()
 	}
 }
 
@@ -123,13 +125,13 @@ func (c *conn) writeFinished() {
 // finished them, because it owns their frames and results.
 func (c *conn) timeOutPipeline() {
 	p := &c.pipeline
-	p.writing.Lock()
-	defer p.writing.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.timedOut = true
 	var frames []byte
-	for i, r := 0, p.oldest(); r != nil && r.due.started(); i, r = i+1, p.at(i+1) {
+	for i, r := 0, p.oldest(); r != nil && r.watchdogDeadline.started(); i, r = i+1, p.at(i+1) {
 		if r.acks != 0 {
-			frames = appendResponse(frames, r.header, r.responseSoFar())
+			frames = appendResponse(frames, r.requestHeader, r.responseSoFar())
 		}
 	}
 	if len(frames) > 0 {

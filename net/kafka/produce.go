@@ -24,36 +24,37 @@ import (
 )
 
 const (
-	flexibleProduce = 9
-	acksAll         = -1
+	flexibleProduceSince = 9
+	acksAll              = -1
 	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
-	congestionPause = time.Millisecond
-	outOfOrder      = "the batch is neither the producer's next one nor one of its last five"
-	outcomeUnknown  = "this node stopped leading before the batch was confirmed; it may have been stored"
+	congestionPause    = time.Millisecond
+	outOfOrderText     = "the batch is neither the producer's next one nor one of its last five"
+	outcomeUnknownText = "this node stopped leading before the batch was confirmed; it may have been stored"
 )
 
-// produce is a Produce request in progress.
-type produce struct {
-	header
+// pendingProduce is a Produce request in progress.
+type pendingProduce struct {
+	requestHeader
 	c               *conn
 	engine          *engine.Engine
 	acks            int16
 	transactionalID string
 	batches         []producedBatch
-	// adding has the partitions that the request adds to its transaction.
-	adding []kafkatxn.Partition
-	// admitted is when the request had been read and had passed its quota. Its latency counts from then.
-	admitted time.Time
+	// partitionsToAdd has the partitions that the request adds to its transaction.
+	partitionsToAdd []kafkatxn.Partition
+	// admittedAt is when the request had been read and had passed its quota. Its latency counts from then.
+	admittedAt time.Time
 
-	frame *[]byte
-	held  charge
+	frame    *[]byte
+	reserved reservation
 	// pending counts the batches that the engine has, and one more while they are being submitted.
 	pending  atomic.Int32
 	finished atomic.Bool
 	// mustReconnect closes the connection after the response; see ApproveSkip.
 	mustReconnect atomic.Bool
-	// due starts when the request is submitted. From then on, acks and the names of its partitions do not change.
-	due dueTick
+	// watchdogDeadline starts when the request is submitted. From then on, acks and the names of its partitions do not
+	// change.
+	watchdogDeadline tickDeadline
 }
 
 // producedBatch is the part of a request for one partition.
@@ -77,13 +78,13 @@ type producedBatch struct {
 	text string
 }
 
-func (c *conn) readProduce(h header, size int) (err error) {
-	r := &produce{header: h, c: c}
-	c.takeSlot()
+func (c *conn) readProduce(h requestHeader, size int) (err error) {
+	r := &pendingProduce{requestHeader: h, c: c}
+	c.acquirePipelineSlot()
 	c.pipeline.push(r)
 	r.pending.Store(1)
 	defer r.Appended(nil)
-	r.held, err = c.reserveProduce(size)
+	r.reserved, err = c.reserveProduce(size)
 	if err != nil {
 		return err
 	}
@@ -92,19 +93,19 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	if _, err := io.ReadFull(c.in, frame); err != nil {
 		return err
 	}
-	if err := r.decode(c.begin(h, frame, h.version >= flexibleProduce)); err != nil {
+	if err := r.decode(c.beginRequest(h, frame, h.version >= flexibleProduceSince)); err != nil {
 		r.acks, r.batches = 0, nil
 		return err
 	}
 	for wait := c.Session.AdmitPublish(size); wait > 0; wait = c.Session.AdmitPublish(size) {
-		if err := c.pause(min(wait, time.Second)); err != nil {
+		if err := c.pauseReading(min(wait, time.Second)); err != nil {
 			r.acks, r.batches = 0, nil
 			return err
 		}
 		c.Refresh()
 	}
-	c.s.watchdog.start(&r.due, c.View.Writable)
-	r.admitted = time.Now()
+	c.s.watchdog.start(&r.watchdogDeadline, c.View.Writable)
+	r.admittedAt = time.Now()
 	r.submit()
 	for i := range r.batches {
 		if r.batches[i].code != 0 {
@@ -116,37 +117,37 @@ func (c *conn) readProduce(h header, size int) (err error) {
 
 // reserveProduce waits for the memory of a Produce request. Its topics are not known yet, so a connection that has
 // little in progress counts as light, and does not wait behind the others.
-func (c *conn) reserveProduce(size int) (held charge, err error) {
-	m, inProgress := c.s.memory, &c.pipeline.heldBytes
+func (c *conn) reserveProduce(size int) (held reservation, err error) {
+	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
 	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.light.TryAcquire(int64(size)) {
-		held = charge{m.light, int64(size)}
+		held = reservation{m.light, int64(size)}
 	} else {
-		held, err = c.reserve(size, m.forProduce(size))
+		held, err = c.reserveMemory(size, m.forProduce(size))
 	}
 	inProgress.Add(held.bytes)
 	return held, err
 }
 
-// pause stops reading the connection for a while, which is how producers are slowed down.
-func (c *conn) pause(d time.Duration) error {
-	c.flush()
+// pauseReading stops reading the connection for a while, which is how producers are slowed down.
+func (c *conn) pauseReading(d time.Duration) error {
+	c.flushIngress()
 	return ctxtime.Sleep(c.Context, d)
 }
 
 // decode reads the request's body. kmsg is not used because it allocates for array lengths before it has seen the elements, which at this
 // request's size limit would be gigabytes.
-func (r *produce) decode(body cursor) error {
+func (r *pendingProduce) decode(body wireReader) error {
 	if r.version >= 3 {
 		r.transactionalID = string(body.string())
 	}
 	r.acks = body.int16()
 	body.int32() // the timeout; quorum_timeout_ms applies instead
-	for topics := body.length(); topics > 0 && !body.bad; topics-- {
+	for topics := body.length(); topics > 0 && !body.malformed; topics-- {
 		topic := string(body.string())
 		if len(topic) > protocol.MaxTopicLen {
 			return badRequest("Produce names a topic of %d bytes", len(topic))
 		}
-		for n := body.length(); n > 0 && !body.bad; n-- {
+		for n := body.length(); n > 0 && !body.malformed; n-- {
 			if len(r.batches) == maxProduceBatches {
 				return badRequest("Produce has more than %d partitions", maxProduceBatches)
 			}
@@ -156,14 +157,14 @@ func (r *produce) decode(body cursor) error {
 		}
 		body.skipTags()
 	}
-	if body.skipTags(); body.bad {
+	if body.skipTags(); body.malformed {
 		return badRequest("Produce version %d is malformed", r.version)
 	}
 	return nil
 }
 
 // submit checks each batch and hands it to its shard.
-func (r *produce) submit() {
+func (r *pendingProduce) submit() {
 	c, inflatable := r.c, maxInflatedBytes
 	r.engine = c.View.Engine
 	var topic *coord.Topic
@@ -179,7 +180,7 @@ func (r *produce) submit() {
 		if b.code != 0 {
 			continue
 		}
-		b.code, b.text = c.prepare(b, topic, &inflatable)
+		b.code, b.text = c.prepareAppend(b, topic, &inflatable)
 		if b.code != 0 {
 			continue
 		}
@@ -189,8 +190,8 @@ func (r *produce) submit() {
 				continue
 			}
 		}
-		if len(r.adding) == 0 {
-			r.handOver(b)
+		if len(r.partitionsToAdd) == 0 {
+			r.enqueueBatch(b)
 		} else {
 			waiting = append(waiting, b)
 		}
@@ -203,30 +204,30 @@ func (r *produce) submit() {
 		if code != 0 && b.Transactional {
 			b.code, b.text = code, text
 		} else {
-			r.handOver(b)
+			r.enqueueBatch(b)
 		}
 	}
 }
 
-// handOver queues a checked batch for its shard.
-func (r *produce) handOver(b *producedBatch) {
+// enqueueBatch queues a checked batch for its shard.
+func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	c := r.c
 	if r.acks == acksAll {
 		b.Durability = protocol.DurabilityQuorum
 	}
-	for !c.intake().Admits(&b.Append) && c.pause(congestionPause) == nil {
+	for !c.ensureIngress().Admits(&b.Append) && c.pauseReading(congestionPause) == nil {
 	}
 	b.Sink = r
 	r.pending.Add(1)
-	in := c.intake()
-	in.Backdate(time.Since(r.admitted))
+	in := c.ensureIngress()
+	in.Backdate(time.Since(r.admittedAt))
 	in.Append(&b.Append)
 	// Batches that took long to decompress leave sooner, so that their flush overlaps the work on the next ones.
-	c.socket.queued += max(b.size, b.rawLen/2)
+	c.socket.queuedBytes += max(b.size, b.rawLen/2)
 }
 
-func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
-	switch t, code = r.c.ledTopic(name, access.Publish); {
+func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
+	switch t, code = r.c.topicOnLeader(name, access.Publish); {
 	case r.acks < acksAll || r.acks > 1:
 		return nil, api.ErrInvalidRequiredAcks, "acks must be -1, 0 or 1"
 	case code != 0:
@@ -238,9 +239,9 @@ func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text stri
 	return t, 0, ""
 }
 
-// prepare fills in b.Append, or returns why the batch is refused. *inflatable is how many more bytes the request may
-// decompress to.
-func (c *conn) prepare(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
+// prepareAppend fills in b.Append, or returns why the batch is refused. *inflatable is how many more bytes the request
+// may decompress to.
+func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) (code int16, text string) {
 	b.Topic, b.Partition = t, api.LocalPartition(t, b.partition)
 	if b.imported {
 		if code, text = b.readImport(&c.Call); code != 0 || b.Import.Gap > 0 {
@@ -249,15 +250,15 @@ func (c *conn) prepare(b *producedBatch, t *coord.Topic, inflatable *int) (code 
 	} else if t.Settings.Import.Copying() {
 		return api.ErrNotEnoughReplicas, engine.ImportingText
 	}
-	if err := c.adopt(b, t, inflatable); err != nil {
-		return batchError(err), err.Error()
+	if err := c.convertRecords(b, t, inflatable); err != nil {
+		return batchErrorCode(err), err.Error()
 	}
 	return 0, ""
 }
 
-// adopt verifies and converts b.records. The source has already accepted an imported batch, so the topic's configs do
-// not apply to that.
-func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
+// convertRecords verifies and converts b.records. The source has already accepted an imported batch, so the topic's
+// configs do not apply to that.
+func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
 	b.size, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" && !b.imported {
@@ -270,8 +271,8 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 		if *inflatable <= 0 {
 			return tooLarge("the request exceeds %d bytes when decompressed", maxInflatedBytes)
 		}
-		c.s.memory.inflating <- struct{}{}
-		defer func() { <-c.s.memory.inflating }()
+		c.s.memory.inflateTokens <- struct{}{}
+		defer func() { <-c.s.memory.inflateTokens }()
 		scratch = inflateBuffers.Get().(*[]byte)
 		defer inflateBuffers.Put(scratch)
 	}
@@ -310,7 +311,7 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 }
 
 // Appended implements engine.AppendSink.
-func (r *produce) Appended(a *engine.Append) {
+func (r *pendingProduce) Appended(a *engine.Append) {
 	if a != nil {
 		a.Batch = nil
 		if a.Code != 0 {
@@ -320,21 +321,22 @@ func (r *produce) Appended(a *engine.Append) {
 	if r.pending.Add(-1) > 0 {
 		return
 	}
-	// The memory does not wait for a client that is slow to read the response.
-	r.c.pipeline.heldBytes.Add(-r.held.bytes)
-	r.held.release()
+	// Release the memory now, because the client may be slow to read the response.
+	r.c.pipeline.reservedBytes.Add(-r.reserved.bytes)
+	r.reserved.release()
 	if r.frame != nil {
 		putBuffer(r.frame)
 		r.frame = nil
 	}
 	r.finished.Store(true)
-	if p := &r.c.pipeline; !p.inline.Load() {
+	if p := &r.c.pipeline; !p.runningInline.Load() {
 		signal(p.wake)
 	}
 }
 
-// response accounts for a finished request, and reports whether every batch was stored.
-func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
+// buildResponse returns the response to a finished request and updates the counters. ok is set if every batch was
+// stored.
+func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 	resp, ok = kmsg.NewPtrProduceResponse(), true
 	counters := &r.c.s.counters
 	for i := range r.batches {
@@ -342,18 +344,18 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		out := kmsg.NewProduceResponseTopicPartition()
 		out.Partition, out.BaseOffset = b.partition, -1
 		if b.Code == protocol.CodeTxUnknown {
-			b.code, b.text = r.outsideTransaction(b)
+			b.code, b.text = r.transactionStateError(b)
 		} else if b.code == 0 {
-			b.code, b.text = appendError(&b.Append), b.Text
+			b.code, b.text = appendErrorCode(&b.Append), b.Text
 		}
 		if b.Code == protocol.CodeSeqGap && r.mustReconnect.Load() {
-			b.code, b.text = api.ErrNotEnoughReplicas, resendAfterRestore
+			b.code, b.text = api.ErrNotEnoughReplicas, resendAfterRestoreText
 		}
 		if b.code == 0 && b.Resent {
 			b.code = confirmResend(r.engine, b)
 		}
 		if b.code == api.ErrOutOfOrderSequenceNumber && !b.imported {
-			b.text = outOfOrder
+			b.text = outOfOrderText
 		}
 		if b.code == 0 || b.code == api.ErrOutOfOrderSequenceNumber || b.code == api.ErrInvalidProducerEpoch {
 			out.LogStartOffset = int64(r.engine.FirstSequence(b.Topic, b.Partition)) - 1
@@ -381,14 +383,14 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 	return resp, ok
 }
 
-// responseSoFar is response for a request that the engine may still hold. All its outcomes are unknown then.
-func (r *produce) responseSoFar() *kmsg.ProduceResponse {
+// responseSoFar returns a response without waiting. If the request is unfinished, all its batches time out.
+func (r *pendingProduce) responseSoFar() *kmsg.ProduceResponse {
 	if r.finished.Load() {
-		resp, _ := r.response()
+		resp, _ := r.buildResponse()
 		return resp
 	}
 	resp, out := kmsg.NewPtrProduceResponse(), kmsg.NewProduceResponseTopicPartition()
-	out.BaseOffset, out.ErrorCode, out.ErrorMessage = -1, api.ErrRequestTimedOut, new(outcomeUnknown)
+	out.BaseOffset, out.ErrorCode, out.ErrorMessage = -1, api.ErrRequestTimedOut, new(outcomeUnknownText)
 	for i := range r.batches {
 		out.Partition = r.batches[i].partition
 		addProduceResult(resp, r.batches[i].topic, out)
@@ -409,7 +411,7 @@ func tooLarge(format string, args ...any) error {
 	return &batch.Error{Code: protocol.CodeBatchTooLarge, Reason: fmt.Sprintf(format, args...)}
 }
 
-func batchError(err error) int16 {
+func batchErrorCode(err error) int16 {
 	switch {
 	case errors.Is(err, record.ErrCorrupt):
 		return api.ErrCorruptMessage
@@ -424,11 +426,11 @@ func batchError(err error) int16 {
 	return api.ErrInvalidRecord
 }
 
-func appendError(a *engine.Append) int16 {
+func appendErrorCode(a *engine.Append) int16 {
 	if a.Uncertain {
 		return api.ErrRequestTimedOut
 	}
-	switch a.Code { //nolint:exhaustive // the rest are the ways of having no quorum
+	switch a.Code { //nolint:exhaustive // the other codes mean that there is no quorum
 	case 0:
 		return 0
 	case protocol.CodeUnknownTopic:

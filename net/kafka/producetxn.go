@@ -10,15 +10,15 @@ import (
 // alone, so the transaction coordinator is asked whose they are, and why a batch was refused.
 
 const (
-	// abortableProduce is the first version of Produce that has TRANSACTION_ABORTABLE.
-	abortableProduce = 11
-	// addingProduce is the first version of Produce that adds its partitions to the transaction.
-	addingProduce = 12
+	// abortableProduceSince is the first version of Produce that has TRANSACTION_ABORTABLE.
+	abortableProduceSince = 11
+	// implicitAddSince is the first version of Produce that adds its partitions to the transaction.
+	implicitAddSince = 12
 )
 
-// checkTransactional returns 0 if the batch's producer holds the request's transactional id. It notes the partition
-// in r.adding if necessary.
-func (r *produce) checkTransactional(b *producedBatch) (code int16, text string) {
+// checkTransactional returns 0 if the batch's producer holds the request's transactional id. It appends the partition
+// to r.partitionsToAdd if necessary.
+func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text string) {
 	c := r.c
 	if b.Topic.Route != nil { // clients abort after this code, and can begin another transaction
 		return api.ErrInvalidRecord, "a transaction cannot write to a spread topic; produce to it without one"
@@ -33,33 +33,33 @@ func (r *produce) checkTransactional(b *producedBatch) (code int16, text string)
 		return code, ""
 	}
 	var state kafkatxn.Code
-	if c.Transactions(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.place()) }) != 0 {
+	if c.Transactions(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.txnPartition()) }) != 0 {
 		return api.ErrNotEnoughReplicas, ""
 	}
-	b.caller, b.FromZero = &caller, r.version >= addingProduce
+	b.caller, b.FromZero = &caller, r.version >= implicitAddSince
 	if state == kafkatxn.NotOwner {
 		return c.DenyOwned(caller.ID), ""
 	}
 	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
 		return api.WithoutFenced(int16(state)), ""
 	}
-	if r.version >= addingProduce {
-		r.adding = append(r.adding, b.place())
+	if r.version >= implicitAddSince {
+		r.partitionsToAdd = append(r.partitionsToAdd, b.txnPartition())
 	}
 	return 0, ""
 }
 
-func (b *producedBatch) place() kafkatxn.Partition {
+func (b *producedBatch) txnPartition() kafkatxn.Partition {
 	return kafkatxn.Partition{Topic: b.Topic.ID, Partition: b.Partition, Incarnation: b.Topic.Incarnation}
 }
 
-// addPartitions opens the ranges of r.adding together. The connection is not read meanwhile, so no later batch
-// overtakes those that wait.
-func (r *produce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
+// addPartitions adds r.partitionsToAdd to the transaction in one step. The connection is not read meanwhile, so no
+// later batch overtakes those that wait.
+func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
 	c := r.c
-	c.flush()
+	c.flushIngress()
 	code = c.Transact(caller.ID, func(done func(kafkatxn.Code)) int16 {
-		return c.Transactions(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.adding, done) })
+		return c.Transactions(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.partitionsToAdd, done) })
 	})
 	switch code {
 	case api.ErrNotCoordinator:
@@ -72,18 +72,18 @@ func (r *produce) addPartitions(caller kafkatxn.Caller) (code int16, text string
 	return api.WithoutFenced(code), ""
 }
 
-// outsideTransaction returns the code for a batch that does not match the state of its producer's transaction.
-func (r *produce) outsideTransaction(b *producedBatch) (code int16, text string) {
+// transactionStateError returns the code for a batch that does not match the state of its producer's transaction.
+func (r *pendingProduce) transactionStateError(b *producedBatch) (code int16, text string) {
 	if b.caller == nil {
 		return int16(kafkatxn.InvalidState), "the batch is not transactional, but its producer has an open transaction"
 	}
 	var reason kafkatxn.Code
-	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.caller, b.place()) })
+	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.caller, b.txnPartition()) })
 	switch {
 	case err != nil, reason == kafkatxn.OK, reason == kafkatxn.Busy:
 		return api.ErrNotEnoughReplicas, "the transaction is changing; retry" // the code that Kafka uses for this
 	case reason == kafkatxn.InvalidState:
-		if code = int16(reason); r.version >= abortableProduce {
+		if code = int16(reason); r.version >= abortableProduceSince {
 			code = api.ErrTransactionAbortable
 		}
 		return code, "the partition has not been added to an open transaction"

@@ -21,20 +21,20 @@ import (
 const (
 	// rackReportPrefix begins a forwarded request that is a rackReport in JSON. Releases up to 0.4.0 decline it.
 	rackReportPrefix = "mortarmq rack\n"
-	// A node looks for changes every reportPoll, and repeats an unchanged report every reportEvery.
-	reportPoll  = 100 * time.Millisecond
-	reportEvery = 500 * time.Millisecond
+	// A node looks for changes every rackPollInterval, and repeats an unchanged report every rackReportInterval.
+	rackPollInterval   = 100 * time.Millisecond
+	rackReportInterval = 500 * time.Millisecond
 	// reportLifetime is how long a report's Serves and Consumers hold. Its Rack holds for rackLifetime, because clients
 	// reconnect to a broker whose rack changes.
 	reportLifetime = 2 * time.Second
 	rackLifetime   = 10 * time.Second
-	// consumersLinger is how long a follower counts on another Fetch after the last.
+	// consumersLinger is how long after its last Fetch a follower still reports that it has consumers.
 	consumersLinger = time.Second
 	// drainTime is how long a follower that stops keeps sending its consumers to the leader.
 	drainTime = 3 * followerWaitSlice
 )
 
-// rackReport is what a node with a rack says about itself. Without a rack it says nothing.
+// rackReport is the status that a node sends to its peers. Nodes without a rack send none.
 type rackReport struct {
 	Node int32  `json:"node"`
 	Rack string `json:"rack"`
@@ -48,13 +48,13 @@ type receivedReport struct {
 	at time.Time
 }
 
-// racks knows the rack of each node, and which followers take consumers. Any goroutine may call its methods.
-type racks struct {
-	self     int32
-	rack     string
-	broker   Broker
-	cluster  Cluster // nil on a standalone broker
-	expedite func(follower int, d time.Duration)
+// rackDirectory knows the rack of each node, and which followers take consumers. Any goroutine may call its methods.
+type rackDirectory struct {
+	self            int32
+	rack            string
+	broker          Broker
+	cluster         Cluster // nil on a standalone broker
+	expediteCommits func(follower int, d time.Duration)
 
 	// reports has the latest report of each other node. Writers replace the map while they hold mu.
 	mu      sync.Mutex
@@ -68,9 +68,9 @@ type racks struct {
 	draining   atomic.Bool
 }
 
-func newRacks(o *Options) *racks {
-	r := &racks{
-		self: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expedite: o.ExpediteCommits,
+func newRacks(o *Options) *rackDirectory {
+	r := &rackDirectory{
+		self: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expediteCommits: o.ExpediteCommits,
 		started: time.Now(),
 	}
 	r.reports.Store(&map[int32]receivedReport{})
@@ -78,8 +78,8 @@ func newRacks(o *Options) *racks {
 	return r
 }
 
-// of returns the rack of a node, or nil if it has none.
-func (r *racks) of(node int32, now time.Time) *string {
+// rackOf returns the rack of a node, or nil if it has none.
+func (r *rackDirectory) rackOf(node int32, now time.Time) *string {
 	if node == r.self && r.rack != "" {
 		return new(r.rack)
 	}
@@ -91,7 +91,7 @@ func (r *racks) of(node int32, now time.Time) *string {
 
 // followersIn returns the healthy followers that should serve the consumers of a rack, by ascending id. There are none
 // for this node's own rack.
-func (r *racks) followersIn(rack string, now time.Time) (nodes []int32) {
+func (r *rackDirectory) followersIn(rack string, now time.Time) (nodes []int32) {
 	if rack == r.rack {
 		return nil
 	}
@@ -106,27 +106,29 @@ func (r *racks) followersIn(rack string, now time.Time) (nodes []int32) {
 	return nodes
 }
 
-// applyTo reports whether req is a Fetch with a rack, at a cluster node that has one too.
-func (r *racks) applyTo(req kmsg.Request) bool {
+// isRackAwareFetch reports whether req is a Fetch with a rack, at a cluster node that has one too.
+func (r *rackDirectory) isRackAwareFetch(req kmsg.Request) bool {
 	fetch, ok := req.(*kmsg.FetchRequest)
 	return ok && fetch.Rack != "" && r.rack != "" && r.cluster != nil
 }
 
-// serves reports whether this node is a follower that takes the consumers of its rack.
-func (r *racks) serves(v *engine.View) bool {
+// servesConsumers reports whether this node is a follower that takes the consumers of its rack.
+func (r *rackDirectory) servesConsumers(v *engine.View) bool {
 	return r.rack != "" && v.Follower != nil && v.Leader >= 0 && !r.draining.Load()
 }
 
 // noteConsumer records that this follower is serving a Fetch.
-func (r *racks) noteConsumer() {
+func (r *rackDirectory) noteConsumer() {
 	r.consumersUntil.Store(int64(time.Since(r.started) + consumersLinger))
 }
 
-func (r *racks) hasConsumers() bool { return int64(time.Since(r.started)) < r.consumersUntil.Load() }
+func (r *rackDirectory) hasConsumers() bool {
+	return int64(time.Since(r.started)) < r.consumersUntil.Load()
+}
 
 // drain gives the consumers of a follower that is about to stop the time to be sent to the leader. franz-go would not
 // leave a follower that only refuses connections.
-func (r *racks) drain(ctx context.Context) {
+func (r *rackDirectory) drain(ctx context.Context) {
 	r.draining.Store(true)
 	if r.hasConsumers() {
 		_ = ctxtime.Sleep(ctx, drainTime) // the caller notices that ctx has ended
@@ -134,7 +136,7 @@ func (r *racks) drain(ctx context.Context) {
 }
 
 // run reports to the other nodes until ctx ends. Followers get the reports too, since they may be the next to lead.
-func (r *racks) run(ctx context.Context, nodes []endpoint) {
+func (r *rackDirectory) run(ctx context.Context, nodes []endpoint) {
 	var reporting sync.WaitGroup
 	for _, n := range nodes {
 		if r.rack != "" && n.id != r.self {
@@ -144,7 +146,7 @@ func (r *racks) run(ctx context.Context, nodes []endpoint) {
 	reporting.Wait()
 }
 
-func (r *racks) reportTo(ctx context.Context, node int) {
+func (r *rackDirectory) reportTo(ctx context.Context, node int) {
 	var sent rackReport
 	var sentAt time.Time
 	for ctx.Err() == nil {
@@ -152,16 +154,16 @@ func (r *racks) reportTo(ctx context.Context, node int) {
 		if v.Leader >= 0 {
 			r.lastLeader.Store(int32(v.Leader))
 		}
-		report := rackReport{Node: r.self, Rack: r.rack, Serves: r.serves(&v), Consumers: r.hasConsumers()}
-		if report != sent || time.Since(sentAt) >= reportEvery {
+		report := rackReport{Node: r.self, Rack: r.rack, Serves: r.servesConsumers(&v), Consumers: r.hasConsumers()}
+		if report != sent || time.Since(sentAt) >= rackReportInterval {
 			sent, sentAt = report, time.Now()
 			r.send(ctx, node, report)
 		}
-		_ = ctxtime.Sleep(ctx, reportPoll) // the loop's condition has the error
+		_ = ctxtime.Sleep(ctx, rackPollInterval) // the loop's condition has the error
 	}
 }
 
-func (r *racks) send(ctx context.Context, node int, report rackReport) {
+func (r *rackDirectory) send(ctx context.Context, node int, report rackReport) {
 	ctx, cancel := context.WithTimeout(ctx, reportLifetime)
 	defer cancel()
 	text, _ := json.Marshal(report)                                                // it has only text, numbers and flags
@@ -169,14 +171,14 @@ func (r *racks) send(ctx context.Context, node int, report rackReport) {
 }
 
 // receive takes a report in JSON. It returns false unless that is valid and from another node of the cluster.
-func (r *racks) receive(text []byte, now time.Time) bool {
+func (r *rackDirectory) receive(text []byte, now time.Time) bool {
 	var report rackReport
 	if r.cluster == nil || json.Unmarshal(text, &report) != nil || report.Rack == "" ||
 		!slices.ContainsFunc(r.cluster.Peers(), func(p Peer) bool { return p.ID == int(report.Node) }) {
 		return false
 	}
-	if report.Serves && report.Consumers && r.expedite != nil {
-		r.expedite(int(report.Node), reportLifetime)
+	if report.Serves && report.Consumers && r.expediteCommits != nil {
+		r.expediteCommits(int(report.Node), reportLifetime)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -120,8 +120,9 @@ func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
 	expectPause := func(from uint64, pause time.Duration) {
 		t.Helper()
 		r.record(key, from)
-		if r.due(key, from, now) || r.due(key, from+1, now.Add(pause-1)) || !r.due(key, from, now.Add(pause)) {
-			t.Fatalf("the pause is %v, want %v", r.latest[key].pause, pause)
+		if r.checkBackoff(key, from, now) || r.checkBackoff(key, from+1, now.Add(pause-1)) ||
+			!r.checkBackoff(key, from, now.Add(pause)) {
+			t.Fatalf("the pause is %v, want %v", r.latest[key].backoff, pause)
 		}
 		now = now.Add(pause)
 	}
@@ -129,7 +130,7 @@ func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
 		expectPause(5, seconds*time.Second)
 	}
 	r.record(key, 5)
-	if !r.due(key, 9, now) {
+	if !r.checkBackoff(key, 9, now) {
 		t.Fatal("a consumer that has read from the follower must stay with the leader")
 	}
 	expectPause(9, time.Second)
@@ -158,7 +159,7 @@ func TestRack_ReportsExpireAndNeedAHealthyPeer(t *testing.T) {
 		t.Errorf("followers %v, commits expedited for %v", nodes, expedited)
 	}
 	stale := now.Add(reportLifetime)
-	if r.followersIn("b", stale) != nil || *r.of(1, stale) != "b" || r.of(1, now.Add(rackLifetime)) != nil {
+	if r.followersIn("b", stale) != nil || *r.rackOf(1, stale) != "b" || r.rackOf(1, now.Add(rackLifetime)) != nil {
 		t.Error("a report does not expire in two steps")
 	}
 }

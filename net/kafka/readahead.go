@@ -8,31 +8,31 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 )
 
-// readAheadFor is how long a connection keeps what it has read ahead.
-const readAheadFor = time.Second
+// readAheadLifetime is how long a connection keeps what it has read ahead.
+const readAheadLifetime = time.Second
 
 // readAhead holds the batches for the Fetch that a consumer with a backlog is expected to send next. A Kafka client asks for more only after it
 // has decoded a response, so the broker and the client would otherwise take turns.
 type readAhead struct {
-	engine *engine.Engine
-	runs   map[partitionKey]batchRun
-	held   charge
+	engine      *engine.Engine
+	byPartition map[partitionKey]prefetchedBatches
+	reserved    reservation
 }
 
-// batchRun is the Kafka batches that answer a read at sequence from. next is the sequence after them.
-type batchRun struct {
+// prefetchedBatches is the result of reading ahead at sequence from. next is the sequence after the batches.
+type prefetchedBatches struct {
 	batches    *batchList
 	from, next uint64
-	// full is set if the run left no room for another read.
+	// full is set if no further read of the partition fits in the response.
 	full        bool
 	uncommitted bool
 }
 
 // respondToFetch writes a response, and meanwhile reads what follows it.
-func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
+func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
-	sending, next := c.fetcher.gathering, c.fetcher.following()
+	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
 	out := fetchWriter{s: c.s, nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
 	if !c.s.opts.Sendfile {
 		out.verifier = &c.fetcher.verifier
@@ -43,33 +43,36 @@ func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
 	defer sending.release()
 	written := make(chan error, 1)
 	go func() { written <- out.write() }()
-	c.fetcher.gathering = gathering{
-		parts: next, minimum: sending.minimum, limit: sending.limit, held: charge{budget: c.s.memory.readAhead},
+	c.fetcher.responseBuilder = responseBuilder{
+		parts: next, minBytes: sending.minBytes, maxBytes: sending.maxBytes,
+		reserved: reservation{budget: c.s.memory.readAhead},
 	}
 	c.readAhead()
 	select {
 	case err := <-written:
 		return err
-	case <-time.After(readAheadFor):
-		c.ahead.discard()
+	case <-time.After(readAheadLifetime):
+		c.prefetched.discard()
 		return <-written
 	}
 }
 
-// following returns the reads that the next request will need, or nil if they cannot be predicted.
-func (g *gathering) following() (next []fetchPart) {
+// predictNextReads returns the reads that the next request will need, or nil if they cannot be predicted.
+func (g *responseBuilder) predictNextReads() (next []fetchPart) {
 	total := 0
 	for i := range g.parts {
 		p := &g.parts[i]
 		if p.atEnd {
 			continue
 		}
-		// When partitions compete for room, the client decides whose turn is next. An oversized batch is served only if it comes first.
-		room := min(p.maxBytes, g.limit)
-		if total += room; total > g.limit || !p.hasRecords() || p.batches.Len() > room {
+		// When partitions compete for space, the client decides which is next. An oversized batch is served only if it
+		// comes first.
+		limit := min(p.maxBytes, g.maxBytes)
+		if total += limit; total > g.maxBytes || !p.hasRecords() || p.batches.Len() > limit {
 			return nil
 		}
-		next = append(next, fetchPart{out: new(kmsg.FetchResponseTopicPartition), read: p.read, first: p.read.From, room: room})
+		next = append(next, fetchPart{out: new(kmsg.FetchResponseTopicPartition), read: p.read,
+			firstSequence: p.read.From, bytesLeft: limit})
 	}
 	return next
 }
@@ -78,48 +81,50 @@ func (g *gathering) following() (next []fetchPart) {
 func (c *conn) readAhead() {
 	f := &c.fetcher
 	c.readAvailable() // the next request meets any error again
-	a := &c.ahead
-	if a.runs == nil {
-		a.runs = map[partitionKey]batchRun{}
+	a := &c.prefetched
+	if a.byPartition == nil {
+		a.byPartition = map[partitionKey]prefetchedBatches{}
 	}
 	for i := range f.parts {
 		if p := &f.parts[i]; p.hasRecords() {
-			a.runs[p.key()], p.batches = batchRun{p.batches, p.first, p.read.From, p.room == 0, p.read.Uncommitted}, nil
+			a.byPartition[p.key()], p.batches = prefetchedBatches{p.batches, p.firstSequence, p.read.From,
+				p.bytesLeft == 0, p.read.Uncommitted}, nil
 		}
 	}
-	a.engine, a.held, f.held = c.View.Engine, f.held, charge{}
+	a.engine, a.reserved, f.reserved = c.View.Engine, f.reserved, reservation{}
 }
 
 // useReadAhead starts a planned response with the batches that fit it, and discards the others.
 func (c *conn) useReadAhead() {
-	f, a := &c.fetcher, &c.ahead
+	f, a := &c.fetcher, &c.prefetched
 	defer a.discard()
-	if len(a.runs) == 0 || a.engine != c.View.Engine || c.Session.ConsumeDelay() > 0 {
+	if len(a.byPartition) == 0 || a.engine != c.View.Engine || c.Session.ConsumeDelay() > 0 {
 		return
 	}
 	var expected []*fetchPart
 	for i := range f.parts {
-		if p := &f.parts[i]; a.runs[p.key()].from == p.first && a.runs[p.key()].uncommitted == p.read.Uncommitted {
+		if p := &f.parts[i]; a.byPartition[p.key()].from == p.firstSequence &&
+			a.byPartition[p.key()].uncommitted == p.read.Uncommitted {
 			expected = append(expected, p)
 		}
 	}
 	// The high watermark may have moved since, and so may the start of the log.
 	c.readExtents(expected)
 	for _, p := range expected {
-		run, ok := a.runs[p.key()]
-		p.read.From = p.first
+		run, ok := a.byPartition[p.key()]
+		p.read.From = p.firstSequence
 		if !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}
-		if size := run.batches.Len(); size <= min(p.room, f.limit-f.bytes) && f.hold(f.bytes+size) {
-			delete(a.runs, p.key())
+		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.bytes) && f.resizeReservation(f.bytes+size) {
+			delete(a.byPartition, p.key())
 			p.reportExtent()
 			p.batches, p.read.From = run.batches, run.next
 			p.atEnd = run.next > p.read.Result.Last
 			f.bytes += size
-			p.room -= size
+			p.bytesLeft -= size
 			if run.full {
-				p.room = 0
+				p.bytesLeft = 0
 			}
 		}
 	}
@@ -127,20 +132,20 @@ func (c *conn) useReadAhead() {
 
 // expireReadAhead waits for the next request, and discards what was read ahead unless a Fetch arrives in time.
 func (c *conn) expireReadAhead() {
-	if len(c.ahead.runs) == 0 {
+	if len(c.prefetched.byPartition) == 0 {
 		return
 	}
-	c.readWithin(readAheadFor)
+	c.setReadTimeout(readAheadLifetime)
 	if b, err := c.in.Peek(sizeLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizeLen:])) != kmsg.Fetch {
-		c.ahead.discard()
+		c.prefetched.discard()
 	}
 }
 
 func (a *readAhead) discard() {
-	for _, run := range a.runs {
+	for _, run := range a.byPartition {
 		run.batches.release()
 	}
-	clear(a.runs)
-	a.held.release()
+	clear(a.byPartition)
+	a.reserved.release()
 	a.engine = nil
 }

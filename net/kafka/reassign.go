@@ -19,8 +19,8 @@ const (
 	preferredElection = 0
 )
 
-// findPartition refuses a partition that does not exist.
-func (c *conn) findPartition(topic string, partition int32) refusal {
+// checkPartitionExists refuses a partition that does not exist.
+func (c *conn) checkPartitionExists(topic string, partition int32) refusal {
 	t, code := c.Topic(topic)
 	if code == 0 && (partition < 0 || partition >= api.Partitions(t)) {
 		code = api.ErrUnknownTopicOrPartition
@@ -41,7 +41,7 @@ func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest) km
 	for _, t := range req.Topics {
 		out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			r := c.findPartition(t.Topic, p.Partition)
+			r := c.checkPartitionExists(t.Topic, p.Partition)
 			switch {
 			case r.code != 0:
 			case p.Replicas == nil:
@@ -87,7 +87,7 @@ func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest) kmsg.Response {
 	for _, t := range asked {
 		out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			r := c.findPartition(t.Topic, p)
+			r := c.checkPartitionExists(t.Topic, p)
 			if topic, _ := c.Topic(t.Topic); r.code == 0 && p >= int32(topic.Partitions) { // it is a secondary's
 				r.code = errElectionNotNeeded
 			} else if r.code == 0 {

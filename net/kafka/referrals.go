@@ -24,19 +24,20 @@ type referrals struct{ latest map[partitionKey]referral }
 type referral struct {
 	// from is the sequence at which the consumer was sent away, or 0 while it is with the leader.
 	from uint64
-	// pause is how long it had to stay after its last fruitless attempt, and notBefore is when that ends.
-	pause     time.Duration
+	// backoff is how long the leader serves the consumer after a failed referral. It ends at notBefore.
+	backoff   time.Duration
 	notBefore time.Time
 }
 
-// due reports whether a consumer that asks for a sequence may be referred.
-func (r *referrals) due(key partitionKey, from uint64, now time.Time) bool {
+// checkBackoff reports whether a consumer that fetches at a sequence may be referred. If it has returned from a
+// follower without progress, checkBackoff starts a longer backoff.
+func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) bool {
 	last := r.latest[key]
 	if last.from != from {
 		return !now.Before(last.notBefore)
 	}
-	pause := min(max(2*last.pause, minReferralPause), maxReferralPause)
-	r.latest[key] = referral{pause: pause, notBefore: now.Add(pause)}
+	pause := min(max(2*last.backoff, minReferralPause), maxReferralPause)
+	r.latest[key] = referral{backoff: pause, notBefore: now.Add(pause)}
 	return false
 }
 
@@ -47,9 +48,9 @@ func (r *referrals) record(key partitionKey, from uint64) {
 		r.latest = map[partitionKey]referral{}
 	}
 	if last.from != 0 { // the previous attempt got records
-		last.pause = 0
+		last.backoff = 0
 	}
-	r.latest[key] = referral{from: from, pause: last.pause}
+	r.latest[key] = referral{from: from, backoff: last.backoff}
 }
 
 // referralTargets returns the followers to which this node may send a consumer of a rack.
@@ -60,9 +61,9 @@ func referralTargets(c *conn, rack string, now time.Time) []int32 {
 	return c.s.racks.followersIn(rack, now)
 }
 
-// refer names a follower in the consumer's rack for the partitions of a planned Fetch that one can serve, and takes
-// them out of the plan. The response is then due at once.
-func (r *referrals) refer(c *conn, rack string) {
+// referToFollowers names a follower in the consumer's rack for the partitions of a planned Fetch that one can serve,
+// and takes them out of the plan. The response is then due at once.
+func (r *referrals) referToFollowers(c *conn, rack string) {
 	f, now := &c.fetcher, time.Now()
 	followers := referralTargets(c, rack, now)
 	if len(followers) == 0 {
@@ -71,20 +72,21 @@ func (r *referrals) refer(c *conn, rack string) {
 	var due []*fetchPart
 	for i := range f.parts {
 		p := &f.parts[i]
-		if !p.read.Topic.Settings.Compacted() && r.due(p.key(), p.first, now) {
+		if !p.read.Topic.Settings.Compacted() && r.checkBackoff(p.key(), p.firstSequence, now) {
 			due = append(due, p)
 		}
 	}
 	c.readExtents(due)
 	for _, p := range due {
 		read := &p.read
-		read.From = p.first
-		if read.Code != 0 || p.first < max(read.Result.Oldest, read.Extent.Dense) || p.first > read.Extent.End+1 {
+		read.From = p.firstSequence
+		if read.Code != 0 || p.firstSequence < max(read.Result.Oldest, read.Extent.Dense) ||
+			p.firstSequence > read.Extent.End+1 {
 			continue // a follower would send it back
 		}
-		r.record(p.key(), p.first)
+		r.record(p.key(), p.firstSequence)
 		p.reportExtent()
-		p.out.PreferredReadReplica, f.failed = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
+		p.out.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
 		c.s.counters.sentToFollower.Add(1)
 	}
 	f.parts = slices.DeleteFunc(f.parts, func(p fetchPart) bool { return p.out.PreferredReadReplica >= 0 })

@@ -16,8 +16,8 @@ type topicRef struct {
 	id   [16]byte
 }
 
-// positions records where the topics and partitions of one request first appeared.
-type positions struct {
+// firstPositions records where the topics and partitions of one request first appeared.
+type firstPositions struct {
 	topics     map[topicRef]int
 	partitions map[partitionRef]int
 }
@@ -28,16 +28,16 @@ type partitionRef struct {
 	index int32
 }
 
-var positionPool = sync.Pool{New: func() any { return &positions{map[topicRef]int{}, map[partitionRef]int{}} }}
+var positionPool = sync.Pool{New: func() any { return &firstPositions{map[topicRef]int{}, map[partitionRef]int{}} }}
 
-func (p *positions) release() {
+func (p *firstPositions) release() {
 	clear(p.topics)
 	clear(p.partitions)
 	positionPool.Put(p)
 }
 
-// firstAt returns the position recorded for key, after recording next if there was none.
-func firstAt[K comparable](seen map[K]int, key K, next int) int {
+// recordFirstPosition returns the position recorded for key, after recording next if there was none.
+func recordFirstPosition[K comparable](seen map[K]int, key K, next int) int {
 	if at, ok := seen[key]; ok {
 		return at
 	}
@@ -50,13 +50,13 @@ func firstAt[K comparable](seen map[K]int, key K, next int) int {
 func mergeRepeats[T, P any](
 	topics *[]T, describe func(*T) (topicRef, *[]P), index func(*P) int32,
 ) (repeated map[partitionRef]bool) {
-	seen := positionPool.Get().(*positions)
+	seen := positionPool.Get().(*firstPositions)
 	defer seen.release()
 	all := *topics
 	*topics = all[:0]
 	for i := range all {
 		ref, list := describe(&all[i])
-		entries, at := *list, firstAt(seen.topics, ref, len(*topics))
+		entries, at := *list, recordFirstPosition(seen.topics, ref, len(*topics))
 		if at == len(*topics) {
 			*list = entries[:0:len(entries)]
 			*topics = append(*topics, all[i])
@@ -64,7 +64,7 @@ func mergeRepeats[T, P any](
 		_, kept := describe(&(*topics)[at])
 		for k := range entries {
 			key := partitionRef{at, index(&entries[k])}
-			if first := firstAt(seen.partitions, key, len(*kept)); first < len(*kept) {
+			if first := recordFirstPosition(seen.partitions, key, len(*kept)); first < len(*kept) {
 				if (*kept)[first] = entries[k]; repeated == nil {
 					repeated = map[partitionRef]bool{}
 				}

@@ -59,7 +59,7 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	defer r.Release()
 	switch {
 	case r.Code != 0:
-		return storedBatch{}, readError(r.Code)
+		return storedBatch{}, readErrorCode(r.Code)
 	case r.Extent.Dense > sequence, r.Result.Start > sequence:
 		return storedBatch{}, api.ErrOffsetOutOfRange
 	case len(r.Records) == 0:

@@ -7,12 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-const resendAfterRestore = "the partition was restored and an earlier batch was refused: reconnect and resend"
+const resendAfterRestoreText = "the partition was restored and an earlier batch was refused: reconnect and resend"
 
 // ApproveSkip is called by a shard before it lets a producer skip the batches that a restore has lost. After a refusal
 // on the connection, the gap may include the refused batch, and librdkafka would take this batch's OK as confirming
 // that one too. The connection is closed instead, so that the producer begins again with its oldest batch.
-func (r *produce) ApproveSkip() bool {
+func (r *pendingProduce) ApproveSkip() bool {
 	if !r.c.pipeline.hadRefusal.Load() {
 		return true
 	}

@@ -47,13 +47,13 @@ func (c *roleCache) observe(v *engine.View) {
 	}
 }
 
-// of returns the role. It is unknown on a node that has been told of a join and has not seen that in its data, and on
-// one that has only been refilled since it started.
-func (c *roleCache) of(v *engine.View) (r role, known bool) {
+// currentRole returns the role. It is unknown on a node that has been told of a join and has not seen that in its data,
+// and on one that has only been refilled since it started.
+func (c *roleCache) currentRole(v *engine.View) (r role, known bool) {
 	c.observe(v)
 	latest, join := c.latest.Load(), c.join.version.Load()
 	if latest == nil {
 		return role{}, join == nil && !v.Refilling
 	}
-	return latest.role, latest.member || v.Writable || join == nil || latest.from.follows(*join)
+	return latest.role, latest.member || v.Writable || join == nil || latest.from.atLeast(*join)
 }

@@ -217,7 +217,7 @@ func TestJoinFile_ATornOneIsWrittenAgain(t *testing.T) {
 	}
 	n := startClosedNode(t, leader, "", dir)
 	n.view.Store(&engine.View{Registry: leader.View().Registry})
-	n.kafka.watchRole()
+	n.kafka.refreshRole()
 
 	var reread joinFile
 	reread.open(dir)
@@ -230,8 +230,8 @@ func TestRole_AFollowerThatLacksItsMembershipBlanksNoAddress(t *testing.T) {
 	resp := &kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: 0}, {NodeID: secondaryID}}}
 	var port externalPort
 	port.endpoints.Store(&[]endpoint{{0, 1, "a"}})
-	h := header{key: int16(kmsg.Metadata)}
-	if got, err := port.readdress(h, appendResponse(nil, h, resp)); err == nil {
+	h := requestHeader{key: int16(kmsg.Metadata)}
+	if got, err := port.rewriteAddresses(h, appendResponse(nil, h, resp)); err == nil {
 		t.Errorf("got the response %q", got)
 	}
 }

@@ -20,11 +20,11 @@ var (
 	errStaleBearer = errors.New("the OAUTHBEARER token has expired recently")
 )
 
-// exchange responds to a client's next SASL message. It ends with a session or an error.
-type exchange func(message []byte) (response []byte, s *access.Session, err error)
+// saslExchange responds to a client's next SASL message. It ends with a session or an error.
+type saslExchange func(message []byte) (response []byte, s *access.Session, err error)
 
-// mechanisms returns those that can succeed under the current rules.
-func mechanisms(users *access.Controller) []string {
+// offeredMechanisms returns the SASL mechanisms that can succeed under the current access rules.
+func offeredMechanisms(users *access.Controller) []string {
 	offered := append([]string{saslPlain}, users.SCRAMMechanisms()...)
 	if users.HasIssuers() {
 		offered = append(offered, saslOAuthBearer)
@@ -33,7 +33,7 @@ func mechanisms(users *access.Controller) []string {
 }
 
 // beginExchange returns nil for a mechanism that is not offered.
-func beginExchange(ctx context.Context, users *access.Controller, mechanism string, from access.Origin) exchange {
+func beginExchange(ctx context.Context, users *access.Controller, mechanism string, from access.Origin) saslExchange {
 	if scram := users.BeginSCRAM(mechanism, from); scram != nil {
 		return scram.Step
 	}

@@ -39,22 +39,22 @@ type Server struct {
 	handshakes      *handshake.Queue
 
 	watchdog watchdog
-	lags     lagWatch
-	racks    *racks
+	lags     lagTracker
+	racks    *rackDirectory
 	role     roleCache
 
 	link   *homelink.Link
 	groups *groups.Coordinator
 	shares *share.Coordinator
-	memory *memory
+	memory *memoryBudgets
 
 	transactionQueues api.TransactionQueues
 	fetchSessions     sessionCache
 
-	directory topicDirectory
-	counters  counters
-	// altering serializes changes of topic configs, which read the current ones first.
-	altering sync.Mutex
+	topicDirectory topicDirectory
+	counters       counters
+	// configMu serializes changes of topic configs, which read the current ones first.
+	configMu sync.Mutex
 	lastWarn atomic.Int64
 	// sendfile is set if the options allow it, until the system refuses the call.
 	sendfile atomic.Bool
@@ -81,7 +81,7 @@ func Listen(o Options) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.role.join.open(o.DataDir)
-	view := s.watchRole // the link polls it
+	view := s.refreshRole // the link polls it
 	s.link = homelink.New(homelink.Options{View: view, Nodes: s.describeNodes, Dial: o.DialMember, Log: o.Logger})
 	s.groups.SetRemoteExtent(s.link.Extent)
 	s.running.Go(func() { s.link.Run(s.ctx) })
@@ -155,20 +155,20 @@ func (s *Server) accept(l *net.TCPListener) {
 		s.evictIfFull()
 		c := newConn(s, tcp)
 		c.external = l == s.external.listener
-		if s.opts.Broker.View().Refilling || !s.admit(c) {
+		if s.opts.Broker.View().Refilling || !s.admitConn(c) {
 			c.cancel(nil)
-			c.reset()
+			c.closeWithReset()
 			continue
 		}
 		s.running.Go(func() {
 			defer c.cancel(nil)
 			c.serve()
-			_ = slot{c}.Close() // serve has closed the socket
+			_ = connSlot{c}.Close() // serve has closed the socket
 		})
 	}
 }
 
-func (s *Server) admit(c *conn) bool {
+func (s *Server) admitConn(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -179,10 +179,10 @@ func (s *Server) admit(c *conn) bool {
 		s.warn(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
 		return false
 	}
-	c.listing.id, c.listing.opened = s.counters.accepted.Add(1), time.Now()
+	c.info.id, c.info.opened = s.counters.accepted.Add(1), time.Now()
 	s.conns[c] = struct{}{}
 	if c.mustLogIn() {
-		s.unauthenticated.Add(slot{c}, c.tcp.RemoteAddr().String())
+		s.unauthenticated.Add(connSlot{c}, c.tcp.RemoteAddr().String())
 	}
 	return true
 }
@@ -204,7 +204,7 @@ func (s *Server) watchTokens() {
 	}
 }
 
-// warn logs what clients can provoke, at most once a second.
+// warn logs a warning that clients can cause, at most once a second.
 func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
 	if now := time.Now().Unix(); s.lastWarn.Swap(now) != now {
 		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)

@@ -25,11 +25,11 @@ const (
 //
 // Losing a session costs its consumer one full request, so none is stored or replicated.
 type sessionCache struct {
-	mu     sync.Mutex
-	byID   map[int32]*cachedSession
-	byUse  list.List // of *cachedSession, the least recently used first
-	byUser map[string]int
-	// slots is the sum of byUser.
+	mu          sync.Mutex
+	byID        map[int32]*cachedSession
+	lru         list.List // of *cachedSession, the least recently used first
+	slotsByUser map[string]int
+	// slots is the sum of slotsByUser.
 	slots int
 	stats FetchSessionStats
 }
@@ -42,12 +42,12 @@ type cachedSession struct {
 	topicIDs bool
 
 	// The cache's lock guards the rest.
-	place     *list.Element // nil after its removal
-	nextEpoch int32
-	slots     int
-	usedAt    time.Time
-	// taken is set during a request. abandoned means that its connection has ended or turned to another session.
-	taken, abandoned bool
+	lruElement *list.Element // nil after its removal
+	nextEpoch  int32
+	slots      int
+	usedAt     time.Time
+	// inUse is set during a request. abandoned means that its connection has ended or turned to another session.
+	inUse, abandoned bool
 }
 
 // sessionCaller describes the request that opens or takes a session.
@@ -62,10 +62,10 @@ func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byID == nil {
-		c.byID, c.byUser = map[int32]*cachedSession{}, map[string]int{}
+		c.byID, c.slotsByUser = map[int32]*cachedSession{}, map[string]int{}
 	}
 	c.expire(by.now)
-	s := &cachedSession{user: by.user, topicIDs: by.topicIDs, nextEpoch: 1, usedAt: by.now, taken: true}
+	s := &cachedSession{user: by.user, topicIDs: by.topicIDs, nextEpoch: 1, usedAt: by.now, inUse: true}
 	if !c.reserve(s, partitions) {
 		c.stats.Declined++
 		return nil
@@ -74,12 +74,12 @@ func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 	for s.id == 0 || c.byID[s.id] != nil {
 		s.id = rand.Int32()
 	}
-	c.byID[s.id], s.place = s, c.byUse.PushBack(s)
+	c.byID[s.id], s.lruElement = s, c.lru.PushBack(s)
 	c.stats.Opened++
 	return s
 }
 
-// take returns the session of an incremental request, or the error code. Other users' sessions do not exist for it.
+// take returns the session of an incremental request, or the error code. Another user's session counts as not found.
 func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,14 +88,14 @@ func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, 
 	switch {
 	case s == nil || s.user != by.user:
 		return nil, api.ErrFetchSessionIDNotFound
-	case s.nextEpoch != epoch || s.taken:
+	case s.nextEpoch != epoch || s.inUse:
 		return nil, api.ErrInvalidFetchSessionEpoch
 	case s.topicIDs != by.topicIDs:
 		return nil, api.ErrFetchSessionTopicIDError
 	}
 	s.nextEpoch = epochAfter(epoch)
-	s.usedAt, s.taken, s.abandoned = by.now, true, false
-	c.byUse.MoveToBack(s.place)
+	s.usedAt, s.inUse, s.abandoned = by.now, true, false
+	c.lru.MoveToBack(s.lruElement)
 	c.stats.Incremental++
 	return s, 0
 }
@@ -106,17 +106,17 @@ func epochAfter(epoch int32) int32 { return epoch%math.MaxInt32 + 1 }
 func (c *sessionCache) grow(s *cachedSession, partitions int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s.place != nil && !c.reserve(s, partitions) {
+	if s.lruElement != nil && !c.reserve(s, partitions) {
 		c.evict(s)
 	}
-	return s.place != nil
+	return s.lruElement != nil
 }
 
 // release ends the request that has taken s.
 func (c *sessionCache) release(s *cachedSession) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.taken = false
+	s.inUse = false
 }
 
 // close ends a session if it is the user's. A request that has taken it still finishes.
@@ -145,19 +145,22 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 	}
 	abandoned := func(other *cachedSession) bool { return other.abandoned }
 	// No user can keep the others out. The loser keeps at least as much, so the two never evict each other in turn.
-	overShare := func(other *cachedSession) bool { return c.byUser[other.user]-other.slots >= c.byUser[s.user]+more }
-	if partitions > maxSessionPartitions || (!c.free(more, abandoned) && !c.free(more, overShare)) {
+	overShare := func(other *cachedSession) bool {
+		return c.slotsByUser[other.user]-other.slots >= c.slotsByUser[s.user]+more
+	}
+	if partitions > maxSessionPartitions || (!c.evictUntilFree(more, abandoned) && !c.evictUntilFree(more, overShare)) {
 		return false
 	}
 	s.slots += more
 	c.slots += more
-	c.byUser[s.user] += more
+	c.slotsByUser[s.user] += more
 	return true
 }
 
-// free evicts eligible sessions, the least recently used first, until it can report that some slots are free.
-func (c *sessionCache) free(slots int, eligible func(*cachedSession) bool) bool {
-	for next := c.byUse.Front(); next != nil && c.slots+slots > sessionSlots; {
+// evictUntilFree evicts eligible sessions, the least recently used first, until that many slots are free. It reports
+// whether they are.
+func (c *sessionCache) evictUntilFree(slots int, eligible func(*cachedSession) bool) bool {
+	for next := c.lru.Front(); next != nil && c.slots+slots > sessionSlots; {
 		s := next.Value.(*cachedSession)
 		next = next.Next()
 		if eligible(s) {
@@ -168,8 +171,8 @@ func (c *sessionCache) free(slots int, eligible func(*cachedSession) bool) bool 
 }
 
 func (c *sessionCache) expire(now time.Time) {
-	for c.byUse.Len() > 0 {
-		oldest := c.byUse.Front().Value.(*cachedSession)
+	for c.lru.Len() > 0 {
+		oldest := c.lru.Front().Value.(*cachedSession)
 		if now.Sub(oldest.usedAt) < sessionTimeout {
 			return
 		}
@@ -184,17 +187,17 @@ func (c *sessionCache) evict(s *cachedSession) {
 
 func (c *sessionCache) remove(s *cachedSession) {
 	delete(c.byID, s.id)
-	c.byUse.Remove(s.place)
-	s.place = nil
+	c.lru.Remove(s.lruElement)
+	s.lruElement = nil
 	c.slots -= s.slots
-	c.byUser[s.user] -= s.slots
-	if c.byUser[s.user] == 0 {
-		delete(c.byUser, s.user)
+	c.slotsByUser[s.user] -= s.slots
+	if c.slotsByUser[s.user] == 0 {
+		delete(c.slotsByUser, s.user)
 	}
 }
 
-// report returns the counts, after removing the sessions that have expired.
-func (c *sessionCache) report(now time.Time) FetchSessionStats {
+// currentStats returns the counts, after removing the sessions that have expired.
+func (c *sessionCache) currentStats(now time.Time) FetchSessionStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expire(now)

@@ -24,7 +24,7 @@ func TestSessionCache_UsersShareItsSpace(t *testing.T) {
 	var c sessionCache
 	got := [...]int{len(c.fill("a")), len(c.fill("b")), len(c.fill("a")), len(c.fill("c"))}
 	want := FetchSessionStats{Open: 8, Slots: sessionSlots, Opened: 15, Evicted: 7, Declined: 4}
-	if stats := c.report(time.Time{}); got != [...]int{8, 4, 0, 3} || stats != want {
+	if stats := c.currentStats(time.Time{}); got != [...]int{8, 4, 0, 3} || stats != want {
 		t.Errorf("the users opened %v sessions: %+v", got, stats)
 	}
 }
@@ -54,10 +54,10 @@ func TestSessionCache_Limits(t *testing.T) {
 	if _, code := c.take(later, used.id, math.MaxInt32); code != 0 || used.nextEpoch != 1 {
 		t.Errorf("the last epoch got error %d, and %d follows it", code, used.nextEpoch)
 	}
-	if n := c.report(start.now.Add(sessionTimeout)); n.Open != 1 {
+	if n := c.currentStats(start.now.Add(sessionTimeout)); n.Open != 1 {
 		t.Errorf("when all but one have expired: %+v", n)
 	}
-	if n := c.report(later.now.Add(sessionTimeout)); n.Slots != 0 || len(c.byUser) != 0 {
+	if n := c.currentStats(later.now.Add(sessionTimeout)); n.Slots != 0 || len(c.slotsByUser) != 0 {
 		t.Errorf("when all have expired: %+v", n)
 	}
 }

@@ -11,7 +11,7 @@ import (
 // startShareGroups adds the requests of share groups, if there are work queues for them.
 func (s *Server) startShareGroups() {
 	s.shares = share.New(s.ctx, share.Options{
-		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.directory.name,
+		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicDirectory.name,
 		DefaultLease: s.opts.DefaultLease, Logger: s.opts.Logger,
 	})
 	s.groups.SetShares(s.shares)
@@ -20,22 +20,22 @@ func (s *Server) startShareGroups() {
 			s.shares.Run()
 			s.opts.Queues.Close()
 		})
-		s.mountFrom(feature.KafkaGroupTypes, s.shares.Routes())
+		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shares.Routes())
 		s.routes[int16(kmsg.ShareFetch)] = route{
-			min: 1, max: 2, level: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
+			minVersion: 1, maxVersion: 2, level: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
 		}
 	}
 }
 
 // shareFetch charges its response to the same memory budget as Fetch.
 func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
-	c.fetcher.held.budget = c.s.memory.fetch
+	c.fetcher.reserved.budget = c.s.memory.fetch
 	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
-		if !c.fetcher.hold(2 * bytes) { // the response's frame is a second copy
+		if !c.fetcher.resizeReservation(2 * bytes) { // the response's frame is a second copy
 			return nil
 		}
-		c.fetcher.acquired = getBuffer(bytes)
-		return *c.fetcher.acquired
+		c.fetcher.shareRecords = getBuffer(bytes)
+		return *c.fetcher.shareRecords
 	})
 }
 

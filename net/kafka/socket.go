@@ -20,30 +20,30 @@ const maxQueuedBytes = 128 << 10
 type socket struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
-	// flush hands the queued batches to the engine and resets queued, which is their size.
-	flush  func()
-	queued int
+	// flush hands the queued batches to the engine and resets queuedBytes.
+	flush       func()
+	queuedBytes int
 	// drained is set if the last read did not fill its buffer. A lone publish then pays for no further read.
 	drained bool
 
-	// try reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
-	try func(fd uintptr) bool
-	buf []byte
-	n   int
-	err error
+	// readOnce reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
+	readOnce func(fd uintptr) bool
+	buf      []byte
+	n        int
+	err      error
 }
 
 func (s *socket) init(tcp *net.TCPConn, flush func()) {
 	s.tcp, s.flush = tcp, flush
 	s.raw, _ = tcp.SyscallConn() // fails only for a nil connection
-	s.try = func(fd uintptr) bool {
+	s.readOnce = func(fd uintptr) bool {
 		s.n, s.err = unix.Read(int(fd), s.buf)
 		return true
 	}
 }
 
 func (s *socket) Read(p []byte) (n int, err error) {
-	if s.queued > 0 && !s.drained {
+	if s.queuedBytes > 0 && !s.drained {
 		n, err = s.readArrived(p)
 	}
 	if n == 0 && err == nil {
@@ -57,7 +57,7 @@ func (s *socket) Read(p []byte) (n int, err error) {
 // readArrived is Read without waiting. It returns 0 and no error if there is nothing to read.
 func (s *socket) readArrived(p []byte) (int, error) {
 	s.buf = p
-	err := s.raw.Read(s.try)
+	err := s.raw.Read(s.readOnce)
 	s.buf = nil
 	if err != nil || errors.Is(s.err, unix.EAGAIN) || errors.Is(s.err, unix.EINTR) {
 		return 0, err
@@ -65,9 +65,9 @@ func (s *socket) readArrived(p []byte) (int, error) {
 	return max(s.n, 0), os.NewSyscallError("read", s.err)
 }
 
-// makeRoom flushes the queued batches unless a request of size bytes may join them.
-func (s *socket) makeRoom(size int) {
-	if s.queued+size > maxQueuedBytes {
+// flushIfFull flushes the queued batches unless a request of size bytes may join them.
+func (s *socket) flushIfFull(size int) {
+	if s.queuedBytes+size > maxQueuedBytes {
 		s.flush()
 	}
 }

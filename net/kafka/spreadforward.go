@@ -22,79 +22,82 @@ const (
 	// externalPrefix precedes the envelope of a client that must be told external addresses. Only the leaders know those
 	// of other replica groups.
 	externalPrefix = "mortarmq kafka external client\n"
-	// hangUp takes the place of a response that the home has not given. Real ones are empty or longer.
-	hangUp = "\x00"
-	// otherMemberWait is how long a node without a leader waits for each of up to otherMembersAsked replica groups.
-	otherMemberWait   = time.Second
-	otherMembersAsked = 2
+	// disconnectMarker replaces a response that the home has not given, and makes the follower close the client's
+	// connection. Real responses are empty or longer.
+	disconnectMarker = "\x00"
+	// otherMemberWait is how long a node without a leader waits for each of up to maxMembersAsked replica groups.
+	otherMemberWait = time.Second
+	maxMembersAsked = 2
 )
 
-var errNoHome = errors.New("the home did not serve a forwarded request")
+var errHomeUnavailable = errors.New("the home did not serve a forwarded request")
 
 // forwardedBySecondaries are the reads that a secondary forwards as well, because they concern the home.
 var forwardedBySecondaries = map[kmsg.Key]bool{
 	kmsg.FindCoordinator: true, kmsg.ElectLeaders: true, kmsg.AlterPartitionAssignments: true,
 }
 
-// forwardingOf returns how a node that cannot serve a request treats it.
-func (c *conn) forwardingOf(key kmsg.Key) forwarding {
+// forwardModeOf returns how a node that cannot serve a request treats it.
+func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 	if !forwardedBySecondaries[key] {
-		return forwarded[key]
+		return forwardModes[key]
 	}
-	role, known := c.s.role.of(&c.View)
+	role, known := c.s.role.currentRole(&c.View)
 	if role.isSecondary() || !known && key == kmsg.FindCoordinator && c.View.Leader >= 0 {
 		return forwardedRead
 	}
 	return notForwarded
 }
 
-// takesForwarded reports whether another node or replica group may forward a request to this one.
-func (s *Server) takesForwarded(key kmsg.Key) bool {
+// acceptsForwarded reports whether another node or replica group may forward a request to this one.
+func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 	betweenMembers := forwardedBySecondaries[key] || key == kmsg.ListOffsets
-	return forwarded[key] != notForwarded || key == kmsg.FindCoordinator ||
+	return forwardModes[key] != notForwarded || key == kmsg.FindCoordinator ||
 		betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil
 }
 
-// envelope returns a request as it is forwarded.
-func (c *conn) envelope(frame []byte) []byte {
+// encodeEnvelope returns a request as it is forwarded.
+func (c *conn) encodeEnvelope(frame []byte) []byte {
 	var request []byte
-	if role, known := c.s.role.of(&c.View); c.external && (role.member || !known) {
+	if role, known := c.s.role.currentRole(&c.View); c.external && (role.member || !known) {
 		request = append(request, externalPrefix...)
 	}
 	return append(appendIdentity(request, c.Session.Identity()), frame...)
 }
 
-// relay is forward, continued in other replica groups where the node's own cannot serve the request.
-func (c *conn) relay(h header, frame []byte) (response []byte, relayed bool, err error) {
-	kind := c.forwardingOf(kmsg.Key(h.key))
-	response, relayed, err = c.forward(h, kind, frame)
+// relayRequest forwards a request to the leader, or to another replica group if this one cannot serve it. Its results
+// are those of forwardToLeader.
+func (c *conn) relayRequest(h requestHeader, frame []byte) (response []byte, relayed bool, err error) {
+	kind := c.forwardModeOf(kmsg.Key(h.key))
+	response, relayed, err = c.forwardToLeader(h, kind, frame)
 	s := api.Membership(&c.View)
 	switch {
-	case relayed && string(response) == hangUp:
-		return nil, false, errNoHome
+	case relayed && string(response) == disconnectMarker:
+		return nil, false, errHomeUnavailable
 	case relayed, err != nil, kind == notForwarded, s == nil:
 		return response, relayed, err
 	case c.View.Writable:
-		return c.askHome(kind, frame)
+		return c.forwardToHome(kind, frame)
 	}
 	if kmsg.Key(h.key) == kmsg.Metadata {
-		if response, relayed = c.askOtherMembers(s, frame); relayed {
+		if response, relayed = c.forwardToOtherMembers(s, frame); relayed {
 			return response, true, nil
 		}
 	}
 	if s.IsSecondary() && !forwardedBySecondaries[kmsg.Key(h.key)] && kind == forwardedRead {
-		return nil, false, errNoData // it knows no broker that could serve the client
+		return nil, false, errDataIncomplete // it knows no broker that could serve the client
 	}
 	return nil, false, nil
 }
 
-// askHome runs on a leader. If relayed is false, the request has changed nothing and this node must serve it.
-func (c *conn) askHome(kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
+// forwardToHome sends a request from a secondary's leader to the home. If relayed is false and err is nil, the request
+// has changed nothing and this node must serve it.
+func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, relayed bool, err error) {
 	s := api.Membership(&c.View)
 	if !s.IsSecondary() || kind == notForwarded {
 		return nil, false, nil
 	} else if !s.Includes(c.View.ClusterID) {
-		return nil, false, errNoData // a restored copy must not send clients to the original's cluster
+		return nil, false, errDataIncomplete // a restored copy must not send clients to the original's cluster
 	}
 	linkKind := protocol.KafkaLinkRead
 	if kind == forwardedChange {
@@ -102,7 +105,7 @@ func (c *conn) askHome(kind forwarding, frame []byte) (response []byte, relayed 
 	}
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
 	defer cancel()
-	response, err = c.s.link.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.envelope(frame))
+	response, err = c.s.link.ForwardToHome(ctx, *s.Cluster.Home(), linkKind, c.encodeEnvelope(frame))
 	switch c.Refresh(); {
 	case err == nil:
 		c.s.counters.sentToHome.Add(1)
@@ -110,25 +113,25 @@ func (c *conn) askHome(kind forwarding, frame []byte) (response []byte, relayed 
 	case !errors.Is(err, homelink.ErrHomeSilent):
 		c.s.warn(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
 			slog.String("request", kmsg.NameForKey(c.Key)), slog.String("user", c.Session.User()), slog.Any("error", err))
-		return nil, false, errNoHome
+		return nil, false, errHomeUnavailable
 	case !c.View.Writable || api.Origin(&c.View) == [16]byte{}: // it has never heard from the home
-		return nil, false, errNoData
+		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil
 }
 
-// askOtherMembers lets the clients of a replica group that has no leader find the other groups.
-func (c *conn) askOtherMembers(s *kafkahome.State, frame []byte) (response []byte, relayed bool) {
+// forwardToOtherMembers lets the clients of a replica group that has no leader find the other groups.
+func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response []byte, relayed bool) {
 	asked := 0
 	for _, m := range s.Cluster.Members {
-		if m.Group == s.Self || asked == otherMembersAsked || !s.Includes(c.View.ClusterID) {
+		if m.Group == s.Self || asked == maxMembersAsked || !s.Includes(c.View.ClusterID) {
 			continue
 		}
 		asked++
 		ctx, cancel := context.WithTimeout(c.Context, otherMemberWait)
-		response, err := c.s.link.Forward(ctx, m, protocol.KafkaLinkRead, c.envelope(frame))
+		response, err := c.s.link.Forward(ctx, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
 		cancel()
-		if err == nil && string(response) != hangUp {
+		if err == nil && string(response) != disconnectMarker {
 			return response, true
 		}
 	}
@@ -161,7 +164,7 @@ func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.L
 			continue
 		}
 		frame := kmsg.NewRequestFormatter().AppendRequest(nil, req, 0)[sizeLen:]
-		response, err := c.s.link.Forward(c.Context, m, protocol.KafkaLinkRead, c.envelope(frame))
+		response, err := c.s.link.Forward(c.Context, m, protocol.KafkaLinkRead, c.encodeEnvelope(frame))
 		theirs := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 		if err != nil || !readResponse(response, theirs) {
 			continue
@@ -178,8 +181,8 @@ func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.L
 
 // readResponse decodes a whole frame into resp, whose version is set.
 func readResponse(frame []byte, resp kmsg.Response) bool {
-	in := cursor{rest: frame, flexible: resp.IsFlexible()}
+	in := wireReader{rest: frame, flexible: resp.IsFlexible()}
 	_, _ = in.int32(), in.int32() // the size and the correlation id
 	in.skipTags()
-	return !in.bad && resp.ReadFrom(in.rest) == nil
+	return !in.malformed && resp.ReadFrom(in.rest) == nil
 }

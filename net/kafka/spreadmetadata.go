@@ -22,11 +22,11 @@ import (
 
 // describeNodes implements homelink.Options.Nodes.
 func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
-	offline, lagging := s.absent(v.Leader)
+	offline, lagging := s.unavailableNodes(v.Leader)
 	for i, n := range s.nodes() {
 		node := homelink.Node{ID: n.id, Offline: slices.Contains(offline, n.id), Lagging: slices.Contains(lagging, n.id)}
 		node.Internal = addressOf(n, own, s.listener)
-		if rack := s.racks.of(n.id, time.Now()); rack != nil {
+		if rack := s.racks.rackOf(n.id, time.Now()); rack != nil {
 			node.Rack = *rack
 		}
 		if s.external.listener != nil {
@@ -47,7 +47,7 @@ func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.A
 	return homelink.Address{Host: host, Port: int32(l.Addr().(*net.TCPAddr).Port)}
 }
 
-// describeSpread is describeTopic for a spread topic in the home.
+// describeSpread returns the home's metadata for a spread topic.
 func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, api.IDOf(v, t)
@@ -59,19 +59,20 @@ func describeSpread(v *engine.View, t *coord.Topic, layout *homelink.Layout) kms
 	return out
 }
 
-// standIn responds for the home while that is silent. It runs on a secondary's leader, and calls no topic unknown.
-type standIn struct {
+// fallbackMetadata serves Metadata on a secondary's leader while the home is unreachable. It never reports a topic as
+// unknown.
+type fallbackMetadata struct {
 	call   *api.Call
 	state  *kafkahome.State
 	layout homelink.Layout
 }
 
-func newStandIn(call *api.Call, layout homelink.Layout) *standIn {
-	return &standIn{call, api.Membership(&call.View), layout}
+func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetadata {
+	return &fallbackMetadata{call, api.Membership(&call.View), layout}
 }
 
 // metadata completes a response that has the cluster id.
-func (s *standIn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	resp.ControllerID, resp.Brokers = s.layout.Controller(), s.layout.Brokers
 	routes := s.call.View.Registry.Routes()
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
@@ -105,7 +106,7 @@ func (s *standIn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 }
 
 // namesByID returns the spread topics that the caller may know of.
-func (s *standIn) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
+func (s *fallbackMetadata) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
 	names := map[kafkahome.ID]string{}
 	for _, r := range routes {
 		if s.call.SeesTopic(r.Topic) {
@@ -119,7 +120,7 @@ func (s *standIn) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string 
 //
 // A longer route reaches every secondary before the home. So if this one's is as long as the home last said, the home
 // cannot have a longer one. If it is longer, there is no telling which of the two the home has.
-func (s *standIn) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
+func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.ErrorCode = &name, api.ErrLeaderNotAvailable
 	switch {

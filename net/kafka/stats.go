@@ -74,8 +74,8 @@ func (s *Server) Stats() Stats {
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
 		SendfileFallbacks: n.sendfileFallbacks.Load(),
 		FollowerBytes:     n.followerBytes.Load(), SentToFollower: n.sentToFollower.Load(),
-		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.serves(new(s.opts.Broker.View())),
-		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.report(time.Now()),
+		SentToLeader: n.sentToLeader.Load(), ServesRack: s.racks.servesConsumers(new(s.opts.Broker.View())),
+		SentToHome: n.sentToHome.Load(), FetchSessions: s.fetchSessions.currentStats(time.Now()),
 		Share: ShareStats{
 			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
 			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),

@@ -22,7 +22,7 @@ const (
 type timeSearch struct {
 	ctx     context.Context
 	c       *conn
-	e       *extent
+	e       *partitionExtent
 	encoder *record.Encoder
 	code    int16
 	// scannedMs is the latest timestamp that the last walk has read, and skippedMs bounds those that it has not.
@@ -31,9 +31,9 @@ type timeSearch struct {
 
 // findTime returns the first message whose timestamp is at least timeMs, or for maxTimestamp the first with the latest
 // one.
-func (c *conn) findTime(ctx context.Context, e *extent, timeMs int64) (found record.Match, code int16) {
-	s := timeSearch{ctx: ctx, c: c, e: e, encoder: encoders.Get().(*record.Encoder)}
-	defer encoders.Put(s.encoder)
+func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.Match, code int16) {
+	s := timeSearch{ctx: ctx, c: c, e: e, encoder: encoderPool.Get().(*record.Encoder)}
+	defer encoderPool.Put(s.encoder)
 	s.encoder.AppendTime = usesAppendTime(e.topic)
 	if timeMs == maxTimestamp {
 		found = s.findLatest()
@@ -99,6 +99,6 @@ func (s *timeSearch) read(r *engine.Read) {
 	}
 	r.Topic, r.Partition, r.Wait = s.e.topic, s.e.partition, time.Second
 	r.Uncommitted = true // as in Kafka, whose lookups find aborted messages too
-	s.c.read(r)
-	s.code = readError(r.Code)
+	s.c.readAndWait(r)
+	s.code = readErrorCode(r.Code)
 }

@@ -42,10 +42,10 @@ func refuse(code int16, format string, args ...any) refusal {
 	return refusal{code, new(fmt.Sprintf(format, args...))}
 }
 
-var namedTwice = refuse(api.ErrInvalidRequest, "the request names this topic more than once")
+var duplicateTopicRefusal = refuse(api.ErrInvalidRequest, "the request names this topic more than once")
 
-// mayManage checks what every change of a topic needs.
-func (c *conn) mayManage(name string) refusal {
+// checkManageTopic checks the caller's admin grant, the node's role and the feature level before a topic is changed.
+func (c *conn) checkManageTopic(name string) refusal {
 	switch {
 	case !c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		return refuse(api.ErrTopicAuthorizationFailed, "the token has no admin grant for this topic")
@@ -58,8 +58,8 @@ func (c *conn) mayManage(name string) refusal {
 	return refusal{}
 }
 
-// declare commits and audits a change of a topic, after which c.View shows it.
-func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (existed bool, r refusal) {
+// declareTopic commits and audits a change of a topic, after which c.View shows it.
+func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare) (existed bool, r refusal) {
 	if ctx.Err() != nil {
 		return false, refusal{code: api.ErrRequestTimedOut}
 	}
@@ -74,16 +74,16 @@ func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (exi
 		change.Detail = fmt.Sprintf("partitions=%d %s", m.Partitions, m.Settings)
 	}
 	if err != nil {
-		return false, c.failedChange(change, err)
+		return false, c.reportFailedChange(change, err)
 	}
-	if result.Existed != (op == createOp) { // creating what exists and deleting what does not change nothing
+	if result.Existed != (op == createOp) { // creating an existing topic or deleting a missing one is no change
 		c.Session.Changed(change)
 	}
 	return result.Existed, refusal{}
 }
 
-// failedChange translates the engine's error, and audits the change if it may still take effect.
-func (c *conn) failedChange(change access.Change, err error) (r refusal) {
+// reportFailedChange translates the engine's error, and audits the change if it may still take effect.
+func (c *conn) reportFailedChange(change access.Change, err error) (r refusal) {
 	refused, ok := errors.AsType[*protocol.Error](err)
 	switch {
 	case !ok:
@@ -94,7 +94,7 @@ func (c *conn) failedChange(change access.Change, err error) (r refusal) {
 		change.Unconfirmed = refused.Code.Name()
 		c.Session.Changed(change)
 	}
-	switch r.text = &refused.Message; refused.Code { //nolint:exhaustive // the rest pass, so the client should look for the controller and retry
+	switch r.text = &refused.Message; refused.Code { //nolint:exhaustive // the rest are temporary
 	case protocol.CodeTopicExistsMismatch:
 		r.code = api.ErrTopicAlreadyExists
 	case protocol.CodeUnknownTopic:
@@ -124,7 +124,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrCreateTopicsResponse()
-	twice := repeated(req.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
+	twice := duplicateKeys(req.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
 	answered := map[string]bool{}
 	for i := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
@@ -133,7 +133,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 			continue
 		}
 		answered[out.Topic] = true
-		t, r := (*coord.Topic)(nil), namedTwice
+		t, r := (*coord.Topic)(nil), duplicateTopicRefusal
 		if !twice[out.Topic] {
 			t, r = c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
 		}
@@ -155,7 +155,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 // createTopic returns the new topic. Its id is 0 if it was only validated, or has been deleted again.
 func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestTopic, validateOnly bool) (*coord.Topic, refusal) {
 	name := asked.Topic
-	if r := c.mayManage(name); r.code != 0 {
+	if r := c.checkManageTopic(name); r.code != 0 {
 		return nil, r
 	}
 	exists := refuse(api.ErrTopicAlreadyExists, "topic %.249q already exists", name)
@@ -183,12 +183,12 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	if r.code != 0 {
 		return nil, r
 	}
-	settings = c.followPolicy(metadata.TopicSettings{}, settings)
+	settings = c.applyCleanupPolicy(metadata.TopicSettings{}, settings)
 	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {
 		return t, refusal{}
 	}
-	existed, r := c.declare(ctx, createOp, &protocol.Declare{
+	existed, r := c.declareTopic(ctx, createOp, &protocol.Declare{
 		Topic: []byte(name), Partitions: t.Partitions, Flags: protocol.DeclareFlagSettings, Settings: t.Settings.AppendJSON(nil),
 	})
 	if existed {
@@ -196,12 +196,13 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	} else if r.code != 0 {
 		return nil, r
 	}
-	c.logUnmet(name, settings, int(asked.ReplicationFactor))
+	c.logUnmetSettings(name, settings, int(asked.ReplicationFactor))
 	created, _ := c.Topic(name)
 	return cmp.Or(created, t), refusal{}
 }
 
-// partitionCount checks the layout that a client asks for. Whatever it is, every node gets every partition.
+// partitionCount validates the requested layout, and returns its number of partitions. A valid replica assignment is
+// otherwise ignored, because every node stores every partition.
 func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
 	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
 	if n == -1 {
@@ -274,7 +275,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 		}
 		return target{id: t.TopicID}
 	}
-	twice, answered := repeated(req.Topics, targetOf), map[target]bool{}
+	twice, answered := duplicateKeys(req.Topics, targetOf), map[target]bool{}
 	for _, asked := range req.Topics {
 		t, hasID := targetOf(asked), asked.TopicID != [16]byte{}
 		if answered[t] {
@@ -287,9 +288,9 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 		case hasID == (asked.Topic != nil):
 			r = refuse(api.ErrInvalidRequest, "give either the topic's name or its id")
 		case twice[t]:
-			r = namedTwice
+			r = duplicateTopicRefusal
 		case hasID && t.name == "":
-			r.code = c.ifLeading(api.ErrUnknownTopicID, api.ErrNotController)
+			r.code = c.codeIfLeading(api.ErrUnknownTopicID, api.ErrNotController)
 		default:
 			out.Topic = &t.name
 			topic, _ := c.Topic(t.name)
@@ -304,7 +305,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 }
 
 func (c *conn) deleteTopic(ctx context.Context, name string) refusal {
-	if r := c.mayManage(name); r.code != 0 {
+	if r := c.checkManageTopic(name); r.code != 0 {
 		return r
 	}
 	if t, code := c.Topic(name); code != 0 {
@@ -313,6 +314,6 @@ func (c *conn) deleteTopic(ctx context.Context, name string) refusal {
 		return refuse(api.ErrPolicyViolation,
 			`the topic is spread over replica groups: run "mortarctl topics delete %s"`, name)
 	}
-	_, r := c.declare(ctx, deleteOp, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
+	_, r := c.declareTopic(ctx, deleteOp, &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagDelete})
 	return r
 }

@@ -24,7 +24,7 @@ func (c *conn) describeClientQuotas(req *kmsg.DescribeClientQuotasRequest) kmsg.
 		return refused
 	}
 	entityType := func(f kmsg.DescribeClientQuotasRequestComponent) string { return f.EntityType }
-	if len(repeated(req.Components, entityType)) > 0 {
+	if len(duplicateKeys(req.Components, entityType)) > 0 {
 		return api.Reject(req, api.ErrInvalidRequest, "the filter names an entity type more than once")
 	}
 	resp := kmsg.NewPtrDescribeClientQuotasResponse()
@@ -82,7 +82,7 @@ func (c *conn) describeSCRAMCredentials(req *kmsg.DescribeUserSCRAMCredentialsRe
 			asked = append(asked, kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: u.Name})
 		}
 	}
-	twice := repeated(asked, func(u kmsg.DescribeUserSCRAMCredentialsRequestUser) string { return u.Name })
+	twice := duplicateKeys(asked, func(u kmsg.DescribeUserSCRAMCredentialsRequestUser) string { return u.Name })
 	answered := map[string]bool{}
 	for _, u := range asked {
 		if answered[u.Name] {

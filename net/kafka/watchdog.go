@@ -30,11 +30,11 @@ type watchdog struct {
 	abandoned []*conn
 }
 
-// dueTick is the tick at which a request is overdue, or 0 while it does not wait for the broker.
-type dueTick struct{ atomic.Int64 }
+// tickDeadline is the tick at which a request is overdue, or 0 while it does not wait for the broker.
+type tickDeadline struct{ atomic.Int64 }
 
 // start begins the wait of a request. leads says whether the request found this node leading.
-func (w *watchdog) start(due *dueTick, leads bool) {
+func (w *watchdog) start(due *tickDeadline, leads bool) {
 	if leads {
 		due.Store(w.ticks.Load() + leaderTicks)
 	} else {
@@ -43,14 +43,14 @@ func (w *watchdog) start(due *dueTick, leads bool) {
 }
 
 // extend restarts the wait of a request that may take the time given outside a term.
-func (w *watchdog) extend(due *dueTick, d time.Duration) {
+func (w *watchdog) extend(due *tickDeadline, d time.Duration) {
 	due.Store(w.ticks.Load() + followerTicks + int64(d/watchdogTick))
 }
 
-func (d *dueTick) stop()         { d.Store(0) }
-func (d *dueTick) started() bool { return d.Load() != 0 }
+func (d *tickDeadline) stop()         { d.Store(0) }
+func (d *tickDeadline) started() bool { return d.Load() != 0 }
 
-func (d *dueTick) reached(now int64) bool {
+func (d *tickDeadline) reached(now int64) bool {
 	at := d.Load()
 	return at != 0 && at <= now
 }
@@ -90,7 +90,7 @@ func (s *Server) tickWatchdog() {
 	now := w.ticks.Add(1)
 	s.eachConn(func(c *conn) {
 		r := c.pipeline.oldest()
-		if c.Context.Err() == nil && (c.due.reached(now) || r != nil && r.due.reached(now)) {
+		if c.Context.Err() == nil && (c.watchdogDeadline.reached(now) || r != nil && r.watchdogDeadline.reached(now)) {
 			c.cancel(nil)
 			go c.timeOutPipeline()
 			w.abandoned = append(w.abandoned, c)
@@ -102,19 +102,19 @@ func (s *Server) tickWatchdog() {
 // idle leader makes none.
 func (s *Server) probeIfReadsHang() {
 	probe := false
-	s.eachConn(func(c *conn) { probe = c.reading.tick() == probeTicks || probe })
+	s.eachConn(func(c *conn) { probe = c.readAge.tick() == probeTicks || probe })
 	if probe {
 		go s.groups.WriteBarrier()
 	}
 }
 
-// closeAbandoned ends the requests that are left: to a client, their outcome is unknown. The connection's goroutine
-// keeps its memory and its place until the engine lets go of them.
+// closeAbandoned resets the connection, so the client treats its remaining requests as having an unknown outcome. The
+// connection keeps its memory and its slot until the engine has finished those requests.
 func (c *conn) closeAbandoned() {
 	if c.fetcher.usedFiles.Load() {
 		_ = c.tcp.CloseWrite() // closing waits for a sendfile that hangs
 	}
-	c.reset()
+	c.closeWithReset()
 	c.s.warn(logevent.KafkaRequestAbandoned, "Kafka connection closed: a request is stuck, and this node does not lead",
-		c.remote())
+		c.remoteAttr())
 }

@@ -25,11 +25,11 @@ func (b *testBroker) endTerm() { b.distort.Store(new(func(v *engine.View) { v.Wr
 func (b *testBroker) awaitWatched(requests int) {
 	await.Equal(b.t, "the requests wait", requests, func() (n int) {
 		b.kafka.eachConn(func(c *conn) {
-			if c.due.started() {
+			if c.watchdogDeadline.started() {
 				n++
 			}
 			for i := range maxPipelined {
-				if r := c.pipeline.at(i); r != nil && r.due.started() {
+				if r := c.pipeline.at(i); r != nil && r.watchdogDeadline.started() {
 					n++
 				}
 			}
@@ -41,9 +41,9 @@ func (b *testBroker) awaitWatched(requests int) {
 func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
 		for range inflateSlots {
-			b.kafka.memory.inflating <- struct{}{}
+			b.kafka.memory.inflateTokens <- struct{}{}
 		}
-		release := sync.OnceFunc(func() { <-b.kafka.memory.inflating })
+		release := sync.OnceFunc(func() { <-b.kafka.memory.inflateTokens })
 		defer release()
 		queued, stuck := produceOf(100), produceRequest("t", 0, encode("lz4", values("v")))
 		must(c.Write(slices.Concat(c.frame(queued), c.frame(stuck), c.frame(queued))))
@@ -70,8 +70,8 @@ func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
 	b := startBroker(t, Options{})
 	idle, polling, locked, late := b.dial(), b.dial(), b.dial(), b.dial()
 	idle.create("t", 1)
-	b.kafka.altering.Lock()
-	defer b.kafka.altering.Unlock()
+	b.kafka.configMu.Lock()
+	defer b.kafka.configMu.Unlock()
 	locked.send(replaceRequest("t", retentionMs, "5000"))
 	poll := fetchRequest("t", 0)
 	poll.MaxWaitMillis = int32(maxFetchWait.Milliseconds())

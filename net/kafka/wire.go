@@ -14,18 +14,18 @@ const (
 	minRequestLen = 2 + 2 + 4
 )
 
-// cursor reads Kafka's primitive types, for the two things that kmsg does not decode here: request headers and Produce. After a read past the
-// end, bad is set and everything reads as zero.
-type cursor struct {
+// wireReader decodes Kafka's primitive types where kmsg is not used, as in request headers and Produce. After a read
+// past the end, malformed is set and everything reads as zero.
+type wireReader struct {
 	rest []byte
 	// flexible selects the compact encodings and tagged fields of newer versions.
-	flexible bool
-	bad      bool
+	flexible  bool
+	malformed bool
 }
 
-func (c *cursor) take(n int64) []byte {
+func (c *wireReader) take(n int64) []byte {
 	if n < 0 || n > int64(len(c.rest)) {
-		c.rest, c.bad = nil, true
+		c.rest, c.malformed = nil, true
 		return nil
 	}
 	b := c.rest[:n:n]
@@ -33,21 +33,21 @@ func (c *cursor) take(n int64) []byte {
 	return b
 }
 
-func (c *cursor) int16() int16 {
+func (c *wireReader) int16() int16 {
 	if b := c.take(2); b != nil {
 		return int16(be.Uint16(b))
 	}
 	return 0
 }
 
-func (c *cursor) int32() int32 {
+func (c *wireReader) int32() int32 {
 	if b := c.take(4); b != nil {
 		return int32(be.Uint32(b))
 	}
 	return 0
 }
 
-func (c *cursor) uvarint() int64 {
+func (c *wireReader) uvarint() int64 {
 	v, n := binary.Uvarint(c.rest)
 	if n <= 0 || v>>32 != 0 {
 		c.take(-1)
@@ -58,37 +58,37 @@ func (c *cursor) uvarint() int64 {
 }
 
 // length reads the length of an array or of bytes; -1 means null.
-func (c *cursor) length() int64 {
+func (c *wireReader) length() int64 {
 	if c.flexible {
 		return c.uvarint() - 1
 	}
 	return int64(c.int32())
 }
 
-func (c *cursor) nullable(n int64) []byte {
+func (c *wireReader) nullable(n int64) []byte {
 	if n == -1 {
 		return nil
 	}
 	return c.take(n)
 }
 
-func (c *cursor) bytes() []byte { return c.nullable(c.length()) }
+func (c *wireReader) bytes() []byte { return c.nullable(c.length()) }
 
-func (c *cursor) string() []byte {
+func (c *wireReader) string() []byte {
 	if c.flexible {
 		return c.bytes()
 	}
 	return c.nullable(int64(c.int16()))
 }
 
-func (c *cursor) skipTags() { c.findTag(-1) }
+func (c *wireReader) skipTags() { c.findTag(-1) }
 
 // findTag reads a structure's tagged fields, and returns the value of one of them.
-func (c *cursor) findTag(wanted int64) (value []byte, found bool) {
+func (c *wireReader) findTag(wanted int64) (value []byte, found bool) {
 	if !c.flexible {
 		return nil, false
 	}
-	for n := c.uvarint(); n > 0 && !c.bad; n-- {
+	for n := c.uvarint(); n > 0 && !c.malformed; n-- {
 		if tag, field := c.uvarint(), c.take(c.uvarint()); tag == wanted {
 			value, found = field, true
 		}
@@ -96,13 +96,13 @@ func (c *cursor) findTag(wanted int64) (value []byte, found bool) {
 	return value, found
 }
 
-// header is the header of a request.
-type header struct {
+// requestHeader is the header of a request.
+type requestHeader struct {
 	key, version int16
 	correlation  int32
 }
 
-func appendResponse(dst []byte, h header, resp kmsg.Response) []byte {
+func appendResponse(dst []byte, h requestHeader, resp kmsg.Response) []byte {
 	start := len(dst)
 	dst = be.AppendUint32(be.AppendUint32(dst, 0), uint32(h.correlation))
 	// A client has to read the response to ApiVersions before it knows what the broker supports.
