@@ -48,10 +48,10 @@ func distinct(names []string) []string {
 func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	for _, name := range distinct(req.Groups) {
-		var s summary
-		t, code := co.enter(c, name)
+		var s groupSummary
+		t, code := co.termForGroup(c, name)
 		if code == 0 {
-			code = t.withOffsets(func(o *offsets) { s = t.viewGroups(o, c.View.Registry).summarize(name) })
+			code = t.withOffsets(func(o *offsetStore) { s = t.viewGroups(o, c.View.Registry).summarize(name) })
 		}
 		if code == 0 && !MayAccess(c, access.DescribeGroup, name, s.topics) {
 			code = api.ErrGroupAuthorizationFailed
@@ -82,14 +82,15 @@ func Operations(c *api.Call, group string, topics []string) (set int32) {
 	return set
 }
 
-func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
+func (s *groupSummary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 	if !s.exists || s.kind != classicType {
 		out.State = "Dead"
 		return
 	}
 	out.State, out.ProtocolType = s.state, s.protocolType
 	for _, m := range s.members {
-		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ClientID: m.ClientID, ClientHost: "/" + m.Host}
+		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nilIfEmpty(m.InstanceID),
+			ClientID: m.ClientID, ClientHost: "/" + m.Host}
 		member.MemberAssignment = m.Assignment
 		if s.state == membership.Stable.String() {
 			out.Protocol, member.ProtocolMetadata = s.protocol, m.Metadata
@@ -103,11 +104,11 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 	if api.CoordinatesNothing(&c.View) {
 		return resp // clients ask every node and merge the lists
 	}
-	var all []summary
+	var all []groupSummary
 	hasState, hasType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
-	t, code := co.serving(c)
+	t, code := co.servingTerm(c)
 	if code == 0 {
-		code = t.withOffsets(func(o *offsets) {
+		code = t.withOffsets(func(o *offsetStore) {
 			known := t.viewGroups(o, c.View.Registry)
 			for _, name := range known.names() {
 				if !hasType(t.typeOf(name).String()) {
@@ -135,8 +136,8 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 
 // summarizeShares adds the state and topics of the share groups in a list, and reports whether it could. It asks for
 // all at once, because each query of the engine walks all work queues.
-func (co *Coordinator) summarizeShares(c *api.Call, list []summary) bool {
-	shares := map[string]*summary{}
+func (co *Coordinator) summarizeShares(c *api.Call, list []groupSummary) bool {
+	shares := map[string]*groupSummary{}
 	for i := range list {
 		if list[i].kind == shareType {
 			shares[list[i].name] = &list[i]
@@ -191,20 +192,20 @@ func (co *Coordinator) deleteGroups(c *api.Call, req *kmsg.DeleteGroupsRequest) 
 }
 
 func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
-	t, code := co.enter(c, name)
+	t, code := co.termForGroup(c, name)
 	if code != 0 {
 		return code
 	}
 	var isShare bool
 	var written *rowBatch
-	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
+	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		if isShare = t.typeOf(name) == shareType; isShare {
 			return nil
 		}
 		g, staged := t.groups[name], t.staged.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
-			if topic := p.in(c.View.Registry); topic != nil {
+			if topic := p.findTopic(c.View.Registry); topic != nil {
 				s.topics = append(s.topics, topic.Name)
 			}
 		}
@@ -213,18 +214,18 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			code = api.ErrGroupAuthorizationFailed
 		case !s.exists && !t.catalog.isCorrupt(name):
 			code = codeGroupIDNotFound
-		case len(s.members) > 0 || t.catalog.occupied(name) != nil:
+		case len(s.members) > 0 || t.catalog.nonEmptyGroup(name) != nil:
 			code = codeNonEmptyGroup
 		default:
 			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
 				return retry
 			}
 			if o.removeGroup(name); g != nil {
-				t.forget(g)
+				t.discardGroup(g)
 			}
 			t.catalog.clearType(name)
 			t.catalog.deleteCorrupt(name)
-			written = t.catalog.written[name]
+			written = t.catalog.lastWrite[name]
 		}
 		return nil
 	})
@@ -240,8 +241,8 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	return code
 }
 
-// awaitDeletion returns 0 once a group's rows in the catalog and the roster are stored. The latter may still have a
-// member that timed out, because no request has waited for its removal.
+// awaitDeletion returns 0 once a group's rows in the catalog and the member store have committed. The member store may
+// still have a member that timed out, because no request has waited for its removal.
 func (t *term) awaitDeletion(group string, written *rowBatch) int16 {
-	return cmp.Or(t.awaitRows(written), t.awaitRoster(group))
+	return cmp.Or(t.awaitRows(written), t.awaitMembersStored(group))
 }

@@ -29,8 +29,8 @@ type catalog struct {
 	records map[string]groupRecord
 	// consumers has the groups with members of the consumer protocol, now or within emptyLinger.
 	consumers map[string]*consumerGroup
-	// written has each group's latest write, at least until it has committed.
-	written map[string]*rowBatch
+	// lastWrite has each group's latest write, at least until it has committed.
+	lastWrite map[string]*rowBatch
 	// corrupt has the deletions of the rows of each group that could not be loaded. Such a group has no record, and
 	// takes no members, commits or configs until it is deleted.
 	corrupt map[string][]coord.Row
@@ -39,24 +39,24 @@ type catalog struct {
 
 // catalogStore is where a term keeps its catalog.
 type catalogStore struct {
-	table rosterTable
-	// cluster is in the members' rows; see roster.cluster.
+	table rowTable
+	// cluster is stored in the members' rows; see memberStore.cluster.
 	cluster [16]byte
 	// enabled reports whether the feature level allows rows. It may become true during the term.
 	enabled func() bool
 }
 
-// consumerGroup is the machine of a group of the consumer protocol, and its timer.
+// consumerGroup is the state machine of a group of the consumer protocol, and its timer.
 type consumerGroup struct {
 	*reconcile.Group
-	name  string
-	timer *time.Timer
-	armed time.Duration // when timer fires
-	used  time.Time
+	name          string
+	timer         *time.Timer
+	timerDeadline time.Duration // when timer fires
+	lastUsed      time.Time
 }
 
 func (g groupRecord) size(group string) int {
-	if g.blank() {
+	if g.isDefault() {
 		return 0
 	}
 	n := recordOverhead + len(group)
@@ -103,43 +103,44 @@ func (k *catalog) fits(group string, next groupRecord) bool {
 	return k.budget.Fits(next.size(group) - k.records[group].size(group))
 }
 
-// put stores a group's record, and then some rows of its members.
-func (k *catalog) put(group string, next groupRecord, members ...coord.Row) {
+// putRecord stores a group's record, and then some rows of its members.
+func (k *catalog) putRecord(group string, next groupRecord, members ...coord.Row) {
 	k.budget.Used += next.size(group) - k.records[group].size(group)
 	k.records[group] = next
-	if next.blank() {
+	if next.isDefault() {
 		delete(k.records, group)
 	}
-	k.written[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)
+	k.lastWrite[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)
 }
 
 // clearType frees the id of a group without members for any type. As in Kafka, its configs stay.
 func (k *catalog) clearType(group string) {
 	if record := k.records[group]; record.kind != classicType {
-		k.forget(group)
-		k.put(group, groupRecord{configs: record.configs})
+		k.discardGroup(group)
+		k.putRecord(group, groupRecord{configs: record.configs})
 	}
 }
 
-func (k *catalog) open(group string) *consumerGroup {
+func (k *catalog) ensureGroup(group string) *consumerGroup {
 	g := k.consumers[group]
 	if g == nil {
-		g = &consumerGroup{Group: reconcile.New(&k.budget, k.records[group].epoch), name: group, armed: reconcile.Never}
+		g = &consumerGroup{Group: reconcile.New(&k.budget, k.records[group].epoch), name: group,
+			timerDeadline: reconcile.Never}
 		k.consumers[group] = g
 	}
 	return g
 }
 
-// forget discards the machine of a group without members.
-func (k *catalog) forget(group string) {
+// discardGroup drops the state machine of a group without members.
+func (k *catalog) discardGroup(group string) {
 	if g := k.consumers[group]; g != nil {
 		g.stopTimer()
 		delete(k.consumers, group)
 	}
 }
 
-// occupied returns a group if it has members of the consumer protocol, or nil.
-func (k *catalog) occupied(group string) *consumerGroup {
+// nonEmptyGroup returns a group if it has members of the consumer protocol, or nil.
+func (k *catalog) nonEmptyGroup(group string) *consumerGroup {
 	if g := k.consumers[group]; g != nil && g.Len() > 0 {
 		return g
 	}
@@ -154,40 +155,40 @@ func (k *catalog) member(group, id string) *reconcile.Member {
 	return nil
 }
 
-// step runs f on a group's machine and queues the rows that it changes.
-func (k *catalog) step(g *consumerGroup, f func(now time.Duration)) {
-	g.used = time.Now()
+// stepGroup runs f on a group's state machine, queues the rows that f changes, and rearms the timer.
+func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
+	g.lastUsed = time.Now()
 	before, _ := g.Epochs()
-	f(g.used.Sub(k.term.began))
+	f(g.lastUsed.Sub(k.term.startedAt))
 	epoch, _ := g.Epochs()
 	var rows []coord.Row
 	for _, change := range g.Changes() {
-		rows = append(rows, memberRow(k.term.store.cluster, g.name, change))
+		rows = append(rows, memberRow(k.term.catalogStore.cluster, g.name, change))
 	}
 	if len(rows) > 0 || epoch != before {
-		k.put(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
+		k.putRecord(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
 	}
-	if k.arm(g); epoch != before {
+	if k.armTimer(g); epoch != before {
 		k.term.log.Info("Kafka group rebalanced", logevent.KafkaGroupRebalanced.Attr(),
 			"group", g.name, "generation", epoch, "members", g.Len(), "protocol", g.Assignor())
 	}
 }
 
-func (k *catalog) arm(g *consumerGroup) {
-	if at := g.Deadline(); at < g.armed {
+func (k *catalog) armTimer(g *consumerGroup) {
+	if at := g.Deadline(); at < g.timerDeadline {
 		g.stopTimer()
-		g.armed, g.timer = at, time.AfterFunc(at-time.Since(k.term.began), func() { k.tick(g) })
+		g.timerDeadline, g.timer = at, time.AfterFunc(at-time.Since(k.term.startedAt), func() { k.onTimer(g) })
 	}
 }
 
-func (k *catalog) tick(g *consumerGroup) {
+func (k *catalog) onTimer(g *consumerGroup) {
 	k.term.mu.Lock()
 	defer k.term.mu.Unlock()
 	if !k.usable() {
 		return
 	}
-	g.armed = reconcile.Never
-	k.step(g, func(now time.Duration) {
+	g.timerDeadline = reconcile.Never
+	k.stepGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			k.term.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(),
 				"group", g.name, "member", id)
@@ -195,16 +196,16 @@ func (k *catalog) tick(g *consumerGroup) {
 	})
 }
 
-// sweep discards idle machines, and the groups of the consumer protocol that have neither members nor offsets.
-func (k *catalog) sweep(o *offsets) {
-	for name, batch := range k.written {
+// sweep discards idle state machines, and deletes the consumer groups that have neither members nor offsets.
+func (k *catalog) sweep(o *offsetStore) {
+	for name, batch := range k.lastWrite {
 		if batch.committed() {
-			delete(k.written, name)
+			delete(k.lastWrite, name)
 		}
 	}
 	for name, g := range k.consumers {
-		if g.Len() == 0 && time.Since(g.used) > emptyLinger {
-			k.forget(name)
+		if g.Len() == 0 && time.Since(g.lastUsed) > emptyLinger {
+			k.discardGroup(name)
 		}
 	}
 	for name, record := range k.records {
@@ -221,17 +222,17 @@ func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
 	t.mu.Lock()
 	if !t.catalog.usable() || t.catalog.isCorrupt(group) {
 		t.mu.Unlock()
-		return t.unavailable()
+		return t.unavailableCode()
 	}
 	f(t.catalog)
-	written := t.catalog.written[group]
+	written := t.catalog.lastWrite[group]
 	t.mu.Unlock()
 	return t.awaitRows(written)
 }
 
 func (t *term) awaitRows(b *rowBatch) int16 {
 	if !b.wait(t.ctx) {
-		return t.unavailable()
+		return t.unavailableCode()
 	}
 	return 0
 }

@@ -11,15 +11,15 @@ import (
 
 // loadCatalog reads the catalog unless it is usable. The caller checks the outcome under mu.
 func (t *term) loadCatalog() {
-	t.loadingCatalog.Lock()
-	defer t.loadingCatalog.Unlock()
+	t.catalogLoadMu.Lock()
+	defer t.catalogLoadMu.Unlock()
 	if t.catalog.usable() || t.ctx.Err() != nil {
 		return
 	}
 	var rows []coord.Row
 	var err error
-	if t.store.enabled() {
-		if rows, err = readSettled(t.ctx, t.store.table); err != nil {
+	if t.catalogStore.enabled() {
+		if rows, err = readAfterBarrier(t.ctx, t.catalogStore.table); err != nil {
 			t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
 			return
 		}
@@ -30,11 +30,11 @@ func (t *term) loadCatalog() {
 	t.catalog = newCatalog(t, rows)
 }
 
-// newCatalog continues from a table's rows. The caller holds t.mu.
+// newCatalog builds a catalog from a table's rows, and marks the groups that cannot be decoded. The caller holds t.mu.
 func newCatalog(t *term, rows []coord.Row) *catalog {
 	k := &catalog{
-		term: t, queue: rowQueue{ctx: t.ctx, table: t.store.table}, records: decodeGroupRecords(rows),
-		consumers: map[string]*consumerGroup{}, written: map[string]*rowBatch{}, corrupt: map[string][]coord.Row{},
+		term: t, queue: rowQueue{ctx: t.ctx, table: t.catalogStore.table}, records: decodeGroupRecords(rows),
+		consumers: map[string]*consumerGroup{}, lastWrite: map[string]*rowBatch{}, corrupt: map[string][]coord.Row{},
 		budget: reconcile.Budget{Limit: maxCatalogBytes},
 	}
 	byGroup := map[string][]coord.Row{}
@@ -44,7 +44,7 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 	}
 	for group, rows := range byGroup {
 		used := k.budget.Used
-		if err := k.restore(group, rows); err != nil {
+		if err := k.restoreGroup(group, rows); err != nil {
 			t.log.Error("a stored Kafka group is corrupt; stop its consumers, note its offsets and delete it",
 				logevent.KafkaGroupsCorrupt.Attr(), "group", group, "err", err)
 			k.budget.Used = used
@@ -52,13 +52,13 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 		}
 	}
 	for _, g := range k.consumers {
-		k.arm(g)
+		k.armTimer(g)
 	}
 	return k
 }
 
-// restore loads the members in a group's rows, and deletes those of other clusters.
-func (k *catalog) restore(group string, rows []coord.Row) error {
+// restoreGroup loads the members in a group's rows, and deletes those of other clusters.
+func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 	record, ok := k.records[group]
 	if !ok {
 		return fmt.Errorf("the row with key %q is missing or malformed", groupKey(group))
@@ -72,10 +72,10 @@ func (k *catalog) restore(group string, rows []coord.Row) error {
 		}
 		switch cluster, m, ok := decodeMember(id, row.Value); {
 		case !ok || record.kind != consumerType:
-			return malformed(row)
-		case cluster != k.term.store.cluster:
+			return malformedRowError(row)
+		case cluster != k.term.catalogStore.cluster:
 			foreign = append(foreign, coord.Row{Key: row.Key})
-		case !k.open(group).Restore(time.Since(k.term.began), record.sessionTimeout(), m):
+		case !k.ensureGroup(group).Restore(time.Since(k.term.startedAt), record.sessionTimeout(), m):
 			return fmt.Errorf("member %q holds a partition of another member", id)
 		}
 	}
@@ -98,7 +98,7 @@ func (k *catalog) isCorrupt(group string) bool { return k.corrupt[group] != nil 
 // deleteCorrupt deletes a group's rows if they are corrupt.
 func (k *catalog) deleteCorrupt(group string) {
 	if k.isCorrupt(group) {
-		k.written[group] = k.queue.add(k.corrupt[group]...)
+		k.lastWrite[group] = k.queue.add(k.corrupt[group]...)
 		delete(k.corrupt, group)
 	}
 }

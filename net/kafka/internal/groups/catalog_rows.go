@@ -50,11 +50,11 @@ type groupRecord struct {
 	configs map[string]string
 }
 
-// blank reports whether the group needs no row.
-func (g groupRecord) blank() bool { return g.kind == classicType && len(g.configs) == 0 }
+// isDefault reports whether the group needs no row.
+func (g groupRecord) isDefault() bool { return g.kind == classicType && len(g.configs) == 0 }
 
 func (g groupRecord) row(group string) coord.Row {
-	if g.blank() {
+	if g.isDefault() {
 		return coord.Row{Key: groupKey(group)}
 	}
 	b := be.AppendUint32([]byte{catalogVersion, byte(g.kind)}, uint32(g.epoch))
@@ -132,7 +132,7 @@ func splitCatalogKey(key string) (group, memberID string) {
 	return "", ""
 }
 
-func malformed(row coord.Row) error {
+func malformedRowError(row coord.Row) error {
 	return fmt.Errorf("malformed row with key %q and a value of %d bytes", row.Key, len(row.Value))
 }
 
@@ -144,7 +144,7 @@ func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 		if memberID != "" {
 			continue
 		}
-		r := newRosterReader(row.Value)
+		r := newRowReader(row.Value)
 		version := r.U8()
 		g := groupRecord{kind: groupType(r.U8()), epoch: int32(r.U32()), configs: map[string]string{}}
 		for range r.items {
@@ -159,7 +159,7 @@ func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 }
 
 func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Member, ok bool) {
-	r := newRosterReader(value)
+	r := newRowReader(value)
 	version := r.U8()
 	cluster = r.uuid()
 	m = &reconcile.Member{ID: id, Epoch: int32(r.U32()), PreviousEpoch: int32(r.U32())}
@@ -173,23 +173,23 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 			*names = append(*names, r.text())
 		}
 	}
-	m.Assigned, m.Revoking = r.held(), r.held()
+	m.Assigned, m.Revoking = r.heldPartitions(), r.heldPartitions()
 	return cluster, m, decodeAssignor(m, assignor) && !r.Bad && len(r.Rest) == 0 && version == catalogVersion
 }
 
 // items reads the count of a list, and yields once for each item until the input fails.
-func (r *rosterReader) items(yield func() bool) {
+func (r *rowReader) items(yield func() bool) {
 	for n := r.U32(); n > 0 && !r.Bad && yield(); {
 		n--
 	}
 }
 
-func (r *rosterReader) uuid() (id [16]byte) {
+func (r *rowReader) uuid() (id [16]byte) {
 	copy(id[:], r.Take(len(id)))
 	return id
 }
 
-func (r *rosterReader) held() map[reconcile.Partition]int32 {
+func (r *rowReader) heldPartitions() map[reconcile.Partition]int32 {
 	held := map[reconcile.Partition]int32{}
 	for range r.items {
 		topic := r.uuid()

@@ -38,7 +38,7 @@ func withCatalogRig(t *testing.T, f func(r catalogRig)) {
 
 func (r catalogRig) newLeader() {
 	r.failOver()
-	r.store = catalogStore{table: r, enabled: func() bool { return true }}
+	r.catalogStore = catalogStore{table: r, enabled: func() bool { return true }}
 }
 
 // beat returns how many partitions a member is assigned, or the negated error code.
@@ -91,8 +91,8 @@ func TestCatalog_SessionsStartAgainWithANewLeaderAndIdleGroupsGo(t *testing.T) {
 		expect(r.rig, r.beat("g", "next", 0), 0)
 		time.Sleep(2 * time.Second)
 		expect(r.rig, r.beat("g", "next", 3), 1)
-		r.pass(2*activeRefresh, func() {})
-		expect(r.rig, len(r.stored.rows)+len(r.catalog.written)+r.catalog.budget.Used, 0)
+		r.pass(2*activityWriteInterval, func() {})
+		expect(r.rig, len(r.stored.rows)+len(r.catalog.lastWrite)+r.catalog.budget.Used, 0)
 	})
 }
 
@@ -100,12 +100,12 @@ func TestCatalog_OffsetsDoNotExpireWhileTheGroupHasMembers(t *testing.T) {
 	withCatalogRig(t, func(r catalogRig) {
 		expect(r.rig, r.set("g", 7), 0)
 		r.withCatalog("g", func(k *catalog) {
-			k.put("g", groupRecord{configs: map[string]string{"consumer.session.timeout.ms": "1800000"}})
+			k.putRecord("g", groupRecord{configs: map[string]string{"consumer.session.timeout.ms": "1800000"}})
 		})
 		r.beat("g", "m", 0)
-		r.pass(retention+time.Hour, func() { expect(r.rig, r.beat("g", "m", 2), 1) })
+		r.pass(offsetRetention+time.Hour, func() { expect(r.rig, r.beat("g", "m", 2), 1) })
 		expect(r.rig, r.get("g"), 7)
-		r.pass(retention+2*time.Hour, func() {})
+		r.pass(offsetRetention+2*time.Hour, func() {})
 		expect(r.rig, r.get("g"), -1)
 		expect(r.rig, r.typeOf("g"), classicType)
 		expect(r.rig, r.catalog.records["g"].sessionTimeout(), 30*time.Minute)
@@ -142,7 +142,7 @@ func TestCatalog_ACorruptRowStopsOnlyItsGroup(t *testing.T) {
 				expect(r.rig, r.beat("g", "next", 0), -int(api.ErrCoordinatorNotAvailable))
 				expect(r.rig, int16(r.join("g").Code), codeLoadInProgress)
 				expect(r.rig, r.set("g", 8), api.ErrCoordinatorNotAvailable)
-				r.pass(retention+2*time.Hour, func() {})
+				r.pass(offsetRetention+2*time.Hour, func() {})
 				expect(r.rig, r.get("g"), 7)
 				expect(r.rig, r.catalog.budget.Used, 0)
 				expect(r.rig, reflect.DeepEqual(r.stored.rows, damaged), true)
@@ -206,7 +206,7 @@ func FuzzDecodeCatalog(f *testing.F) {
 		records := decodeGroupRecords([]coord.Row{{Key: key, Value: value}})
 		for name, record := range records {
 			again := decodeGroupRecords([]coord.Row{record.row(name)})
-			if !record.blank() && !reflect.DeepEqual(records, again) {
+			if !record.isDefault() && !reflect.DeepEqual(records, again) {
 				t.Errorf("%+v became %+v", records, again)
 			}
 		}

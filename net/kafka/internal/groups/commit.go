@@ -17,7 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise the code says which of the two names is the reason.
+// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise it returns the group's
+// authorization error if the caller may read the topic, and the topic's if not.
 func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	switch {
 	case c.May(access.Need{Action: action, Topic: topic, Group: group}):
@@ -28,8 +29,8 @@ func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	return api.ErrTopicAuthorizationFailed
 }
 
-// locate returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
-func locate(topic *coord.Topic, code int16, index int32) (partition, int16) {
+// locatePartition returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+func locatePartition(topic *coord.Topic, code int16, index int32) (partition, int16) {
 	if code != 0 {
 		return partition{}, code
 	}
@@ -41,8 +42,8 @@ func locate(topic *coord.Topic, code int16, index int32) (partition, int16) {
 }
 
 func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) kmsg.Response {
-	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]offset{}
-	t, refused := co.enter(c, req.Group)
+	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]committedOffset{}
+	t, refused := co.termForGroup(c, req.Group)
 	var reset []string // topics
 	var located []*kmsg.OffsetCommitResponseTopicPartition
 	for _, rt := range req.Topics {
@@ -55,15 +56,15 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		topic, missing := c.Topic(rt.Topic)
 		out := make([]kmsg.OffsetCommitResponseTopicPartition, len(rt.Partitions))
 		for i, rp := range rt.Partitions {
-			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
+			p, code := locatePartition(topic, cmp.Or(denied, refused, missing), rp.Partition)
 			out[i].Partition, out[i].ErrorCode = rp.Partition, code
 			if code != 0 {
 				continue
 			}
-			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
+			if located = append(located, &out[i]); metadataTooLong(stringOrEmpty(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = storedOffset(c, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
+				commits[p] = storedOffset(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
@@ -74,7 +75,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	_, yields := importwire.FindTag(&req.UnknownTags, importwire.Tag)
 	code := t.commit(req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
-		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View), yields: yields,
+		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View), fromImporter: yields,
 	}, commits)
 	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
 	for _, topic := range reset {
@@ -88,7 +89,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	return resp
 }
 
-func tooLong(metadata string) bool {
+func metadataTooLong(metadata string) bool {
 	units := 0
 	for _, r := range metadata {
 		units += utf16.RuneLen(r)
@@ -97,11 +98,11 @@ func tooLong(metadata string) bool {
 }
 
 // commit returns 0 when the offsets are committed.
-func (t *term) commit(group string, from committer, commits map[partition]offset) int16 {
+func (t *term) commit(group string, from committer, commits map[partition]committedOffset) int16 {
 	var refused int16
-	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
-		if from.yields {
-			yieldToConsumers(commits, o.of(group))
+	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
+		if from.fromImporter {
+			dropConflictingImports(commits, o.forGroup(group))
 		}
 		var protocolType string
 		protocolType, refused = t.admitCommit(o, group, from, commits)
@@ -120,8 +121,8 @@ func (t *term) commit(group string, from committer, commits map[partition]offset
 
 // warnFull logs, at most once a minute, that a group's offsets did not fit. The caller holds mu.
 func (t *term) warnFull(group string) {
-	if time.Since(t.warnedFull) > time.Minute {
-		t.warnedFull = time.Now()
+	if time.Since(t.warnedFullAt) > time.Minute {
+		t.warnedFullAt = time.Now()
 		t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(),
 			"group", group, "limit_bytes", maxOffsetBytes)
 	}
@@ -129,7 +130,7 @@ func (t *term) warnFull(group string) {
 
 func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) kmsg.Response {
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	t, refused := co.enter(c, req.Group)
+	t, refused := co.termForGroup(c, req.Group)
 	resp.ErrorCode = refused
 	if refused != 0 {
 		return resp
@@ -142,7 +143,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 		topic, missing := c.Topic(rt.Topic)
 		out := kmsg.OffsetDeleteResponseTopic{Topic: rt.Topic}
 		for _, rp := range rt.Partitions {
-			p, code := locate(topic, cmp.Or(denied, missing), rp.Partition)
+			p, code := locatePartition(topic, cmp.Or(denied, missing), rp.Partition)
 			if code == 0 {
 				toDelete[rt.Topic] = append(toDelete[rt.Topic], p)
 			}
@@ -176,7 +177,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 // deleteOffsets deletes offsets, except in the topics that members subscribe to, which it returns.
 func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
-	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
+	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
 		g := t.groups[group]
 		if !t.exists(group, o) || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
@@ -184,12 +185,12 @@ func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (sub
 		}
 		if g != nil && g.State() != membership.Empty {
 			if protocolType, _ := g.Protocol(); protocolType != consumerProtocol {
-				code = codeNonEmptyGroup // there is no telling what its members read
+				code = codeNonEmptyGroup // its members' subscriptions cannot be decoded
 				return nil
 			}
 		}
 		var consumed []string
-		if consumers := t.catalog.occupied(group); consumers != nil {
+		if consumers := t.catalog.nonEmptyGroup(group); consumers != nil {
 			consumed = consumers.Topics()
 		}
 		gone := map[partition]bool{}

@@ -29,8 +29,8 @@ func fail(code int16, format string, args ...any) failure {
 	return failure{code, fmt.Sprintf(format, args...)}
 }
 
-// explanations has the messages for the machine's codes.
-var explanations = map[reconcile.Code]string{
+// failureMessages has the messages for the machine's codes.
+var failureMessages = map[reconcile.Code]string{
 	reconcile.UnknownMember:      "the group has no such member; give up all partitions and join again",
 	reconcile.FencedEpoch:        "the member's epoch is out of date; give up all partitions and join again",
 	reconcile.FencedInstance:     "the member id and the group.instance.id belong to different members",
@@ -39,7 +39,7 @@ var explanations = map[reconcile.Code]string{
 		"see docs/reference/limits.md", reconcile.MaxMembers, reconcile.MaxPartitions),
 }
 
-func explain(code reconcile.Code) failure { return failure{int16(code), explanations[code]} }
+func failureFor(code reconcile.Code) failure { return failure{int16(code), failureMessages[code]} }
 
 // ConsumerRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
 func (co *Coordinator) ConsumerRoutes() []api.Route {
@@ -49,14 +49,14 @@ func (co *Coordinator) ConsumerRoutes() []api.Route {
 func (co *Coordinator) consumerHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) kmsg.Response {
 	resp := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	f := co.serveHeartbeat(c, req, resp)
-	resp.ErrorCode, resp.ErrorMessage = f.code, nullable(f.message)
+	resp.ErrorCode, resp.ErrorMessage = f.code, nilIfEmpty(f.message)
 	return resp
 }
 
 func (co *Coordinator) serveHeartbeat(
 	c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
 ) failure {
-	t, code := co.asMember(c, req.Group)
+	t, code := co.authorizeMember(c, req.Group)
 	if code == codeInvalidGroupID { // which is not defined for this request
 		return invalidName("group.id", maxNameBytes)
 	} else if code != 0 {
@@ -75,7 +75,7 @@ func (co *Coordinator) serveHeartbeat(
 	}
 	var reply reconcile.Reply
 	var interval time.Duration
-	code = t.withMembers(req.Group, refreshing(c), func(k *catalog, topics reconcile.Topics) {
+	code = t.withMembers(req.Group, refreshingTopics(c), func(k *catalog, topics reconcile.Topics) {
 		reply, f = k.heartbeat(req.Group, h, topics)
 		interval = k.records[req.Group].heartbeatInterval()
 	})
@@ -97,7 +97,7 @@ func invalidName(what string, limit int) failure {
 }
 
 func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
-	joins, assignor := req.MemberEpoch == reconcile.JoinEpoch, text(req.ServerAssignor)
+	joins, assignor := req.MemberEpoch == reconcile.JoinEpoch, stringOrEmpty(req.ServerAssignor)
 	getsID := joins && req.Version == 0 && req.MemberID == ""
 	switch {
 	case !getsID && !validName(req.MemberID) || len(req.MemberID) > maxMemberIDBytes:
@@ -119,9 +119,9 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 
 func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reconcile.Heartbeat {
 	h := &reconcile.Heartbeat{
-		MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch,
+		MemberID: req.MemberID, InstanceID: stringOrEmpty(req.InstanceID), Epoch: req.MemberEpoch,
 		Client: reconcile.Client{ClientID: c.ClientID, Host: c.Host, User: c.Session.User()},
-		Rack:   text(req.RackID), Assignor: text(req.ServerAssignor), Pattern: req.SubscribedTopicRegex,
+		Rack:   stringOrEmpty(req.RackID), Assignor: stringOrEmpty(req.ServerAssignor), Pattern: req.SubscribedTopicRegex,
 	}
 	if h.MemberID == "" {
 		h.MemberID = rand.Text()
@@ -152,7 +152,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 			names, h.MatchedBy = m.Names, m.Pattern
 		}
 		if !c.Session.Fixed() && (!continues || m.User != h.User) {
-			affected = t.subscribedTopics(group) // as in asPeer
+			affected = t.subscribedTopics(group) // as in authorizeMembershipChange
 		}
 	})
 	if code == 0 && !MayAccess(c, access.Join, group, affected) {
@@ -199,30 +199,30 @@ func (k *catalog) heartbeat(
 	var adopted []*reconcile.Member
 	switch {
 	case isNew && h.Epoch != reconcile.JoinEpoch:
-		f = explain(reconcile.UnknownMember)
+		f = failureFor(reconcile.UnknownMember)
 	case isNew && len(k.consumers) >= maxGroups:
 		f = fail(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
 	case k.term.typeOf(group) == shareType:
 		f = fail(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
 	case converts:
-		adopted, f = adoptable(classic, topics)
+		adopted, f = convertClassicMembers(classic, topics)
 	}
 	if f.code != 0 {
 		return reply, f
 	}
-	g := k.open(group)
+	g := k.ensureGroup(group)
 	if len(adopted) > 0 {
-		k.adopt(g, adopted)
+		k.adoptMembers(g, adopted)
 	}
 	conditions := reconcile.Conditions{Topics: topics, SessionTimeout: k.records[group].sessionTimeout()}
-	k.step(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
+	k.stepGroup(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
 	switch {
 	case converts && reply.Code == reconcile.OK:
-		k.suspend(classic)
+		k.suspendClassic(classic)
 	case len(adopted) > 0:
 		k.evictAll(g)
 	case isNew && g.Len() == 0:
-		k.forget(group)
+		k.discardGroup(group)
 	}
-	return reply, explain(reply.Code)
+	return reply, failureFor(reply.Code)
 }

@@ -17,11 +17,11 @@ const classicMemberType, consumerMemberType = 0, 1
 func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGroupDescribeRequest) kmsg.Response {
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	for _, name := range distinct(req.Groups) {
-		var s summary
+		var s groupSummary
 		out := kmsg.NewConsumerGroupDescribeResponseGroup()
-		t, code := co.enter(c, name)
+		t, code := co.termForGroup(c, name)
 		if code == 0 {
-			code = t.withOffsets(func(o *offsets) {
+			code = t.withOffsets(func(o *offsetStore) {
 				all := t.viewGroups(o, c.View.Registry)
 				s = all.summarize(name)
 				s.consumers = all.consumerMembers(name)
@@ -41,7 +41,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
 		}
-		out.Group, out.ErrorCode, out.ErrorMessage = name, f.code, nullable(f.message)
+		out.Group, out.ErrorCode, out.ErrorMessage = name, f.code, nilIfEmpty(f.message)
 		resp.Groups = append(resp.Groups, out)
 	}
 	return resp
@@ -49,7 +49,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 
 // heldTopics returns the topics of the members' partitions by id. A member may still be giving up a topic that nobody
 // subscribes to, and only then are all topics searched.
-func (s *summary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
+func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	source := topicsOf(&c.View)
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.Topic] == nil }
@@ -63,7 +63,7 @@ func (s *summary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	return topics
 }
 
-func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
+func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
 	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocol
 	for _, m := range s.consumers {
 		memberType := int8(consumerMemberType)
@@ -71,7 +71,7 @@ func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup
 			memberType = classicMemberType
 		}
 		out.Members = append(out.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{
-			MemberID: m.id, InstanceID: nullable(m.instanceID), RackID: nullable(m.Rack), MemberEpoch: m.epoch,
+			MemberID: m.id, InstanceID: nilIfEmpty(m.instanceID), RackID: nilIfEmpty(m.Rack), MemberEpoch: m.epoch,
 			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: memberType,
 			SubscribedTopics: m.Names, SubscribedTopicRegex: &m.Pattern,
 			Assignment: namedAssignment(m.held, topics), TargetAssignment: namedAssignment(m.target, topics),

@@ -23,18 +23,19 @@ import (
 // that a group never sees its topics go back in time.
 type currentTopics func() reconcile.Topics
 
-func refreshing(c *api.Call) currentTopics {
+func refreshingTopics(c *api.Call) currentTopics {
 	return func() reconcile.Topics {
-		if c.Refresh(); !coordinates(&c.View) {
+		if c.Refresh(); !isCoordinator(&c.View) {
 			return nil
 		}
 		return topicsOf(&c.View)
 	}
 }
 
-// withMembers is withCatalog for the request of a member. In f, the catalog has all of the group's members or none.
+// withMembers runs f under mu for a member's request, and returns 0 once the group's rows have committed. It first
+// resolves an interrupted conversion, so in f the catalog has all of the group's members or none.
 func (t *term) withMembers(group string, current currentTopics, f func(*catalog, reconcile.Topics)) int16 {
-	var adopted *liveGroup
+	var adopted *classicGroup
 	var code int16
 	var inCatalog bool
 	failed := t.withCatalog(group, func(k *catalog) {
@@ -43,39 +44,39 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 			code = api.ErrNotCoordinator
 			return
 		}
-		k.chooseType(group, topics)
+		k.resolveGroupType(group, topics)
 		f(k, topics)
 		if g := t.groups[group]; g != nil && g.adoptedBy == k {
 			adopted = g
 		}
-		inCatalog = k.occupied(group) != nil
+		inCatalog = k.nonEmptyGroup(group) != nil
 	})
 	if failed != 0 {
 		return failed
 	}
 	if adopted != nil {
-		t.dissolve(adopted)
+		t.deleteConverted(adopted)
 	}
 	// The next leader must not find a classic group whose partitions this response gives away.
 	if inCatalog {
-		return t.awaitRoster(group)
+		return t.awaitMembersStored(group)
 	}
 	return code
 }
 
-// dissolve deletes a classic group once the catalog has stored its members.
-func (t *term) dissolve(g *liveGroup) {
+// deleteConverted deletes a classic group once the catalog has stored its members.
+func (t *term) deleteConverted(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.groups[g.name] == g && g.adoptedBy != nil {
-		t.step(g, g.Dissolve)
-		t.forget(g)
+		t.stepGroup(g, g.Dissolve)
+		t.discardGroup(g)
 	}
 }
 
-// chooseType completes or undoes an interrupted conversion, and makes a group classic if all its members are.
-func (k *catalog) chooseType(group string, topics reconcile.Topics) {
-	g, classic := k.occupied(group), k.term.classicInUse(group)
+// resolveGroupType completes or undoes an interrupted conversion, and makes a group classic if all its members are.
+func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
+	g, classic := k.nonEmptyGroup(group), k.term.classicInUse(group)
 	switch {
 	case g == nil, classic != nil && classic.adoptedBy == k:
 	case classic == nil:
@@ -85,18 +86,18 @@ func (k *catalog) chooseType(group string, topics reconcile.Topics) {
 	case g.OnlyClassic():
 		k.evictAll(g)
 	default:
-		members, f := adoptable(classic, topics)
+		members, f := convertClassicMembers(classic, topics)
 		if f.code != 0 { // only version 0.4.0 admits members beside such a group, and gives them no partitions
 			k.evictAll(g)
 			return
 		}
-		k.adopt(g, members)
-		k.suspend(classic)
+		k.adoptMembers(g, members)
+		k.suspendClassic(classic)
 	}
 }
 
 func (k *catalog) evictAll(g *consumerGroup) {
-	k.step(g, func(time.Duration) {
+	k.stepGroup(g, func(time.Duration) {
 		for _, m := range g.Members() {
 			g.Remove(m.ID, "")
 		}
@@ -104,24 +105,24 @@ func (k *catalog) evictAll(g *consumerGroup) {
 	k.clearType(g.name)
 }
 
-func (k *catalog) adopt(g *consumerGroup, members []*reconcile.Member) {
-	k.step(g, func(now time.Duration) {
+func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
+	k.stepGroup(g, func(now time.Duration) {
 		for _, m := range members {
 			g.Adopt(now, m)
 		}
 	})
 }
 
-// suspend sends the waiting members of an adopted group to the catalog. The group itself stays until dissolve, in case
-// the catalog's write fails.
-func (k *catalog) suspend(classic *liveGroup) {
+// suspendClassic makes the waiting members of a converted group join again, through the catalog. The classic group
+// stays until deleteConverted, in case the catalog's write fails.
+func (k *catalog) suspendClassic(classic *classicGroup) {
 	classic.adoptedBy = k
-	k.term.step(classic, classic.Interrupt)
+	k.term.stepGroup(classic, classic.Interrupt)
 }
 
-// adoptable translates the members of a classic group. It leaves out those that are still waiting for their first
-// assignment, which join again.
-func adoptable(classic *liveGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
+// convertClassicMembers translates the members of a classic group. It leaves out those that are still waiting for their
+// first assignment, which join again.
+func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
 	s := classic.Snapshot()
 	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {
@@ -183,7 +184,7 @@ func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool
 	if slices.ContainsFunc(members, func(m *reconcile.Member) bool { return m.Epoch != s.Generation }) {
 		return false
 	}
-	classic := k.term.open(g.name)
+	classic := k.term.ensureGroup(g.name)
 	if classic == nil {
 		return false
 	}
@@ -201,7 +202,7 @@ func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool
 		s.Members = append(s.Members, membership.StoredMember{Join: j, Assignment: held})
 	}
 	classic.adoptedBy = nil
-	k.term.roster.store(g.name, &s)
-	k.term.step(classic, func(now time.Duration) { classic.Restore(now, s) })
+	k.term.memberStore.store(g.name, &s)
+	k.term.stepGroup(classic, func(now time.Duration) { classic.Restore(now, s) })
 	return true
 }

@@ -38,7 +38,7 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 		r.changeLeader()
 		j := r.classicJoin()
 		j.NewID = "classic"
-		joined := r.await("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		joined := r.runAndAwaitReply("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			j.Ticket = ticket
 			g.Join(now, j)
 		})
@@ -56,8 +56,8 @@ func withConversionRig(t *testing.T, userData []byte, f func(r *conversionRig)) 
 
 func (r *conversionRig) changeLeader() {
 	r.newLeader()
-	r.roster = newRoster(r.classicRows, [16]byte{}, func() bool { return true }, slog.New(slog.DiscardHandler))
-	expect(r.rig, r.resume(), 0)
+	r.memberStore = newMemberStore(r.classicRows, [16]byte{}, func() bool { return true }, slog.New(slog.DiscardHandler))
+	expect(r.rig, r.restoreGroups(), 0)
 }
 
 func (r *conversionRig) classicJoin() membership.Join {
@@ -76,7 +76,7 @@ func (r *conversionRig) classicBeat() membership.Code {
 // rejoin has the classic member give up its partitions and join the consumer group. It returns how many it gets.
 func (r *conversionRig) rejoin() int {
 	expect(r.rig, r.withMembers("g", sameTopics, func(k *catalog, topics reconcile.Topics) {
-		r.generation = k.mixed("g", topics).join(r.classicJoin()).Generation
+		r.generation = k.mixedGroupFor("g", topics).join(r.classicJoin()).Generation
 	}), 0)
 	var a kmsg.ConsumerMemberAssignment
 	synced := r.sync("g", sameTopics, &membership.Sync{Identity: r.classic, Generation: r.generation})
@@ -177,7 +177,7 @@ func (*failingTable) Rows(context.Context) ([]coord.Row, error) {
 // rebalance takes the classic member through a join and a sync that have already found its group to be classic. It
 // returns how many of the wanted partitions the member gets.
 func (r *conversionRig) rebalance(wanted ...int32) int {
-	joined := r.await("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+	joined := r.runAndAwaitReply("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		j := r.classicJoin()
 		j.Ticket = ticket
 		g.Join(now, j)
@@ -185,7 +185,7 @@ func (r *conversionRig) rebalance(wanted ...int32) int {
 	a := kmsg.ConsumerMemberAssignment{
 		Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: wanted}},
 	}
-	synced := r.await("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+	synced := r.runAndAwaitReply("g", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		g.Sync(now, membership.Sync{
 			Identity: r.classic, Generation: joined.Generation, Ticket: ticket,
 			Assignments: map[string][]byte{"classic": a.AppendTo(nil)},
@@ -201,11 +201,11 @@ func TestConvert_AClassicGroupAssignsNothingWhileTheCatalogIsUnknown(t *testing.
 	withConversionRig(t, nil, func(r *conversionRig) {
 		expect(r.rig, r.rebalance(0), 1)
 		failing := &failingTable{stored: r.stored}
-		r.catalog.queue.table, r.store.table = failing, failing
+		r.catalog.queue.table, r.catalogStore.table = failing, failing
 		expect(r.rig, r.consumerBeat(0), -int(api.ErrCoordinatorNotAvailable))
 		classic := r.rebalance(0, 1)
 
-		r.store.table = r.catalogRig
+		r.catalogStore.table = r.catalogRig
 		if other := r.consumerBeat(0); classic != 0 || other != 1 {
 			t.Errorf("of 2 partitions, the classic member got %d in the failure and the other has %d", classic, other)
 		}
@@ -236,11 +236,11 @@ func TestConvert_AnAssignmentOutweighsAnEarlierClaim(t *testing.T) {
 		}}
 	}
 	withConversionRig(t, nil, func(r *conversionRig) {
-		r.roster.store("g", &membership.Snapshot{
+		r.memberStore.store("g", &membership.Snapshot{
 			Generation: 7, ProtocolType: consumerProtocol, Protocol: "sticky", Leader: "classic",
 			Members: []membership.StoredMember{member("classic", []int32{0, 1}, 0), member("owner", nil, 1)},
 		})
-		expect(r.rig, r.roster.settle(r.ctx, "g"), true)
+		expect(r.rig, r.memberStore.awaitStored(r.ctx, "g"), true)
 		r.changeLeader()
 		expect(r.rig, r.consumerBeat(0), 0)
 		var kept bool

@@ -22,9 +22,9 @@ import (
 const (
 	// maxNameBytes bounds a group id, an instance id, a protocol type and a protocol name.
 	maxNameBytes = 512
-	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership. It is short
-	// enough for the request to get NOT_COORDINATOR before the listener closes its connection.
-	watchEvery = 250 * time.Millisecond
+	// watchInterval bounds how long a request keeps waiting on a node that has lost its leadership. It is short enough
+	// for the request to get NOT_COORDINATOR before the listener closes its connection.
+	watchInterval = 250 * time.Millisecond
 	// memberEpochsSince is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
 	memberEpochsSince = 9
 )
@@ -75,9 +75,9 @@ type leadership struct {
 // New returns a running coordinator. view reports the node's current role.
 func New(view func() engine.View, log *slog.Logger) *Coordinator {
 	co := &Coordinator{view: view, log: log, stop: make(chan struct{})}
-	co.every(watchEvery, co.watch)
-	co.every(sweepEvery, func() {
-		if t := co.current(); t != nil {
+	co.runPeriodically(watchInterval, co.watchTerm)
+	co.runPeriodically(sweepInterval, func() {
+		if t := co.refreshTerm(); t != nil {
 			t.sweep(co.topics)
 		}
 	})
@@ -101,7 +101,7 @@ func (co *Coordinator) Close() {
 		close(co.stop)
 	}
 	co.mu.Unlock()
-	co.current()
+	co.refreshTerm()
 	co.workers.Wait()
 }
 
@@ -109,12 +109,12 @@ func (co *Coordinator) Close() {
 func (co *Coordinator) WriteBarrier() {
 	if v := co.view(); v.Writable && api.Secondary(&v) { // it has no term
 		v.Engine.WriteKafkaRows(barrierRows(), func(error) {})
-	} else if t := co.current(); t != nil {
+	} else if t := co.refreshTerm(); t != nil {
 		t.writeBarrier(func(error) {})
 	}
 }
 
-func (co *Coordinator) every(interval time.Duration, f func()) {
+func (co *Coordinator) runPeriodically(interval time.Duration, f func()) {
 	co.workers.Go(func() {
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
@@ -129,10 +129,11 @@ func (co *Coordinator) every(interval time.Duration, f func()) {
 	})
 }
 
-// watch ends a term that is over, and takes the shared locks so that an idle coordinator has a pulse too.
-func (co *Coordinator) watch() {
+// watchTerm ends a term that is over, and publishes the corrupt groups. It beats Pulse after taking the shared locks,
+// so that an idle coordinator does not look stuck.
+func (co *Coordinator) watchTerm() {
 	var found *Corruption
-	if t := co.current(); t != nil {
+	if t := co.refreshTerm(); t != nil {
 		t.mu.Lock()
 		found = t.corruption()
 		t.mu.Unlock()
@@ -141,13 +142,13 @@ func (co *Coordinator) watch() {
 	co.Pulse.Beat()
 }
 
-// current returns the term of the present leadership, or nil. It ends an earlier one.
-func (co *Coordinator) current() *term {
+// refreshTerm ends or starts a term if the leadership has changed. It returns the current term, or nil.
+func (co *Coordinator) refreshTerm() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	var now leadership
 	v := co.view()
-	if !co.closed && coordinates(&v) {
+	if !co.closed && isCoordinator(&v) {
 		now = leadership{v.Engine, v.Epoch}
 	}
 	if now != co.leadership {
@@ -159,48 +160,50 @@ func (co *Coordinator) current() *term {
 			t := newTerm(now.engine, co.log)
 			t.mu.Pulse = &co.Pulse
 			t.staged = now.engine.KafkaTransactions
-			t.roster = newRoster(v.Engine.KafkaMembers(), v.ClusterID, enabled(v.Engine, feature.KafkaMembers), co.log)
-			t.store = catalogStore{v.Engine.KafkaGroups(), v.ClusterID, enabled(v.Engine, feature.KafkaGroupTypes)}
+			t.memberStore = newMemberStore(v.Engine.KafkaMembers(), v.ClusterID,
+				featureCheck(v.Engine, feature.KafkaMembers), co.log)
+			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID,
+				featureCheck(v.Engine, feature.KafkaGroupTypes)}
 			co.term = t
-			co.workers.Go(func() { t.resume() }) // sessions run out even if no request comes
+			co.workers.Go(func() { t.restoreGroups() }) // sessions run out even if no request comes
 			co.workers.Go(t.loadCatalog)
-			co.workers.Go(func() { t.load() }) // so that health reports corrupt offsets before a client asks
+			co.workers.Go(func() { t.loadOffsets() }) // so that health reports corrupt offsets before a client asks
 		}
 	}
 	return co.term
 }
 
-func coordinates(v *engine.View) bool {
+func isCoordinator(v *engine.View) bool {
 	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() && !api.Secondary(v) &&
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
 }
 
-func enabled(e *engine.Engine, f feature.Feature) func() bool {
+func featureCheck(e *engine.Engine, f feature.Feature) func() bool {
 	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= f.Level }
 }
 
 // topics returns the current topics, or nil unless this node can be sure of them.
 func (co *Coordinator) topics() topicIndex {
-	if v := co.view(); coordinates(&v) {
+	if v := co.view(); isCoordinator(&v) {
 		return v.Registry
 	}
 	return nil
 }
 
-// enter returns the term that serves a request about a group, or the code to refuse it with.
-func (co *Coordinator) enter(c *api.Call, group string) (*term, int16) {
+// termForGroup returns the term that serves a request about a group, or the code to refuse it with.
+func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, int16) {
 	if !validName(group) {
 		return nil, codeInvalidGroupID
 	}
-	return co.serving(c)
+	return co.servingTerm(c)
 }
 
-func (co *Coordinator) serving(c *api.Call) (*term, int16) {
+func (co *Coordinator) servingTerm(c *api.Call) (*term, int16) {
 	if code := c.Coordinator(); code != 0 {
 		return nil, code
 	}
-	if t := co.current(); t != nil {
-		return t, t.resume()
+	if t := co.refreshTerm(); t != nil {
+		return t, t.restoreGroups()
 	}
 	return nil, api.ErrNotCoordinator
 }

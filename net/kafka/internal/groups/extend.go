@@ -10,7 +10,7 @@ import (
 // ReadersOf returns the sorted groups that have offsets or subscriptions on a topic. It reports false if this node
 // cannot tell now.
 func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
-	ok = co.eachReader(topic, func(_ *term, _ *offsets, group string) { groups = append(groups, group) })
+	ok = co.eachReader(topic, func(_ *term, _ *offsetStore, group string) { groups = append(groups, group) })
 	return groups, ok
 }
 
@@ -19,12 +19,12 @@ func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 // returns how many offsets it added, and reports whether all are committed. It never replaces an offset.
 func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
-	ok = co.eachReader(topic.Name, func(t *term, o *offsets, group string) {
-		starts := map[partition]offset{}
+	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {
+		starts := map[partition]committedOffset{}
 		for index := api.Partitions(topic); int(index) < total; index++ {
 			p, _ := partitionOf(topic, index)
-			if _, committed := o.of(group)[p]; !committed {
-				starts[p] = offset{next: 0, leaderEpoch: noOffset.leaderEpoch}
+			if _, committed := o.forGroup(group)[p]; !committed {
+				starts[p] = committedOffset{next: 0, leaderEpoch: noOffset.leaderEpoch}
 			}
 		}
 		switch {
@@ -40,12 +40,12 @@ func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool
 }
 
 // eachReader calls f, within term.withOffsets, for each group that has offsets or subscriptions on a topic.
-func (co *Coordinator) eachReader(topic string, f func(t *term, o *offsets, group string)) bool {
-	t, v := co.current(), co.view()
-	if t == nil || !coordinates(&v) || t.resume() != 0 {
+func (co *Coordinator) eachReader(topic string, f func(t *term, o *offsetStore, group string)) bool {
+	t, v := co.refreshTerm(), co.view()
+	if t == nil || !isCoordinator(&v) || t.restoreGroups() != 0 {
 		return false
 	}
-	code := t.withOffsets(func(o *offsets) {
+	code := t.withOffsets(func(o *offsetStore) {
 		all := t.viewGroups(o, v.Registry)
 		for _, group := range all.names() {
 			if slices.Contains(all.summarize(group).topics, topic) {

@@ -49,26 +49,26 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 func (co *Coordinator) fetchGroup(
 	c *api.Call, req kmsg.OffsetFetchRequestGroup, requireStable bool,
 ) kmsg.OffsetFetchResponseGroup {
-	var stored map[partition]offset
+	var stored map[partition]committedOffset
 	var staged map[string]bool
-	t, code := co.enter(c, req.Group)
+	t, code := co.termForGroup(c, req.Group)
 	if code == 0 {
-		failed := t.withOffsets(func(o *offsets) {
-			code = t.admitFetch(req.Group, text(req.MemberID), req.MemberEpoch)
+		failed := t.withOffsets(func(o *offsetStore) {
+			code = t.admitFetch(req.Group, stringOrEmpty(req.MemberID), req.MemberEpoch)
 			if o.isCorrupt(req.Group) { // a consumer would take a missing offset as a reason to reset its position
-				code = t.unavailable()
+				code = t.unavailableCode()
 			}
 			if code != 0 {
 				return
 			}
-			if stored = maps.Clone(o.of(req.Group)); requireStable {
-				staged, code = unstable(c, req.Group)
+			if stored = maps.Clone(o.forGroup(req.Group)); requireStable {
+				staged, code = unstableKeys(c, req.Group)
 			}
 		})
 		code = cmp.Or(failed, code)
 	}
 	if req.Topics == nil && code == 0 {
-		req.Topics = describable(c, req.Group, stored)
+		req.Topics = visiblePartitions(c, req.Group, stored)
 		if len(req.Topics) == 0 && !MayAccess(c, access.DescribeGroup, req.Group, nil) {
 			code = api.ErrGroupAuthorizationFailed
 		}
@@ -81,7 +81,7 @@ func (co *Coordinator) fetchGroup(
 		out := kmsg.OffsetFetchResponseGroupTopic{Topic: rt.Topic}
 		for _, index := range rt.Partitions {
 			found, errorCode := noOffset, cmp.Or(denied, code)
-			if p, failed := locate(topic, cmp.Or(denied, code, missing), index); failed == 0 {
+			if p, failed := locatePartition(topic, cmp.Or(denied, code, missing), index); failed == 0 {
 				if sent[p] {
 					continue
 				}
@@ -100,12 +100,12 @@ func (co *Coordinator) fetchGroup(
 	return resp
 }
 
-// describable lists, in order, the partitions with offsets that the caller may see.
-func describable(c *api.Call, group string, stored map[partition]offset) (list []kmsg.OffsetFetchRequestGroupTopic) {
+// visiblePartitions lists, in order, the partitions with offsets that the caller may see.
+func visiblePartitions(c *api.Call, group string, stored map[partition]committedOffset) (list []kmsg.OffsetFetchRequestGroupTopic) {
 	byTopic := map[string][]int32{}
 	for p := range stored {
 		// Extend stores offsets just before their partitions exist.
-		if t := p.in(c.View.Registry); t != nil && int32(p.index) < api.Partitions(t) {
+		if t := p.findTopic(c.View.Registry); t != nil && int32(p.index) < api.Partitions(t) {
 			byTopic[t.Name] = append(byTopic[t.Name], int32(p.index))
 		}
 	}

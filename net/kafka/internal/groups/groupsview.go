@@ -11,19 +11,19 @@ import (
 
 // groupsView is what a node knows about all groups. A follower has no members. On the leader it is valid under mu.
 type groupsView struct {
-	offsets   *offsets
+	offsets   *offsetStore
 	index     topicIndex
 	records   map[string]groupRecord
-	classic   map[string]*liveGroup
+	classic   map[string]*classicGroup
 	consumers map[string]*consumerGroup
 }
 
-func (t *term) viewGroups(o *offsets, index topicIndex) groupsView {
+func (t *term) viewGroups(o *offsetStore, index topicIndex) groupsView {
 	return groupsView{o, index, t.catalog.records, t.groups, t.catalog.consumers}
 }
 
-// summary describes a group at one moment.
-type summary struct {
+// groupSummary describes a group at one moment.
+type groupSummary struct {
 	name   string
 	exists bool
 	kind   groupType
@@ -57,8 +57,8 @@ func (all groupsView) names() []string {
 }
 
 // summarize describes a group. Of a share group it knows only the type.
-func (all groupsView) summarize(name string) summary {
-	s := summary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.index)}
+func (all groupsView) summarize(name string) groupSummary {
+	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.index)}
 	if stored := all.offsets.groups[name]; stored != nil {
 		s.exists, s.protocolType = true, stored.protocolType
 	}

@@ -20,17 +20,18 @@ import (
 // consumerProtocol is the protocol type whose metadata lists topics and whose assignments list partitions.
 const consumerProtocol = "consumer"
 
-// asMember is enter for the requests of a group's members.
-func (co *Coordinator) asMember(c *api.Call, group string) (*term, int16) {
+// authorizeMember checks that the caller may use a group. It returns the serving term, or an error code.
+func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16) {
 	if !c.May(access.Need{Action: access.UseGroup, Group: group}) {
 		return nil, api.ErrGroupAuthorizationFailed
 	}
-	return co.enter(c, group)
+	return co.termForGroup(c, group)
 }
 
-// asPeer is asMember for a request that changes the membership. That affects the topics of all members, so it needs a grant for each.
-func (co *Coordinator) asPeer(c *api.Call, group string) (*term, int16) {
-	t, code := co.asMember(c, group)
+// authorizeMembershipChange returns the serving term for a join or leave, or an error code. These affect the topics of
+// all members, so the caller needs a grant for each.
+func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*term, int16) {
+	t, code := co.authorizeMember(c, group)
 	if code != 0 || c.Session.Fixed() {
 		return t, code
 	}
@@ -48,17 +49,19 @@ func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.R
 	r := co.join(c, req)
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = int16(r.Code), r.Generation, r.MemberID, r.Leader
-	resp.ProtocolType, resp.Protocol, resp.SkipAssignment = nullable(r.ProtocolType), nullable(r.Protocol), r.SkipAssignment
+	resp.ProtocolType, resp.Protocol, resp.SkipAssignment =
+		nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.SkipAssignment
 	for _, m := range r.Members {
-		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ProtocolMetadata: m.Metadata})
+		resp.Members = append(resp.Members,
+			kmsg.JoinGroupResponseMember{MemberID: m.MemberID, InstanceID: nilIfEmpty(m.InstanceID), ProtocolMetadata: m.Metadata})
 	}
 	return resp
 }
 
 func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.Reply {
-	t, code := co.asPeer(c, req.Group)
+	t, code := co.authorizeMembershipChange(c, req.Group)
 	if code != 0 {
-		return refusal(code)
+		return errorReply(code)
 	}
 	j := membership.Join{
 		Identity: identity(req.MemberID, req.InstanceID), RequireID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
@@ -69,49 +72,50 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		j.RebalanceTimeout = j.SessionTimeout
 	}
 	if j.InstanceID != "" && !validName(j.InstanceID) {
-		return refusal(api.ErrInvalidRequest)
+		return errorReply(api.ErrInvalidRequest)
 	}
 	// As in Kafka, a wrong timeout creates no group, while a missing protocol type leaves an empty one.
 	if !j.ValidTimeout() {
-		return refusal(int16(membership.InvalidSessionTimeout))
+		return errorReply(int16(membership.InvalidSessionTimeout))
 	}
 	invalid := func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }
 	if req.ProtocolType != "" && !validName(req.ProtocolType) || slices.ContainsFunc(req.Protocols, invalid) {
-		return refusal(int16(membership.InconsistentProtocol))
+		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	for _, p := range req.Protocols {
 		j.Protocols = append(j.Protocols, membership.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	if req.ProtocolType == consumerProtocol {
-		j.Topics = subscription(j.Protocols)
+		j.Topics = decodeSubscription(j.Protocols)
 	}
 	// A member that cannot read a topic would still be assigned its partitions, which nobody would then consume.
 	for _, topic := range j.Topics {
 		if !c.May(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
-			return refusal(api.ErrGroupAuthorizationFailed)
+			return errorReply(api.ErrGroupAuthorizationFailed)
 		}
 	}
 	if j.MemberID == "" {
 		j.NewID = newMemberID(j.InstanceID, c.ClientID)
 	}
 	var mixed *membership.Reply
-	failed := t.withMembers(req.Group, refreshing(c), func(k *catalog, topics reconcile.Topics) {
-		if g := k.mixed(req.Group, topics); g != nil {
+	failed := t.withMembers(req.Group, refreshingTopics(c), func(k *catalog, topics reconcile.Topics) {
+		if g := k.mixedGroupFor(req.Group, topics); g != nil {
 			mixed = new(g.join(j))
 		} else {
 			code = t.prepareClassic(req.Group, &j)
 		}
 	})
 	if code = cmp.Or(failed, code); code != 0 {
-		return refusal(code)
+		return errorReply(code)
 	} else if mixed != nil {
 		return *mixed
 	}
 	c.Release()
-	return t.await(req.Group, j.MemberID == "", func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
-		j.Ticket = ticket
-		g.Join(now, j)
-	})
+	return t.runAndAwaitReply(req.Group, j.MemberID == "",
+		func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+			j.Ticket = ticket
+			g.Join(now, j)
+		})
 }
 
 // newMemberID returns an id that no leader has issued before. As in Kafka it begins with the instance id or else the client id: clients check the
@@ -130,8 +134,8 @@ func newMemberID(instanceID, clientID string) string {
 	return prefix + "-" + rand.Text()
 }
 
-// subscription returns the sorted topics in a consumer's metadata, or nil if it cannot be decoded.
-func subscription(protocols []membership.Protocol) []string {
+// decodeSubscription returns the sorted topics in a consumer's metadata, or nil if it cannot be decoded.
+func decodeSubscription(protocols []membership.Protocol) []string {
 	topics := []string{}
 	for _, p := range protocols {
 		// Every version begins like version 0, and some clients omit the later fields of the version that they declare.
@@ -147,37 +151,39 @@ func subscription(protocols []membership.Protocol) []string {
 
 func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.Response {
 	resp := kmsg.NewPtrSyncGroupResponse()
-	t, code := co.asMember(c, req.Group)
+	t, code := co.authorizeMember(c, req.Group)
 	resp.ErrorCode = code
 	if code != 0 {
 		return resp
 	}
 	s := membership.Sync{
 		Identity: identity(req.MemberID, req.InstanceID), Generation: req.Generation,
-		ProtocolType: text(req.ProtocolType), Protocol: text(req.Protocol), Assignments: map[string][]byte{},
+		ProtocolType: stringOrEmpty(req.ProtocolType), Protocol: stringOrEmpty(req.Protocol),
+		Assignments: map[string][]byte{},
 	}
 	for _, a := range req.GroupAssignment {
 		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	c.Release()
-	r := t.sync(req.Group, refreshing(c), &s)
-	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment = int16(r.Code), nullable(r.ProtocolType), nullable(r.Protocol), r.Assignment
+	r := t.sync(req.Group, refreshingTopics(c), &s)
+	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment =
+		int16(r.Code), nilIfEmpty(r.ProtocolType), nilIfEmpty(r.Protocol), r.Assignment
 	return resp
 }
 
 func (t *term) sync(group string, current currentTopics, s *membership.Sync) membership.Reply {
 	var mixed *membership.Reply
 	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
-		if g := k.mixed(group, topics); g != nil {
+		if g := k.mixedGroupFor(group, topics); g != nil {
 			mixed = new(g.sync(s))
 		}
 	})
 	if failed != 0 {
-		return refusal(failed)
+		return errorReply(failed)
 	} else if mixed != nil {
 		return *mixed
 	}
-	return t.await(group, false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+	return t.runAndAwaitReply(group, false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		s.Ticket = ticket
 		g.Sync(now, *s)
 	})
@@ -185,21 +191,21 @@ func (t *term) sync(group string, current currentTopics, s *membership.Sync) mem
 
 func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.Response {
 	resp := kmsg.NewPtrHeartbeatResponse()
-	t, code := co.asMember(c, req.Group)
+	t, code := co.authorizeMember(c, req.Group)
 	resp.ErrorCode = code
 	if code == 0 {
-		resp.ErrorCode = t.heartbeat(req.Group, refreshing(c), identity(req.MemberID, req.InstanceID), req.Generation)
+		resp.ErrorCode = t.heartbeat(req.Group, refreshingTopics(c), identity(req.MemberID, req.InstanceID), req.Generation)
 	}
 	return resp
 }
 
 func (t *term) heartbeat(group string, current currentTopics, id membership.Identity, generation int32) (code int16) {
 	failed := t.withMembers(group, current, func(k *catalog, topics reconcile.Topics) {
-		if g := k.mixed(group, topics); g != nil {
+		if g := k.mixedGroupFor(group, topics); g != nil {
 			code = g.heartbeat(id, generation)
 			return
 		}
-		code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code {
+		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code {
 			return g.Heartbeat(now, id, generation)
 		})
 	})
@@ -208,7 +214,7 @@ func (t *term) heartbeat(group string, current currentTopics, id membership.Iden
 
 func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg.Response {
 	resp := kmsg.NewPtrLeaveGroupResponse()
-	t, code := co.asPeer(c, req.Group)
+	t, code := co.authorizeMembershipChange(c, req.Group)
 	resp.ErrorCode = code
 	if code != 0 {
 		return resp
@@ -238,9 +244,9 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 // member that left during a rebalance; see membership.Group.Changed.
 func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
-		code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
-		if g := k.occupied(group); g != nil { // during a conversion, both have the member
-			k.step(g, func(time.Duration) {
+		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, both have the member
+			k.stepGroup(g, func(time.Duration) {
 				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
 					code = removed
 				}
@@ -250,21 +256,21 @@ func (t *term) leave(group string, id membership.Identity) (code, failed int16) 
 	if failed != 0 {
 		return code, failed
 	}
-	return code, t.awaitRoster(group)
+	return code, t.awaitMembersStored(group)
 }
 
 func identity(memberID string, instanceID *string) membership.Identity {
-	return membership.Identity{MemberID: memberID, InstanceID: text(instanceID)}
+	return membership.Identity{MemberID: memberID, InstanceID: stringOrEmpty(instanceID)}
 }
 
-func text(s *string) string {
+func stringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
 	return *s
 }
 
-func nullable(s string) *string {
+func nilIfEmpty(s string) *string {
 	if s == "" {
 		return nil
 	}

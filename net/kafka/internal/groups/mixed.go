@@ -22,9 +22,9 @@ type mixedGroup struct {
 	topics  reconcile.Topics
 }
 
-// mixed returns nil unless a group has members in the catalog.
-func (k *catalog) mixed(group string, topics reconcile.Topics) *mixedGroup {
-	if g := k.occupied(group); g != nil {
+// mixedGroupFor returns nil unless a group has members in the catalog.
+func (k *catalog) mixedGroupFor(group string, topics reconcile.Topics) *mixedGroup {
+	if g := k.nonEmptyGroup(group); g != nil {
 		return &mixedGroup{g, k, topics}
 	}
 	return nil
@@ -38,20 +38,20 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 	h := classicHeartbeat(&j, g.topics)
 	switch {
 	case h == nil:
-		return refusal(int16(membership.InconsistentProtocol))
+		return errorReply(int16(membership.InconsistentProtocol))
 	case !isNew && !validName(j.MemberID):
-		return refusal(int16(membership.UnknownMember))
+		return errorReply(int16(membership.UnknownMember))
 	case len(j.MemberID) > maxClassicIDBytes:
-		return refusal(api.ErrInvalidRequest)
+		return errorReply(api.ErrInvalidRequest)
 	case isNew && j.InstanceID == "" && j.RequireID:
 		return membership.Reply{Code: membership.MemberIDRequired, MemberID: j.MemberID, Generation: -1}
 	}
 	var r reconcile.Reply
-	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
 		r = g.ClassicJoin(now, h, isNew, reconcile.Conditions{Topics: g.topics})
 	})
 	if r.Code != reconcile.OK {
-		return refusal(int16(r.Code))
+		return errorReply(int16(r.Code))
 	}
 	return membership.Reply{
 		MemberID: j.MemberID, Generation: r.Epoch, ProtocolType: consumerProtocol, Protocol: j.Protocols[0].Name,
@@ -61,18 +61,18 @@ func (g *mixedGroup) join(j membership.Join) membership.Reply {
 func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 	var assigned []reconcile.Partition
 	var code reconcile.Code
-	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
 		assigned, code = g.ClassicSync(now, s.MemberID, s.InstanceID, s.Generation)
 	})
 	if code != reconcile.OK {
-		return refusal(int16(code))
+		return errorReply(int16(code))
 	}
 	m, protocol := g.Member(s.MemberID), s.Protocol
 	if protocol == "" {
 		protocol = m.Classic.Protocols[0]
 	}
 	if s.ProtocolType != "" && s.ProtocolType != consumerProtocol || !slices.Contains(m.Classic.Protocols, protocol) {
-		return refusal(int16(membership.InconsistentProtocol))
+		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	return membership.Reply{
 		ProtocolType: consumerProtocol, Protocol: protocol, Assignment: encodeAssignment(assigned, m.Names, g.topics),
@@ -80,7 +80,7 @@ func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 }
 
 func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code int16) {
-	g.catalog.step(g.consumerGroup, func(now time.Duration) {
+	g.catalog.stepGroup(g.consumerGroup, func(now time.Duration) {
 		conditions := reconcile.Conditions{Topics: g.topics}
 		code = int16(g.ClassicHeartbeat(now, id.MemberID, id.InstanceID, generation, conditions))
 	})

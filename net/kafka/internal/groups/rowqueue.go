@@ -15,7 +15,7 @@ import (
 // It is safe for concurrent use.
 type rowQueue struct {
 	ctx    context.Context
-	table  rosterTable
+	table  rowTable
 	failed atomic.Bool
 
 	mu      sync.Mutex
@@ -53,7 +53,7 @@ func (q *rowQueue) add(rows ...coord.Row) (last *rowBatch) {
 	}
 	for _, row := range rows {
 		size := rowOverhead + len(row.Key) + len(row.Value)
-		if last == nil || last.bytes+size > writeBytes {
+		if last == nil || last.bytes+size > maxWriteBytes {
 			last = &rowBatch{done: make(chan struct{})}
 			q.batches = append(q.batches, last)
 		}

@@ -16,15 +16,15 @@ import (
 //
 // An offset names its topic by id and incarnation, so it ends with that topic even before its row is deleted.
 const (
-	rowVersion     = 1
-	partitionBytes = 2 + 8 + 2
-	groupHeader    = 1 + 8
-	offsetHeader   = 1 + 8 + 4
+	rowVersion      = 1
+	partitionBytes  = 2 + 8 + 2
+	groupHeaderLen  = 1 + 8
+	offsetHeaderLen = 1 + 8 + 4
 )
 
 var be = binary.BigEndian
 
-// partition identifies a partition for all time.
+// partition identifies a partition, even after its topic's id has been reused.
 type partition struct {
 	incarnation  uint64
 	topic, index uint16
@@ -39,23 +39,23 @@ type topicIndex interface {
 	Topic(id uint16) (*coord.Topic, bool)
 }
 
-// in returns p's topic, or nil if it was deleted.
-func (p partition) in(topics topicIndex) *coord.Topic {
+// findTopic returns p's topic, or nil if it was deleted.
+func (p partition) findTopic(topics topicIndex) *coord.Topic {
 	if t, ok := topics.Topic(p.topic); ok && t.Incarnation == p.incarnation {
 		return t
 	}
 	return nil
 }
 
-// offset is what a group committed for a partition.
-type offset struct {
+// committedOffset is what a group committed for a partition.
+type committedOffset struct {
 	next        int64
 	leaderEpoch int32
 	metadata    string
 }
 
 // noOffset is Kafka's response for a partition without a commit.
-var noOffset = offset{next: -1, leaderEpoch: -1}
+var noOffset = committedOffset{next: -1, leaderEpoch: -1}
 
 func appendGroupKey(dst []byte, group string) []byte {
 	return append(be.AppendUint16(dst, uint16(len(group))), group...)
@@ -72,8 +72,8 @@ func groupRow(group string, active time.Time, protocolType string) coord.Row {
 	return coord.Row{Key: groupKey(group), Value: append(be.AppendUint64([]byte{rowVersion}, uint64(active.UnixMilli())), protocolType...)}
 }
 
-func offsetRow(group string, p partition, o offset) coord.Row {
-	value := append(make([]byte, 0, offsetHeader+len(o.metadata)), rowVersion)
+func offsetRow(group string, p partition, o committedOffset) coord.Row {
+	value := append(make([]byte, 0, offsetHeaderLen+len(o.metadata)), rowVersion)
 	value = be.AppendUint32(be.AppendUint64(value, uint64(o.next)), uint32(o.leaderEpoch))
 	return coord.Row{Key: offsetKey(group, p), Value: append(value, o.metadata...)}
 }
@@ -83,11 +83,11 @@ type decodedRow struct {
 	group    string
 	isOffset bool
 
-	active       time.Time
+	lastActive   time.Time
 	protocolType string
 
 	partition partition
-	offset    offset
+	offset    committedOffset
 }
 
 // decodeKey fills in the fields that come from a row's key.
@@ -109,12 +109,12 @@ func decodeRow(r coord.Row) (decodedRow, error) {
 	d, ok := decodeKey(r.Key)
 	switch value := r.Value; {
 	case !ok || len(value) == 0 || value[0] != rowVersion:
-	case !d.isOffset && len(value) >= groupHeader:
-		d.active, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeader:])
+	case !d.isOffset && len(value) >= groupHeaderLen:
+		d.lastActive, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeaderLen:])
 		return d, nil
-	case d.isOffset && len(value) >= offsetHeader:
-		d.offset = offset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeader:])}
+	case d.isOffset && len(value) >= offsetHeaderLen:
+		d.offset = committedOffset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeaderLen:])}
 		return d, nil
 	}
-	return d, malformed(r)
+	return d, malformedRowError(r)
 }

@@ -17,7 +17,8 @@ var frozenRows = []coord.Row{
 func TestRows_KeepTheirFormat(t *testing.T) {
 	for i, got := range []coord.Row{
 		groupRow("g", time.UnixMilli(0x102), "consumer"),
-		offsetRow("g", partition{topic: 3, incarnation: 4, index: 5}, offset{next: 6, leaderEpoch: -1, metadata: "note"}),
+		offsetRow("g", partition{topic: 3, incarnation: 4, index: 5},
+			committedOffset{next: 6, leaderEpoch: -1, metadata: "note"}),
 	} {
 		if want := frozenRows[i]; got.Key != want.Key || !bytes.Equal(got.Value, want.Value) {
 			t.Errorf("row = %q, want %q", got, want)
@@ -35,7 +36,7 @@ func FuzzDecodeRow(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again := groupRow(d.group, d.active, d.protocolType)
+		again := groupRow(d.group, d.lastActive, d.protocolType)
 		if d.isOffset {
 			again = offsetRow(d.group, d.partition, d.offset)
 		}

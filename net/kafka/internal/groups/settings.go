@@ -38,7 +38,7 @@ type Settings struct {
 
 // Settings returns a group's committed settings, or an error code. It checks no grants.
 func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int16) {
-	t, code := co.enter(c, group)
+	t, code := co.termForGroup(c, group)
 	if code != 0 {
 		return s, code
 	}
@@ -48,10 +48,10 @@ func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int
 	return s, code
 }
 
-// enterTyped is enter for a request that needs feature.KafkaGroupTypes.
-func (co *Coordinator) enterTyped(c *api.Call, group string) (*term, int16) {
-	t, code := co.enter(c, group)
-	if code == 0 && !t.store.enabled() {
+// termForTypedGroup returns the serving term, or an error code. It also requires feature.KafkaGroupTypes.
+func (co *Coordinator) termForTypedGroup(c *api.Call, group string) (*term, int16) {
+	t, code := co.termForGroup(c, group)
+	if code == 0 && !t.catalogStore.enabled() {
 		return nil, api.ErrUnsupportedVersion
 	}
 	return t, code
@@ -59,7 +59,7 @@ func (co *Coordinator) enterTyped(c *api.Call, group string) (*term, int16) {
 
 // SetConfigs replaces a group's configs, and returns 0 once that is committed. The caller checks values and grants.
 func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]string) int16 {
-	t, code := co.enterTyped(c, group)
+	t, code := co.termForTypedGroup(c, group)
 	if code != 0 {
 		return code
 	}
@@ -71,7 +71,7 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 		case !k.fits(group, next):
 			code = api.ErrPolicyViolation
 		default:
-			k.put(group, next)
+			k.putRecord(group, next)
 		}
 	})
 	return cmp.Or(failed, code)
@@ -80,34 +80,34 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 // ClaimShare makes an unused id a share group, and returns 0 once that is committed or if it already is one. A group of
 // another type gives GROUP_ID_NOT_FOUND. It checks no grants.
 func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
-	t, code := co.enterTyped(c, group)
+	t, code := co.termForTypedGroup(c, group)
 	if code != 0 {
 		return code
 	}
 	var written *rowBatch
-	failed := t.withOffsets(func(o *offsets) {
+	failed := t.withOffsets(func(o *offsetStore) {
 		k := t.catalog
 		switch next := (groupRecord{kind: shareType, configs: k.records[group].configs}); {
 		case t.typeOf(group) == shareType:
 		case k.isCorrupt(group):
-			code = t.unavailable()
+			code = t.unavailableCode()
 		case t.exists(group, o):
 			code = codeGroupIDNotFound
 		case !k.fits(group, next):
 			code = int16(reconcile.GroupFull)
 		default:
-			k.put(group, next)
+			k.putRecord(group, next)
 		}
-		written = k.written[group]
+		written = k.lastWrite[group]
 	})
 	return cmp.Or(failed, t.awaitRows(written), code)
 }
 
 // Topics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
 func (co *Coordinator) Topics(c *api.Call, group string) (topics []string, code int16) {
-	t, code := co.enter(c, group)
+	t, code := co.termForGroup(c, group)
 	if code == 0 {
-		code = t.withOffsets(func(o *offsets) { topics = t.viewGroups(o, c.View.Registry).summarize(group).topics })
+		code = t.withOffsets(func(o *offsetStore) { topics = t.viewGroups(o, c.View.Registry).summarize(group).topics })
 	}
 	return topics, code
 }

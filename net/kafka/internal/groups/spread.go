@@ -32,52 +32,52 @@ const (
 	endOutdated = "it no longer reports to the home, so the ends of its partitions may be outdated"
 )
 
-// span is what the home knows of a partition's offsets.
-type span struct {
+// partitionBounds is what the home knows of a partition's offsets.
+type partitionBounds struct {
 	first, end int64 // end is -1 if unknown
-	// replicaGroup is empty in the home. doubt is empty if end is current.
-	replicaGroup, doubt string
+	// replicaGroup is empty in the home. staleReason is empty if end is current.
+	replicaGroup, staleReason string
 }
 
-// bounds returns the span of a partition. committed is a group's offset there.
-func bounds(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) span {
+// boundsOf returns the first and end offsets of a partition. committed is a group's offset there.
+func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) partitionBounds {
 	if index < len(t.Parts) {
-		s := span{first: int64(t.Parts[index].FirstSeq) - 1, end: int64(t.Parts[index].LastSeq)}
+		s := partitionBounds{first: int64(t.Parts[index].FirstSeq) - 1, end: int64(t.Parts[index].LastSeq)}
 		if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
 			s.first = int64(t.LogStarts[index]) - 1
 		}
 		return s
 	}
 	share, _, _ := t.Route.Locate(index)
-	s := span{replicaGroup: t.Route.Shares[share].Group}
+	s := partitionBounds{replicaGroup: t.Route.Shares[share].Group}
 	extent, known, outdated := remote(&t.Route.TopicRoute, index)
 	if !known {
-		s.end, s.doubt = -1, endUnknown
+		s.end, s.staleReason = -1, endUnknown
 		return s
 	}
 	s.first, s.end = int64(extent.FirstSeq)-1, max(int64(extent.LastSeq), committed) // the report is some seconds old
 	if outdated {
-		s.doubt = endOutdated
+		s.staleReason = endOutdated
 	}
 	return s
 }
 
-// noteDoubt adds the span's replica group to a list, once, if its end is in doubt.
-func (s *span) noteDoubt(list []stat.Unreachable) []stat.Unreachable {
+// appendIfStale adds the replica group to a list, once, if the partition's end is unknown or outdated.
+func (s *partitionBounds) appendIfStale(list []stat.Unreachable) []stat.Unreachable {
 	listed := func(u stat.Unreachable) bool { return u.ReplicaGroup == s.replicaGroup }
-	if s.doubt == "" || slices.ContainsFunc(list, listed) {
+	if s.staleReason == "" || slices.ContainsFunc(list, listed) {
 		return list
 	}
-	return append(list, stat.Unreachable{ReplicaGroup: s.replicaGroup, Error: s.doubt})
+	return append(list, stat.Unreachable{ReplicaGroup: s.replicaGroup, Error: s.staleReason})
 }
 
-// withEpoch gives an offset in a secondary's partition that has no leader epoch the lowest one since the secondary's
-// last restore. A consumer checks its position against a restore only if it has an epoch.
-func withEpoch(r *coord.Registry, p partition, o offset) offset {
+// withDefaultEpoch fills in a missing leader epoch for an offset in a secondary's partition. It uses the lowest epoch
+// since the secondary's last restore, because a consumer detects a restore only if it has an epoch.
+func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committedOffset {
 	if o.leaderEpoch >= 0 || o.next < 0 || !r.KafkaHome().IsHome() {
 		return o
 	}
-	topic := p.in(r)
+	topic := p.findTopic(r)
 	if topic == nil || topic.Route == nil {
 		return o
 	}
@@ -95,14 +95,14 @@ func withEpoch(r *coord.Registry, p partition, o offset) offset {
 // The offsets get the lowest epoch of the original, which ends exactly there. The copy's epochs do not exist until it
 // has replaced the original, and a consumer that was told of one would ignore every leader before that.
 func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
-	t, v := co.current(), co.view()
-	if t == nil || !coordinates(&v) {
+	t, v := co.refreshTerm(), co.view()
+	if t == nil || !isCoordinator(&v) {
 		return 0, false
 	}
-	code := t.withOffsets(func(o *offsets) {
+	code := t.withOffsets(func(o *offsetStore) {
 		for name, g := range o.groups {
 			for p, was := range g.partitions {
-				topic := p.in(v.Registry)
+				topic := p.findTopic(v.Registry)
 				if topic == nil || topic.Route == nil {
 					continue
 				}
@@ -113,8 +113,9 @@ func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) 
 				if was.next > end {
 					moved++
 				}
-				g.partitions[p] = withEpoch(v.Registry, p, offset{min(was.next, end), noOffset.leaderEpoch, was.metadata})
-				o.unsent = append(o.unsent, offsetRow(name, p, g.partitions[p]))
+				g.partitions[p] = withDefaultEpoch(v.Registry, p,
+					committedOffset{min(was.next, end), noOffset.leaderEpoch, was.metadata})
+				o.unsentRows = append(o.unsentRows, offsetRow(name, p, g.partitions[p]))
 			}
 		}
 	})

@@ -17,10 +17,10 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 			Shares: []protocol.Share{{Group: "g1", Partitions: 1}, {Group: "g2", Partitions: 2}},
 		}},
 	}
-	r := report{summary{topics: []string{"t"}}, map[partition]offset{}}
+	r := groupReport{groupSummary{topics: []string{"t"}}, map[partition]committedOffset{}}
 	source := topicSource{registry: new(coord.Registry)}
 	for i := range uint16(3) {
-		r.offsets[partition{index: i}] = offset{next: 10}
+		r.offsets[partition{index: i}] = committedOffset{next: 10}
 	}
 	for _, c := range []struct {
 		known, outdated bool

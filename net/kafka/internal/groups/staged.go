@@ -41,7 +41,7 @@ func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 // supersede keeps open transactions from undoing the commits and deletions that the caller is about to make in o. If
 // it returns a channel, the caller must change nothing, and try again when that is closed.
 func (s stagedOffsets) supersede(
-	o *offsets, group string, commits map[partition]offset, deleted []partition,
+	o *offsetStore, group string, commits map[partition]committedOffset, deleted []partition,
 ) (retry <-chan struct{}) {
 	s.ifAny(func(m *kafkatxn.Machine) {
 		rows := offsetRows(group, commits)
@@ -49,7 +49,7 @@ func (s stagedOffsets) supersede(
 			rows = append(rows, kafkatxn.Row{Key: offsetKey(group, p)})
 		}
 		busyID := m.Supersede(rows, func([]kafkatxn.Row) (stored func(error)) {
-			o.settled, stored = o.begin()
+			o.lastWriteDone, stored = o.beginWrite()
 			return stored
 		})
 		if busyID != "" {
@@ -61,7 +61,7 @@ func (s stagedOffsets) supersede(
 	return retry
 }
 
-func offsetRows(group string, commits map[partition]offset) []kafkatxn.Row {
+func offsetRows(group string, commits map[partition]committedOffset) []kafkatxn.Row {
 	rows := make([]kafkatxn.Row, 0, len(commits))
 	for p, next := range commits {
 		rows = append(rows, kafkatxn.Row(offsetRow(group, p, next)))
@@ -69,11 +69,12 @@ func offsetRows(group string, commits map[partition]offset) []kafkatxn.Row {
 	return rows
 }
 
-// changeOffsets is withOffsets for an f that calls supersede and returns its result.
-func (t *term) changeOffsets(f func(o *offsets) (retry <-chan struct{})) int16 {
+// changeOffsets runs f within withOffsets. If f returns a channel from supersede, it waits for that and runs f again,
+// for up to supersedeWait.
+func (t *term) changeOffsets(f func(o *offsetStore) (retry <-chan struct{})) int16 {
 	for deadline := time.Now().Add(supersedeWait); t.ctx.Err() == nil && time.Now().Before(deadline); {
 		var retry <-chan struct{}
-		if code := t.withOffsets(func(o *offsets) { retry = f(o) }); code != 0 || retry == nil {
+		if code := t.withOffsets(func(o *offsetStore) { retry = f(o) }); code != 0 || retry == nil {
 			return code
 		}
 		select {
@@ -82,5 +83,5 @@ func (t *term) changeOffsets(f func(o *offsets) (retry <-chan struct{})) int16 {
 		case <-t.ctx.Done():
 		}
 	}
-	return t.unavailable()
+	return t.unavailableCode()
 }

@@ -27,7 +27,7 @@ func (r *rig) startStaging(group string) {
 	expect(r, err, nil)
 	m.Init(c, time.Hour, 1, func(p kafkatxn.Producer, _ kafkatxn.Code) { c.Producer = p })
 	h.last.Stored(nil)
-	m.Stage(c, offsetRows(group, map[partition]offset{first: {next: 5}}), func(code kafkatxn.Code) {
+	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {next: 5}}), func(code kafkatxn.Code) {
 		r.Fatalf("staging ended with code %d", code)
 	})
 	r.staged = func(f func(*kafkatxn.Machine)) error {
@@ -52,7 +52,7 @@ func TestStaged_OffsetsKeepTheirGroupFromExpiring(t *testing.T) {
 		expect(r, r.set("billing", 1), 0)
 		expect(r, r.set("other", 1), 0)
 		r.startStaging("billing")
-		r.pass(retention+time.Hour, func() {})
+		r.pass(offsetRetention+time.Hour, func() {})
 		expect(r, r.get("billing"), 1)
 		expect(r, r.get("other"), -1)
 	})

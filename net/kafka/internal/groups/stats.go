@@ -15,10 +15,10 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// report is a group and a copy of its offsets.
-type report struct {
-	summary
-	offsets map[partition]offset
+// groupReport is a group and a copy of its offsets.
+type groupReport struct {
+	groupSummary
+	offsets map[partition]committedOffset
 }
 
 // Stats describes the groups, sorted by name, as far as q's Topic and Group select them. e is this node's engine, whether or not it leads.
@@ -45,8 +45,8 @@ func (co *Coordinator) offsetGroupStats(
 	if index == nil || api.Secondary(&view) {
 		return nil, nil
 	}
-	t := co.current()
-	reports, err := collect(ctx, t, e, index, q)
+	t := co.refreshTerm()
+	reports, err := collectReports(ctx, t, e, index, q)
 	if err != nil || len(reports) == 0 {
 		return nil, err
 	}
@@ -75,13 +75,14 @@ func (co *Coordinator) offsetGroupStats(
 	return list, nil
 }
 
-// collect uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a commit. t is nil on a follower.
-func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]report, error) {
-	var o *offsets
+// collectReports uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a
+// commit. t is nil on a follower.
+func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]groupReport, error) {
+	var o *offsetStore
 	var records map[string]groupRecord
 	if t != nil {
 		t.mu.Lock()
-		o = t.loaded()
+		o = t.cachedOffsets()
 		if t.catalog.usable() {
 			records = t.catalog.records // read only under the lock, below
 		}
@@ -109,7 +110,7 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 			all = t.viewGroups(o, index)
 		}
 	}
-	var reports []report
+	var reports []groupReport
 	names := []string{q.Group}
 	if q.Group == "" {
 		names = all.names()
@@ -118,13 +119,13 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 		s, live := all.summarize(name), all.classic[name] != nil || all.consumers[name] != nil
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			s.consumers = all.consumerMembers(name)
-			reports = append(reports, report{s, maps.Clone(o.of(name))})
+			reports = append(reports, groupReport{s, maps.Clone(o.forGroup(name))})
 		}
 	}
 	return reports, nil
 }
 
-func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtent) stat.KafkaGroup {
+func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSource, remote RemoteExtent) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
 		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
@@ -151,13 +152,13 @@ func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource, 
 		for i := range partitionCount(t) {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
 			o, committed := r.offsets[p]
-			s := bounds(t, i, o.next, remote)
+			s := boundsOf(t, i, o.next, remote)
 			row := stat.KafkaPartition{
 				Partition: i, Committed: noOffset.next, End: s.end, Member: owners[p], ReplicaGroup: s.replicaGroup,
 			}
 			if committed && o.next >= 0 {
 				row.Committed, row.Lag = o.next, uint64(max(s.end-max(o.next, s.first), 0))
-				out.Unreachable = s.noteDoubt(out.Unreachable)
+				out.Unreachable = s.appendIfStale(out.Unreachable)
 			}
 			if committed || row.Member != "" {
 				out.Partitions = append(out.Partitions, row)
@@ -169,7 +170,7 @@ func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource, 
 }
 
 // addConsumers adds the members of the consumer protocol.
-func (r *report) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
+func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
 	topics := source.byID(r.topics)
 	for _, m := range r.consumers {
 		g.Members = append(g.Members, stat.KafkaMember{
@@ -184,7 +185,7 @@ func (r *report) addConsumers(g *stat.KafkaGroup, owners map[partition]string, s
 }
 
 // owners returns the member id of each assigned partition.
-func (r *report) owners(topics map[string]*coord.TopicStats) map[partition]string {
+func (r *groupReport) owners(topics map[string]*coord.TopicStats) map[partition]string {
 	owners := map[partition]string{}
 	for _, m := range r.members {
 		var assignment kmsg.ConsumerMemberAssignment

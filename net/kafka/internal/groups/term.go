@@ -19,57 +19,58 @@ const (
 	maxMemberBytes = 256 << 20
 	emptyLinger    = time.Minute
 
-	sweepEvery = time.Minute
+	sweepInterval = time.Minute
 	// expiryGrace lets members find a new leader before it takes their groups for idle, as it would after a long outage.
 	expiryGrace = time.Hour
 )
 
 // term is the state of all groups during one uninterrupted leadership of this node.
 type term struct {
-	table table
-	log   *slog.Logger
-	began time.Time
+	table     offsetTable
+	log       *slog.Logger
+	startedAt time.Time
 
-	roster *roster
-	store  catalogStore
-	staged stagedOffsets
+	memberStore  *memberStore
+	catalogStore catalogStore
+	staged       stagedOffsets
 	// ctx is cancelled, under mu, when the term ends.
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// loading is held while the offsets are loaded. It is taken before mu.
-	loading sync.Mutex
-	// loadingCatalog is the same for the catalog. Replacing the catalog needs both it and mu.
-	loadingCatalog sync.Mutex
+	// offsetsLoadMu is held while the offsets are loaded. It is taken before mu.
+	offsetsLoadMu sync.Mutex
+	// catalogLoadMu is held while the catalog is loaded. Replacing the catalog needs both it and mu.
+	catalogLoadMu sync.Mutex
 
 	// mu makes a commit's generation check and its place in the log one step.
-	mu         loopwatch.Mutex
-	groups     map[string]*liveGroup
-	budget     membership.Budget
-	waiting    map[membership.Ticket]chan<- membership.Reply
-	lastTicket membership.Ticket
-	offsets    *offsets // nil until first needed
-	catalog    *catalog // likewise
-	warnedFull time.Time
+	mu            loopwatch.Mutex
+	groups        map[string]*classicGroup
+	budget        membership.Budget
+	replyChannels map[membership.Ticket]chan<- membership.Reply
+	lastTicket    membership.Ticket
+	offsets       *offsetStore // nil until first needed
+	catalog       *catalog     // likewise
+	warnedFullAt  time.Time
 }
 
-// liveGroup is a group's machine and its timer.
-type liveGroup struct {
+// classicGroup is the state machine of a group of the classic protocol, and its timer.
+type classicGroup struct {
 	*membership.Group
-	name  string
-	timer *time.Timer
-	armed time.Duration // when timer fires
-	used  time.Time     // when it last had a member or a request
+	name          string
+	timer         *time.Timer
+	timerDeadline time.Duration // when timer fires
+	lastUsed      time.Time     // when it last had a member or a request
 	// adoptedBy is the catalog that has taken over the members, if any.
 	adoptedBy *catalog
 }
 
-func newTerm(t table, log *slog.Logger) *term {
+func newTerm(t offsetTable, log *slog.Logger) *term {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &term{
-		table: t, log: log, began: time.Now(), ctx: ctx, cancel: cancel,
-		store:  catalogStore{enabled: func() bool { return false }},
-		groups: map[string]*liveGroup{}, budget: membership.Budget{Limit: maxMemberBytes}, waiting: map[membership.Ticket]chan<- membership.Reply{},
+		table: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
+		catalogStore: catalogStore{enabled: func() bool { return false }},
+		groups:       map[string]*classicGroup{}, budget: membership.Budget{Limit: maxMemberBytes},
+		replyChannels: map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
 
@@ -84,31 +85,32 @@ func (t *term) end() {
 	}
 }
 
-// open returns a group, which it creates if necessary, or nil at maxGroups. The caller holds mu.
-func (t *term) open(name string) *liveGroup {
+// ensureGroup returns a group, which it creates if necessary, or nil at maxGroups. The caller holds mu.
+func (t *term) ensureGroup(name string) *classicGroup {
 	g := t.groups[name]
 	if g == nil && len(t.groups) < maxGroups {
-		g = &liveGroup{Group: membership.New(&t.budget), name: name, armed: membership.Never}
-		g.timer = time.AfterFunc(membership.Never, func() { t.tick(g) })
+		g = &classicGroup{Group: membership.New(&t.budget), name: name, timerDeadline: membership.Never}
+		g.timer = time.AfterFunc(membership.Never, func() { t.onTimer(g) })
 		t.groups[name] = g
 	}
 	return g
 }
 
-// step runs f on a group's machine and carries out the effects. The caller holds mu.
-func (t *term) step(g *liveGroup, f func(now time.Duration)) {
-	g.used = time.Now()
-	now, generation := g.used.Sub(t.began), g.Generation()
+// stepGroup runs f on a group's state machine. It then stores changed members, passes on the replies and rearms the
+// timer. The caller holds mu.
+func (t *term) stepGroup(g *classicGroup, f func(now time.Duration)) {
+	g.lastUsed = time.Now()
+	now, generation := g.lastUsed.Sub(t.startedAt), g.Generation()
 	f(now)
 	if s, changed := g.Changed(); changed && t.ctx.Err() == nil {
-		t.roster.store(g.name, &s)
+		t.memberStore.store(g.name, &s)
 	}
 	for _, r := range g.Replies() {
-		t.waiting[r.Ticket] <- r
-		delete(t.waiting, r.Ticket)
+		t.replyChannels[r.Ticket] <- r
+		delete(t.replyChannels, r.Ticket)
 	}
-	if at := g.Deadline(); at < g.armed {
-		g.armed = at
+	if at := g.Deadline(); at < g.timerDeadline {
+		g.timerDeadline = at
 		g.timer.Reset(at - now)
 	}
 	if g.Generation() != generation {
@@ -118,78 +120,78 @@ func (t *term) step(g *liveGroup, f func(now time.Duration)) {
 	}
 }
 
-func (t *term) tick(g *liveGroup) {
+func (t *term) onTimer(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ctx.Err() != nil {
 		return
 	}
-	g.armed = membership.Never
-	t.step(g, func(now time.Duration) {
+	g.timerDeadline = membership.Never
+	t.stepGroup(g, func(now time.Duration) {
 		for _, id := range g.Tick(now) {
 			t.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(), "group", g.name, "member", id)
 		}
 	})
 }
 
-// ask runs a request that the machine decides at once. An unknown group has no members. The caller holds mu.
-func (t *term) ask(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
+// runImmediate runs a request that waits for no other member. An unknown group counts as empty. The caller holds mu.
+func (t *term) runImmediate(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
 	g := t.groups[name]
 	if g == nil {
 		return int16(f(membership.New(&t.budget), 0))
 	}
-	t.step(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
+	t.stepGroup(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
 	return code
 }
 
-// await runs a Join or a Sync and waits for its reply. Only a Join creates the group.
-func (t *term) await(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
+// runAndAwaitReply runs a Join or a Sync and waits for its reply. Only a Join creates the group.
+func (t *term) runAndAwaitReply(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
 	reply := make(chan membership.Reply, 1)
 	t.loadCatalog()
 	t.mu.Lock()
 	g, missing := t.groups[name], membership.UnknownMember
 	switch {
 	case !t.catalog.usable(): // a failed write may have converted the group
-		g, missing = nil, membership.Code(t.unavailable())
-	case t.catalog.occupied(name) != nil: // converted since the caller looked
+		g, missing = nil, membership.Code(t.unavailableCode())
+	case t.catalog.nonEmptyGroup(name) != nil: // converted since the caller looked
 		g, missing = nil, membership.RebalanceInProgress
 	case create && t.classicMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
 	case create:
-		g, missing = t.open(name), membership.GroupFull
+		g, missing = t.ensureGroup(name), membership.GroupFull
 	}
 	if g == nil {
-		reply <- refusal(int16(missing))
+		reply <- errorReply(int16(missing))
 	} else {
 		t.lastTicket++
-		t.waiting[t.lastTicket] = reply
-		t.step(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
+		t.replyChannels[t.lastTicket] = reply
+		t.stepGroup(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
 	}
 	t.mu.Unlock()
 	select {
 	case r := <-reply:
-		if r.Code == membership.OK && !t.roster.settle(t.ctx, name) {
-			return refusal(t.unavailable())
+		if r.Code == membership.OK && !t.memberStore.awaitStored(t.ctx, name) {
+			return errorReply(t.unavailableCode())
 		}
 		return r
 	case <-t.ctx.Done():
-		return refusal(api.ErrNotCoordinator)
+		return errorReply(api.ErrNotCoordinator)
 	}
 }
 
-func refusal(code int16) membership.Reply {
+func errorReply(code int16) membership.Reply {
 	return membership.Reply{Code: membership.Code(code), Generation: -1}
 }
 
 // withOffsets runs f under mu and returns 0 once everything that f read or changed is committed. With any other code, f's results are void and
 // its changes may or may not take effect. f may also use the catalog, whose rows are not waited for.
-func (t *term) withOffsets(f func(o *offsets)) int16 {
+func (t *term) withOffsets(f func(o *offsetStore)) int16 {
 	t.loadCatalog()
-	o := t.load()
+	o := t.loadOffsets()
 	t.mu.Lock()
 	if o == nil || o.failed.Load() || !t.catalog.usable() {
 		t.mu.Unlock()
-		return t.unavailable()
+		return t.unavailableCode()
 	}
 	f(o)
 	settled := o.flush()
@@ -201,19 +203,19 @@ func (t *term) withOffsets(f func(o *offsets)) int16 {
 		}
 	case <-t.ctx.Done():
 	}
-	return t.unavailable()
+	return t.unavailableCode()
 }
 
-// unavailable returns one of the two codes on which clients look for the coordinator again.
-func (t *term) unavailable() int16 {
+// unavailableCode returns one of the two codes on which clients look for the coordinator again.
+func (t *term) unavailableCode() int16 {
 	if t.ctx.Err() != nil {
 		return api.ErrNotCoordinator
 	}
 	return api.ErrCoordinatorNotAvailable
 }
 
-// loaded returns the offsets, or nil if they have to be loaded. The caller holds mu.
-func (t *term) loaded() *offsets {
+// cachedOffsets returns the offsets, or nil if they have to be loaded. The caller holds mu.
+func (t *term) cachedOffsets() *offsetStore {
 	if t.offsets == nil || t.offsets.failed.Load() {
 		return nil
 	}
@@ -225,12 +227,12 @@ func barrierRows() []coord.Row { return []coord.Row{{Key: groupKey("")}} }
 
 func (t *term) writeBarrier(done func(error)) { t.table.WriteKafkaRows(barrierRows(), done) }
 
-// load returns the offsets, which it reads from the table if necessary, or nil if that fails.
-func (t *term) load() *offsets {
-	t.loading.Lock()
-	defer t.loading.Unlock()
+// loadOffsets returns the offsets, which it reads from the table if necessary, or nil if that fails.
+func (t *term) loadOffsets() *offsetStore {
+	t.offsetsLoadMu.Lock()
+	defer t.offsetsLoadMu.Unlock()
 	t.mu.Lock()
-	o := t.loaded()
+	o := t.cachedOffsets()
 	t.mu.Unlock()
 	if o != nil {
 		return o
@@ -255,7 +257,7 @@ func (t *term) load() *offsets {
 	o = decodeOffsets(t.table, rows)
 	for group, rows := range o.corrupt {
 		t.log.Error("a stored Kafka offset is corrupt; stop the group's consumers, note its offsets and delete it",
-			logevent.KafkaOffsetsCorrupt.Attr(), "group", group, "err", malformed(rows[0]))
+			logevent.KafkaOffsetsCorrupt.Attr(), "group", group, "err", malformedRowError(rows[0]))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -265,19 +267,19 @@ func (t *term) load() *offsets {
 
 // sweep removes what is no longer needed. It calls topics under mu, so that the index has the topic of every offset. A nil index skips the offsets.
 func (t *term) sweep(topics func() topicIndex) {
-	if t.resume() != 0 {
+	if t.restoreGroups() != 0 {
 		return
 	}
-	t.roster.settleAll(t.ctx)
+	t.memberStore.awaitAllStored(t.ctx)
 	var expired []string
-	code := t.withOffsets(func(o *offsets) {
+	code := t.withOffsets(func(o *offsetStore) {
 		if index := topics(); index != nil {
 			staged := t.staged.byGroup("")
 			inUse := func(name string) bool {
 				return t.groups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil ||
 					t.catalog.isCorrupt(name)
 			}
-			expired = o.sweep(index, inUse, time.Since(t.began) > expiryGrace)
+			expired = o.sweep(index, inUse, time.Since(t.startedAt) > expiryGrace)
 			t.catalog.sweep(o)
 		}
 	})
@@ -289,14 +291,14 @@ func (t *term) sweep(topics func() topicIndex) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.groups {
-		if g.Unused() && time.Since(g.used) > emptyLinger {
-			t.forget(g)
+		if g.Unused() && time.Since(g.lastUsed) > emptyLinger {
+			t.discardGroup(g)
 		}
 	}
 }
 
-// forget discards a group without members. The caller holds mu.
-func (t *term) forget(g *liveGroup) {
+// discardGroup discards a group without members. The caller holds mu.
+func (t *term) discardGroup(g *classicGroup) {
 	g.timer.Stop()
 	g.Discard()
 	delete(t.groups, g.name)

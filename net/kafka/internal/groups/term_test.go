@@ -110,14 +110,14 @@ func (r *rig) failOver() {
 }
 
 func (r *rig) set(group string, next int64) int16 {
-	return r.commit(group, committer{epoch: -1}, map[partition]offset{first: {next: next}})
+	return r.commit(group, committer{epoch: -1}, map[partition]committedOffset{first: {next: next}})
 }
 
 // get returns an offset, -1 if there is none, or an error code below that.
 func (r *rig) get(group string) int64 {
 	next := int64(-1)
-	if code := r.withOffsets(func(o *offsets) {
-		if stored, ok := o.of(group)[first]; ok {
+	if code := r.withOffsets(func(o *offsetStore) {
+		if stored, ok := o.forGroup(group)[first]; ok {
 			next = stored.next
 		}
 	}); code != 0 {
@@ -127,15 +127,15 @@ func (r *rig) get(group string) int64 {
 }
 
 func (r *rig) pass(d time.Duration, each func()) {
-	for range d / activeRefresh {
-		time.Sleep(activeRefresh)
+	for range d / activityWriteInterval {
+		time.Sleep(activityWriteInterval)
 		each()
 		r.sweep(func() topicIndex { return r.topics })
 	}
 }
 
 func (r *rig) join(group string) membership.Reply {
-	return r.await(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+	return r.runAndAwaitReply(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 		g.Join(now, membership.Join{
 			Ticket: ticket, NewID: fmt.Sprint(ticket), ProtocolType: consumerProtocol, Protocols: []membership.Protocol{{Name: "range"}},
 			SessionTimeout: membership.MaxSessionTimeout, RebalanceTimeout: time.Hour,
@@ -211,23 +211,23 @@ func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
 		}
 		m := r.join("member")
 		id := membership.Identity{MemberID: m.MemberID}
-		r.await("member", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		r.runAndAwaitReply("member", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			g.Sync(now, membership.Sync{Ticket: ticket, Identity: id, Generation: m.Generation})
 		})
 		active := func() {
 			expect(r, r.heartbeat("member", sameTopics, id, m.Generation), 0)
 			r.set("committer", 5)
 		}
-		r.pass(retention, active)
+		r.pass(offsetRetention, active)
 		expect(r, r.get("idle"), 5)
 		r.pass(time.Hour, active)
 		expect(r, r.get("idle"), -1)
 
 		// The next leader continues the count.
 		r.failOver()
-		r.pass(retention/2, func() {})
+		r.pass(offsetRetention/2, func() {})
 		r.failOver()
-		r.pass(retention/2, func() {})
+		r.pass(offsetRetention/2, func() {})
 		expect(r, r.get("member")+r.get("committer"), 10)
 		r.pass(time.Hour, func() {})
 		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
@@ -237,7 +237,7 @@ func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
 func TestOffsets_SurviveALongOutageUntilMembersCanReturn(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 5)
-		time.Sleep(2 * retention)
+		time.Sleep(2 * offsetRetention)
 		r.failOver()
 		r.pass(expiryGrace, func() {})
 		expect(r, r.get("g"), 5)
@@ -247,11 +247,11 @@ func TestOffsets_SurviveALongOutageUntilMembersCanReturn(t *testing.T) {
 func TestOffsets_DoNotExpireBecauseTheClockStepped(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 5)
-		r.table.shift.Store(int64(4 * retention))
+		r.table.shift.Store(int64(4 * offsetRetention))
 		tick := func() { r.table.WallClock().Tick() }
 		r.pass(2*wallclock.Grace, tick)
 		r.failOver()
-		r.pass(retention-3*wallclock.Grace, tick)
+		r.pass(offsetRetention-3*wallclock.Grace, tick)
 		expect(r, r.get("g"), 5)
 		r.pass(3*wallclock.Grace, tick)
 		expect(r, r.get("g"), -1)
@@ -262,7 +262,7 @@ func TestOffsets_OfADeletedTopicAreSweptEvenIfItsIDIsReused(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 5)
 		r.topics[1].Incarnation++
-		r.pass(activeRefresh, func() {})
+		r.pass(activityWriteInterval, func() {})
 		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
 	})
 }
@@ -278,7 +278,7 @@ func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 		r.sweep(func() topicIndex { return r.topics })
 		expect(r, remove(), 0)
 		expect(r, r.get("g"), -1)
-		r.pass(activeRefresh, func() {})
+		r.pass(activityWriteInterval, func() {})
 		expect(r, remove(), codeGroupIDNotFound)
 		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
 	})
@@ -286,7 +286,7 @@ func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 
 func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.await("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		r.runAndAwaitReply("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
 			g.Join(now, membership.Join{
 				Ticket: ticket, NewID: "m", ProtocolType: "connect", Protocols: []membership.Protocol{{Name: "default"}},
 				SessionTimeout: time.Minute,
@@ -300,7 +300,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	withRig(t, func(r *rig) {
 		from := committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}
-		code := r.commit("g", from, map[partition]offset{first: {next: 5}})
+		code := r.commit("g", from, map[partition]committedOffset{first: {next: 5}})
 		expect(r, membership.Code(code), membership.IllegalGeneration)
 		expect(r, len(r.table.rows), 0)
 	})
@@ -309,14 +309,14 @@ func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 1)
-		large, text := map[partition]offset{}, strings.Repeat("x", maxMetadataLen)
-		for i := range uint16(maxOffsetBytes / cost("large", text)) {
-			large[partition{topic: 1, index: i}] = offset{metadata: text}
+		large, text := map[partition]committedOffset{}, strings.Repeat("x", maxMetadataLen)
+		for i := range uint16(maxOffsetBytes / rowSize("large", text)) {
+			large[partition{topic: 1, index: i}] = committedOffset{metadata: text}
 		}
 		expect(r, r.commit("large", committer{epoch: -1}, large), 0)
 		counted := r.offsets.bytes
 		r.failOver()
-		expect(r, r.commit("more", committer{epoch: -1}, map[partition]offset{first: {metadata: text}}),
+		expect(r, r.commit("more", committer{epoch: -1}, map[partition]committedOffset{first: {metadata: text}}),
 			codeInvalidCommitOffsetSize)
 		expect(r, r.offsets.bytes, counted)
 		expect(r, r.set("g", 2), 0)
@@ -332,10 +332,10 @@ func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
 			expect(r, r.set(owner, 1), api.ErrCoordinatorNotAvailable)
 			expect(r, r.set("other", 2), 0)
 			expect(r, r.get("other"), 2)
-			r.pass(retention+2*time.Hour, func() {})
+			r.pass(offsetRetention+2*time.Hour, func() {})
 			expect(r, fmt.Sprint(r.corruption().Offsets), "["+owner+"]")
 			expect(r, string(r.table.rows[key]), string([]byte{rowVersion + 1}))
-			r.withOffsets(func(o *offsets) { o.removeGroup(owner) })
+			r.withOffsets(func(o *offsetStore) { o.removeGroup(owner) })
 			expect(r, len(r.table.rows)+r.offsets.bytes+len(r.corruption().Offsets), 0)
 		})
 	}
@@ -356,11 +356,11 @@ func TestTerm_EndReleasesWaitingRequests(t *testing.T) {
 func TestTerm_GroupsAreLimitedAndForgottenWhenEmpty(t *testing.T) {
 	withRig(t, func(r *rig) {
 		for i := range maxGroups - 1 {
-			r.open(fmt.Sprint(i))
+			r.ensureGroup(fmt.Sprint(i))
 		}
 		expect(r, r.join("last").Code, membership.OK)
 		expect(r, r.join("one more").Code, membership.GroupFull)
-		r.pass(membership.MaxSessionTimeout+2*activeRefresh, func() {})
+		r.pass(membership.MaxSessionTimeout+2*activityWriteInterval, func() {})
 		expect(r, len(r.groups)+r.budget.Used, 0)
 	})
 }

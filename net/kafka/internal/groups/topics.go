@@ -42,7 +42,7 @@ func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 
 // partition translates a partition of the registry.
 func (s topicSource) partition(p partition) reconcile.Partition {
-	return reconcile.Partition{Topic: api.TopicID(s.origin, p.in(s.registry)), Index: int32(p.index)}
+	return reconcile.Partition{Topic: api.TopicID(s.origin, p.findTopic(s.registry)), Index: int32(p.index)}
 }
 
 // byID returns those of the named topics that exist.

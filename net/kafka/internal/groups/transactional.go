@@ -21,32 +21,32 @@ const codeUnstableOffsetCommit int16 = 88
 
 // The first versions of TxnOffsetCommit that have TRANSACTION_ABORTABLE, and that need no AddOffsetsToTxn.
 const (
-	abortableTxnCommit = 4
-	beginningTxnCommit = 5
+	abortableCommitSince = 4
+	implicitBeginSince   = 5
 )
 
 // TxnOffsetCommit serves the request of that name.
 func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
-	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]offset{}
+	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]committedOffset{}
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
-	caller.Begins = req.Version >= beginningTxnCommit
+	caller.Begins = req.Version >= implicitBeginSince
 	forbidden := c.MayTransact(caller)
-	t, refused := co.enter(c, req.Group)
+	t, refused := co.termForGroup(c, req.Group)
 	var located []*kmsg.TxnOffsetCommitResponseTopicPartition
 	for _, rt := range req.Topics {
 		denied := cmp.Or(forbidden, authorize(c, access.Join, req.Group, rt.Topic))
 		topic, missing := c.Topic(rt.Topic)
 		out := make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(rt.Partitions))
 		for i, rp := range rt.Partitions {
-			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
+			p, code := locatePartition(topic, cmp.Or(denied, refused, missing), rp.Partition)
 			out[i].Partition, out[i].ErrorCode = rp.Partition, code
 			if code != 0 {
 				continue
 			}
-			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
+			if located = append(located, &out[i]); metadataTooLong(stringOrEmpty(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = storedOffset(c, p, offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)})
+				commits[p] = storedOffset(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
@@ -55,10 +55,10 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		return resp
 	}
 	code := c.Transact(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
-		failed := t.withOffsets(func(o *offsets) { code = stage(c, t, o, caller, req, commits, done) })
+		failed := t.withOffsets(func(o *offsetStore) { code = stageOffsets(c, t, o, caller, req, commits, done) })
 		return cmp.Or(failed, code)
 	})
-	if code == int16(kafkatxn.InvalidState) && req.Version >= abortableTxnCommit {
+	if code == int16(kafkatxn.InvalidState) && req.Version >= abortableCommitSince {
 		code = api.ErrTransactionAbortable
 	}
 	for _, out := range located {
@@ -67,10 +67,10 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 	return resp
 }
 
-// stage passes done to the transaction coordinator, or returns an error code. The caller holds t.mu.
-func stage(
-	c *api.Call, t *term, o *offsets, caller kafkatxn.Caller, req *kmsg.TxnOffsetCommitRequest,
-	commits map[partition]offset, done func(kafkatxn.Code),
+// stageOffsets adds offsets to a transaction. If it returns 0, done gets the result. The caller holds t.mu.
+func stageOffsets(
+	c *api.Call, t *term, o *offsetStore, caller kafkatxn.Caller, req *kmsg.TxnOffsetCommitRequest,
+	commits map[partition]committedOffset, done func(kafkatxn.Code),
 ) int16 {
 	var allowed kafkatxn.Code
 	if code := c.Transactions(func(m *kafkatxn.Machine) { allowed = m.MayStage(caller) }); code != 0 {
@@ -92,7 +92,7 @@ func stage(
 
 // admitOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
 func admitOffsets(
-	c *api.Call, t *term, o *offsets, req *kmsg.TxnOffsetCommitRequest, commits map[partition]offset,
+	c *api.Call, t *term, o *offsetStore, req *kmsg.TxnOffsetCommitRequest, commits map[partition]committedOffset,
 ) int16 {
 	protocolType, code := t.admitCommit(o, req.Group, committer{
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
@@ -101,7 +101,7 @@ func admitOffsets(
 	if code != 0 {
 		return code
 	}
-	// A commit cannot be refused later, so staged offsets may take the table beyond its limit by their own.
+	// A commit cannot be refused later, so the table may exceed its limit by the size of the staged offsets.
 	if !o.fits(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
 		return codeInvalidCommitOffsetSize
 	}
@@ -123,19 +123,19 @@ func admitTransactional(
 }
 
 // fits reports whether commits would stay within maxOffsetBytes, or add nothing.
-func (o *offsets) fits(group string, commits map[partition]offset) bool {
+func (o *offsetStore) fits(group string, commits map[partition]committedOffset) bool {
 	growth := 0
 	for p, next := range commits {
-		growth += o.growth(group, p, next)
+		growth += o.addedBytes(group, p, next)
 	}
 	return growth <= 0 || o.bytes+growth <= maxOffsetBytes
 }
 
-func (o *offsets) growth(group string, p partition, next offset) int {
-	if was, ok := o.of(group)[p]; ok {
+func (o *offsetStore) addedBytes(group string, p partition, next committedOffset) int {
+	if was, ok := o.forGroup(group)[p]; ok {
 		return len(next.metadata) - len(was.metadata)
 	}
-	return cost(group, next.metadata)
+	return rowSize(group, next.metadata)
 }
 
 // EndTransaction runs end, which ends the transaction of an id, so that the groups learn of the offsets that it
@@ -143,38 +143,39 @@ func (o *offsets) growth(group string, p partition, next offset) int {
 func (co *Coordinator) EndTransaction(
 	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)),
 ) int16 {
-	t, code := co.serving(c)
+	t, code := co.servingTerm(c)
 	if code != 0 {
 		return code
 	}
 	return c.Transact(id, func(done func(kafkatxn.Code)) (code int16) {
-		failed := t.withOffsets(func(o *offsets) {
-			code = c.Transactions(func(m *kafkatxn.Machine) { end(m, o.adopt, done) })
+		failed := t.withOffsets(func(o *offsetStore) {
+			code = c.Transactions(func(m *kafkatxn.Machine) { end(m, o.applyTransactionRows, done) })
 		})
 		return cmp.Or(failed, code)
 	})
 }
 
-// adopt takes note of offset rows that the transaction coordinator is about to submit. stored gets the result.
-func (o *offsets) adopt(rows []kafkatxn.Row) (stored func(error)) {
+// applyTransactionRows applies, in memory, offset rows that the transaction coordinator is about to write. The
+// coordinator calls stored with the result.
+func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(error)) {
 	for _, row := range rows {
 		d, err := decodeRow(coord.Row(row))
 		if err != nil {
 			o.failed.Store(true) // loading the table again reports it
 			break
 		}
-		g := o.open(d.group, time.Time{})
-		o.touch(d.group, "")
-		o.bytes += o.growth(d.group, d.partition, d.offset)
+		g := o.ensureGroup(d.group, time.Time{})
+		o.markActive(d.group, "")
+		o.bytes += o.addedBytes(d.group, d.partition, d.offset)
 		g.partitions[d.partition] = d.offset
 	}
-	o.settled, stored = o.begin()
+	o.lastWriteDone, stored = o.beginWrite()
 	return stored
 }
 
-// unstable returns the keys of a group's offsets that undecided transactions have staged. The caller holds the term's
-// lock.
-func unstable(c *api.Call, group string) (keys map[string]bool, code int16) {
+// unstableKeys returns the keys of a group's offsets that undecided transactions have staged. The caller holds the
+// term's lock.
+func unstableKeys(c *api.Call, group string) (keys map[string]bool, code int16) {
 	if c.TransactionsEnabled() != nil {
 		return nil, 0
 	}

@@ -14,7 +14,7 @@ import (
 // The callers of this file's methods hold mu.
 
 // classicInUse returns a group if it has or expects members of the classic protocol, or nil.
-func (t *term) classicInUse(group string) *liveGroup {
+func (t *term) classicInUse(group string) *classicGroup {
 	if g := t.groups[group]; g != nil && !g.Unused() {
 		return g
 	}
@@ -29,7 +29,7 @@ func (t *term) typeOf(group string) groupType {
 }
 
 // exists reports whether a group has a stored type, or has or lately had members or offsets.
-func (t *term) exists(group string, o *offsets) bool {
+func (t *term) exists(group string, o *offsetStore) bool {
 	return t.groups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
 }
 
@@ -38,13 +38,13 @@ func (t *term) subscribedTopics(group string) (topics []string) {
 	if g := t.groups[group]; g != nil {
 		topics = g.Topics()
 	}
-	if g := t.catalog.occupied(group); g != nil {
+	if g := t.catalog.nonEmptyGroup(group); g != nil {
 		topics = append(topics, g.Topics()...)
 	}
 	return topics
 }
 
-// prepareClassic frees an id without members for a classic one, or returns the code to refuse it with.
+// prepareClassic clears the type of an empty group when a new classic member joins. It refuses a share group.
 func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 	if t.typeOf(group) == shareType {
 		return int16(membership.InconsistentProtocol)
@@ -59,7 +59,7 @@ func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 func (t *term) classicMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
-		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.written[group].committed())
+		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.lastWrite[group].committed())
 }
 
 // committer is the sender of an offset commit.
@@ -68,20 +68,20 @@ type committer struct {
 	// epoch is a generation or a member epoch. It is negative for a client that is not a member.
 	epoch         int32
 	transactional bool
-	// classicOnly: the request's version predates the consumer protocol.
+	// classicOnly is set if the request's version predates the consumer protocol.
 	classicOnly bool
 	topics      topicSource
-	// yields: the sender is an importer that replaces only its own offsets.
-	yields bool
+	// fromImporter is set if the sender is an importer, which replaces only its own offsets.
+	fromImporter bool
 }
 
 // admitCommit returns 0 if a group accepts offsets from a sender, and the protocol type to store with them.
 func (t *term) admitCommit(
-	o *offsets, group string, from committer, commits map[partition]offset,
+	o *offsetStore, group string, from committer, commits map[partition]committedOffset,
 ) (protocolType string, code int16) {
 	switch kind := t.typeOf(group); {
 	case t.catalog.isCorrupt(group) || o.isCorrupt(group):
-		return "", t.unavailable()
+		return "", t.unavailableCode()
 	case kind == shareType:
 		return "", codeGroupIDNotFound
 	case kind == consumerType || t.catalog.member(group, from.MemberID) != nil:
@@ -89,7 +89,7 @@ func (t *term) admitCommit(
 	case from.epoch >= 0 && !t.exists(group, o):
 		return "", int16(membership.IllegalGeneration)
 	}
-	code = t.ask(group, func(g *membership.Group, now time.Duration) membership.Code {
+	code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code {
 		if protocolType, _ = g.Protocol(); from.transactional {
 			return admitTransactional(g, now, from.Identity, from.epoch)
 		}
@@ -98,10 +98,10 @@ func (t *term) admitCommit(
 	return protocolType, code
 }
 
-func (k *catalog) admitCommit(group string, from committer, commits map[partition]offset) int16 {
+func (k *catalog) admitCommit(group string, from committer, commits map[partition]committedOffset) int16 {
 	m := k.member(group, from.MemberID)
 	switch {
-	case from.epoch < 0 && (k.occupied(group) == nil || from.transactional && from.Identity == membership.Identity{}):
+	case from.epoch < 0 && (k.nonEmptyGroup(group) == nil || from.transactional && from.Identity == membership.Identity{}):
 		return 0
 	case m == nil && from.InstanceID != "" && k.hasClassicInstance(group, from.InstanceID):
 		return int16(reconcile.FencedInstance)
@@ -125,7 +125,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 
 // hasClassicInstance reports whether a classic member of a consumer group has an instance id.
 func (k *catalog) hasClassicInstance(group, instanceID string) bool {
-	g := k.occupied(group)
+	g := k.nonEmptyGroup(group)
 	if g == nil {
 		return false
 	}

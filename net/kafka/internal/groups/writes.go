@@ -5,34 +5,34 @@ import (
 	"sync/atomic"
 )
 
-// writes tracks submitted writes, whose outcomes may arrive out of order. It is safe for concurrent use.
-type writes struct {
+// writeTracker tracks submitted writes, whose outcomes may arrive out of order. It is safe for concurrent use.
+type writeTracker struct {
 	// failed is set before the channel of a failed write, or of any later one, is closed.
 	failed atomic.Bool
 
-	mu   sync.Mutex
-	open []*write // from the oldest that has not ended
+	mu       sync.Mutex
+	inFlight []*trackedWrite // from the oldest that has not ended
 }
 
-type write struct {
+type trackedWrite struct {
 	ended   bool
 	settled chan struct{}
 }
 
-// begin adds a write. settled is closed once end was called for it and for all earlier ones.
-func (ws *writes) begin() (settled <-chan struct{}, end func(error)) {
+// beginWrite adds a write. settled is closed once end was called for it and for all earlier ones.
+func (ws *writeTracker) beginWrite() (settled <-chan struct{}, end func(error)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w := &write{settled: make(chan struct{})}
-	ws.open = append(ws.open, w)
+	w := &trackedWrite{settled: make(chan struct{})}
+	ws.inFlight = append(ws.inFlight, w)
 	return w.settled, func(err error) {
 		if err != nil {
 			ws.failed.Store(true)
 		}
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
-		for w.ended = true; len(ws.open) > 0 && ws.open[0].ended; ws.open = ws.open[1:] {
-			close(ws.open[0].settled)
+		for w.ended = true; len(ws.inFlight) > 0 && ws.inFlight[0].ended; ws.inFlight = ws.inFlight[1:] {
+			close(ws.inFlight[0].settled)
 		}
 	}
 }

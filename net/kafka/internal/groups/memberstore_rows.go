@@ -15,16 +15,16 @@ import (
 //	        | count u32 | members
 //	member  member id | instance id | client id | host | session_timeout_ms u32 | rebalance_timeout_ms u32
 //	        | assignment | count u32 | protocols, each a name and its metadata
-const rosterVersion = 1
+const membersRowVersion = 1
 
-var errMalformedRoster = errors.New("the row is malformed")
+var errMalformedMembers = errors.New("the row is malformed")
 
 func appendText[T string | []byte](dst []byte, text T) []byte {
 	return append(be.AppendUint32(dst, uint32(len(text))), text...)
 }
 
-func encodeRoster(cluster [16]byte, s *membership.Snapshot) []byte {
-	b := append(be.AppendUint32(append([]byte{rosterVersion}, cluster[:]...), uint32(s.Generation)), 0)
+func encodeMembers(cluster [16]byte, s *membership.Snapshot) []byte {
+	b := append(be.AppendUint32(append([]byte{membersRowVersion}, cluster[:]...), uint32(s.Generation)), 0)
 	if s.Rebalancing {
 		b[len(b)-1] = 1
 	}
@@ -45,9 +45,9 @@ func encodeRoster(cluster [16]byte, s *membership.Snapshot) []byte {
 	return b
 }
 
-// decodeRoster is the reverse of encodeRoster. The snapshot aliases value.
-func decodeRoster(value []byte) (cluster [16]byte, s membership.Snapshot, err error) {
-	r := newRosterReader(value)
+// decodeMembers is the reverse of encodeMembers. The snapshot aliases value.
+func decodeMembers(value []byte) (cluster [16]byte, s membership.Snapshot, err error) {
+	r := newRowReader(value)
 	version := r.U8()
 	copy(cluster[:], r.Take(len(cluster)))
 	s.Generation = int32(r.U32())
@@ -56,18 +56,18 @@ func decodeRoster(value []byte) (cluster [16]byte, s membership.Snapshot, err er
 	for n := r.count(membership.MaxMembers); n > 0 && !r.Bad; n-- {
 		s.Members = append(s.Members, r.member(s.ProtocolType))
 	}
-	if r.Bad || len(r.Rest) > 0 || version != rosterVersion || rebalancing > 1 {
-		return cluster, membership.Snapshot{}, errMalformedRoster
+	if r.Bad || len(r.Rest) > 0 || version != membersRowVersion || rebalancing > 1 {
+		return cluster, membership.Snapshot{}, errMalformedMembers
 	}
 	return cluster, s, nil
 }
 
-// rosterReader decodes the fields of a row.
-type rosterReader struct{ bytereader.Reader }
+// rowReader decodes the fields of a row.
+type rowReader struct{ bytereader.Reader }
 
-func newRosterReader(b []byte) rosterReader { return rosterReader{bytereader.Reader{Rest: b}} }
+func newRowReader(b []byte) rowReader { return rowReader{bytereader.Reader{Rest: b}} }
 
-func (r *rosterReader) member(protocolType string) (m membership.StoredMember) {
+func (r *rowReader) member(protocolType string) (m membership.StoredMember) {
 	m.MemberID, m.InstanceID, m.ClientID, m.Host = r.text(), r.text(), r.text(), r.text()
 	m.SessionTimeout = time.Duration(r.U32()) * time.Millisecond
 	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
@@ -76,23 +76,23 @@ func (r *rosterReader) member(protocolType string) (m membership.StoredMember) {
 		m.Protocols = append(m.Protocols, membership.Protocol{Name: r.text(), Metadata: r.bytes()})
 	}
 	if protocolType == consumerProtocol {
-		m.Topics = subscription(m.Protocols)
+		m.Topics = decodeSubscription(m.Protocols)
 	}
 	return m
 }
 
 // bytes reads a length and that many bytes. An empty field is nil.
-func (r *rosterReader) bytes() []byte {
+func (r *rowReader) bytes() []byte {
 	if n := r.U32(); n > 0 {
 		return r.Take(int(n))
 	}
 	return nil
 }
 
-func (r *rosterReader) text() string { return string(r.bytes()) }
+func (r *rowReader) text() string { return string(r.bytes()) }
 
 // count reads a number from 1 to most.
-func (r *rosterReader) count(most uint32) uint32 {
+func (r *rowReader) count(most uint32) uint32 {
 	n := r.U32()
 	r.Bad = r.Bad || n == 0 || n > most
 	if r.Bad {

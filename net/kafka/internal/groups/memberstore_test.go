@@ -33,23 +33,23 @@ func TestRosterRow_KeepsItsBytes(t *testing.T) {
 		00000001 74 00000001 70 00000001 6d 00000001
 		00000001 6d 00000001 69 00000001 63 00000001 68 00001770 0000ea60
 		00000001 61 00000001 00000001 70 00000001 64`), ""))
-	if got := encodeRoster([16]byte{7}, sampleSnapshot(5)); !bytes.Equal(got, want) {
+	if got := encodeMembers([16]byte{7}, sampleSnapshot(5)); !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
-	if _, s, err := decodeRoster(want); err != nil || !reflect.DeepEqual(&s, sampleSnapshot(5)) {
+	if _, s, err := decodeMembers(want); err != nil || !reflect.DeepEqual(&s, sampleSnapshot(5)) {
 		t.Errorf("decoded %+v, %v", s, err)
 	}
 	for n := range want {
-		if _, _, err := decodeRoster(want[:n]); err == nil {
+		if _, _, err := decodeMembers(want[:n]); err == nil {
 			t.Errorf("the first %d bytes are accepted", n)
 		}
 	}
 }
 
 func FuzzDecodeRoster(f *testing.F) {
-	f.Add(encodeRoster([16]byte{7}, sampleSnapshot(5)))
+	f.Add(encodeMembers([16]byte{7}, sampleSnapshot(5)))
 	f.Fuzz(func(t *testing.T, row []byte) {
-		if cluster, s, err := decodeRoster(row); err == nil && !bytes.Equal(encodeRoster(cluster, &s), row) {
+		if cluster, s, err := decodeMembers(row); err == nil && !bytes.Equal(encodeMembers(cluster, &s), row) {
 			t.Errorf("%x decodes to %+v, which encodes differently", row, s)
 		}
 	})
@@ -81,25 +81,25 @@ func (m *memoryTable) Rows(context.Context) (rows []coord.Row, _ error) {
 	return rows, nil
 }
 
-func (m *memoryTable) roster(cluster byte) *roster {
-	return newRoster(m, [16]byte{cluster}, func() bool { return true }, slog.New(slog.DiscardHandler))
+func (m *memoryTable) roster(cluster byte) *memberStore {
+	return newMemberStore(m, [16]byte{cluster}, func() bool { return true }, slog.New(slog.DiscardHandler))
 }
 
 func TestRoster_NoResponseWhileTheRowIsOutdated(t *testing.T) {
 	table := &memoryTable{rows: map[string][]byte{}}
 	r := table.roster(1)
-	if r.store("g", sampleSnapshot(1)); !r.settle(t.Context(), "g") || table.rows["g"] == nil {
+	if r.store("g", sampleSnapshot(1)); !r.awaitStored(t.Context(), "g") || table.rows["g"] == nil {
 		t.Fatal("the first generation is not stored")
 	}
 	table.failPuts, table.failDeletes = true, true
 	r.store("g", sampleSnapshot(2))
 	for range 2 {
-		if r.settle(t.Context(), "g") {
+		if r.awaitStored(t.Context(), "g") {
 			t.Fatal("members may learn of the second generation while the first is stored")
 		}
 	}
 	table.failDeletes = false
-	if !r.settle(t.Context(), "g") || len(table.rows) > 0 {
+	if !r.awaitStored(t.Context(), "g") || len(table.rows) > 0 {
 		t.Errorf("a group that cannot be stored must work without a row, but the rows are %q", table.rows)
 	}
 }
@@ -126,7 +126,7 @@ func TestRoster_ALeaveIsConfirmedOnlyOnceItIsStored(t *testing.T) {
 
 func TestRoster_ALeaveThatCannotBeStoredIsNotConfirmed(t *testing.T) {
 	withConversionRig(t, nil, func(r *conversionRig) {
-		r.roster.table = &memoryTable{failDeletes: true}
+		r.memberStore.table = &memoryTable{failDeletes: true}
 		_, failed := r.leave("g", r.classic)
 		expect(r.rig, failed, api.ErrCoordinatorNotAvailable)
 	})
@@ -136,7 +136,7 @@ func TestRoster_AGroupIsNotDeletedWhileItsRowHasAMemberThatTimedOut(t *testing.T
 	withConversionRig(t, nil, func(r *conversionRig) {
 		table := &memoryTable{rows: r.classicRows.stored.rows, failDeletes: true}
 		r.mu.Lock() // the group's timer uses the table
-		r.roster.table = table
+		r.memberStore.table = table
 		r.mu.Unlock()
 		time.Sleep(2 * r.classicJoin().SessionTimeout)
 		synctest.Wait()
@@ -149,8 +149,8 @@ func TestRoster_AGroupIsNotDeletedWhileItsRowHasAMemberThatTimedOut(t *testing.T
 
 func TestRoster_LoadsOnlyItsOwnClustersSoundRows(t *testing.T) {
 	table := &memoryTable{failDeletes: true, rows: map[string][]byte{
-		"own":      encodeRoster([16]byte{1}, sampleSnapshot(1)),
-		"restored": encodeRoster([16]byte{2}, sampleSnapshot(1)),
+		"own":      encodeMembers([16]byte{1}, sampleSnapshot(1)),
+		"restored": encodeMembers([16]byte{2}, sampleSnapshot(1)),
 		"damaged":  {9},
 	}}
 	r, loaded := table.roster(1), ""
