@@ -21,8 +21,9 @@ var kafkaStates = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
 
-// inspect is Call.Transactions for a request that only reads. Below the feature level there is nothing to read.
-func inspect(c *api.Call, f func(*kafkatxn.Machine)) int16 {
+// readTransactions runs f on the coordinator's state, or returns an error code. Below the feature level for
+// transactions it skips f and returns 0.
+func readTransactions(c *api.Call, f func(*kafkatxn.Machine)) int16 {
 	if c.TransactionsEnabled() != nil {
 		return 0
 	}
@@ -45,7 +46,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 		return resp // clients ask every node and merge the lists
 	}
 	var all []kafkatxn.Description
-	if inspect(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
+	if readTransactions(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
 		resp.ErrorCode = codeLoadInProgress // the only code on which clients repeat this request
 		return resp
 	}
@@ -78,14 +79,14 @@ func listFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kaf
 	producers := slices.Sorted(slices.Values(req.ProducerIDFilters))
 	nowMs, longerMs := now.UnixMilli(), req.DurationFilterMillis
 	return func(d kafkatxn.Description) bool {
-		return passes(states, d.State.String()) && passes(producers, d.Producer.ID) &&
+		return matchesFilter(states, d.State.String()) && matchesFilter(producers, d.Producer.ID) &&
 			(longerMs < 0 || d.State == kafkatxn.Ongoing && nowMs-int64(d.StartedMs) > longerMs) &&
 			(pattern == nil || pattern.FindString(d.ID) == d.ID)
 	}, true
 }
 
-// passes reports whether a sorted filter is empty or has v.
-func passes[T cmp.Ordered](filter []T, v T) bool {
+// matchesFilter reports whether a sorted filter is empty or has v.
+func matchesFilter[T cmp.Ordered](filter []T, v T) bool {
 	_, found := slices.BinarySearch(filter, v)
 	return found || len(filter) == 0
 }
@@ -155,7 +156,7 @@ type activeProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer
 	var refused int16
-	if inspect(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	if readTransactions(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp := kmsg.NewPtrDescribeProducersResponse()
@@ -169,7 +170,7 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 		}
 		out := make([]kmsg.DescribeProducersResponseTopicPartition, len(rt.Partitions))
 		for i, index := range rt.Partitions {
-			p, code := locate(topic, missing, index)
+			p, code := locatePartition(topic, missing, index)
 			out[i].Partition, out[i].ErrorCode = index, code
 			if code != 0 {
 				continue
@@ -195,7 +196,7 @@ func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	var refused int16
 	if !c.May(access.Need{Action: access.ManageCluster}) {
 		refused = api.ErrClusterAuthorizationFailed
-	} else if inspect(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+	} else if readTransactions(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
 		refused = api.ErrNotLeaderOrFollower
 	}
 	resp, results := kmsg.NewPtrWriteTxnMarkersResponse(), map[string]int16{} // by transactional id
@@ -208,7 +209,7 @@ func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 			}
 			id := writers[p][i].ID
 			if _, tried := results[id]; !tried {
-				results[id] = abort(c, id, producer)
+				results[id] = abortTransaction(c, id, producer)
 			}
 			return results[id]
 		}
@@ -217,7 +218,7 @@ func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 			topic, missing := c.Topic(rt.Topic)
 			partitions := make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(rt.Partitions))
 			for i, index := range rt.Partitions {
-				p, code := locate(topic, cmp.Or(refused, missing), index)
+				p, code := locatePartition(topic, cmp.Or(refused, missing), index)
 				if code == 0 {
 					code = abortIn(p)
 				}
@@ -232,9 +233,9 @@ func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	return resp
 }
 
-func abort(c *api.Call, id string, p kafkatxn.Producer) int16 {
+func abortTransaction(c *api.Call, id string, p kafkatxn.Producer) int16 {
 	caller := c.Transactor(id, p.ID, p.Epoch)
-	code := request(c, id, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.Abort(caller, done) })
+	code := runRequest(c, id, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.Abort(caller, done) })
 	switch code {
 	case 0:
 		c.Session.Changed(access.Change{Op: "transaction.abort", Group: id, Detail: "protocol=kafka"})

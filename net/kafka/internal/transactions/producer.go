@@ -44,15 +44,15 @@ func Routes(offsets *groups.Coordinator) []api.Route {
 	}
 }
 
-// request runs one of the machine's requests and waits for its result.
-func request(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) int16 {
+// runRequest submits a request to the transaction coordinator and waits for its result.
+func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) int16 {
 	return c.Transact(id, func(done func(kafkatxn.Code)) int16 {
 		return c.Transactions(func(m *kafkatxn.Machine) { f(m, done) })
 	})
 }
 
-// forVersion returns the code for a request that has had PRODUCER_FENCED since some version.
-func forVersion(code, version, since int16) int16 {
+// codeForVersion replaces PRODUCER_FENCED in versions before since, which lack that code.
+func codeForVersion(code, version, since int16) int16 {
 	if version < since {
 		return api.WithoutFenced(code)
 	}
@@ -75,22 +75,22 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 		code = api.ErrInvalidRequest
 	}
 	if code == 0 {
-		code = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+		code = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
 			m.Init(caller, timeout, rand.Int64(), func(p kafkatxn.Producer, code kafkatxn.Code) {
 				given = p
 				done(code)
 			})
 		})
 	}
-	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = forVersion(code, req.Version, 4), -1, -1
+	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = codeForVersion(code, req.Version, 4), -1, -1
 	if code == 0 {
 		resp.ProducerID, resp.ProducerEpoch = given.ID, given.Epoch
 	}
 	return resp
 }
 
-// locate returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
-func locate(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
+// locatePartition returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
 	switch {
 	case code != 0:
 		return kafkatxn.Partition{}, code
@@ -118,7 +118,7 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		}
 		out := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(rt.Partitions))
 		for i, index := range rt.Partitions {
-			p, code := locate(topic, cmp.Or(refused, missing), index)
+			p, code := locatePartition(topic, cmp.Or(refused, missing), index)
 			if code == 0 && topic.Settings.Import.Copying() {
 				code = api.ErrUnknownTopicOrPartition // in this response clients retry it, unlike NOT_ENOUGH_REPLICAS
 			}
@@ -135,15 +135,15 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		resp.Topics = append(resp.Topics, kmsg.AddPartitionsToTxnResponseTopic{Topic: rt.Topic, Partitions: out})
 	}
 	if result == 0 && len(partitions) > 0 {
-		result = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+		result = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
 			m.AddPartitions(caller, partitions, done)
 		})
 	} else if result == 0 && spread {
-		result = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
+		result = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			t.Partitions[i].ErrorCode = cmp.Or(t.Partitions[i].ErrorCode, forVersion(result, req.Version, 2))
+			t.Partitions[i].ErrorCode = cmp.Or(t.Partitions[i].ErrorCode, codeForVersion(result, req.Version, 2))
 		}
 	}
 	return resp
@@ -156,9 +156,9 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 		code = api.ErrGroupAuthorizationFailed
 	}
 	if code == 0 {
-		code = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
+		code = runRequest(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
 	}
-	return &kmsg.AddOffsetsToTxnResponse{ErrorCode: forVersion(code, req.Version, 2)}
+	return &kmsg.AddOffsetsToTxnResponse{ErrorCode: codeForVersion(code, req.Version, 2)}
 }
 
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
@@ -179,7 +179,7 @@ func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) k
 		code = offsets.EndTransaction(c, caller.ID, end)
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
-	resp.ErrorCode = forVersion(code, req.Version, 2)
+	resp.ErrorCode = codeForVersion(code, req.Version, 2)
 	if code == 0 {
 		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
 	}
