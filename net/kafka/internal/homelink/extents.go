@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// measureEvery is how often a secondary tells the home where its partitions end, for the lag of Kafka groups.
-const measureEvery = 5 * time.Second
+// measureInterval is how often a secondary tells the home where its partitions end, for the lag of Kafka groups.
+const measureInterval = 5 * time.Second
 
 // Extent has a partition's first and last sequence.
 type Extent [2]uint64
@@ -40,28 +40,29 @@ func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error)
 	return extents, nil
 }
 
-// measureEnds has a goroutine of its own because it waits for the delivery loops, which reports must not.
-func (r *reporter) measureEnds(ctx context.Context) {
+// measureLoop measures the local partitions periodically. It has its own goroutine because it waits for the delivery
+// loops, which must not delay reports.
+func (r *reporter) measureLoop(ctx context.Context) {
 	for {
 		if e := r.link.opts.View().Engine; e != nil {
 			if extents, err := Measure(ctx, e); err == nil {
-				r.extents.Store(&extents)
+				r.unsentExtents.Store(&extents)
 			}
 		}
-		if ctxtime.Sleep(ctx, measureEvery) != nil {
+		if ctxtime.Sleep(ctx, measureInterval) != nil {
 			return
 		}
 	}
 }
 
-// endTable has the extents that each secondary last reported to the home. It is safe for concurrent use.
-type endTable struct {
+// extentTable has the extents that each secondary last reported to the home. It is safe for concurrent use.
+type extentTable struct {
 	mu        sync.Mutex
 	byCluster map[kafkahome.ID]map[uint64][]Extent
 }
 
 // store replaces a secondary's extents, and forgets those of former members.
-func (t *endTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *kafkahome.Cluster) {
+func (t *extentTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *kafkahome.Cluster) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byCluster == nil {
@@ -73,8 +74,8 @@ func (t *endTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *k
 	})
 }
 
-// forget drops all extents. Only the leader gets reports, so any other node's would grow old unnoticed.
-func (t *endTable) forget() {
+// reset drops all extents. Only the leader gets reports, so any other node's would grow old unnoticed.
+func (t *extentTable) reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.byCluster = nil
@@ -88,9 +89,9 @@ func (l *Link) Extent(r *protocol.TopicRoute, partition int) (extent coord.Parti
 		return extent, false, false
 	}
 	outdated = l.table.silent(r.Shares[share].Group, time.Now())
-	l.ends.mu.Lock()
-	defer l.ends.mu.Unlock()
-	extents := l.ends.byCluster[r.Shares[share].ClusterID][r.ID]
+	l.extents.mu.Lock()
+	defer l.extents.mu.Unlock()
+	extents := l.extents.byCluster[r.Shares[share].ClusterID][r.ID]
 	if int(local) >= len(extents) {
 		return extent, false, false
 	}

@@ -28,15 +28,15 @@ func (l *Link) Forward(
 func (l *Link) ForwardToHome(
 	ctx context.Context, home kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
 ) ([]byte, error) {
-	for !l.heardHomeWithin(silentAfter) {
-		if !l.isNew() || ctxtime.Sleep(ctx, pollEvery) != nil {
+	for !l.heardHomeWithin(silenceTimeout) {
+		if !l.isNewLeader() || ctxtime.Sleep(ctx, pollInterval) != nil {
 			return nil, ErrHomeSilent
 		}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		for l.heardHomeWithin(silentAfter) && ctxtime.Sleep(ctx, pollEvery) == nil {
+		for l.heardHomeWithin(silenceTimeout) && ctxtime.Sleep(ctx, pollInterval) == nil {
 		}
 		cancel(ErrHomeSilent)
 	}()
@@ -47,8 +47,8 @@ func (l *Link) ForwardToHome(
 	return response, err
 }
 
-// pool lends connections to other members, each for one request at a time. It is safe for concurrent use.
-type pool struct {
+// connPool holds connections to other members. Each serves one request at a time. It is safe for concurrent use.
+type connPool struct {
 	dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 
 	mu     sync.Mutex
@@ -64,7 +64,7 @@ type memberConns struct {
 	idle  []kafkahome.Conn // guarded by the pool's lock
 }
 
-func (p *pool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLink) ([]byte, error) {
+func (p *connPool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLink) ([]byte, error) {
 	conns := p.connsOf(to)
 	select {
 	case conns.slots <- struct{}{}:
@@ -72,10 +72,10 @@ func (p *pool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLi
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	for conn := p.take(conns); conn != nil; conn = p.take(conns) {
+	for conn := p.takeIdle(conns); conn != nil; conn = p.takeIdle(conns) {
 		result, err := conn.KafkaLink(ctx, m)
 		if !errors.Is(err, protocol.CodeAccessDenied) {
-			p.give(conns, conn)
+			p.putIdle(conns, conn)
 			return result, err
 		}
 		_ = conn.Close() // it logged in with a token that has been replaced
@@ -85,17 +85,17 @@ func (p *pool) call(ctx context.Context, to kafkahome.Member, m protocol.KafkaLi
 		conn, err := p.dial(ctx, to)
 		if err == nil {
 			result, err := conn.KafkaLink(ctx, m)
-			p.give(conns, conn)
+			p.putIdle(conns, conn)
 			return result, err
 		}
-		if errors.Is(err, protocol.CodeAuthFailed) || ctxtime.Sleep(ctx, reportEvery) != nil {
+		if errors.Is(err, protocol.CodeAuthFailed) || ctxtime.Sleep(ctx, reportInterval) != nil {
 			return nil, err
 		}
 	}
 }
 
 // connsOf returns a member's connections, and closes those to its former addresses.
-func (p *pool) connsOf(m kafkahome.Member) *memberConns {
+func (p *connPool) connsOf(m kafkahome.Member) *memberConns {
 	p.mu.Lock()
 	conns := p.byName[m.Group]
 	var outdated []kafkahome.Conn
@@ -115,8 +115,8 @@ func (p *pool) connsOf(m kafkahome.Member) *memberConns {
 	return conns
 }
 
-// take returns an idle connection, or nil.
-func (p *pool) take(conns *memberConns) kafkahome.Conn {
+// takeIdle returns an idle connection, or nil.
+func (p *connPool) takeIdle(conns *memberConns) kafkahome.Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := len(conns.idle) - 1
@@ -128,7 +128,7 @@ func (p *pool) take(conns *memberConns) kafkahome.Conn {
 	return conn
 }
 
-func (p *pool) give(conns *memberConns, conn kafkahome.Conn) {
+func (p *connPool) putIdle(conns *memberConns, conn kafkahome.Conn) {
 	p.mu.Lock()
 	keep := !p.closed && p.byName[conns.member.Group] == conns
 	if keep {
@@ -140,7 +140,7 @@ func (p *pool) give(conns *memberConns, conn kafkahome.Conn) {
 	}
 }
 
-func (p *pool) close() {
+func (p *connPool) close() {
 	p.mu.Lock()
 	var idle []kafkahome.Conn
 	for _, conns := range p.byName {

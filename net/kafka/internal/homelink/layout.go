@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Layout says who leads where at one moment, in Kafka's terms. In the zero value nobody leads.
+// Layout is a snapshot of the brokers and leaders of all replica groups. The zero value has no leaders.
 type Layout struct {
 	// Brokers ascend by id, so the home's come first.
 	Brokers []kmsg.MetadataResponseBroker
@@ -19,8 +19,9 @@ type Layout struct {
 	groups map[string]kmsg.MetadataResponseTopicPartition
 }
 
-// leaderless describes a partition of a replica group that nothing is known of.
-var leaderless = kmsg.MetadataResponseTopicPartition{ErrorCode: api.ErrLeaderNotAvailable, Leader: -1, LeaderEpoch: -1}
+// leaderlessPartition describes a partition of a replica group that nothing is known of.
+var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.ErrLeaderNotAvailable, Leader: -1,
+	LeaderEpoch: -1}
 
 // newLayout translates descriptions of members of c for the clients of the internal or the external port.
 func newLayout(c *kafkahome.Cluster, groups []Group, external bool) Layout {
@@ -33,7 +34,7 @@ func newLayout(c *kafkahome.Cluster, groups []Group, external bool) Layout {
 }
 
 func (l *Layout) add(m *kafkahome.Member, g *Group, external bool) {
-	p, isHome := leaderless, m.Slot == 0
+	p, isHome := leaderlessPartition, m.Slot == 0
 	for _, n := range g.Nodes {
 		id, addr := m.BrokerID(n.ID), n.Internal
 		if external {
@@ -87,7 +88,7 @@ func (l *Layout) Partitions(r *protocol.TopicRoute) []kmsg.MetadataResponseTopic
 	for _, share := range r.Shares {
 		p, known := l.groups[share.Group]
 		if !known {
-			p = leaderless
+			p = leaderlessPartition
 		}
 		for range share.Partitions {
 			p.Partition = int32(len(partitions))

@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	reportEvery = 250 * time.Millisecond
-	// silentAfter is how long a replica group may go unheard before it counts as leaderless. It outlasts a failover.
-	silentAfter = 3 * time.Second
+	reportInterval = 250 * time.Millisecond
+	// silenceTimeout is how long a replica group may go unheard before it counts as leaderless. It outlasts a failover.
+	silenceTimeout = 3 * time.Second
 	// firstReportWait is how long a new leader waits to hear from the others before it responds without them.
 	firstReportWait = time.Second
-	// pollEvery paces the waits for a report.
-	pollEvery = 20 * time.Millisecond
+	// pollInterval paces the waits for a report.
+	pollInterval = 20 * time.Millisecond
 )
 
 // Options configures a Link.
@@ -44,16 +44,16 @@ type Options struct {
 // Link is one node's end of the link. Its methods are safe for concurrent use.
 type Link struct {
 	opts      Options
-	table     table
-	ends      endTable
+	table     groupTable
+	extents   extentTable
 	directory directoryCache
-	pool      *pool
-	// idleAt is when Run last saw this node not leading a member.
-	idleAt atomic.Pointer[time.Time]
-	// homeAt is when the home last responded to a report, or nil.
-	homeAt atomic.Pointer[time.Time]
-	// failure is why the last report to the home failed, or nil.
-	failure atomic.Pointer[error]
+	pool      *connPool
+	// lastNotLeading is when Run last saw this node not leading a member.
+	lastNotLeading atomic.Pointer[time.Time]
+	// lastHomeResponse is when the home last responded to a report, or nil.
+	lastHomeResponse atomic.Pointer[time.Time]
+	// lastReportErr is why the last report to the home failed, or nil.
+	lastReportErr atomic.Pointer[error]
 }
 
 // New returns a Link that is idle until Run is called.
@@ -63,8 +63,8 @@ func New(o Options) *Link {
 			return nil, errors.New("this listener has no way to other replica groups")
 		}
 	}
-	l := &Link{opts: o, pool: &pool{dial: o.Dial}}
-	l.idleAt.Store(new(time.Now()))
+	l := &Link{opts: o, pool: &connPool{dial: o.Dial}}
+	l.lastNotLeading.Store(new(time.Now()))
 	return l
 }
 
@@ -75,8 +75,9 @@ type term struct {
 	version uint64
 }
 
-// leads returns the replica group's membership if this node leads it, and it is no restored copy. Otherwise it is nil.
-func leads(v *engine.View) *kafkahome.State {
+// membershipIfLeader returns the replica group's membership if this node leads it, and it is no restored copy.
+// Otherwise it is nil.
+func membershipIfLeader(v *engine.View) *kafkahome.State {
 	if s := api.Membership(v); v.Writable && s.Includes(v.ClusterID) {
 		return s
 	}
@@ -89,16 +90,16 @@ func (l *Link) Run(ctx context.Context) {
 	var current term
 	var silent []string
 	stop := func() {}
-	for ctxtime.Sleep(ctx, reportEvery) == nil {
+	for ctxtime.Sleep(ctx, reportInterval) == nil {
 		var next term
 		v := l.opts.View()
-		s := leads(&v)
+		s := membershipIfLeader(&v)
 		if s != nil {
 			next = term{v.Engine, v.Epoch, s.Cluster.Version}
-			silent = l.logChanges(silent, l.Silent(&v))
+			silent = l.logSilenceChanges(silent, l.Silent(&v))
 		} else {
-			l.idleAt.Store(new(time.Now()))
-			l.ends.forget()
+			l.lastNotLeading.Store(new(time.Now()))
+			l.extents.reset()
 		}
 		if next != current {
 			stop()
@@ -120,7 +121,7 @@ func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func(
 			r := &reporter{link: l, to: m}
 			running.Go(func() { r.run(ctx) })
 			if m.Slot == 0 {
-				running.Go(func() { r.measureEnds(ctx) })
+				running.Go(func() { r.measureLoop(ctx) })
 			}
 		}
 	}
@@ -130,13 +131,13 @@ func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func(
 	}
 }
 
-func (l *Link) logChanges(was, silent []string) []string {
+func (l *Link) logSilenceChanges(was, silent []string) []string {
 	for _, name := range silent {
 		if slices.Contains(was, name) {
 			continue
 		}
 		attrs := []any{logevent.KafkaGroupSilent.Attr(), "replica_group", name}
-		if err := l.failure.Load(); err != nil {
+		if err := l.lastReportErr.Load(); err != nil {
 			attrs = append(attrs, "error", *err)
 		}
 		l.opts.Log.Warn("a replica group of the Kafka cluster is silent", attrs...)
@@ -153,13 +154,13 @@ func (l *Link) logChanges(was, silent []string) []string {
 // Silent names the other members that this node does not hear from. It is empty unless the node leads a member, and
 // has done so for long enough to tell.
 func (l *Link) Silent(v *engine.View) []string {
-	if s := leads(v); s != nil && time.Since(*l.idleAt.Load()) > silentAfter {
+	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeading.Load()) > silenceTimeout {
 		return l.Unheard(v)
 	}
 	return nil
 }
 
-// Unheard is Silent without the allowance for a new leader.
+// Unheard names the other members without a recent report. Unlike Silent, it gives a new leader no grace period.
 func (l *Link) Unheard(v *engine.View) (names []string) {
 	s := api.Membership(v)
 	if s == nil {
@@ -169,7 +170,7 @@ func (l *Link) Unheard(v *engine.View) (names []string) {
 	for _, m := range s.Cluster.Members {
 		live := slices.ContainsFunc(heard, func(g Group) bool { return g.Name == m.Group && !g.Silent() })
 		if m.Slot == 0 {
-			live = l.heardHomeWithin(silentAfter) // word of it through another secondary does not help to forward
+			live = l.heardHomeWithin(silenceTimeout) // forwarding needs direct contact
 		}
 		if !live && m.Group != s.Self {
 			names = append(names, m.Group)
@@ -179,32 +180,34 @@ func (l *Link) Unheard(v *engine.View) (names []string) {
 }
 
 func (l *Link) heardHomeWithin(d time.Duration) bool {
-	at := l.homeAt.Load()
+	at := l.lastHomeResponse.Load()
 	return at != nil && time.Since(*at) <= d
 }
 
-// isNew reports whether this node may have begun to lead too recently to have heard from the others.
-func (l *Link) isNew() bool { return time.Since(*l.idleAt.Load()) < reportEvery+firstReportWait }
+// isNewLeader reports whether this node may have begun to lead too recently to have heard from the others.
+func (l *Link) isNewLeader() bool {
+	return time.Since(*l.lastNotLeading.Load()) < reportInterval+firstReportWait
+}
 
 // Layout returns who leads where, for the clients of the internal or the external port. Only a leader knows. A new one
 // first waits a moment for reports, since a client that hears of a missing leader takes seconds to ask again.
 func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout {
-	s := leads(v)
+	s := membershipIfLeader(v)
 	if s == nil {
 		return Layout{}
 	}
-	for l.isNew() && len(l.Unheard(v)) > 0 && ctxtime.Sleep(ctx, pollEvery) == nil {
+	for l.isNewLeader() && len(l.Unheard(v)) > 0 && ctxtime.Sleep(ctx, pollInterval) == nil {
 	}
-	return newLayout(&s.Cluster, l.groups(v, s), external)
+	return newLayout(&s.Cluster, l.knownGroups(v, s), external)
 }
 
-// groups returns all that this leader knows of the members, itself included.
-func (l *Link) groups(v *engine.View, s *kafkahome.State) []Group {
-	return append(l.table.list(&s.Cluster, time.Now()), l.describe(v, s))
+// knownGroups returns all that this leader knows of the members, itself included.
+func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []Group {
+	return append(l.table.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
 }
 
-// describe returns this leader's description of its replica group.
-func (l *Link) describe(v *engine.View, s *kafkahome.State) Group {
+// describeOwnGroup returns this leader's description of its replica group.
+func (l *Link) describeOwnGroup(v *engine.View, s *kafkahome.State) Group {
 	own := s.Own()
 	g := Group{Name: own.Group, ClusterID: own.ClusterID, Epoch: v.Epoch + own.EpochBase(), Leader: int32(v.Leader)}
 	g.Nodes = l.opts.Nodes(v, own)

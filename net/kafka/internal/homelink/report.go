@@ -22,9 +22,9 @@ import (
 const (
 	// reportTimeout leaves the connection time to find a new leader past one that hangs.
 	reportTimeout = 5 * time.Second
-	// homeDoubt is how long the home may go unheard before secondaries report to each other. They then know of each
-	// other before what the home has told them expires.
-	homeDoubt = time.Second
+	// peerReportDelay is how long the home may be silent before secondaries report to each other. It is below
+	// silenceTimeout, so their reports arrive before those that the home passed on expire.
+	peerReportDelay = time.Second
 )
 
 // Report is the body of protocol.KafkaLinkReport.
@@ -32,11 +32,11 @@ type Report struct {
 	Group Group `json:"group"`
 	// Directory is the digest of the sender's copy.
 	Directory kafkahome.ID `json:"directory"`
-	// Extents has the sender's partitions by route id, every measureEvery.
+	// Extents has the sender's partitions by route id, every measureInterval.
 	Extents map[uint64][]Extent `json:"extents,omitempty"`
 }
 
-// Response is its result.
+// Response is the result of a Report.
 type Response struct {
 	Groups []Group `json:"groups"`
 	// Directory is set if the home's differs from the sender's copy.
@@ -49,7 +49,7 @@ var ErrNotLeading = errors.New("this node does not lead")
 // Receive takes another member's report.
 func (l *Link) Receive(r Report) (Response, error) {
 	v := l.opts.View()
-	s := leads(&v)
+	s := membershipIfLeader(&v)
 	var err error
 	switch {
 	case !v.Writable:
@@ -65,14 +65,14 @@ func (l *Link) Receive(r Report) (Response, error) {
 		return Response{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
 	}
 	l.table.merge(r.Group, time.Now())
-	response := Response{Groups: l.groups(&v, s)}
+	response := Response{Groups: l.knownGroups(&v, s)}
 	if !s.IsHome() {
 		return response, nil
 	}
 	if r.Extents != nil {
-		l.ends.store(r.Group.ClusterID, r.Extents, &s.Cluster)
+		l.extents.store(r.Group.ClusterID, r.Extents, &s.Cluster)
 	}
-	if d := l.directory.of(&v); d.digest != r.Directory {
+	if d := l.directory.forView(&v); d.digest != r.Directory {
 		response.Directory = &d.Directory
 	}
 	return response, nil
@@ -83,8 +83,8 @@ type reporter struct {
 	link *Link
 	to   kafkahome.Member
 	conn kafkahome.Conn // nil while there is none
-	// extents waits for the next report.
-	extents atomic.Pointer[map[uint64][]Extent]
+	// unsentExtents is the measurement to include in the next report, or nil.
+	unsentExtents atomic.Pointer[map[uint64][]Extent]
 }
 
 func (r *reporter) run(ctx context.Context) {
@@ -92,12 +92,12 @@ func (r *reporter) run(ctx context.Context) {
 	for {
 		if r.to.Slot == 0 {
 			r.noteOutcome(r.report(ctx))
-		} else if r.link.heardHomeWithin(homeDoubt) {
+		} else if r.link.heardHomeWithin(peerReportDelay) {
 			r.disconnect()
 		} else {
 			_ = r.report(ctx) // the member shows as silent
 		}
-		if ctxtime.Sleep(ctx, reportEvery) != nil {
+		if ctxtime.Sleep(ctx, reportInterval) != nil {
 			return
 		}
 	}
@@ -105,9 +105,9 @@ func (r *reporter) run(ctx context.Context) {
 
 func (r *reporter) noteOutcome(err error) {
 	if err == nil {
-		r.link.failure.Store(nil)
+		r.link.lastReportErr.Store(nil)
 	} else {
-		r.link.failure.Store(&err)
+		r.link.lastReportErr.Store(&err)
 	}
 }
 
@@ -130,12 +130,12 @@ func (r *reporter) report(ctx context.Context) error {
 		r.conn = conn
 	}
 	v := l.opts.View()
-	s := leads(&v)
+	s := membershipIfLeader(&v)
 	if !s.IsSecondary() {
 		return ErrNotLeading
 	}
-	report := Report{Group: l.describe(&v, s), Directory: l.directory.of(&v).digest}
-	if extents := r.extents.Swap(nil); extents != nil {
+	report := Report{Group: l.describeOwnGroup(&v, s), Directory: l.directory.forView(&v).digest}
+	if extents := r.unsentExtents.Swap(nil); extents != nil {
 		report.Extents = *extents
 	}
 	response, err := kafkahome.Call[Response](ctx, r.conn, protocol.KafkaLinkReport, report)
@@ -154,7 +154,7 @@ func (r *reporter) report(ctx context.Context) error {
 	if r.to.Slot != 0 {
 		return nil
 	}
-	l.homeAt.Store(&now)
+	l.lastHomeResponse.Store(&now)
 	if response.Directory == nil {
 		return nil
 	}
@@ -175,8 +175,8 @@ type directory struct {
 	registry *coord.Registry
 }
 
-// of returns the directory of the home, or a secondary's copy.
-func (c *directoryCache) of(v *engine.View) *directory {
+// forView returns the directory of the home, or a secondary's copy.
+func (c *directoryCache) forView(v *engine.View) *directory {
 	if d := c.latest.Load(); d != nil && d.registry == v.Registry {
 		return d
 	}

@@ -41,7 +41,7 @@ type Group struct {
 }
 
 // Silent reports whether the description is too old to name a leader.
-func (g *Group) Silent() bool { return g.Age > silentAfter }
+func (g *Group) Silent() bool { return g.Age > silenceTimeout }
 
 // check returns why the description is not that of a member of c, or nil.
 func (g *Group) check(c *kafkahome.Cluster) error {
@@ -55,21 +55,21 @@ func (g *Group) check(c *kafkahome.Cluster) error {
 	return nil
 }
 
-// table has the latest description of each other replica group. It is safe for concurrent use.
-type table struct {
+// groupTable has the latest description of each other replica group. It is safe for concurrent use.
+type groupTable struct {
 	mu     sync.Mutex
-	groups map[string]entry
+	groups map[string]groupEntry
 }
 
-type entry struct {
+type groupEntry struct {
 	Group
-	// at is when its Age was 0.
-	at time.Time
+	// reportedAt is when its Age was 0.
+	reportedAt time.Time
 }
 
 // merge keeps a description unless the table has a better one. A report of a former leader may arrive after that of its
 // successor, so a higher epoch wins for as long as it is not silent.
-func (t *table) merge(g Group, now time.Time) {
+func (t *groupTable) merge(g Group, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := now.Add(-g.Age)
@@ -77,29 +77,29 @@ func (t *table) merge(g Group, now time.Time) {
 	switch {
 	case !known, was.ClusterID != g.ClusterID:
 	case g.Epoch > was.Epoch && !g.Silent():
-	case g.Epoch < was.Epoch && now.Sub(was.at) <= silentAfter, !at.After(was.at):
+	case g.Epoch < was.Epoch && now.Sub(was.reportedAt) <= silenceTimeout, !at.After(was.reportedAt):
 		return
 	}
 	if t.groups == nil {
-		t.groups = map[string]entry{}
+		t.groups = map[string]groupEntry{}
 	}
-	t.groups[g.Name] = entry{g, at}
+	t.groups[g.Name] = groupEntry{g, at}
 }
 
 // silent reports whether the table has no recent description of a replica group.
-func (t *table) silent(name string, now time.Time) bool {
+func (t *groupTable) silent(name string, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return now.Sub(t.groups[name].at) > silentAfter
+	return now.Sub(t.groups[name].reportedAt) > silenceTimeout
 }
 
 // list returns the descriptions of the members of c that it has, in the order of their slots.
-func (t *table) list(c *kafkahome.Cluster, now time.Time) (groups []Group) {
+func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []Group) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range c.Members {
 		if e, ok := t.groups[m.Group]; ok && e.ClusterID == m.ClusterID {
-			e.Age = max(now.Sub(e.at), 0)
+			e.Age = max(now.Sub(e.reportedAt), 0)
 			groups = append(groups, e.Group)
 		}
 	}

@@ -23,7 +23,7 @@ func report(member int, epoch uint32, leader int32, age time.Duration) Group {
 }
 
 func TestTable_KeepsTheNewestLeader(t *testing.T) {
-	var table table
+	var table groupTable
 	now := time.Unix(1000, 0)
 	for _, step := range []struct {
 		what       string
@@ -56,7 +56,7 @@ func TestLayout_ListsEveryPartition(t *testing.T) {
 	route := protocol.TopicRoute{Shares: []protocol.Share{{Group: "home", Partitions: 1}, {Group: "second", Partitions: 1}}}
 	degraded := report(1, 8, 2, 0)
 	degraded.Nodes[0].Offline, degraded.Nodes[1].Lagging, degraded.Nodes[2].Rack = true, true, "east"
-	const silent = silentAfter + 1
+	const silent = silenceTimeout + 1
 	for name, c := range map[string]struct {
 		groups   []Group
 		external bool
