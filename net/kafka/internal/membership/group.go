@@ -18,14 +18,14 @@ type Group struct {
 	members    []*member // in the order of arrival
 	byID       map[string]*member
 	byInstance map[string]*member
-	// issued has the expiry of each id that was sent with MemberIDRequired.
-	issued map[string]time.Duration
+	// pendingIDs has the expiry of each id that was sent with MemberIDRequired.
+	pendingIDs map[string]time.Duration
 
-	// phaseEnd is when members that have not joined, or after that not synced, are removed.
-	phaseEnd time.Duration
-	// holdUntil is the end of the InitialDelay, or 0.
-	holdUntil time.Duration
-	due       time.Duration
+	// phaseDeadline is when members that have not joined, or after that not synced, are removed.
+	phaseDeadline time.Duration
+	// initialDelayEnd is the end of the InitialDelay, or 0.
+	initialDelayEnd time.Duration
+	nextTick        time.Duration
 
 	budget  *Budget
 	bytes   int
@@ -37,20 +37,20 @@ type Group struct {
 type member struct {
 	Join
 	assignment []byte
-	// joining and syncing are its waiting requests. Its session does not expire while it has one.
-	joining, syncing Ticket
-	expires          time.Duration
-	// synced: it has sent SyncGroup in this generation.
+	// joinTicket and syncTicket identify its waiting requests, or are 0. Its session does not expire while it has one.
+	joinTicket, syncTicket Ticket
+	sessionDeadline        time.Duration
+	// synced is set once it has sent SyncGroup in this generation.
 	synced bool
 }
 
-func (m *member) waiting() bool { return m.joining != 0 || m.syncing != 0 }
+func (m *member) waiting() bool { return m.joinTicket != 0 || m.syncTicket != 0 }
 
 // New returns an empty group.
 func New(budget *Budget) *Group {
 	return &Group{
-		byID: map[string]*member{}, byInstance: map[string]*member{}, issued: map[string]time.Duration{},
-		phaseEnd: Never, due: Never, budget: budget,
+		byID: map[string]*member{}, byInstance: map[string]*member{}, pendingIDs: map[string]time.Duration{},
+		phaseDeadline: Never, nextTick: Never, budget: budget,
 	}
 }
 
@@ -62,18 +62,18 @@ func (g *Group) Replies() []Reply {
 }
 
 // Deadline returns when to call Tick. It may be early, but is never late.
-func (g *Group) Deadline() time.Duration { return g.due }
+func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // State returns the group's phase.
 func (g *Group) State() State { return g.state }
 
 // Unused reports whether the group has no members and expects none, so that it can be discarded.
-func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.issued) == 0 }
+func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingIDs) == 0 }
 
 // Discard returns the memory of an Empty group to the budget. Ids that it has issued become unknown.
 func (g *Group) Discard() {
-	clear(g.issued)
-	g.charge(-g.bytes)
+	clear(g.pendingIDs)
+	g.addBytes(-g.bytes)
 }
 
 // Generation returns the number of completed join phases.
@@ -116,11 +116,11 @@ func (g *Group) Subscribed(topic string) bool {
 
 // Heartbeat extends a member's session and tells it whether it must join again.
 func (g *Group) Heartbeat(now time.Duration, id Identity, generation int32) Code {
-	m, code := g.current(id, generation)
+	m, code := g.findInGeneration(id, generation)
 	if code != OK {
 		return code
 	}
-	if g.touch(now, m); g.state == PreparingRebalance {
+	if g.extendSession(now, m); g.state == PreparingRebalance {
 		return RebalanceInProgress
 	}
 	return OK
@@ -132,12 +132,12 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 	if generation < 0 && g.state == Empty {
 		return OK
 	}
-	m, code := g.current(id, generation)
+	m, code := g.findInGeneration(id, generation)
 	if code != OK {
 		return code
 	}
 	// Members commit before they rejoin, so PreparingRebalance is fine. After that, nobody knows its partitions until the leader syncs.
-	if g.touch(now, m); g.state == CompletingRebalance {
+	if g.extendSession(now, m); g.state == CompletingRebalance {
 		return RebalanceInProgress
 	}
 	return OK
@@ -145,7 +145,7 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 
 // Leave removes a member. A static one may be named by its instance id alone.
 func (g *Group) Leave(now time.Duration, id Identity) Code {
-	if g.withdraw(id.MemberID) {
+	if g.removePendingID(id.MemberID) {
 		if g.state != Empty {
 			g.rebalance(now) // as Kafka does
 		}
@@ -154,64 +154,65 @@ func (g *Group) Leave(now time.Duration, id Identity) Code {
 	if m := g.byInstance[id.InstanceID]; m != nil && id.MemberID == "" {
 		id.MemberID = m.MemberID
 	}
-	m, code := g.find(id)
+	m, code := g.findMember(id)
 	if code == OK {
-		g.evict(now, func(other *member) bool { return other == m })
+		g.removeMembers(now, func(other *member) bool { return other == m })
 	}
 	return code
 }
 
 // Tick applies the timeouts. It returns the ids of the members that it removed.
 func (g *Group) Tick(now time.Duration) (expired []string) {
-	for _, id := range slices.Sorted(maps.Keys(g.issued)) {
-		if g.issued[id] <= now {
-			g.withdraw(id)
+	for _, id := range slices.Sorted(maps.Keys(g.pendingIDs)) {
+		if g.pendingIDs[id] <= now {
+			g.removePendingID(id)
 		}
 	}
-	overdue := g.phaseEnd <= now
-	if g.holdUntil <= now || overdue {
-		g.holdUntil = 0
+	overdue := g.phaseDeadline <= now
+	if g.initialDelayEnd <= now || overdue {
+		g.initialDelayEnd = 0
 	}
-	g.evict(now, func(m *member) bool {
-		gone := !m.waiting() && m.expires <= now || overdue && g.stalls(m)
+	g.removeMembers(now, func(m *member) bool {
+		gone := !m.waiting() && m.sessionDeadline <= now || overdue && g.blocksPhase(m)
 		if gone {
 			expired = append(expired, m.MemberID)
 		}
 		return gone
 	})
-	g.advance(now)
+	g.tryCompleteJoin(now)
 
-	g.due = g.phaseEnd
-	if g.holdUntil != 0 {
-		g.wake(g.holdUntil)
+	g.nextTick = g.phaseDeadline
+	if g.initialDelayEnd != 0 {
+		g.scheduleTick(g.initialDelayEnd)
 	}
-	for _, at := range g.issued {
-		g.wake(at)
+	for _, at := range g.pendingIDs {
+		g.scheduleTick(at)
 	}
 	for _, m := range g.members {
 		if !m.waiting() {
-			g.wake(m.expires)
+			g.scheduleTick(m.sessionDeadline)
 		}
 	}
 	return expired
 }
 
-// stalls reports whether the current phase waits for m. A static member that misses a join phase keeps its place until its session ends.
-func (g *Group) stalls(m *member) bool {
+// blocksPhase reports whether the current phase waits for m. A static member that misses a join phase keeps its place
+// until its session ends.
+func (g *Group) blocksPhase(m *member) bool {
 	if g.state == PreparingRebalance {
-		return m.joining == 0 && m.InstanceID == ""
+		return m.joinTicket == 0 && m.InstanceID == ""
 	}
 	return !m.synced
 }
 
-func (g *Group) wake(at time.Duration) { g.due = min(g.due, at) }
+func (g *Group) scheduleTick(at time.Duration) { g.nextTick = min(g.nextTick, at) }
 
-func (g *Group) touch(now time.Duration, m *member) {
-	m.expires = now + m.SessionTimeout
-	g.wake(m.expires)
+func (g *Group) extendSession(now time.Duration, m *member) {
+	m.sessionDeadline = now + m.SessionTimeout
+	g.scheduleTick(m.sessionDeadline)
 }
 
-func (g *Group) find(id Identity) (*member, Code) {
+func (g *Group) findMember(id Identity) (*member, Code) {
 	m := g.byID[id.MemberID]
 	if id.InstanceID != "" {
 		if m = g.byInstance[id.InstanceID]; m != nil && m.MemberID != id.MemberID {
@@ -224,17 +225,17 @@ func (g *Group) find(id Identity) (*member, Code) {
 	return m, OK
 }
 
-// current is find for requests that name a generation.
-func (g *Group) current(id Identity, generation int32) (*member, Code) {
-	m, code := g.find(id)
+// findInGeneration looks up a member, and checks that the request names the current generation.
+func (g *Group) findInGeneration(id Identity, generation int32) (*member, Code) {
+	m, code := g.findMember(id)
 	if code == OK && generation != g.generation {
 		return nil, IllegalGeneration
 	}
 	return m, code
 }
 
-// evict removes the members for which gone is true and rebalances the rest.
-func (g *Group) evict(now time.Duration, gone func(*member) bool) {
+// removeMembers removes the members for which gone is true and rebalances the rest.
+func (g *Group) removeMembers(now time.Duration, gone func(*member) bool) {
 	before := len(g.members)
 	g.members = slices.DeleteFunc(g.members, func(m *member) bool {
 		if !gone(m) {
@@ -243,7 +244,7 @@ func (g *Group) evict(now time.Duration, gone func(*member) bool) {
 		g.failWaiting(m, UnknownMember)
 		delete(g.byID, m.MemberID)
 		delete(g.byInstance, m.InstanceID)
-		g.charge(-m.size() - len(m.assignment))
+		g.addBytes(-m.size() - len(m.assignment))
 		return true
 	})
 	if len(g.members) < before {
@@ -252,27 +253,27 @@ func (g *Group) evict(now time.Duration, gone func(*member) bool) {
 	}
 }
 
-// withdraw forgets an issued id and reports whether there was one.
-func (g *Group) withdraw(id string) bool {
-	_, issued := g.issued[id]
+// removePendingID forgets an issued id and reports whether there was one.
+func (g *Group) removePendingID(id string) bool {
+	_, issued := g.pendingIDs[id]
 	if issued {
-		delete(g.issued, id)
-		g.charge(-memberOverhead)
+		delete(g.pendingIDs, id)
+		g.addBytes(-memberOverhead)
 	}
 	return issued
 }
 
 // failWaiting fails m's waiting requests.
 func (g *Group) failWaiting(m *member, code Code) {
-	for _, t := range [...]Ticket{m.joining, m.syncing} {
+	for _, t := range [...]Ticket{m.joinTicket, m.syncTicket} {
 		if t != 0 {
-			g.refuse(t, m.MemberID, code)
+			g.replyWithError(t, m.MemberID, code)
 		}
 	}
-	m.joining, m.syncing = 0, 0
+	m.joinTicket, m.syncTicket = 0, 0
 }
 
-func (g *Group) refuse(t Ticket, memberID string, code Code) {
+func (g *Group) replyWithError(t Ticket, memberID string, code Code) {
 	g.replies = append(g.replies, Reply{Ticket: t, Code: code, MemberID: memberID, Generation: -1})
 }
 
@@ -281,7 +282,7 @@ func (g *Group) fits(n int) bool {
 	return n <= 0 || g.bytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit
 }
 
-func (g *Group) charge(n int) {
+func (g *Group) addBytes(n int) {
 	g.bytes += n
 	g.budget.Used += n
 }

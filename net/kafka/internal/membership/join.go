@@ -40,42 +40,42 @@ func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
 // Join adds a member or takes a member into the next generation. A refused request changes nothing.
 func (g *Group) Join(now time.Duration, j Join) {
 	j.RebalanceTimeout = min(max(j.RebalanceTimeout, MinSessionTimeout), MaxRebalanceTimeout)
-	m, code := g.admit(&j)
+	m, code := g.validateJoin(&j)
 	switch {
 	case code != OK:
-		g.refuse(j.Ticket, j.MemberID, code)
+		g.replyWithError(j.Ticket, j.MemberID, code)
 	case m != nil && j.MemberID == "":
-		g.restart(now, m, j)
+		g.replaceStaticMember(now, m, j)
 	case m != nil:
 		g.rejoin(now, m, j)
 	case j.Identity == Identity{} && j.RequireID:
-		g.issued[j.NewID] = now + j.SessionTimeout
-		g.wake(now + j.SessionTimeout)
-		g.charge(memberOverhead)
-		g.refuse(j.Ticket, j.NewID, MemberIDRequired)
+		g.pendingIDs[j.NewID] = now + j.SessionTimeout
+		g.scheduleTick(now + j.SessionTimeout)
+		g.addBytes(memberOverhead)
+		g.replyWithError(j.Ticket, j.NewID, MemberIDRequired)
 	default:
-		g.add(now, j)
+		g.addMember(now, j)
 	}
 }
 
-// admit checks a request and returns the member that it continues, or nil for a new one.
-func (g *Group) admit(j *Join) (m *member, code Code) {
+// validateJoin checks a request and returns the member that it continues, or nil for a new one.
+func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	if !j.ValidTimeout() {
 		return nil, InvalidSessionTimeout
 	}
-	if !g.compatible(j) {
+	if !g.sharesProtocol(j) {
 		return nil, InconsistentProtocol
 	}
 	growth := j.size()
-	switch _, issued := g.issued[j.MemberID]; {
+	switch _, issued := g.pendingIDs[j.MemberID]; {
 	case j.MemberID == "":
-		if m = g.byInstance[j.InstanceID]; m == nil && len(g.members)+len(g.issued) >= MaxMembers {
+		if m = g.byInstance[j.InstanceID]; m == nil && len(g.members)+len(g.pendingIDs) >= MaxMembers {
 			return nil, GroupFull
 		}
 	case issued && j.InstanceID == "":
 		growth -= memberOverhead
 	default:
-		if m, code = g.find(j.Identity); code != OK {
+		if m, code = g.findMember(j.Identity); code != OK {
 			return nil, code
 		}
 	}
@@ -89,35 +89,36 @@ func (g *Group) admit(j *Join) (m *member, code Code) {
 	return m, OK
 }
 
-// compatible reports whether j shares a protocol with all members. As in Kafka, its sender's earlier Join counts too.
-func (g *Group) compatible(j *Join) bool {
+// sharesProtocol reports whether j shares a protocol with all members. As in Kafka, its sender's earlier Join counts
+// too.
+func (g *Group) sharesProtocol(j *Join) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || len(g.members) > 0 && j.ProtocolType != g.protocolType {
 		return false
 	}
-	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supported(p.Name) })
+	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supportedByAll(p.Name) })
 }
 
-func (g *Group) supported(protocol string) bool {
+func (g *Group) supportedByAll(protocol string) bool {
 	return !slices.ContainsFunc(g.members, func(m *member) bool {
 		_, ok := m.metadata(protocol)
 		return !ok
 	})
 }
 
-func (g *Group) add(now time.Duration, j Join) {
-	m := &member{Join: j, joining: j.Ticket}
-	if !g.withdraw(j.MemberID) {
+func (g *Group) addMember(now time.Duration, j Join) {
+	m := &member{Join: j, joinTicket: j.Ticket}
+	if !g.removePendingID(j.MemberID) {
 		m.MemberID = j.NewID
 	}
 	g.members, g.byID[m.MemberID] = append(g.members, m), m
 	if m.InstanceID != "" {
 		g.byInstance[m.InstanceID] = m
 	}
-	g.charge(m.size())
+	g.addBytes(m.size())
 	g.protocolType = j.ProtocolType
-	if g.state == Empty || g.holdUntil != 0 {
-		g.holdUntil = now + InitialDelay
-		g.wake(g.holdUntil)
+	if g.state == Empty || g.initialDelayEnd != 0 {
+		g.initialDelayEnd = now + InitialDelay
+		g.scheduleTick(g.initialDelayEnd)
 	}
 	g.rebalance(now)
 }
@@ -126,7 +127,7 @@ func (g *Group) add(now time.Duration, j Join) {
 func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
 	g.failWaiting(m, RebalanceInProgress)
-	g.update(m, j)
+	g.updateMember(m, j)
 	// An unchanged request is a retry, except from the leader of a stable group, which rejoins when it sees new partitions.
 	if same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader) {
 		g.replies = append(g.replies, g.replyToJoin(now, m))
@@ -135,15 +136,15 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	g.rebalance(now)
 }
 
-// restart gives a static member's place and assignment to its new process.
-func (g *Group) restart(now time.Duration, m *member, j Join) {
+// replaceStaticMember gives a static member's place and assignment to its new process.
+func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
 	g.failWaiting(m, FencedInstance)
 	delete(g.byID, oldID)
 	j.MemberID, g.byID[j.NewID], g.changed = j.NewID, m, true
-	g.update(m, j)
+	g.updateMember(m, j)
 	// In CompletingRebalance the leader is assigning to the old id.
-	if g.state != Stable || !sameTopics || g.vote() != g.protocol {
+	if g.state != Stable || !sameTopics || g.selectProtocol() != g.protocol {
 		g.rebalance(now)
 		return
 	}
@@ -157,21 +158,21 @@ func (g *Group) restart(now time.Duration, m *member, j Join) {
 	g.replies = append(g.replies, r)
 }
 
-func (g *Group) update(m *member, j Join) {
-	g.charge(j.size() - m.size())
-	m.Join, m.joining = j, j.Ticket
+func (g *Group) updateMember(m *member, j Join) {
+	g.addBytes(j.size() - m.size())
+	m.Join, m.joinTicket = j, j.Ticket
 }
 
 // replyToJoin ends m's waiting Join with the current generation.
 func (g *Group) replyToJoin(now time.Duration, m *member) Reply {
 	r := Reply{
-		Ticket: m.joining, ProtocolType: g.protocolType, Protocol: g.protocol,
+		Ticket: m.joinTicket, ProtocolType: g.protocolType, Protocol: g.protocol,
 		MemberID: m.MemberID, Leader: g.leader.MemberID, Generation: g.generation,
 	}
 	if m == g.leader {
 		r.Members = g.Members()
 	}
-	m.joining = 0
-	g.touch(now, m)
+	m.joinTicket = 0
+	g.extendSession(now, m)
 	return r
 }

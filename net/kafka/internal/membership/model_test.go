@@ -192,7 +192,7 @@ func (m *model) pass(d time.Duration) {
 		if m.group.Deadline() > m.now {
 			return
 		}
-		overdue := m.group.phaseEnd <= m.now
+		overdue := m.group.phaseDeadline <= m.now
 		for _, id := range m.group.Tick(m.now) {
 			for _, p := range m.processes {
 				if p.id.MemberID == id && !overdue && m.now < p.heard+session {
@@ -232,13 +232,13 @@ func (m *model) settle() {
 	}
 	m.processes = slices.DeleteFunc(m.processes, func(p *process) bool { return p.terminated })
 	g, waiting := m.group, 0
-	bytes := len(g.issued) * memberOverhead
+	bytes := len(g.pendingIDs) * memberOverhead
 	for _, x := range g.members {
 		bytes += x.size() + len(x.assignment)
 		if x.waiting() {
 			waiting++
-		} else if g.due > x.expires {
-			m.Fatalf("the deadline %v is after the expiry of %v at %v", g.due, x.Identity, x.expires)
+		} else if g.nextTick > x.sessionDeadline {
+			m.Fatalf("the deadline %v is after the expiry of %v at %v", g.nextTick, x.Identity, x.sessionDeadline)
 		}
 	}
 	if bytes != g.budget.Used || waiting != len(m.open) || len(g.byID) != len(g.members) || (g.state == Empty) != (len(g.members) == 0) {

@@ -15,53 +15,56 @@ func (g *Group) rebalance(now time.Duration) {
 		g.state = PreparingRebalance
 		g.startPhase(now)
 		for _, m := range g.members {
-			if m.syncing != 0 {
-				g.refuse(m.syncing, m.MemberID, RebalanceInProgress)
-				m.syncing = 0
-				g.touch(now, m)
+			if m.syncTicket != 0 {
+				g.replyWithError(m.syncTicket, m.MemberID, RebalanceInProgress)
+				m.syncTicket = 0
+				g.extendSession(now, m)
 			}
 		}
 	}
-	g.advance(now)
+	g.tryCompleteJoin(now)
 }
 
-// startPhase allows the longest rebalance timeout of any member.
+// startPhase sets the phase's deadline from the longest rebalance timeout of any member.
 func (g *Group) startPhase(now time.Duration) {
-	g.phaseEnd = now
+	g.phaseDeadline = now
 	for _, m := range g.members {
-		g.phaseEnd = max(g.phaseEnd, now+m.RebalanceTimeout)
+		g.phaseDeadline = max(g.phaseDeadline, now+m.RebalanceTimeout)
 	}
-	g.wake(g.phaseEnd)
+	g.scheduleTick(g.phaseDeadline)
 }
 
-// advance completes the join phase if it has nobody left to wait for.
-func (g *Group) advance(now time.Duration) {
+// tryCompleteJoin completes the join phase if it has nobody left to wait for.
+func (g *Group) tryCompleteJoin(now time.Duration) {
 	if g.state != PreparingRebalance {
 		return
 	}
 	if len(g.members) == 0 {
 		g.nextGeneration()
-		g.state, g.protocol, g.leader, g.phaseEnd, g.holdUntil = Empty, "", nil, Never, 0
+		g.state, g.protocol, g.leader, g.phaseDeadline, g.initialDelayEnd = Empty, "", nil, Never, 0
 		g.changed = true
 		return
 	}
-	overdue := g.phaseEnd <= now
-	if g.holdUntil != 0 || slices.ContainsFunc(g.members, func(m *member) bool { return m.joining == 0 && (!overdue || g.stalls(m)) }) {
+	overdue := g.phaseDeadline <= now
+	if g.initialDelayEnd != 0 || slices.ContainsFunc(g.members, func(m *member) bool {
+		return m.joinTicket == 0 &&
+			(!overdue || g.blocksPhase(m))
+	}) {
 		return
 	}
 	g.startPhase(now)
-	first := slices.IndexFunc(g.members, func(m *member) bool { return m.joining != 0 })
+	first := slices.IndexFunc(g.members, func(m *member) bool { return m.joinTicket != 0 })
 	if first < 0 {
 		return // only absent static members are left, and none can assign
 	}
-	if g.leader == nil || g.leader.joining == 0 {
+	if g.leader == nil || g.leader.joinTicket == 0 {
 		g.leader = g.members[first]
 	}
 	g.nextGeneration()
-	g.state, g.protocol = CompletingRebalance, g.vote()
+	g.state, g.protocol = CompletingRebalance, g.selectProtocol()
 	for _, m := range g.members {
 		m.synced = false
-		if m.joining != 0 {
+		if m.joinTicket != 0 {
 			g.replies = append(g.replies, g.replyToJoin(now, m))
 		}
 	}
@@ -74,11 +77,12 @@ func (g *Group) nextGeneration() {
 	}
 }
 
-// vote picks, among the protocols that all members support, the one that most prefer. The oldest member breaks ties.
-func (g *Group) vote() string {
+// selectProtocol picks, among the protocols that all members support, the one that most prefer. The oldest member
+// breaks ties.
+func (g *Group) selectProtocol() string {
 	votes := map[string]int{}
 	for _, p := range g.members[0].Protocols {
-		if g.supported(p.Name) {
+		if g.supportedByAll(p.Name) {
 			votes[p.Name] = 0
 		}
 	}
@@ -101,7 +105,7 @@ func (g *Group) vote() string {
 
 // Sync gives a member its assignment, as soon as the leader has sent it.
 func (g *Group) Sync(now time.Duration, s Sync) {
-	m, code := g.current(s.Identity, s.Generation)
+	m, code := g.findInGeneration(s.Identity, s.Generation)
 	switch {
 	case code != OK:
 	case s.ProtocolType != "" && s.ProtocolType != g.protocolType, s.Protocol != "" && s.Protocol != g.protocol:
@@ -110,24 +114,24 @@ func (g *Group) Sync(now time.Duration, s Sync) {
 		code = RebalanceInProgress
 	}
 	if code != OK {
-		g.refuse(s.Ticket, s.MemberID, code)
+		g.replyWithError(s.Ticket, s.MemberID, code)
 		return
 	}
 	g.failWaiting(m, RebalanceInProgress)
-	m.syncing, m.synced = s.Ticket, true
+	m.syncTicket, m.synced = s.Ticket, true
 	switch {
 	case g.state == Stable:
-		g.deliver(now, m)
+		g.replyToSync(now, m)
 	case m == g.leader:
-		g.assign(now, s.Assignments)
+		g.installAssignments(now, s.Assignments)
 	}
-	if g.state == Stable && !slices.ContainsFunc(g.members, g.stalls) {
-		g.phaseEnd = Never
+	if g.state == Stable && !slices.ContainsFunc(g.members, g.blocksPhase) {
+		g.phaseDeadline = Never
 	}
 }
 
-// assign installs the leader's assignments. A member that it omits gets an empty one.
-func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
+// installAssignments installs the leader's assignments. A member that it omits gets an empty one.
+func (g *Group) installAssignments(now time.Duration, assignments map[string][]byte) {
 	g.dropAssignments()
 	size := 0
 	for _, m := range g.members {
@@ -135,16 +139,16 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 	}
 	if !g.fits(size) {
 		g.failWaiting(g.leader, UnknownServerError)
-		g.touch(now, g.leader)
+		g.extendSession(now, g.leader)
 		g.rebalance(now)
 		return
 	}
-	g.charge(size)
+	g.addBytes(size)
 	g.state, g.changed = Stable, true
 	for _, m := range g.members {
 		m.assignment = assignments[m.MemberID]
-		if m.syncing != 0 {
-			g.deliver(now, m)
+		if m.syncTicket != 0 {
+			g.replyToSync(now, m)
 		}
 	}
 }
@@ -152,13 +156,14 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 // dropAssignments ends the previous generation's assignments, which are shown until the leader syncs or fails to.
 func (g *Group) dropAssignments() {
 	for _, m := range g.members {
-		g.charge(-len(m.assignment))
+		g.addBytes(-len(m.assignment))
 		m.assignment = nil
 	}
 }
 
-func (g *Group) deliver(now time.Duration, m *member) {
-	g.replies = append(g.replies, Reply{Ticket: m.syncing, ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment})
-	m.syncing = 0
-	g.touch(now, m)
+func (g *Group) replyToSync(now time.Duration, m *member) {
+	g.replies = append(g.replies, Reply{Ticket: m.syncTicket, ProtocolType: g.protocolType, Protocol: g.protocol,
+		Assignment: m.assignment})
+	m.syncTicket = 0
+	g.extendSession(now, m)
 }

@@ -53,7 +53,7 @@ func (g *Group) Interrupt(now time.Duration) {
 	for _, m := range g.members {
 		if m.waiting() {
 			g.failWaiting(m, RebalanceInProgress)
-			g.touch(now, m)
+			g.extendSession(now, m)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (g *Group) Interrupt(now time.Duration) {
 // Dissolve removes all members, because they continue in a group of another type.
 func (g *Group) Dissolve(now time.Duration) {
 	g.Interrupt(now)
-	g.evict(now, func(*member) bool { return true })
+	g.removeMembers(now, func(*member) bool { return true })
 }
 
 // Restore continues a snapshot in a new group. Every session starts at now.
@@ -74,8 +74,8 @@ func (g *Group) Restore(now time.Duration, s Snapshot) {
 			g.byInstance[m.InstanceID] = m
 		}
 		g.subscriptions = append(g.subscriptions, m.Topics)
-		g.charge(m.size() + len(m.assignment))
-		g.touch(now, m)
+		g.addBytes(m.size() + len(m.assignment))
+		g.extendSession(now, m)
 	}
 	g.leader = g.byID[s.Leader]
 	if s.Rebalancing || g.leader == nil {
