@@ -16,19 +16,20 @@ const (
 	Range = "range"
 )
 
-// maxPasses bounds the work of balancing overlapping subscriptions. Equal subscriptions need one pass.
-const maxPasses = 32
+// maxBalancePasses bounds the work of balancing overlapping subscriptions. Equal subscriptions need one pass.
+const maxBalancePasses = 32
 
-// pool is the topics that have the same subscribers.
-type pool struct {
+// topicPool is the topics that have the same subscribers.
+type topicPool struct {
 	topics []Topic
-	// members has the subscribers' indexes, in ascending order. shares[i] has the partitions of members[i].
-	members []int
-	shares  [][]Partition
+	// members has the subscribers' indexes, in ascending order. assignments[i] has the partitions of members[i].
+	members     []int
+	assignments [][]Partition
 }
 
-// assign returns the sorted target of each member. It depends only on stored state, so a new leader can rebuild it.
-func assign(assignor string, members []*Member, topics map[string]Topic) [][]Partition {
+// computeTargets returns the sorted target of each member. It depends only on stored state, so a new leader can rebuild
+// it.
+func computeTargets(assignor string, members []*Member, topics map[string]Topic) [][]Partition {
 	pools := poolsOf(members, topics)
 	if assignor == Range {
 		for _, p := range pools {
@@ -40,7 +41,7 @@ func assign(assignor string, members []*Member, topics map[string]Topic) [][]Par
 	targets := make([][]Partition, len(members))
 	for _, p := range pools {
 		for i, member := range p.members {
-			targets[member] = append(targets[member], p.shares[i]...)
+			targets[member] = append(targets[member], p.assignments[i]...)
 		}
 	}
 	for _, target := range targets {
@@ -50,7 +51,7 @@ func assign(assignor string, members []*Member, topics map[string]Topic) [][]Par
 }
 
 // poolsOf returns the pools, those with the fewest subscribers first.
-func poolsOf(members []*Member, topics map[string]Topic) (pools []*pool) {
+func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 	subscribers := map[string][]int{}
 	for i, m := range members {
 		for _, name := range m.topics() {
@@ -59,7 +60,7 @@ func poolsOf(members []*Member, topics map[string]Topic) (pools []*pool) {
 			}
 		}
 	}
-	byKey := map[string]*pool{}
+	byKey := map[string]*topicPool{}
 	for _, name := range slices.Sorted(maps.Keys(subscribers)) {
 		var key []byte
 		for _, i := range subscribers[name] {
@@ -67,28 +68,28 @@ func poolsOf(members []*Member, topics map[string]Topic) (pools []*pool) {
 		}
 		p := byKey[string(key)]
 		if p == nil {
-			p = &pool{members: subscribers[name], shares: make([][]Partition, len(subscribers[name]))}
+			p = &topicPool{members: subscribers[name], assignments: make([][]Partition, len(subscribers[name]))}
 			byKey[string(key)], pools = p, append(pools, p)
 		}
 		p.topics = append(p.topics, topics[name])
 	}
-	slices.SortStableFunc(pools, func(a, b *pool) int { return cmp.Compare(len(a.members), len(b.members)) })
+	slices.SortStableFunc(pools, func(a, b *topicPool) int { return cmp.Compare(len(a.members), len(b.members)) })
 	return pools
 }
 
-func (p *pool) splitRanges() {
+func (p *topicPool) splitRanges() {
 	n := int32(len(p.members))
 	for _, t := range p.topics {
 		for i, next := int32(0), int32(0); next < t.Partitions; i++ {
 			for range (t.Partitions + n - 1 - i) / n {
-				p.shares[i] = append(p.shares[i], Partition{t.ID, next})
+				p.assignments[i] = append(p.assignments[i], Partition{t.ID, next})
 				next++
 			}
 		}
 	}
 }
 
-func assignUniformly(members []*Member, pools []*pool) {
+func assignUniformly(members []*Member, pools []*topicPool) {
 	assigned := 0
 	for _, m := range members {
 		assigned += len(m.Assigned)
@@ -101,12 +102,12 @@ func assignUniformly(members []*Member, pools []*pool) {
 	}
 	unowned := make([][]Partition, len(pools))
 	for i, p := range pools {
-		unowned[i] = p.keep(owners, load)
+		unowned[i] = p.keepCurrentOwners(owners, load)
 	}
 	for i, p := range pools {
-		p.deal(unowned[i], load)
+		p.assignToLeastLoaded(unowned[i], load)
 	}
-	for pass, moved := 0, true; moved && pass < maxPasses; pass++ {
+	for pass, moved := 0, true; moved && pass < maxBalancePasses; pass++ {
 		moved = false
 		for _, p := range pools {
 			moved = p.balance(load) || moved
@@ -114,73 +115,73 @@ func assignUniformly(members []*Member, pools []*pool) {
 	}
 }
 
-// keep leaves partitions with owners that still subscribe to them, and returns the others.
-func (p *pool) keep(owners map[Partition]int, load []int) (unowned []Partition) {
+// keepCurrentOwners leaves partitions with owners that still subscribe to them, and returns the others.
+func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (unowned []Partition) {
 	for _, t := range p.topics {
 		for index := range t.Partitions {
 			partition := Partition{t.ID, index}
 			owner, owned := owners[partition]
 			if i, subscribes := slices.BinarySearch(p.members, owner); owned && subscribes {
-				p.give(i, partition, load)
+				p.assignTo(i, partition, load)
 			} else {
 				unowned = append(unowned, partition)
 			}
 		}
 	}
-	// Partitions move from the end of a share. In this order a new member gets some of each topic.
-	for _, share := range p.shares {
+	// Partitions move from the end of an assignment. In this order a new member gets some of each topic.
+	for _, share := range p.assignments {
 		slices.SortFunc(share, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Index, b.Index), a.Compare(b)) })
 	}
 	return unowned
 }
 
-func (p *pool) give(i int, partition Partition, load []int) {
-	p.shares[i] = append(p.shares[i], partition)
+func (p *topicPool) assignTo(i int, partition Partition, load []int) {
+	p.assignments[i] = append(p.assignments[i], partition)
 	load[p.members[i]]++
 }
 
-// deal gives each partition to the least loaded subscriber.
-func (p *pool) deal(partitions []Partition, load []int) {
+// assignToLeastLoaded gives each partition to the least loaded subscriber.
+func (p *topicPool) assignToLeastLoaded(partitions []Partition, load []int) {
 	if len(partitions) == 0 {
 		return
 	}
-	takers := p.lightestFirst(load)
+	takers := p.leastLoadedFirst(load)
 	for _, partition := range partitions {
-		p.give(takers[0].index, partition, load)
+		p.assignTo(takers[0].index, partition, load)
 		takers.rescoreFirst(takers[0].score + 1)
 	}
 }
 
 // balance moves partitions from the most to the least loaded subscribers, and reports whether it moved any. No
-// subscriber both gives and takes, so a move changes only the first entry of each ranking.
-func (p *pool) balance(load []int) (moved bool) {
+// subscriber both gives and takes, so a move changes only the first entry of each heap.
+func (p *topicPool) balance(load []int) (moved bool) {
 	least, most := math.MaxInt, 0
 	for i, member := range p.members {
-		least, most = min(least, load[member]), max(most, p.giverLoad(i, load))
+		least, most = min(least, load[member]), max(most, p.donorLoad(i, load))
 	}
 	if most <= least+1 {
 		return false
 	}
-	takers, givers := p.lightestFirst(load), rank(len(p.members), func(i int) int { return -p.giverLoad(i, load) })
+	takers, givers := p.leastLoadedFirst(load), newScoreHeap(len(p.members), func(i int) int { return -p.donorLoad(i, load) })
 	for -givers[0].score > takers[0].score+1 {
 		from := givers[0].index
-		last := len(p.shares[from]) - 1
-		p.give(takers[0].index, p.shares[from][last], load)
-		p.shares[from] = p.shares[from][:last]
+		last := len(p.assignments[from]) - 1
+		p.assignTo(takers[0].index, p.assignments[from][last], load)
+		p.assignments[from] = p.assignments[from][:last]
 		load[p.members[from]]--
 		takers.rescoreFirst(takers[0].score + 1)
-		givers.rescoreFirst(-p.giverLoad(from, load))
+		givers.rescoreFirst(-p.donorLoad(from, load))
 	}
 	return true
 }
 
-func (p *pool) lightestFirst(load []int) ranking {
-	return rank(len(p.members), func(i int) int { return load[p.members[i]] })
+func (p *topicPool) leastLoadedFirst(load []int) scoreHeap {
+	return newScoreHeap(len(p.members), func(i int) int { return load[p.members[i]] })
 }
 
-// giverLoad returns a subscriber's load, or 0 if it has nothing of this pool to give.
-func (p *pool) giverLoad(i int, load []int) int {
-	if len(p.shares[i]) == 0 {
+// donorLoad returns a subscriber's load, or 0 if it has nothing of this pool to give.
+func (p *topicPool) donorLoad(i int, load []int) int {
+	if len(p.assignments[i]) == 0 {
 		return 0
 	}
 	return load[p.members[i]]

@@ -32,7 +32,7 @@ func (g *Group) Adopt(now time.Duration, m *Member) {
 	maps.DeleteFunc(m.Assigned, func(p Partition, _ int32) bool { return g.held[p] })
 	g.Restore(now, m.Classic.SessionTimeout, m)
 	g.epoch, g.source = max(g.epoch, g.targetEpoch+1, m.Epoch+1), nil
-	g.store(m)
+	g.markChanged(m)
 }
 
 // OnlyClassic reports whether no member uses the consumer protocol.
@@ -62,7 +62,7 @@ func (g *Group) CommonProtocol(protocols []string) string {
 
 // ClassicJoin serves a JoinGroup. h has Classic, Names and Owned. isNew says that the caller has just chosen its id.
 func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Conditions) Reply {
-	m, code := g.find(h.MemberID, h.InstanceID)
+	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {
 	case g.CommonProtocol(h.Classic.Protocols) == "":
 		code = InconsistentProtocol
@@ -70,7 +70,7 @@ func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Condi
 		code = UnknownMember
 	case code == OK:
 		h.Epoch = m.Epoch
-		code = g.update(m, Profile{}.after(h), c, false)
+		code = g.updateProfile(m, Profile{}.updatedBy(h), c, false)
 	case isNew || h.InstanceID == "": // a dynamic member comes with the id that its first attempt was given
 		h.Epoch = JoinEpoch
 		m, code = g.join(h, c)
@@ -78,9 +78,9 @@ func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Condi
 	if code != OK {
 		return Reply{Code: code}
 	}
-	g.retarget(now)
-	g.advance(now, m, h)
-	g.touch(now, m, c.SessionTimeout)
+	g.updateTarget(now)
+	g.reconcileMember(now, m, h)
+	g.extendSession(now, m, c.SessionTimeout)
 	return Reply{Epoch: m.Epoch}
 }
 
@@ -90,7 +90,7 @@ func (g *Group) ClassicSync(now time.Duration, memberID, instanceID string, gene
 	if code != OK {
 		return nil, code
 	}
-	g.touch(now, m, 0)
+	g.extendSession(now, m, 0)
 	return Sorted(m.Assigned), OK
 }
 
@@ -98,25 +98,25 @@ func (g *Group) ClassicSync(now time.Duration, memberID, instanceID string, gene
 func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string, generation int32, c Conditions) Code {
 	m, code := g.findClassic(memberID, instanceID, generation)
 	if code == OK {
-		code = g.update(m, m.Profile, c, false)
+		code = g.updateProfile(m, m.Profile, c, false)
 	}
 	if code != OK {
 		return code
 	}
-	g.retarget(now)
-	if !m.reached && len(m.Revoking) == 0 {
-		g.revoke(now, m) // starts the rebalance timeout
+	g.updateTarget(now)
+	if !m.atTarget && len(m.Revoking) == 0 {
+		g.revokePartitions(now, m) // starts the rebalance timeout
 	}
-	g.touch(now, m, 0)
+	g.extendSession(now, m, 0)
 	available := func(p Partition) bool { return !g.held[p] }
-	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || !m.reached && slices.ContainsFunc(m.target, available) {
+	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || !m.atTarget && slices.ContainsFunc(m.target, available) {
 		return RebalanceInProgress
 	}
 	return OK
 }
 
 func (g *Group) findClassic(memberID, instanceID string, generation int32) (*Member, Code) {
-	m, code := g.find(memberID, instanceID)
+	m, code := g.findMember(memberID, instanceID)
 	switch {
 	case code != OK:
 		return nil, code

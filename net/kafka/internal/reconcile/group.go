@@ -11,8 +11,8 @@ import (
 type Group struct {
 	// epoch rises with every change that needs a new target. targetEpoch is the one that the target was computed for.
 	epoch, targetEpoch int32
-	// nextTarget is the earliest time for a new target. Until then members move towards the old one.
-	nextTarget time.Duration
+	// nextTargetAt is the earliest time for a new target. Until then members move towards the old one.
+	nextTargetAt time.Duration
 
 	members map[string]*Member
 	// held has the partitions that some member has as assigned or revoking.
@@ -21,13 +21,13 @@ type Group struct {
 	// topics has the subscribed topics that exist in source. source is nil if they have to be looked up again.
 	topics map[string]Topic
 	source Topics
-	// restored: the members come from storage, and no heartbeat has rebuilt the target yet.
+	// restored is set if the members come from storage, and no heartbeat has rebuilt the target yet.
 	restored bool
 
-	budget  *Budget
-	bytes   int
-	due     time.Duration
-	changed []string
+	budget     *Budget
+	bytes      int
+	nextTick   time.Duration
+	changedIDs []string
 }
 
 // New returns an empty group that continues from an epoch, which is 0 for a new group.
@@ -35,34 +35,34 @@ func New(budget *Budget, epoch int32) *Group {
 	epoch = max(epoch, 1) // as in Kafka, the empty assignment has epoch 1
 	return &Group{
 		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, held: map[Partition]bool{},
-		budget: budget, due: Never,
+		budget: budget, nextTick: Never,
 	}
 }
 
 // Restore adds a stored member, which the group keeps, and starts its timeouts again. It reports false if another
 // member holds one of its partitions. The group is then unusable.
 func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
-	m.target, m.reached = Sorted(m.Assigned), true
+	m.target, m.atTarget = Sorted(m.Assigned), true
 	for _, p := range append(Sorted(m.Revoking), m.target...) {
 		if g.held[p] {
 			return false
 		}
 		g.held[p] = true
 	}
-	m.revokeBy = now + m.RebalanceTimeout
+	m.revokeDeadline = now + m.RebalanceTimeout
 	g.members[m.ID], g.restored = m, true
-	g.touch(now, m, sessionTimeout)
-	g.resize(g.bytes + m.size() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
+	g.extendSession(now, m, sessionTimeout)
+	g.setBytes(g.bytes + m.size() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
 	return true
 }
 
 // Changes returns the members that have changed since the last call. The group's epoch must be stored before them.
 // Every prefix of the list leaves a state that can be restored.
 func (g *Group) Changes() (list []Change) {
-	for _, id := range slices.Compact(g.changed) {
+	for _, id := range slices.Compact(g.changedIDs) {
 		list = append(list, Change{id, g.members[id]})
 	}
-	g.changed = nil
+	g.changedIDs = nil
 	return list
 }
 
@@ -131,7 +131,7 @@ func (g *Group) State() State {
 		return Assigning
 	}
 	for _, m := range g.members {
-		if m.Epoch != g.epoch || !m.reached || len(m.Revoking) > 0 {
+		if m.Epoch != g.epoch || !m.atTarget || len(m.Revoking) > 0 {
 			return Reconciling
 		}
 	}
@@ -139,17 +139,17 @@ func (g *Group) State() State {
 }
 
 // Deadline returns when to call Tick. It may be early, but is never late.
-func (g *Group) Deadline() time.Duration { return g.due }
+func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
 func (g *Group) Tick(now time.Duration) (expired []string) {
-	g.due = Never
+	g.nextTick = Never
 	for _, m := range g.Members() {
 		if m.deadline() <= now {
 			g.remove(m)
 			expired = append(expired, m.ID)
 		} else {
-			g.due = min(g.due, m.deadline())
+			g.nextTick = min(g.nextTick, m.deadline())
 		}
 	}
 	return expired
@@ -160,14 +160,14 @@ func (g *Group) Remove(memberID, instanceID string) Code {
 	if m := g.Static(instanceID); m != nil && memberID == "" {
 		memberID = m.ID
 	}
-	m, code := g.find(memberID, instanceID)
+	m, code := g.findMember(memberID, instanceID)
 	if code == OK {
 		g.remove(m)
 	}
 	return code
 }
 
-func (g *Group) find(memberID, instanceID string) (*Member, Code) {
+func (g *Group) findMember(memberID, instanceID string) (*Member, Code) {
 	switch m := g.members[memberID]; {
 	case m != nil && (instanceID == "" || instanceID == m.InstanceID):
 		return m, OK
@@ -178,37 +178,37 @@ func (g *Group) find(memberID, instanceID string) (*Member, Code) {
 }
 
 func (g *Group) remove(m *Member) {
-	g.free(m.Assigned)
-	g.free(m.Revoking)
+	g.freePartitions(m.Assigned)
+	g.freePartitions(m.Revoking)
 	delete(g.members, m.ID)
-	g.store(m)
+	g.markChanged(m)
 	g.epoch++
 	g.source = nil
-	g.resize(g.bytes - m.size())
+	g.setBytes(g.bytes - m.size())
 	if len(g.members) == 0 {
 		g.topics, g.held, g.targetEpoch = nil, map[Partition]bool{}, g.epoch
-		g.resize(0)
+		g.setBytes(0)
 	}
 }
 
-// touch starts a member's session again.
-func (g *Group) touch(now time.Duration, m *Member, sessionTimeout time.Duration) {
+// extendSession starts a member's session again.
+func (g *Group) extendSession(now time.Duration, m *Member, sessionTimeout time.Duration) {
 	if m.Classic != nil {
 		sessionTimeout = m.Classic.SessionTimeout
 	}
-	m.expires = now + sessionTimeout
-	g.due = min(g.due, m.deadline())
+	m.sessionDeadline = now + sessionTimeout
+	g.nextTick = min(g.nextTick, m.deadline())
 }
 
-func (g *Group) free(partitions map[Partition]int32) {
+func (g *Group) freePartitions(partitions map[Partition]int32) {
 	for p := range partitions {
 		delete(g.held, p)
 	}
 }
 
-func (g *Group) store(m *Member) { g.changed = append(g.changed, m.ID) }
+func (g *Group) markChanged(m *Member) { g.changedIDs = append(g.changedIDs, m.ID) }
 
-func (g *Group) resize(bytes int) {
+func (g *Group) setBytes(bytes int) {
 	g.budget.Used += bytes - g.bytes
 	g.bytes = bytes
 }

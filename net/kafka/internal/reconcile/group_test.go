@@ -43,7 +43,7 @@ func TestAssign(t *testing.T) {
 			members = append(members, m)
 		}
 		var shares []string
-		for _, target := range assign(c.assignor, members, *topicsOf(c.counts...)) {
+		for _, target := range computeTargets(c.assignor, members, *topicsOf(c.counts...)) {
 			var names []string
 			for _, p := range target {
 				names = append(names, fmt.Sprintf("%c%d", p.Topic[0], p.Index))
@@ -86,7 +86,7 @@ func TestGroup_TakesBackAPartitionThatTheMemberHasNotReportedYet(t *testing.T) {
 }
 
 func TestGroup_JoinsOfALargeGroupShareOneTarget(t *testing.T) {
-	const partitions = largeBytes / partitionBytes
+	const partitions = largeGroupBytes / partitionBytes
 	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(partitions), SessionTimeout: session}
 	first := &Heartbeat{MemberID: "first", Epoch: g.Heartbeat(0, joining("first", "a"), c).Epoch}
 	for _, id := range []string{"x", "y", "z"} {
@@ -137,6 +137,6 @@ func BenchmarkAssign_AtTheLimits(b *testing.B) {
 		members[0].Assigned[Partition{topics["a"].ID, i}] = 1
 	}
 	for b.Loop() {
-		assign(Uniform, members, topics)
+		computeTargets(Uniform, members, topics)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // Heartbeat serves a member's request. A refused request changes nothing.
 func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
-	m, code := g.find(h.MemberID, h.InstanceID)
+	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {
 	case h.Epoch == JoinEpoch:
 		m, code = g.join(h, c)
@@ -19,26 +19,26 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	case h.Epoch < 0:
 		g.leave(m, h.Epoch)
 		return Reply{Epoch: h.Epoch}
-	case !m.accepts(h):
+	case !m.acceptsEpoch(h):
 		code = FencedEpoch
 	default:
-		code = g.update(m, m.after(h), c, false)
+		code = g.updateProfile(m, m.updatedBy(h), c, false)
 	}
 	if code != OK {
 		return Reply{Code: code}
 	}
-	// A report confirms only an assignment that the member can have seen, so none that advance is about to make.
+	// Check this before reconcileMember: a report can confirm only an assignment that the member has been sent.
 	if h.Owned != nil {
-		m.confirmed = h.Epoch == m.Epoch && len(h.Owned) == len(m.Assigned) &&
+		m.assignmentConfirmed = h.Epoch == m.Epoch && len(h.Owned) == len(m.Assigned) &&
 			countOwned(m.Assigned, h.Owned) == len(m.Assigned)
 	}
-	g.retarget(now)
-	g.advance(now, m, h)
-	g.touch(now, m, c.SessionTimeout)
+	g.updateTarget(now)
+	g.reconcileMember(now, m, h)
+	g.extendSession(now, m, c.SessionTimeout)
 
 	// The assignment is repeated until the member reports it, in case a reply is lost.
 	reply := Reply{Epoch: m.Epoch}
-	if !m.confirmed || h.complete() || h.Epoch == JoinEpoch {
+	if !m.assignmentConfirmed || h.isFullRequest() || h.Epoch == JoinEpoch {
 		reply.Assignment = Sorted(m.Assigned)
 	}
 	return reply
@@ -47,22 +47,22 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 // join admits a new member, one that starts over, or the successor of a static member that is away. The classic
 // protocol has no way to say so, and there a successor always takes over.
 func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
-	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.after(h)
+	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.updatedBy(h)
 	switch {
 	case static != nil && static != m && static.Epoch != AwayEpoch && static.Classic == nil && h.Classic == nil:
 		return nil, UnreleasedInstance
 	case m != nil && m.InstanceID != h.InstanceID:
 		return nil, FencedInstance
 	case m != nil:
-		return m, g.update(m, profile, c, false)
+		return m, g.updateProfile(m, profile, c, false)
 	case static != nil:
 		profile.Rack = cmp.Or(profile.Rack, static.Rack)
-		code := g.update(static, profile, c, false)
+		code := g.updateProfile(static, profile, c, false)
 		if code == OK {
-			g.store(static) // deletes the old id first, so that two stored members never hold one partition
+			g.markChanged(static) // deletes the old id first, so that two stored members never hold one partition
 			delete(g.members, static.ID)
 			static.ID, g.members[h.MemberID] = h.MemberID, static
-			g.store(static)
+			g.markChanged(static)
 		}
 		return static, code
 	case len(g.members) >= MaxMembers:
@@ -70,7 +70,7 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	}
 	m = &Member{ID: h.MemberID, InstanceID: h.InstanceID, Assigned: map[Partition]int32{}}
 	g.members[m.ID] = m
-	code := g.update(m, profile, c, true)
+	code := g.updateProfile(m, profile, c, true)
 	if code != OK {
 		delete(g.members, m.ID)
 	}
@@ -82,16 +82,16 @@ func (g *Group) leave(m *Member, epoch int32) {
 		g.remove(m)
 		return
 	}
-	g.free(m.Revoking)
+	g.freePartitions(m.Revoking)
 	m.Epoch, m.Revoking = AwayEpoch, nil
 	for p := range m.Assigned {
 		m.Assigned[p] = JoinEpoch // its successor has them from the start
 	}
-	g.store(m)
+	g.markChanged(m)
 }
 
-// update applies a member's profile and the conditions, and raises the epoch if they call for a new target.
-func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
+// updateProfile applies a member's profile and the conditions, and raises the epoch if they call for a new target.
+func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool) Code {
 	edited := isNew || !m.equal(&next)
 	if !edited && c.Topics == g.source {
 		return OK
@@ -117,7 +117,7 @@ func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 	}
 	for _, peer := range members {
 		if _, changed := before[peer]; changed {
-			g.store(peer)
+			g.markChanged(peer)
 		}
 	}
 	hasTarget := g.targetEpoch == g.epoch && !g.restored
@@ -125,7 +125,7 @@ func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 		g.epoch++
 	}
 	g.topics, g.source = topics, c.Topics
-	g.resize(bytes)
+	g.setBytes(bytes)
 	return OK
 }
 
@@ -154,56 +154,57 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.bytes)
 }
 
-// retarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to move.
-func (g *Group) retarget(now time.Duration) {
-	if !g.restored && (g.targetEpoch == g.epoch || now < g.nextTarget) {
+// updateTarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to
+// move.
+func (g *Group) updateTarget(now time.Duration) {
+	if !g.restored && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
 		return
 	}
-	if g.bytes > largeBytes {
-		g.nextTarget = now + largeTargetInterval
+	if g.bytes > largeGroupBytes {
+		g.nextTargetAt = now + largeTargetInterval
 	}
 	members := g.Members()
-	for i, target := range assign(g.Assignor(), members, g.topics) {
+	for i, target := range computeTargets(g.Assignor(), members, g.topics) {
 		m := members[i]
 		if slices.Equal(target, m.target) {
 			continue
 		}
-		m.target, m.reached = target, false
+		m.target, m.atTarget = target, false
 		g.epoch = max(g.epoch, g.targetEpoch+1)
 	}
 	g.targetEpoch, g.restored = g.epoch, false
 }
 
-// advance moves a member towards its target, as far as its report and the other members allow.
-func (g *Group) advance(now time.Duration, m *Member, h *Heartbeat) {
-	if !g.release(m, h) {
+// reconcileMember moves a member towards its target, as far as its report and the other members allow.
+func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
+	if !g.releaseRevoked(m, h) {
 		return
 	}
-	if !m.reached {
+	if !m.atTarget {
 		// A member that never took the partitions up has no reason to report again, so this report counts too.
-		if g.revoke(now, m); !g.release(m, h) {
+		if g.revokePartitions(now, m); !g.releaseRevoked(m, h) {
 			return
 		}
-		g.grant(m)
+		g.grantPartitions(m)
 	}
 	if m.Epoch != g.targetEpoch {
 		m.Epoch, m.PreviousEpoch = g.targetEpoch, h.Epoch
-		g.store(m)
+		g.markChanged(m)
 	}
 }
 
-// release frees a member's revoking partitions once it reports none of them. It reports whether none are left.
-func (g *Group) release(m *Member, h *Heartbeat) bool {
+// releaseRevoked frees a member's revoking partitions once it reports none of them. It reports whether none are left.
+func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
 	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0) {
-		g.free(m.Revoking)
+		g.freePartitions(m.Revoking)
 		m.Revoking = nil
-		g.store(m)
+		g.markChanged(m)
 	}
 	return len(m.Revoking) == 0
 }
 
-// revoke asks a member to give up what its target lacks.
-func (g *Group) revoke(now time.Duration, m *Member) {
+// revokePartitions asks a member to give up what its target lacks.
+func (g *Group) revokePartitions(now time.Duration, m *Member) {
 	kept, revoking := map[Partition]int32{}, map[Partition]int32{} // new maps, because maps never shrink
 	for p, since := range m.Assigned {
 		if _, stays := slices.BinarySearchFunc(m.target, p, Partition.Compare); stays {
@@ -213,22 +214,22 @@ func (g *Group) revoke(now time.Duration, m *Member) {
 		}
 	}
 	if len(revoking) > 0 {
-		m.Assigned, m.Revoking, m.revokeBy, m.confirmed = kept, revoking, now+m.RebalanceTimeout, false
-		g.store(m)
+		m.Assigned, m.Revoking, m.revokeDeadline, m.assignmentConfirmed = kept, revoking, now+m.RebalanceTimeout, false
+		g.markChanged(m)
 	}
 }
 
-// grant gives a member the partitions of its target that nobody holds.
-func (g *Group) grant(m *Member) {
+// grantPartitions gives a member the partitions of its target that nobody holds.
+func (g *Group) grantPartitions(m *Member) {
 	before := len(m.Assigned)
 	for _, p := range m.target {
 		if !g.held[p] {
 			g.held[p], m.Assigned[p] = true, g.targetEpoch
 		}
 	}
-	m.reached = len(m.Assigned) == len(m.target)
+	m.atTarget = len(m.Assigned) == len(m.target)
 	if len(m.Assigned) > before {
-		m.confirmed = false
-		g.store(m)
+		m.assignmentConfirmed = false
+		g.markChanged(m)
 	}
 }

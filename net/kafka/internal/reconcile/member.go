@@ -17,9 +17,9 @@ type Member struct {
 	Assigned, Revoking map[Partition]int32
 
 	target []Partition // sorted
-	// reached: Assigned equals target. confirmed: the member has reported Assigned as its own.
-	reached, confirmed bool
-	expires, revokeBy  time.Duration
+	// atTarget is set if Assigned equals target, and assignmentConfirmed if the member has reported owning Assigned.
+	atTarget, assignmentConfirmed   bool
+	sessionDeadline, revokeDeadline time.Duration
 }
 
 // Profile is what a member has said about itself. Its slices are sorted and never modified.
@@ -33,8 +33,8 @@ type Profile struct {
 	Classic *Classic
 }
 
-// after returns the profile with a heartbeat's changes.
-func (p Profile) after(h *Heartbeat) Profile {
+// updatedBy returns the profile with a heartbeat's changes.
+func (p Profile) updatedBy(h *Heartbeat) Profile {
 	p.Client, p.Rack, p.Assignor = h.Client, cmp.Or(h.Rack, p.Rack), cmp.Or(h.Assignor, p.Assignor)
 	p.RebalanceTimeout = cmp.Or(h.RebalanceTimeout, p.RebalanceTimeout)
 	p.Classic = h.Classic
@@ -107,8 +107,8 @@ func (m *Member) heldSince(p Partition) (epoch int32, held bool) {
 	return epoch, held
 }
 
-// accepts reports whether a heartbeat has the member's epoch, or shows only that a reply was lost.
-func (m *Member) accepts(h *Heartbeat) bool {
+// acceptsEpoch reports whether a heartbeat has the member's epoch, or shows only that a reply was lost.
+func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 	if h.Epoch == m.Epoch {
 		return true
 	}
@@ -139,9 +139,9 @@ func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
 
 func (m *Member) deadline() time.Duration {
 	if len(m.Revoking) > 0 {
-		return min(m.expires, m.revokeBy)
+		return min(m.sessionDeadline, m.revokeDeadline)
 	}
-	return m.expires
+	return m.sessionDeadline
 }
 
 func countOwned(held map[Partition]int32, owned map[Partition]bool) (n int) {

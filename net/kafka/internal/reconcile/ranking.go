@@ -1,30 +1,30 @@
 package reconcile
 
-// ranking is a binary heap of indexes. The first has the lowest score, and is the lowest index with that score.
-type ranking []ranked
+// scoreHeap is a binary heap of indexes. The first has the lowest score, and is the lowest index with that score.
+type scoreHeap []scoredIndex
 
-type ranked struct{ score, index int }
+type scoredIndex struct{ score, index int }
 
-func (a ranked) before(b ranked) bool {
+func (a scoredIndex) before(b scoredIndex) bool {
 	return a.score < b.score || a.score == b.score && a.index < b.index
 }
 
-// rank ranks the indexes below n.
-func rank(n int, score func(index int) int) ranking {
-	r := make(ranking, n)
+// newScoreHeap returns a heap of the indexes below n.
+func newScoreHeap(n int, score func(index int) int) scoreHeap {
+	r := make(scoreHeap, n)
 	for i := n - 1; i >= 0; i-- {
-		r[i] = ranked{score(i), i}
-		r.sink(i)
+		r[i] = scoredIndex{score(i), i}
+		r.siftDown(i)
 	}
 	return r
 }
 
-func (r ranking) rescoreFirst(score int) {
+func (r scoreHeap) rescoreFirst(score int) {
 	r[0].score = score
-	r.sink(0)
+	r.siftDown(0)
 }
 
-func (r ranking) sink(i int) {
+func (r scoreHeap) siftDown(i int) {
 	for child := 2*i + 1; child < len(r); i, child = child, 2*child+1 {
 		if child+1 < len(r) && r[child+1].before(r[child]) {
 			child++

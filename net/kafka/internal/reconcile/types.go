@@ -31,9 +31,10 @@ const (
 	partitionBytes = 128
 )
 
-// A group above largeBytes gets at most one target per largeTargetInterval, so that a wave of joins costs few of them.
+// A group above largeGroupBytes gets at most one target per largeTargetInterval, so that a wave of joins costs few of
+// them.
 const (
-	largeBytes          = 2 << 20
+	largeGroupBytes     = 2 << 20
 	largeTargetInterval = time.Second
 )
 
@@ -136,8 +137,8 @@ type Heartbeat struct {
 	Classic *Classic
 }
 
-// complete reports whether the request has all fields, as after an error or a timeout.
-func (h *Heartbeat) complete() bool {
+// isFullRequest reports whether the request has all fields, as after an error or a timeout.
+func (h *Heartbeat) isFullRequest() bool {
 	return h.RebalanceTimeout != 0 && (h.Names != nil || h.Pattern != nil) && h.Owned != nil
 }
 
