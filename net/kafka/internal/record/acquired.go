@@ -20,20 +20,20 @@ func MaxAcquiredLen(m *batch.Stored) int {
 type AcquiredEncoder struct {
 	// AppendTime is set if the topic has LogAppendTime now.
 	AppendTime bool
-	// Codec compresses the batches that it makes smaller.
+	// Codec compresses each batch, unless that saves no space.
 	Codec batch.Codec
 
 	// builder has the current batch, which begins at sequence first.
 	builder    batch.Builder
 	first      wal.Sequence
-	origin     origin
+	origin     batchOrigin
 	compressor compressor
 }
 
 // Add adds a message to the current batch. If it does not continue that batch, the batch is appended to dst and a new
 // one begins. Flush must follow a partition's last message.
 func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
-	m, from := s.Message, origin{epoch: unknownEpoch}
+	m, from := s.Message, batchOrigin{epoch: unknownEpoch}
 	switch {
 	case s.TimeType == batch.CreateTime:
 	case s.TimeType == batch.ImportedTime:
@@ -47,7 +47,7 @@ func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	seq := wal.Sequence(s.Sequence)
 	if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || from != e.origin || !e.builder.Add(&m) {
 		dst, e.first, e.origin = e.Flush(dst), seq, from
-		e.builder.Add(&m) // an empty builder has room for any stored message
+		e.builder.Add(&m) // any stored message fits in an empty builder
 	}
 	return dst
 }

@@ -19,14 +19,14 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 			continue
 		}
 		h, _ := headerOf(&rec)
-		source := e.sourceOf(&rec, &h)
-		latest, known := source.latest(&rec, &h)
-		verbatim := known && keepsBody(&rec, &h)
-		if !force && len(dst)+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
+		source := e.timeSourceOf(&rec, &h)
+		latest, known := source.maxTimestamp(&rec, &h)
+		verbatim := known && canSendVerbatim(&rec, &h)
+		if !force && len(dst)+e.pendingBytes()+maxEncodedLen(&rec, &h, verbatim) > limit {
 			break
 		}
 		if next = uint64(rec.Last()) + 1; !verbatim {
-			dst, _ = e.rebuild(dst, &rec, &h, 0)
+			dst, _ = e.reencode(dst, &rec, &h, 0)
 			continue
 		}
 		h.MaxTimeMs = latest
@@ -38,10 +38,10 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 	return e.flush(dst), next
 }
 
-func wholeBatch(rec *wal.Record, from origin, h *batch.Header) []byte {
+func wholeBatch(rec *wal.Record, from batchOrigin, h *batch.Header) []byte {
 	body, attributes := rec.Value[batch.HeaderLen+h.TagsLen:], uint16(h.Codec)
 	if from.appendedMs != 0 {
-		attributes |= logAppendTime
+		attributes |= logAppendTimeBit
 	}
 	b := be.AppendUint32(be.AppendUint64(nil, uint64(rec.Sequence)-1), uint32(headerLen-lengthEnd+len(body)))
 	b = append(be.AppendUint32(b, uint32(from.epoch)), magic, 0, 0, 0, 0)
@@ -49,7 +49,7 @@ func wholeBatch(rec *wal.Record, from origin, h *batch.Header) []byte {
 	b = be.AppendUint64(be.AppendUint64(b, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
 	b = append(b, bytes.Repeat([]byte{0xff}, 8+2+4)...)
 	b = append(be.AppendUint32(b, uint32(h.Count)), body...)
-	be.PutUint32(b[magicAt+1:], crc32.Checksum(b[crcEnd:], castagnoli))
+	be.PutUint32(b[magicOffset+1:], crc32.Checksum(b[crcEnd:], castagnoli))
 	return b
 }
 
@@ -180,7 +180,7 @@ func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
 			for piece := range out.Pieces() {
 				got = append(append(got, piece.Data...), records[piece.Offset:][:piece.InFile]...)
 			}
-			if valid := be.Uint32(got[magicAt+1:]) == crc32.Checksum(got[crcEnd:], castagnoli); valid == damaged {
+			if valid := be.Uint32(got[magicOffset+1:]) == crc32.Checksum(got[crcEnd:], castagnoli); valid == damaged {
 				t.Errorf("body %s, damaged %t: the checksum is valid: %t", name, damaged, valid)
 			}
 		}

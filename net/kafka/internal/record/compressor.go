@@ -7,7 +7,7 @@ const minCompressedLen = 512
 
 // compressor compresses the bodies of Kafka batches. The zero value is ready to use.
 type compressor struct {
-	sealed []byte
+	scratch []byte
 }
 
 // compress returns the compressed body of b, which is valid until the next call, or nil unless that is smaller.
@@ -16,9 +16,9 @@ func (c *compressor) compress(b *batch.Builder, codec batch.Codec) []byte {
 	if codec == batch.None || len(body) < minCompressedLen {
 		return nil
 	}
-	c.sealed = b.Finish(c.sealed[:0], codec)
-	if h, err := batch.ParseHeader(c.sealed); err == nil && h.Codec == codec {
-		return c.sealed[batch.HeaderLen+h.TagsLen:]
+	c.scratch = b.Finish(c.scratch[:0], codec)
+	if h, err := batch.ParseHeader(c.scratch); err == nil && h.Codec == codec {
+		return c.scratch[batch.HeaderLen+h.TagsLen:]
 	}
 	return nil
 }

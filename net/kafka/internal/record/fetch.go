@@ -19,7 +19,7 @@ type Encoder struct {
 	// builder collects messages that have to be encoded again. They begin at sequence first.
 	builder batch.Builder
 	first   wal.Sequence
-	origin  origin
+	origin  batchOrigin
 	headers []byte
 }
 
@@ -39,10 +39,10 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 		if err != nil {
 			return from, err
 		}
-		source := e.sourceOf(&rec, &h)
-		latest, known := source.latest(&rec, &h)
-		verbatim := known && keepsBody(&rec, &h)
-		if !force && b.Len()+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
+		source := e.timeSourceOf(&rec, &h)
+		latest, known := source.maxTimestamp(&rec, &h)
+		verbatim := known && canSendVerbatim(&rec, &h)
+		if !force && b.Len()+e.pendingBytes()+maxEncodedLen(&rec, &h, verbatim) > limit {
 			break
 		}
 		if verbatim {
@@ -50,7 +50,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 			b.Own = e.flush(b.Own)
 			e.appendStored(&b, &rec, e.originOf(&rec, &h, source), &h)
 		} else {
-			b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from))
+			b.Own, err = e.reencode(b.Own, &rec, &h, wal.Sequence(from))
 			if err != nil {
 				return from, err
 			}
@@ -77,7 +77,7 @@ func (e *Encoder) Copies(records []byte) int {
 
 // appendStored appends a batch with the body of rec. Its checksum is derived from the stored one, so that the consumer
 // detects a body that has changed since its producer sent it.
-func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from origin, h *batch.Header) {
+func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from batchOrigin, h *batch.Header) {
 	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
 	b.Own = appendHeader(b.Own, rec.Sequence, from, h, len(body))
 	deriveChecksum(b.Own, head, len(body))
@@ -91,41 +91,41 @@ func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from origin, h *batc
 // deriveChecksum completes the header at the end of dst, for the body of the stored batch that begins with head.
 func deriveChecksum(dst, head []byte, bodyLen int) {
 	header := dst[len(dst)-headerLen:]
-	be.PutUint32(header[magicAt+1:], batch.Rechecksum(header[crcEnd:], head, bodyLen))
+	be.PutUint32(header[magicOffset+1:], batch.Rechecksum(header[crcEnd:], head, bodyLen))
 }
 
-// keepsBody reports whether Kafka consumers can be sent a record's body as it is stored.
-func keepsBody(rec *wal.Record, h *batch.Header) bool {
-	if !plainBatch(rec) {
+// canSendVerbatim reports whether Kafka consumers can be sent a record's body as it is stored.
+func canSendVerbatim(rec *wal.Record, h *batch.Header) bool {
+	if !isPlainBatch(rec) {
 		return false
 	}
 	// Earlier releases stored LZ4 frames at which the Java client stops.
 	return h.Codec != batch.LZ4 || batch.CheckLZ4(rec.Value[batch.HeaderLen+h.TagsLen:]) == nil
 }
 
-// plainBatch reports whether a record is a batch whose messages need no other headers than they have.
-func plainBatch(rec *wal.Record) bool {
+// isPlainBatch reports whether a record is a batch with neither excess headers nor a delay.
+func isPlainBatch(rec *wal.Record) bool {
 	return rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) == wal.FlagBatch && rec.DelayMs == 0
 }
 
-// origin is what the messages of a Kafka batch have in common.
-type origin struct {
+// batchOrigin is what the messages of a Kafka batch have in common.
+type batchOrigin struct {
 	epoch wal.Epoch
 	// appendedMs is 0 unless the timestamp type is LogAppendTime.
 	appendedMs uint64
 }
 
-func (e *Encoder) originOf(rec *wal.Record, h *batch.Header, source timeSource) origin {
+func (e *Encoder) originOf(rec *wal.Record, h *batch.Header, source timeSource) batchOrigin {
 	epoch := rec.LeaderEpoch + wal.Epoch(e.EpochBase)
 	if source == appendTime || source == importedTime {
-		timeMs, _ := source.latest(rec, h)
-		return origin{epoch, uint64(timeMs)}
+		timeMs, _ := source.maxTimestamp(rec, h)
+		return batchOrigin{epoch, uint64(timeMs)}
 	}
-	return origin{epoch: epoch}
+	return batchOrigin{epoch: epoch}
 }
 
-// sizeOf returns the most that a record adds to the output.
-func sizeOf(rec *wal.Record, h *batch.Header, verbatim bool) int {
+// maxEncodedLen returns the most that a record adds to the output.
+func maxEncodedLen(rec *wal.Record, h *batch.Header, verbatim bool) int {
 	if verbatim {
 		return headerLen + len(rec.Value) - batch.HeaderLen - h.TagsLen
 	}
@@ -134,23 +134,23 @@ func sizeOf(rec *wal.Record, h *batch.Header, verbatim bool) int {
 	return batches*headerLen + h.RawLen + h.Count*perMessage
 }
 
-func (e *Encoder) pending() int {
+func (e *Encoder) pendingBytes() int {
 	if _, body := e.builder.Body(); len(body) > 0 {
 		return headerLen + len(body)
 	}
 	return 0
 }
 
-// rebuild adds the messages of rec to the builder. If they need several batches, it leaves out those that end before
+// reencode adds the messages of rec to the builder. If they need several batches, it leaves out those that end before
 // the consumer's position: sarama would skip a message for each.
-func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header, position wal.Sequence) ([]byte, error) {
+func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, position wal.Sequence) ([]byte, error) {
 	var digits [20]byte
 	var due []byte
 	if rec.DelayMs > 0 {
 		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
 	}
-	from := e.originOf(rec, h, e.sourceOf(rec, h))
-	err := e.each(rec, h, func(seq wal.Sequence, m batch.Message) {
+	from := e.originOf(rec, h, e.timeSourceOf(rec, h))
+	err := e.eachMessage(rec, h, func(seq wal.Sequence, m batch.Message) {
 		if rec.Flags&wal.FlagExcessHeaders != 0 {
 			m.Headers = m.Headers.Unfold()
 		}
@@ -164,7 +164,7 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header, position
 				e.builder.Reset()
 			}
 			dst, e.first, e.origin = e.flush(dst), seq, from
-			e.builder.Add(&m) // an empty builder has room for any stored message and one small header
+			e.builder.Add(&m) // any stored message and one small header fit in an empty builder
 		}
 	})
 	return dst, err
@@ -178,18 +178,18 @@ func (e *Encoder) flush(dst []byte) []byte {
 	return dst
 }
 
-func appendBatch(dst []byte, first wal.Sequence, from origin, h *batch.Header, body []byte) []byte {
+func appendBatch(dst []byte, first wal.Sequence, from batchOrigin, h *batch.Header, body []byte) []byte {
 	start := len(dst)
 	dst = append(appendHeader(dst, first, from, h, len(body)), body...)
-	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
+	be.PutUint32(dst[start+magicOffset+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
 	return dst
 }
 
 // appendHeader appends a batch's header without its checksum.
-func appendHeader(dst []byte, first wal.Sequence, from origin, h *batch.Header, bodyLen int) []byte {
+func appendHeader(dst []byte, first wal.Sequence, from batchOrigin, h *batch.Header, bodyLen int) []byte {
 	attributes := uint16(h.Codec)
 	if from.appendedMs != 0 {
-		attributes |= logAppendTime
+		attributes |= logAppendTimeBit
 	}
 	dst = be.AppendUint64(dst, uint64(first)-1)
 	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+bodyLen))

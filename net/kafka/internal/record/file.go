@@ -16,9 +16,9 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 		head := &heads[i]
 		rec, bodyLen := &head.Record, head.PayloadLen()-batch.HeaderLen
 		h, err := batch.ParsePrefix(rec.Value, head.PayloadLen())
-		source := e.sourceOf(rec, &h)
-		latest, known := source.latest(rec, &h)
-		if err != nil || !known || !keepsUnreadBody(rec, &h) {
+		source := e.timeSourceOf(rec, &h)
+		latest, known := source.maxTimestamp(rec, &h)
+		if err != nil || !known || !canSendFromFile(rec, &h) {
 			return from, false
 		}
 		if b.Len()+headerLen+bodyLen > limit && (!force || i > 0) {
@@ -37,9 +37,9 @@ func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from 
 	return next, true
 }
 
-// keepsUnreadBody is keepsBody for a record of which only the head is known. Deriving the checksum would need the tags.
-// A time flag shows that the listener has checked the LZ4 frame.
-func keepsUnreadBody(rec *wal.Record, h *batch.Header) bool {
+// canSendFromFile reports, from a record's head alone, whether its body can be sent as it is stored. A batch with tags
+// cannot, because deriving the checksum needs them. A time flag shows that the listener has checked the LZ4 frame.
+func canSendFromFile(rec *wal.Record, h *batch.Header) bool {
 	checked := rec.Flags&(wal.FlagCreateTime|wal.FlagAppendTime) != 0
-	return plainBatch(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)
+	return isPlainBatch(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)
 }

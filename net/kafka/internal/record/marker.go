@@ -10,7 +10,7 @@ import (
 // The attributes of a control batch, and where they are in it.
 const (
 	markerAttributes = 1<<4 | 1<<5 // transactional, control
-	attributesAt     = crcEnd
+	attributesOffset = crcEnd
 )
 
 // AppendMarker appends an ABORT control batch at a sequence that holds no visible message. Consumers move their
@@ -21,8 +21,8 @@ func AppendMarker(dst []byte, sequence uint64, epoch uint32, timeMs int64) []byt
 	b.Add(&batch.Message{Key: make([]byte, 2+2), Value: make([]byte, 2+4), TimeMs: timeMs})
 	h, body := b.Body()
 	start := len(dst)
-	dst = append(appendHeader(dst, wal.Sequence(sequence), origin{epoch: wal.Epoch(epoch)}, &h, len(body)), body...)
-	be.PutUint16(dst[start+attributesAt:], markerAttributes)
-	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
+	dst = append(appendHeader(dst, wal.Sequence(sequence), batchOrigin{epoch: wal.Epoch(epoch)}, &h, len(body)), body...)
+	be.PutUint16(dst[start+attributesOffset:], markerAttributes)
+	be.PutUint32(dst[start+magicOffset+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
 	return dst
 }

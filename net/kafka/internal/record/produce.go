@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	headerLen = 61
-	lengthEnd = 12
-	magicAt   = 16
-	crcEnd    = 21
-	magic     = 2
+	headerLen   = 61
+	lengthEnd   = 12
+	magicOffset = 16
+	crcEnd      = 21
+	magic       = 2
 
-	codecMask     = 0x07
-	logAppendTime = 0x08
-	transactional = 0x10
-	control       = 0x20
+	codecMask        = 0x07
+	logAppendTimeBit = 0x08
+	transactionalBit = 0x10
+	controlBit       = 0x20
 )
 
 var (
@@ -85,26 +85,26 @@ func (p *Produced) AdoptSparse(records []byte, limits batch.Limits, scratch *[]b
 func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scratch *[]byte) (err error) {
 	*p = Produced{}
 	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
-	if len(records) <= magicAt {
+	if len(records) <= magicOffset {
 		return fmt.Errorf("%w: %d bytes are too few for its header", ErrUnsupported, len(records))
 	}
 	switch size := lengthEnd + int64(int32(be.Uint32(records[8:]))); {
 	case size > int64(len(records)):
 		return fmt.Errorf("%w: its length says %d bytes, but there are %d", ErrUnsupported, size, len(records))
-	case records[magicAt] < magic:
-		return fmt.Errorf("%w: it has format %d; use a client for Kafka 0.11 or later", ErrUnsupported, records[magicAt])
-	case records[magicAt] > magic || size < headerLen:
-		return fmt.Errorf("%w: it has format %d and %d bytes", ErrCorrupt, records[magicAt], size)
+	case records[magicOffset] < magic:
+		return fmt.Errorf("%w: it has format %d; use a client for Kafka 0.11 or later", ErrUnsupported, records[magicOffset])
+	case records[magicOffset] > magic || size < headerLen:
+		return fmt.Errorf("%w: it has format %d and %d bytes", ErrCorrupt, records[magicOffset], size)
 	case size < int64(len(records)):
 		return fmt.Errorf("%w: a request may have only one batch for each partition", ErrUnsupported)
-	case be.Uint32(records[magicAt+1:]) != crc32.Checksum(records[crcEnd:], castagnoli):
+	case be.Uint32(records[magicOffset+1:]) != crc32.Checksum(records[crcEnd:], castagnoli):
 		return fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
 	}
 	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
 	p.Producer = Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
-	p.Transactional, p.AppendTime = attributes&transactional != 0, attributes&logAppendTime != 0
+	p.Transactional, p.AppendTime = attributes&transactionalBit != 0, attributes&logAppendTimeBit != 0
 	switch from := p.Producer; {
-	case attributes&control != 0:
+	case attributes&controlBit != 0:
 		return fmt.Errorf("%w: producers may not write control batches", ErrUnsupported)
 	case p.Transactional && from.ID < 0:
 		return fmt.Errorf("%w: it is transactional, but has no producer id", ErrUnsupported)
@@ -115,7 +115,7 @@ func (p *Produced) adopt(records []byte, sparse bool, limits batch.Limits, scrat
 	}
 	// The producer's max_time is not used: some clients leave it unset.
 	p.Header = batch.Header{Codec: batch.Codec(attributes & codecMask), Count: int(count), BaseTimeMs: int64(be.Uint64(records[27:]))}
-	bodySum := batch.BodyChecksum(be.Uint32(records[magicAt+1:]), records[crcEnd:headerLen], len(records)-headerLen)
+	bodySum := batch.BodyChecksum(be.Uint32(records[magicOffset+1:]), records[crcEnd:headerLen], len(records)-headerLen)
 	if lastDelta != count-1 {
 		p.Batch, p.Holes = records[headerLen-batch.HeaderLen:], int(lastDelta)+1-p.Count
 		return batch.AdoptSparse(p.Batch, bodySum, &p.Header, limits, scratch)

@@ -31,8 +31,8 @@ func headerOf(rec *wal.Record) (batch.Header, error) {
 	return batch.ParseHeader(rec.Value)
 }
 
-// latest returns the latest timestamp of a record. known is false if only some messages have a producer time.
-func (s timeSource) latest(rec *wal.Record, h *batch.Header) (timeMs int64, known bool) {
+// maxTimestamp returns the latest timestamp of a record. known is false if only some messages have a producer time.
+func (s timeSource) maxTimestamp(rec *wal.Record, h *batch.Header) (timeMs int64, known bool) {
 	if s == producerTime || s == importedTime {
 		return h.MaxTimeMs, true
 	}
@@ -54,7 +54,7 @@ type decoder struct {
 	inflated   []byte
 }
 
-func (d *decoder) sourceOf(rec *wal.Record, h *batch.Header) timeSource {
+func (d *decoder) timeSourceOf(rec *wal.Record, h *batch.Header) timeSource {
 	switch {
 	case rec.Flags&importedTimeFlags == importedTimeFlags:
 		return importedTime
@@ -68,9 +68,9 @@ func (d *decoder) sourceOf(rec *wal.Record, h *batch.Header) timeSource {
 	return producerTimeIfSet
 }
 
-// each visits the messages of rec, with their Kafka timestamps.
-func (d *decoder) each(rec *wal.Record, h *batch.Header, visit func(wal.Sequence, batch.Message)) error {
-	source := d.sourceOf(rec, h)
+// eachMessage visits the messages of rec, with their Kafka timestamps.
+func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.Sequence, batch.Message)) error {
+	source := d.timeSourceOf(rec, h)
 	m := batch.Message{Value: rec.Value, TimeMs: int64(rec.TimestampMs)}
 	if rec.Flags&wal.FlagBatch == 0 {
 		if len(rec.Key) > 0 {
@@ -114,12 +114,12 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 		if err != nil {
 			return found, latest, err
 		}
-		newest, known := d.sourceOf(&rec, &h).latest(&rec, &h)
+		newest, known := d.timeSourceOf(&rec, &h).maxTimestamp(&rec, &h)
 		if uint64(rec.Sequence) >= from && known && (newest < timeMs || found.Sequence != 0) {
 			latest = max(latest, newest)
 			continue
 		}
-		err = d.each(&rec, &h, func(seq wal.Sequence, m batch.Message) {
+		err = d.eachMessage(&rec, &h, func(seq wal.Sequence, m batch.Message) {
 			if uint64(seq) >= from {
 				if latest = max(latest, m.TimeMs); m.TimeMs >= timeMs && found.Sequence == 0 {
 					found = Match{uint64(seq), m.TimeMs, uint32(rec.LeaderEpoch)}
