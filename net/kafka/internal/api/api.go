@@ -17,7 +17,8 @@ import (
 // Route serves a range of versions of one API key.
 type Route struct {
 	Key, Min, Max int16
-	// Serve runs on the connection's goroutine, one request at a time, and may block. A nil response closes the connection.
+	// Serve runs on the connection's goroutine, one request at a time, and may block. A nil response rejects the
+	// request as exceeding a limit, or closes the connection if Call.Context has ended.
 	Serve func(*Call, kmsg.Request) kmsg.Response
 }
 
@@ -51,7 +52,7 @@ type Call struct {
 	Release func()
 }
 
-// Refresh takes the view again.
+// Refresh replaces View with the broker's current one.
 func (c *Call) Refresh() { c.View = c.Broker.View() }
 
 // MaxTopicLen is the longest topic name that Kafka allows.

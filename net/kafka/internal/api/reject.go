@@ -56,14 +56,14 @@ func (r *rejection) fill(out, asked reflect.Value) {
 			field.SetInt(int64(r.code))
 		case name == "ErrorMessage":
 			if r.entries <= maxExplainedEntries {
-				assign(field, reflect.ValueOf(r.message))
+				copyScalar(field, reflect.ValueOf(r.message))
 			}
 		case asked.Kind() != reflect.Struct:
-			named = named || assign(field, asked)
+			named = named || copyScalar(field, asked)
 		case field.Kind() == reflect.Slice && field.Type().Elem().Kind() == reflect.Struct:
-			r.fillList(field, counterpart(asked, name, field.Type().Elem()))
+			r.fillList(field, matchingRequestList(asked, name, field.Type().Elem()))
 		default:
-			assign(field, asked.FieldByName(name))
+			copyScalar(field, asked.FieldByName(name))
 		}
 	}
 }
@@ -79,9 +79,9 @@ func (r *rejection) fillList(out, asked reflect.Value) {
 	}
 }
 
-// counterpart returns the list that a response's list corresponds to: the one of the same name or else, for a list of
-// results, the first that has entries.
-func counterpart(asked reflect.Value, name string, entry reflect.Type) reflect.Value {
+// matchingRequestList returns the list that a response's list corresponds to: the one of the same name or else, for a
+// list of results, the first that has entries.
+func matchingRequestList(asked reflect.Value, name string, entry reflect.Type) reflect.Value {
 	hasEntries := func(v reflect.Value) bool {
 		return v.Kind() == reflect.Slice && v.Len() > 0 && v.Type().Elem().Kind() != reflect.Uint8
 	}
@@ -98,8 +98,8 @@ func counterpart(asked reflect.Value, name string, entry reflect.Type) reflect.V
 	return reflect.Value{}
 }
 
-// assign copies a name, id or number, and reports whether the types allowed it. Either may be a pointer.
-func assign(to, from reflect.Value) bool {
+// copyScalar copies a name, id or number, and reports whether the types allowed it. Either may be a pointer.
+func copyScalar(to, from reflect.Value) bool {
 	from = reflect.Indirect(from)
 	switch {
 	case !from.IsValid() || from.Kind() == reflect.Slice || from.Kind() == reflect.Struct:

@@ -15,8 +15,8 @@ const (
 	transactionWait = 25 * time.Second
 	// electionWait outlasts a failover, and soon lets a client move on from a node that is cut off.
 	electionWait = 3 * time.Second
-	// leadershipPoll is how often a waiting request checks that this node still leads.
-	leadershipPoll = 100 * time.Millisecond
+	// leadershipPollInterval is how often a waiting request checks that this node still leads.
+	leadershipPollInterval = 100 * time.Millisecond
 )
 
 // TransactionsEnabled returns an error if this node leads and its feature level has no Kafka transactions. A follower's
@@ -32,7 +32,7 @@ func (c *Call) TransactionsEnabled() error {
 func (c *Call) AwaitLeader() {
 	for deadline := time.Now().Add(electionWait); c.View.Leader < 0 && time.Now().Before(deadline); c.Refresh() {
 		select {
-		case <-time.After(leadershipPoll):
+		case <-time.After(leadershipPollInterval):
 		case <-c.Context.Done():
 			return
 		}
@@ -46,18 +46,18 @@ func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Cal
 	if !c.Session.Fixed() {
 		caller.User = c.Session.User()
 	}
-	caller.Users = users{c.Session}
+	caller.Users = sessionUsers{c.Session}
 	return caller
 }
 
-// users implements kafkatxn.Users with the current auth file.
-type users struct{ session *access.Session }
+// sessionUsers implements kafkatxn.Users with the current auth file.
+type sessionUsers struct{ session *access.Session }
 
-func (u users) Granted(user, id string) bool {
+func (u sessionUsers) Granted(user, id string) bool {
 	return u.session.UserAllowed(user, access.Need{Action: access.UseTransactionalID, Group: id})
 }
 
-func (u users) Admin(user string) bool {
+func (u sessionUsers) Admin(user string) bool {
 	return u.session.UserAllowed(user, access.Need{Action: access.ManageCluster})
 }
 
@@ -69,7 +69,8 @@ func (c *Call) DenyOwned(id string) int16 {
 	return ErrTransactionalIDAuthorizationFailed
 }
 
-// MayTransact returns 0 if the caller may use its transactional id, unless another user owns it.
+// MayTransact returns 0 if transactions are enabled and the caller has a grant for its transactional id. It does not
+// check whether another user owns the id.
 func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
 	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
 	if !granted || c.TransactionsEnabled() != nil {
@@ -97,7 +98,7 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 	turn, first := c.Queues.join(id)
 	defer c.Queues.leave(id, turn)
 	if !first {
-		if code := c.await(turn, deadline); code != 0 {
+		if code := c.awaitResult(turn, deadline); code != 0 {
 			return code
 		}
 	}
@@ -105,14 +106,14 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 		if refused := submit(done); refused != 0 {
 			return refused
 		}
-		if code := c.await(result, deadline); code == int16(kafkatxn.NotOwner) {
+		if code := c.awaitResult(result, deadline); code == int16(kafkatxn.NotOwner) {
 			return c.DenyOwned(id)
 		} else if code != int16(kafkatxn.Busy) {
 			return code
 		}
 		code := c.Transactions(func(m *kafkatxn.Machine) { m.WhenIdle(id, func() { done(kafkatxn.OK) }) })
 		if code == 0 {
-			code = c.await(result, deadline)
+			code = c.awaitResult(result, deadline)
 		}
 		if code != 0 {
 			return code
@@ -121,9 +122,10 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 	return ErrCoordinatorNotAvailable
 }
 
-// await gives up with a code on which clients look for the coordinator and repeat their request.
-func (c *Call) await(result <-chan kafkatxn.Code, deadline time.Time) int16 {
-	poll := time.NewTicker(leadershipPoll)
+// awaitResult waits for a result. If the deadline passes, or the context or the leadership ends, it returns a code on
+// which clients look for the coordinator and retry.
+func (c *Call) awaitResult(result <-chan kafkatxn.Code, deadline time.Time) int16 {
+	poll := time.NewTicker(leadershipPollInterval)
 	defer poll.Stop()
 	for {
 		select {
