@@ -13,15 +13,15 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// exchange is one request in a share session, whose mutex it holds.
-type exchange struct {
+// sessionRequest is one request in a share session, whose mutex it holds.
+type sessionRequest struct {
 	co      *Coordinator
 	call    *api.Call
 	session *session
 }
 
-// topic finds a topic that the caller may consume. If only the grant is missing, the topic is returned as well.
-func (x *exchange) topic(id [16]byte) (*coord.Topic, refusal) {
+// resolveTopic finds a topic that the caller may consume. If only the grant is missing, the topic is returned as well.
+func (x *sessionRequest) resolveTopic(id [16]byte) (*coord.Topic, refusal) {
 	name := x.co.opts.TopicName(x.call, id)
 	if name == "" {
 		return nil, refusal{code: api.ErrUnknownTopicID}
@@ -33,10 +33,10 @@ func (x *exchange) topic(id [16]byte) (*coord.Topic, refusal) {
 	return t, refusal{code: r.code}
 }
 
-// lockMillis returns the shortest lock among the session's topics, since a response has room for only one.
-func (x *exchange) lockMillis() int32 {
+// lockMillis returns the shortest lock duration among the session's topics, since a response can report only one.
+func (x *sessionRequest) lockMillis() int32 {
 	shortest := x.co.opts.DefaultLease
-	for i, f := range x.session.feeds {
+	for i, f := range x.session.topics {
 		if i == 0 || f.lease < shortest {
 			shortest = f.lease
 		}
@@ -44,29 +44,29 @@ func (x *exchange) lockMillis() int32 {
 	return int32(shortest / time.Millisecond)
 }
 
-// settlement is the acknowledgements of one partition on their way to the log.
-type settlement struct {
+// pendingAck is one partition's acknowledgements, either refused or waiting for their commit.
+type pendingAck struct {
 	refused refusal
 	wait    func(context.Context) error
 }
 
-// settle sends the acknowledgements of a partition. t and r are the results of exchange.topic.
-func (x *exchange) settle(at partitionID, t *coord.Topic, r refusal, ranges []ackRange, renews bool) settlement {
+// submitAcks sends the acknowledgements of a partition. t and r are the results of resolveTopic.
+func (x *sessionRequest) submitAcks(at partitionID, t *coord.Topic, r refusal, ranges []ackRange, renews bool) pendingAck {
 	if r = checkPartition(t, r, at.index); r.code == 0 {
 		r = checkRanges(ranges, renews)
 	}
 	if r.code != 0 || len(ranges) == 0 {
-		return settlement{refused: r}
+		return pendingAck{refused: r}
 	}
-	if f := x.session.feed(at.topic); f != nil && f.locks != nil {
+	if f := x.session.findTopic(at.topic); f != nil && f.locks != nil {
 		if renews {
-			f.renews.Store(true)
+			f.renewsLocks.Store(true)
 		}
 		if wait := f.locks.acknowledge(at.index, ranges, f.lease); wait != nil {
-			return settlement{wait: wait}
+			return pendingAck{wait: wait}
 		}
 	}
-	return settlement{refused: errNotHeld}
+	return pendingAck{refused: errNotHeld}
 }
 
 func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
@@ -76,8 +76,8 @@ func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
 	return r
 }
 
-// result waits for the commit.
-func (s settlement) result(ctx context.Context) refusal {
+// awaitResult waits for the commit.
+func (s pendingAck) awaitResult(ctx context.Context) refusal {
 	if s.wait == nil {
 		return s.refused
 	}
@@ -93,8 +93,8 @@ func (s settlement) result(ctx context.Context) refusal {
 
 func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeRequest) kmsg.Response {
 	resp := kmsg.NewPtrShareAcknowledgeResponse()
-	x := exchange{co: co, call: c}
-	t, key, r := co.identify(c, req.GroupID, req.MemberID)
+	x := sessionRequest{co: co, call: c}
+	t, key, r := co.identifySession(c, req.GroupID, req.MemberID)
 	switch {
 	case r.code != 0:
 	case req.ShareSessionEpoch == firstEpoch:
@@ -107,15 +107,15 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 		return resp
 	}
 	defer x.session.unlock(req.ShareSessionEpoch)
-	var sent []settlement
+	var sent []pendingAck
 	for _, asked := range req.Topics {
-		topic, r := x.topic(asked.TopicID)
+		topic, r := x.resolveTopic(asked.TopicID)
 		for _, p := range asked.Partitions {
 			ranges := make([]ackRange, len(p.AcknowledgementBatches))
 			for i, b := range p.AcknowledgementBatches {
 				ranges[i] = ackRange{b.FirstOffset, b.LastOffset, b.AcknowledgeTypes}
 			}
-			sent = append(sent, x.settle(partitionID{asked.TopicID, p.Partition}, topic, r, ranges, req.IsRenewAck))
+			sent = append(sent, x.submitAcks(partitionID{asked.TopicID, p.Partition}, topic, r, ranges, req.IsRenewAck))
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
@@ -123,7 +123,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	for _, asked := range req.Topics {
 		out := kmsg.ShareAcknowledgeResponseTopic{TopicID: asked.TopicID}
 		for _, p := range asked.Partitions {
-			r, sent = sent[0].result(ctx), sent[1:]
+			r, sent = sent[0].awaitResult(ctx), sent[1:]
 			out.Partitions = append(out.Partitions, kmsg.ShareAcknowledgeResponseTopicPartition{
 				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
 				CurrentLeader: kmsg.ShareAcknowledgeResponseTopicPartitionCurrentLeader(noLeaderHint),

@@ -31,7 +31,7 @@ type groupSnapshot struct {
 	graceLeft time.Duration
 }
 
-func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refusal) {
+func (co *Coordinator) snapshotGroup(t *term, q queueAdmin) (s groupSnapshot, r refusal) {
 	stored, code := co.opts.Groups.Settings(q.call, q.group)
 	if code != 0 {
 		return s, refusal{code: code}
@@ -39,7 +39,7 @@ func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refu
 	s.exists, s.configs = stored.Share, stored.Configs
 	s.epoch, s.members = t.members.list(q.group)
 	if s.exists {
-		s.graceLeft = t.grace.left(q.group, s.configs.duration(sessionTimeout))
+		s.graceLeft = t.grace.remaining(q.group, s.configs.duration(sessionTimeout))
 	}
 	s.queues, r = q.list(false)
 	for i := range s.queues {
@@ -54,12 +54,12 @@ func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refu
 }
 
 // withGroupSnapshot calls f with a group's state, if this node coordinates it.
-func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queues, *groupSnapshot) refusal) refusal {
-	t, r := co.enter(c, group)
+func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queueAdmin, *groupSnapshot) refusal) refusal {
+	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
 		return r
 	}
-	q, cancel := t.queues(c, group)
+	q, cancel := t.newQueueAdmin(c, group)
 	defer cancel()
 	s, r := co.snapshotGroup(t, q)
 	if r.code != 0 {
@@ -86,7 +86,8 @@ func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	return refusal{}
 }
 
-// state returns Kafka's name for it. Tools delete groups that are called empty, so one in its grace period is not.
+// state returns Kafka's name for the group's state. During the grace period that is Stable, because tools delete empty
+// groups.
 func (s *groupSnapshot) state() string {
 	if len(s.members) == 0 && s.graceLeft == 0 {
 		return "Empty"
@@ -100,7 +101,7 @@ func notFound(group string) refusal {
 
 // Summary implements groups.Shares.
 func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics []string, code int16) {
-	r := co.withGroupSnapshot(c, group, func(_ queues, s *groupSnapshot) refusal {
+	r := co.withGroupSnapshot(c, group, func(_ queueAdmin, s *groupSnapshot) refusal {
 		state, topics = s.state(), s.topics
 		return refusal{}
 	})
@@ -109,14 +110,14 @@ func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics 
 
 // Delete implements groups.Shares.
 func (co *Coordinator) Delete(c *api.Call, group string) int16 {
-	defer co.changes.lock(group)()
-	return co.withGroupSnapshot(c, group, func(q queues, s *groupSnapshot) refusal {
+	defer co.groupLocks.lock(group)()
+	return co.withGroupSnapshot(c, group, func(q queueAdmin, s *groupSnapshot) refusal {
 		if !groups.MayAccess(c, access.ManageGroup, group, s.topics) {
 			return errGroupDenied
 		}
 		r := s.checkEmpty(s.topics)
 		for i := 0; i < len(s.queues) && r.code == 0; i++ {
-			r = q.explain(q.delete(s.queues[i].Topic))
+			r = q.refusalFor(q.delete(s.queues[i].Topic))
 		}
 		if r.code == 0 {
 			q.term.grace.groupDeleted(group)
@@ -137,7 +138,7 @@ func checkGroupCount(n int) refusal {
 }
 
 func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest) kmsg.Response {
-	resp, room := kmsg.NewPtrShareGroupDescribeResponse(), maxDescribedBytes
+	resp, bytesLeft := kmsg.NewPtrShareGroupDescribeResponse(), maxDescribedBytes
 	seen := map[string]bool{}
 	for _, group := range req.GroupIDs {
 		if seen[group] {
@@ -145,18 +146,18 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 		}
 		seen[group] = true
 		out := kmsg.NewShareGroupDescribeResponseGroup()
-		fill := func(_ queues, s *groupSnapshot) refusal {
+		fill := func(_ queueAdmin, s *groupSnapshot) refusal {
 			if !groups.MayAccess(c, access.DescribeGroup, group, s.topics) {
 				return errGroupDenied
 			} else if !s.exists {
 				return notFound(group)
 			}
 			size := s.describedBytes()
-			if size > room {
+			if size > bytesLeft {
 				return refuse(api.ErrInvalidRequest, "the members' assignments exceed %d MiB: name fewer groups, "+
 					"or use 'mortarmq groups describe'", maxDescribedBytes>>20)
 			}
-			room -= size
+			bytesLeft -= size
 			if s.describe(&out); req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
 			}
@@ -224,7 +225,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 		topics[g.Name] = append(topics[g.Name], stat.KafkaTopic{Topic: g.Topic, Partitions: []stat.KafkaPartition{}})
 	}
 	var list []stat.KafkaGroup
-	t := co.current()
+	t := co.refreshTerm()
 	for _, name := range names {
 		if q.Topic != "" && len(topics[name]) == 0 {
 			continue
@@ -238,7 +239,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			g.Generation, g.State = epoch, "stable"
 			if len(members) == 0 {
 				g.State = "empty"
-				if t.grace.left(name, configs{}.duration(sessionTimeout)) > 0 { // the group's own needs a request
+				if t.grace.remaining(name, configs{}.duration(sessionTimeout)) > 0 { // assumes the default
 					g.State = "rebalancing"
 				}
 			}

@@ -15,16 +15,16 @@ const (
 	maxSampleInterval = 64
 )
 
-// compression chooses the codec of a feed's responses. A work queue delivers single messages, without their batches,
+// codecSampler chooses the codec of a topic's responses. A work queue delivers single messages, without their batches,
 // so it samples the log. It follows the producers' choice, which Kafka would make consumers read too.
-type compression struct {
+type codecSampler struct {
 	codec batch.Codec
 	// The interval doubles while the samples agree. skip counts the responses before the next one.
 	interval, skip int
 }
 
 // observe updates the codec for a response with these records, if a sample is due.
-func (c *compression) observe(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
+func (c *codecSampler) observe(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
 	r := &records[len(records)/2]
 	if len(records)*record.MaxAcquiredLen(&r.Stored) < minSampledBytes {
 		return

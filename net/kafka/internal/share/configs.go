@@ -68,14 +68,14 @@ func (c configs) duration(name string) time.Duration {
 	return time.Duration(c.number(name)) * time.Millisecond
 }
 
-// byDuration matches the ISO 8601 durations of days and smaller units.
-var byDuration = regexp.MustCompile(
+// byDurationPattern matches the ISO 8601 durations of days and smaller units.
+var byDurationPattern = regexp.MustCompile(
 	`^by_duration:(?i:P(?:(\d{1,9})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{0,9})?)S)?)?)$`)
 
 // resetAge parses a value such as "by_duration:PT1H".
 func resetAge(value string) (age time.Duration, ok bool) {
 	const day, longest = 24 * 3600, 100 * 365 * 24 * 3600
-	parts := byDuration.FindStringSubmatch(value)
+	parts := byDurationPattern.FindStringSubmatch(value)
 	if parts == nil || strings.ContainsAny(value[len(value)-1:], "PTpt") {
 		return 0, false
 	}
@@ -163,7 +163,7 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 }
 
 // snapshotAnyGroup is snapshotGroup for a group of any type.
-func (co *Coordinator) snapshotAnyGroup(t *term, q queues) (groupSnapshot, refusal) {
+func (co *Coordinator) snapshotAnyGroup(t *term, q queueAdmin) (groupSnapshot, refusal) {
 	others, code := co.opts.Groups.Topics(q.call, q.group)
 	if code != 0 {
 		return groupSnapshot{}, refusal{code: code}
@@ -173,8 +173,8 @@ func (co *Coordinator) snapshotAnyGroup(t *term, q queues) (groupSnapshot, refus
 	return s, r
 }
 
-// forConfigs returns r as the result of a request that clients send to any node.
-func (r refusal) forConfigs() (int16, *string) {
+// asConfigResult returns r as the result of a request that clients send to any node.
+func (r refusal) asConfigResult() (int16, *string) {
 	switch r.code {
 	case api.ErrNotCoordinator, api.ErrCoordinatorNotAvailable:
 		return api.ErrNotController, r.text
@@ -187,16 +187,16 @@ func (r refusal) forConfigs() (int16, *string) {
 // DescribeConfigs fills in the configs of a group of any type, or of an unused id.
 func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsResponseResource) {
 	var s groupSnapshot
-	t, r := co.serving(c)
+	t, r := co.servingTerm(c)
 	if r.code == 0 {
-		q, cancel := t.queues(c, out.ResourceName)
+		q, cancel := t.newQueueAdmin(c, out.ResourceName)
 		defer cancel()
 		s, r = co.snapshotAnyGroup(t, q)
 	}
 	if r.code == 0 && !groups.MayAccess(c, access.DescribeGroup, out.ResourceName, s.topics) {
 		r = errGroupDenied
 	}
-	out.ErrorCode, out.ErrorMessage = r.forConfigs()
+	out.ErrorCode, out.ErrorMessage = r.asConfigResult()
 	if r.code != 0 {
 		return
 	}
@@ -224,15 +224,15 @@ type ConfigChange struct {
 
 // AlterConfigs commits a change for a group of any type, or for an unused id.
 func (co *Coordinator) AlterConfigs(ctx context.Context, c *api.Call, ch ConfigChange) (code int16, message *string) {
-	t, r := co.serving(c)
+	t, r := co.servingTerm(c)
 	if r.code == 0 {
-		r = co.alterConfigs(t, queues{ctx, c, ch.Group, t}, ch)
+		r = co.alterConfigs(t, queueAdmin{ctx, c, ch.Group, t}, ch)
 	}
-	return r.forConfigs()
+	return r.asConfigResult()
 }
 
-func (co *Coordinator) alterConfigs(t *term, q queues, ch ConfigChange) refusal {
-	defer co.changes.lock(ch.Group)()
+func (co *Coordinator) alterConfigs(t *term, q queueAdmin, ch ConfigChange) refusal {
+	defer co.groupLocks.lock(ch.Group)()
 	s, r := co.snapshotAnyGroup(t, q)
 	if r.code != 0 {
 		return r
@@ -253,7 +253,7 @@ func (co *Coordinator) alterConfigs(t *term, q queues, ch ConfigChange) refusal 
 	if patch := next.queuePatch(s.configs, ch.Edits); patch != nil {
 		for i := range s.queues {
 			if err := q.update(s.queues[i].Topic, patch); err != nil {
-				return q.explain(err)
+				return q.refusalFor(err)
 			}
 		}
 	}

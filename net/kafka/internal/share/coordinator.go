@@ -39,8 +39,8 @@ const (
 
 	// workTimeout bounds the commits of one request. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second
-	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership.
-	watchEvery = 250 * time.Millisecond
+	// watchInterval bounds how long a request keeps waiting on a node that has lost its leadership.
+	watchInterval = 250 * time.Millisecond
 )
 
 // Kafka's error codes, beside those of package api.
@@ -92,9 +92,9 @@ type Coordinator struct {
 	// Pulse shows that Run gets the locks which all share groups need.
 	Pulse loopwatch.Pulse
 
-	opts    Options
-	ctx     context.Context
-	changes groupLocks
+	opts       Options
+	ctx        context.Context
+	groupLocks groupLocks
 
 	mu   sync.Mutex
 	term *term // nil unless this node leads
@@ -106,7 +106,7 @@ type term struct {
 	epoch    uint32
 	ctx      context.Context
 	end      context.CancelFunc
-	members  roster
+	members  memberTable
 	sessions sessionTable
 	recall   recall
 	grace    gracePeriod
@@ -116,7 +116,7 @@ type term struct {
 
 // New returns a coordinator that serves until ctx ends. Run must be called too.
 func New(ctx context.Context, o Options) *Coordinator {
-	return &Coordinator{opts: o, ctx: ctx, changes: groupLocks{seed: maphash.MakeSeed()}}
+	return &Coordinator{opts: o, ctx: ctx, groupLocks: groupLocks{seed: maphash.MakeSeed()}}
 }
 
 // Routes returns the handlers of all requests but ShareFetch; see Fetch.
@@ -129,9 +129,9 @@ func (co *Coordinator) Routes() []api.Route {
 
 // Run ends terms and removes silent members, until the coordinator's context ends.
 func (co *Coordinator) Run() {
-	for pause(co.ctx, watchEvery) {
+	for pause(co.ctx, watchInterval) {
 		co.Pulse.Beat()
-		if t := co.current(); t != nil {
+		if t := co.refreshTerm(); t != nil {
 			t.members.expire(time.Now())
 		}
 	}
@@ -147,8 +147,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// current returns the term of the present leadership, or nil. It ends an earlier one.
-func (co *Coordinator) current() *term {
+// refreshTerm ends or starts a term if the leadership has changed. It returns the current term, or nil.
+func (co *Coordinator) refreshTerm() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	v := co.opts.View()
@@ -159,22 +159,22 @@ func (co *Coordinator) current() *term {
 	}
 	if leads && co.term == nil {
 		co.term = &term{engine: v.Engine, epoch: v.Epoch}
-		co.term.grace.began, co.term.recall.log = time.Now(), co.opts.Logger
+		co.term.grace.startedAt, co.term.recall.log = time.Now(), co.opts.Logger
 		co.term.ctx, co.term.end = context.WithCancel(co.ctx)
 	}
 	return co.term
 }
 
-// enter returns the term that serves a request about a group.
-func (co *Coordinator) enter(c *api.Call, group string) (*term, refusal) {
+// termForGroup returns the term that serves a request about a group.
+func (co *Coordinator) termForGroup(c *api.Call, group string) (*term, refusal) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return nil, refuse(codeInvalidGroupID, "a share group is named like a work queue: %v", err)
 	}
-	return co.serving(c)
+	return co.servingTerm(c)
 }
 
-func (co *Coordinator) serving(c *api.Call) (*term, refusal) {
-	t := co.current()
+func (co *Coordinator) servingTerm(c *api.Call) (*term, refusal) {
+	t := co.refreshTerm()
 	if t == nil || !c.View.Writable || t.engine != c.View.Engine {
 		return nil, refusal{code: api.ErrNotCoordinator}
 	}
@@ -184,8 +184,8 @@ func (co *Coordinator) serving(c *api.Call) (*term, refusal) {
 	return t, refusal{}
 }
 
-// claim makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
-func (co *Coordinator) claim(q queues) (configs, refusal) {
+// claimGroup makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
+func (co *Coordinator) claimGroup(q queueAdmin) (configs, refusal) {
 	s, code := co.opts.Groups.Settings(q.call, q.group)
 	if code == 0 && !s.Share {
 		if code = co.opts.Groups.ClaimShare(q.call, q.group); code == 0 {

@@ -26,21 +26,21 @@ const (
 	maxHoldingWait = 500 * time.Millisecond
 )
 
-// fetch is a ShareFetch in progress.
-type fetch struct {
-	exchange
+// fetchRequest is a ShareFetch in progress.
+type fetchRequest struct {
+	sessionRequest
 	req     *kmsg.ShareFetchRequest
-	queues  queues
-	out     *response
+	queues  queueAdmin
+	out     *responseBuilder
 	reserve func(bytes int) []byte
 }
 
 // Fetch serves ShareFetch. reserve returns an empty buffer that is valid until the response is written, or nil if it
 // cannot.
 func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) []byte) kmsg.Response {
-	f := fetch{exchange: exchange{co: co, call: c}, req: req, out: newResponse(), reserve: reserve}
+	f := fetchRequest{sessionRequest: sessionRequest{co: co, call: c}, req: req, out: newResponse(), reserve: reserve}
 	resp := kmsg.NewPtrShareFetchResponse()
-	r := f.begin()
+	r := f.lockSession()
 	if r.code == 0 {
 		r = f.serve()
 		resp.AcquisitionLockTimeoutMillis = f.lockMillis()
@@ -50,7 +50,7 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 		}
 	} else if r == errNoSession && req.ShareSessionEpoch == firstEpoch {
 		r, resp.AcquisitionLockTimeoutMillis = refusal{}, int32(co.opts.DefaultLease.Milliseconds())
-		f.redirect()
+		f.redirectToLeader()
 	}
 	if r.code == codeSessionLimitReached {
 		co.Counters.Refused.Add(1)
@@ -63,12 +63,12 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 	return resp
 }
 
-func (f *fetch) maxWait() time.Duration {
+func (f *fetchRequest) maxWait() time.Duration {
 	return min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, maxFetchWait)
 }
 
-// redirect answers a client that wants a new session on a node that does not lead.
-func (f *fetch) redirect() {
+// redirectToLeader fails every partition with NOT_LEADER_OR_FOLLOWER, so that the client looks up the leader.
+func (f *fetchRequest) redirectToLeader() {
 	for _, t := range f.req.Topics {
 		for _, p := range t.Partitions {
 			f.out.fail(partitionID{t.TopicID, p.Partition}, refusal{code: api.ErrNotLeaderOrFollower})
@@ -77,10 +77,10 @@ func (f *fetch) redirect() {
 	pause(f.call.Context, min(f.maxWait(), errorWait))
 }
 
-// begin finds or opens the session.
-func (f *fetch) begin() refusal {
+// lockSession finds or opens the request's session, and locks it.
+func (f *fetchRequest) lockSession() refusal {
 	req := f.req
-	t, key, r := f.co.identify(f.call, req.GroupID, req.MemberID)
+	t, key, r := f.co.identifySession(f.call, req.GroupID, req.MemberID)
 	switch {
 	case r.code != 0:
 	case req.IsRenewAck && req.MaxBytes|req.MinBytes|req.MaxRecords|req.MaxWaitMillis != 0:
@@ -90,7 +90,7 @@ func (f *fetch) begin() refusal {
 	case slices.ContainsFunc(req.Topics, hasAcknowledgements):
 		r = refuse(api.ErrInvalidRequest, "a new share session has nothing to acknowledge")
 	default:
-		f.session, r = f.co.open(f.call, t, key)
+		f.session, r = f.co.openSession(f.call, t, key)
 	}
 	return r
 }
@@ -102,42 +102,42 @@ func hasAcknowledgements(t kmsg.ShareFetchRequestTopic) bool {
 }
 
 // serve acquires records while the acknowledgements are being committed. A refusal ends the session.
-func (f *fetch) serve() (r refusal) {
+func (f *fetchRequest) serve() (r refusal) {
 	s := f.session
 	var cancel context.CancelFunc
-	f.queues, cancel = s.term.queues(f.call, s.key.group)
+	f.queues, cancel = s.term.newQueueAdmin(f.call, s.key.group)
 	defer cancel()
 	if r = f.updatePartitions(); r.code != 0 {
 		return r
 	}
 	confirm := f.sendAcknowledgements()
 	if f.req.ShareSessionEpoch != finalEpoch && f.req.MaxRecords > 0 {
-		r = f.acquire()
+		r = f.acquireRecords()
 	}
 	confirm()
-	if s.prune(); s.ctx.Err() != nil {
+	if s.pruneTopics(); s.ctx.Err() != nil {
 		return errNoSession
 	}
 	return r
 }
 
 // updatePartitions adds the request's partitions to the session, and removes the forgotten ones.
-func (f *fetch) updatePartitions() refusal {
+func (f *fetchRequest) updatePartitions() refusal {
 	s := f.session
 	for _, asked := range f.req.Topics {
-		topic, r := f.topic(asked.TopicID)
-		to := s.feed(asked.TopicID)
+		topic, r := f.resolveTopic(asked.TopicID)
+		to := s.findTopic(asked.TopicID)
 		if to == nil && topic != nil {
-			if len(s.feeds) == 2*maxTopics { // one subscription may be replacing another
-				return errManyTopics
+			if len(s.topics) == 2*maxTopics { // one subscription may be replacing another
+				return errTooManyTopics
 			}
-			to = &feed{id: asked.TopicID, topic: topic, lease: f.co.opts.DefaultLease}
-			s.feeds = append(s.feeds, to)
+			to = &sessionTopic{id: asked.TopicID, topic: topic, lease: f.co.opts.DefaultLease}
+			s.topics = append(s.topics, to)
 		}
 		for _, p := range asked.Partitions {
 			id := partitionID{asked.TopicID, p.Partition}
-			if f.out.partition(id); topic != nil && p.Partition < int32(topic.Partitions) {
-				to.want(p.Partition, true)
+			if f.out.ensurePartition(id); topic != nil && p.Partition < int32(topic.Partitions) {
+				to.setInSession(p.Partition, true)
 			}
 			if r := checkPartition(topic, r, p.Partition); r.code != 0 {
 				f.out.fail(id, r)
@@ -145,9 +145,9 @@ func (f *fetch) updatePartitions() refusal {
 		}
 	}
 	for _, forgotten := range f.req.ForgottenTopicsData {
-		if from := s.feed(forgotten.TopicID); from != nil {
+		if from := s.findTopic(forgotten.TopicID); from != nil {
 			for _, index := range forgotten.Partitions {
-				from.want(index, false)
+				from.setInSession(index, false)
 			}
 		}
 	}
@@ -155,45 +155,45 @@ func (f *fetch) updatePartitions() refusal {
 }
 
 // sendAcknowledgements returns a function that waits for their results and adds them to the response.
-func (f *fetch) sendAcknowledgements() (confirm func()) {
+func (f *fetchRequest) sendAcknowledgements() (confirm func()) {
 	var ids []partitionID
-	var sent []settlement
+	var sent []pendingAck
 	for _, asked := range f.req.Topics {
-		topic, r := f.topic(asked.TopicID)
+		topic, r := f.resolveTopic(asked.TopicID)
 		for _, p := range asked.Partitions {
 			ranges := make([]ackRange, len(p.AcknowledgementBatches))
 			for i, b := range p.AcknowledgementBatches {
 				ranges[i] = ackRange{b.FirstOffset, b.LastOffset, b.AcknowledgeTypes}
 			}
 			if id := (partitionID{asked.TopicID, p.Partition}); len(ranges) > 0 {
-				ids, sent = append(ids, id), append(sent, f.settle(id, topic, r, ranges, f.req.IsRenewAck))
+				ids, sent = append(ids, id), append(sent, f.submitAcks(id, topic, r, ranges, f.req.IsRenewAck))
 			}
 		}
 	}
 	return func() {
 		for i, id := range ids {
-			if r := sent[i].result(f.queues.ctx); r.code != 0 {
-				p := f.out.partition(id)
+			if r := sent[i].awaitResult(f.queues.ctx); r.code != 0 {
+				p := f.out.ensurePartition(id)
 				p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = r.code, r.text
 			}
 		}
 	}
 }
 
-// acquire waits for records, locks them and adds them to the response.
-func (f *fetch) acquire() refusal {
+// acquireRecords waits for records, locks them and adds them to the response.
+func (f *fetchRequest) acquireRecords() refusal {
 	s := f.session
-	limit := budget{records: int(f.req.MaxRecords), bytes: min(int(f.req.MaxBytes), maxFetchBytes)}
-	var all []*haul
-	for i := range s.feeds {
-		from := s.feeds[(i+int(s.epoch))%len(s.feeds)] // each comes first in turn
-		switch r := f.connect(from); {
+	limit := responseBudget{records: int(f.req.MaxRecords), bytes: min(int(f.req.MaxBytes), maxFetchBytes)}
+	var all []*topicRecords
+	for i := range s.topics {
+		from := s.topics[(i+int(s.epoch))%len(s.topics)] // each comes first in turn
+		switch r := f.joinQueue(from); {
 		case r.code == codeSessionLimitReached:
 			return r
 		case r.code != 0:
-			f.fail(from, r)
-		case from.receives():
-			h := newHaul(from, limit)
+			f.failTopic(from, r)
+		case from.canReceive():
+			h := newTopicRecords(from, limit)
 			defer h.recycle()
 			all = append(all, h)
 		}
@@ -208,15 +208,15 @@ func (f *fetch) acquire() refusal {
 }
 
 // waitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
-// key the next records wait for just that. So a client that holds records gets its turn back soon: the longer it has
-// had them, the less often.
-func (f *fetch) waitTime() time.Duration {
+// key the next records need those acknowledgements. So a client that holds records gets a short wait, which grows with
+// the time that it has held them.
+func (f *fetchRequest) waitTime() time.Duration {
 	wait := f.maxWait()
 	if f.out.failed {
 		wait = min(wait, errorWait)
 	}
-	for _, from := range f.session.feeds {
-		if from.held() > 0 {
+	for _, from := range f.session.topics {
+		if from.heldCount() > 0 {
 			wait = min(wait, time.Since(from.sentAt)/4, maxHoldingWait)
 		} else if from.recalled() { // the transfer may be given up
 			wait = min(wait, maxHoldingWait)
@@ -225,31 +225,32 @@ func (f *fetch) waitTime() time.Duration {
 	return max(wait, minFetchWait)
 }
 
-// connect checks a feed's topic and grant, and joins its work queue if that is due.
-func (f *fetch) connect(to *feed) refusal {
-	topic, r := f.topic(to.id)
+// joinQueue checks a topic and the grant for it. It joins the work queue once the session has all partitions, unless a
+// recall prevents that.
+func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
+	topic, r := f.resolveTopic(to.id)
 	if r.code != 0 {
 		return r
 	}
 	to.topic = topic
-	if to.worker != nil || !to.complete() || to.recalled() {
+	if to.worker != nil || !to.hasAllPartitions() || to.recalled() {
 		return refusal{}
 	}
-	unlock := f.co.changes.lock(f.queues.group)
+	unlock := f.co.groupLocks.lock(f.queues.group)
 	var settings metadata.GroupSettings
 	if r = f.co.checkNewTopics(f.queues, access.Join, topic.Name); r.code == 0 {
-		settings, r = f.co.prepare(f.queues, assigned{name: topic.Name})
+		settings, r = f.co.ensureQueues(f.queues, assignedTopic{name: topic.Name})
 	}
 	unlock()
 	if r.code == errGroupDenied.code {
 		return refusal{errTopicDenied.code, r.text} // clients expect no error about the group in a partition
 	} else if r.code != 0 {
-		return f.unavailable(r.text)
+		return f.retriableError(r.text)
 	}
 	to.recall = nil
 	if settings.ByKey() {
 		to.recall = &f.session.term.recall
-		if !to.recall.admit(to, f.session) {
+		if !to.recall.tryRegister(to, f.session) {
 			return refusal{}
 		}
 	}
@@ -260,58 +261,58 @@ func (f *fetch) connect(to *feed) refusal {
 	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)
 	} else if err != nil {
-		to.leave(workqueue.Returned) // or a recall would wait for it
-		return f.unavailable(new(err.Error()))
+		to.leaveQueue(workqueue.Returned) // or a recall would wait for it
+		return f.retriableError(new(err.Error()))
 	}
-	to.worker, to.locks = worker, newLocks(worker, &f.co.Counters)
+	to.worker, to.locks = worker, newRecordLocks(worker, &f.co.Counters)
 	to.refreshSettings(f.queues, f.co.opts.DefaultLease)
 	return refusal{}
 }
 
-// unavailable returns a partition's error after which every client fetches again.
-func (f *fetch) unavailable(why *string) refusal {
+// retriableError returns a partition's error after which every client fetches again.
+func (f *fetchRequest) retriableError(why *string) refusal {
 	if !f.call.Broker.View().Writable {
 		return refusal{api.ErrNotLeaderOrFollower, why}
 	}
 	return refusal{api.ErrKafkaStorageError, why}
 }
 
-// fail reports a feed's error and leaves its work queue. The next fetch joins again, unless the topic is gone.
-func (f *fetch) fail(from *feed, r refusal) {
-	f.out.failFeed(from, r)
-	from.leave(workqueue.Returned)
+// failTopic reports a topic's error and leaves its work queue. The next fetch joins again, unless the topic is gone.
+func (f *fetchRequest) failTopic(from *sessionTopic, r refusal) {
+	f.out.failTopic(from, r)
+	from.leaveQueue(workqueue.Returned)
 	if r.code == api.ErrUnknownTopicID {
-		from.wanted = nil
+		from.inSession = nil
 	}
 }
 
 // deliver puts received records in the response, as far as they fit.
-func (f *fetch) deliver(all []*haul, limit budget) {
+func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 	for _, h := range all {
-		_, r := f.topic(h.id) // the grant may have been withdrawn during the wait
+		_, r := f.resolveTopic(h.id) // the grant may have been withdrawn during the wait
 		if r.code == 0 && h.err != nil {
-			r = f.unavailable(new(h.err.Error()))
+			r = f.retriableError(new(h.err.Error()))
 		}
 		if r.code != 0 {
-			h.trim(&budget{})
-			f.fail(h.feed, r)
+			h.trimToBudget(&responseBudget{})
+			f.failTopic(h.sessionTopic, r)
 		}
 		if len(h.records) > 0 {
 			h.refreshSettings(f.queues, f.co.opts.DefaultLease)
 		}
 	}
-	if throttle(all, holdsRecent(f.session.feeds)) {
+	if throttleRetries(all, holdsRecentRecords(f.session.topics)) {
 		pause(f.session.ctx, f.waitTime())
 		return
 	}
 	size := 0
 	for _, h := range all {
-		size += h.trim(&limit)
+		size += h.trimToBudget(&limit)
 	}
 	buf := f.reserve(size)
 	if buf == nil {
 		for _, h := range all {
-			h.trim(&budget{})
+			h.trimToBudget(&responseBudget{})
 		}
 		pause(f.session.ctx, min(f.maxWait(), errorWait))
 		return

@@ -9,7 +9,7 @@ import (
 // after a change of leader until their sessions time out. Here they are not stored, so every group that is older than
 // the term may have some for that long.
 type gracePeriod struct {
-	began time.Time
+	startedAt time.Time
 	// created has the names of the existing groups that were created in this term.
 	created sync.Map
 }
@@ -18,10 +18,10 @@ func (g *gracePeriod) groupCreated(name string) { g.created.Store(name, true) }
 
 func (g *gracePeriod) groupDeleted(name string) { g.created.Delete(name) }
 
-// left returns how much longer an existing group may have unseen members, or 0.
-func (g *gracePeriod) left(group string, sessionTimeout time.Duration) time.Duration {
+// remaining returns how much longer an existing group may have unseen members, or 0.
+func (g *gracePeriod) remaining(group string, sessionTimeout time.Duration) time.Duration {
 	if _, isNew := g.created.Load(group); isNew {
 		return 0
 	}
-	return max(sessionTimeout-time.Since(g.began), 0)
+	return max(sessionTimeout-time.Since(g.startedAt), 0)
 }

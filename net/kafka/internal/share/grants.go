@@ -10,23 +10,23 @@ import (
 // Describing or deleting a group needs grants for all of its topics. A user who could bring another topic into a group
 // would therefore lock its owner out. The callers of these checks hold the group's lock.
 
-var errOthersGroup = refuse(errGroupDenied.code,
+var errOtherUsersGroup = refuse(errGroupDenied.code,
 	"the share group has topics for which this user has no grant: use another group id")
 
 // checkNewMember requires a grant for the topics of all present members, as the other types of group do.
-func checkNewMember(q queues) refusal {
+func checkNewMember(q queueAdmin) refusal {
 	if q.call.Session.Fixed() {
 		return refusal{}
 	}
 	topics := q.term.members.topics(q.group)
 	if len(topics) > 0 && !groups.MayAccess(q.call, access.Join, q.group, topics) {
-		return errOthersGroup
+		return errOtherUsersGroup
 	}
 	return refusal{}
 }
 
 // checkNewTopics requires a grant for all topics of an existing group, unless it already has the named ones.
-func (co *Coordinator) checkNewTopics(q queues, action access.Action, names ...string) refusal {
+func (co *Coordinator) checkNewTopics(q queueAdmin, action access.Action, names ...string) refusal {
 	if q.call.Session.Fixed() {
 		return refusal{}
 	}
@@ -36,7 +36,7 @@ func (co *Coordinator) checkNewTopics(q queues, action access.Action, names ...s
 	}
 	isNew := func(name string) bool { return !slices.Contains(s.topics, name) }
 	if slices.ContainsFunc(names, isNew) && !groups.MayAccess(q.call, action, q.group, s.topics) {
-		return errOthersGroup
+		return errOtherUsersGroup
 	}
 	return refusal{}
 }

@@ -25,17 +25,17 @@ const (
 )
 
 var (
-	errGroupDenied = refusal{code: api.ErrGroupAuthorizationFailed}
-	errTopicDenied = refusal{code: api.ErrTopicAuthorizationFailed}
-	errMemberID    = refuse(api.ErrInvalidRequest, "give a group id, and a member id of 1 to %d bytes", maxIDBytes)
-	errManyTopics  = refuse(api.ErrInvalidRequest, "a share consumer may have at most %d topics", maxTopics)
+	errGroupDenied   = refusal{code: api.ErrGroupAuthorizationFailed}
+	errTopicDenied   = refusal{code: api.ErrTopicAuthorizationFailed}
+	errMemberID      = refuse(api.ErrInvalidRequest, "give a group id, and a member id of 1 to %d bytes", maxIDBytes)
+	errTooManyTopics = refuse(api.ErrInvalidRequest, "a share consumer may have at most %d topics", maxTopics)
 )
 
 func validID(id string) bool {
 	return id != "" && len(id) <= maxIDBytes && utf8.ValidString(id) && !strings.ContainsFunc(id, unicode.IsControl)
 }
 
-func mayUse(c *api.Call, group string) bool {
+func mayUseGroup(c *api.Call, group string) bool {
 	return c.May(access.Need{Action: access.UseGroup, Group: group})
 }
 
@@ -57,7 +57,7 @@ func topicID(c *api.Call, t *coord.Topic) [16]byte { return api.TopicID(api.Orig
 func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 	topics := req.SubscribedTopicNames
 	switch {
-	case !mayUse(c, req.GroupID):
+	case !mayUseGroup(c, req.GroupID):
 		return errGroupDenied
 	case req.GroupID == "" || !validID(req.MemberID):
 		return errMemberID
@@ -66,7 +66,7 @@ func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 	case req.MemberEpoch < finalEpoch || req.MemberEpoch == firstEpoch && len(topics) == 0:
 		return refuse(api.ErrInvalidRequest, "join with epoch 0 and at least one topic, and leave with epoch -1")
 	case len(topics) > maxTopics:
-		return errManyTopics
+		return errTooManyTopics
 	case slices.ContainsFunc(topics, func(name string) bool { return len(name) > api.MaxTopicLen }):
 		return refuse(api.ErrInvalidRequest, "a topic name has at most %d bytes", api.MaxTopicLen)
 	}
@@ -77,7 +77,7 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatReque
 	resp := kmsg.NewPtrShareGroupHeartbeatResponse()
 	r := checkHeartbeat(c, req)
 	if r.code == 0 {
-		r = co.beat(c, req, resp)
+		r = co.serveHeartbeat(c, req, resp)
 	}
 	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
 	if r.code == codeGroupMaxSizeReached {
@@ -86,17 +86,17 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatReque
 	return resp
 }
 
-func (co *Coordinator) beat(
+func (co *Coordinator) serveHeartbeat(
 	c *api.Call, req *kmsg.ShareGroupHeartbeatRequest, resp *kmsg.ShareGroupHeartbeatResponse,
 ) refusal {
-	t, r := co.enter(c, req.GroupID)
+	t, r := co.termForGroup(c, req.GroupID)
 	if r.code != 0 {
 		return r
 	}
 	was, known := t.members.find(req.GroupID, req.MemberID)
 	switch epoch := req.MemberEpoch; {
 	case known && was.user != c.Session.User():
-		return errOthersMember
+		return errOtherUsersMember
 	case epoch == firstEpoch:
 	case !known:
 		return refusal{code: codeUnknownMemberID}
@@ -104,23 +104,23 @@ func (co *Coordinator) beat(
 		t.members.remove(req.GroupID, req.MemberID)
 		resp.MemberID, resp.MemberEpoch = &req.MemberID, finalEpoch
 		return refusal{}
-	case epoch != was.epoch && epoch != was.previous:
+	case epoch != was.epoch && epoch != was.previousEpoch:
 		return refusal{code: codeFencedMemberEpoch}
 	}
 	m := member{
 		id: req.MemberID, user: c.Session.User(), clientID: protocol.CleanClientName(c.ClientID), host: c.Host,
-		rack: cmp.Or(req.RackID, was.rack), previous: req.MemberEpoch, topics: was.topics,
+		rack: cmp.Or(req.RackID, was.rack), previousEpoch: req.MemberEpoch, topics: was.topics,
 	}
 	if req.SubscribedTopicNames != nil {
 		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
-	m.assignment, r = assign(c, req.GroupID, m.topics)
+	m.assignment, r = assignTopics(c, req.GroupID, m.topics)
 	if r.code != 0 {
 		return r
 	}
 	if !known || !slices.Equal(m.topics, was.topics) || !slices.Equal(m.assignment, was.assignment) {
-		defer co.changes.lock(req.GroupID)() // until the member is listed, so that a reset or deletion sees it
-		q, cancel := t.queues(c, req.GroupID)
+		defer co.groupLocks.lock(req.GroupID)() // until the member is listed, so that a reset or deletion sees it
+		q, cancel := t.newQueueAdmin(c, req.GroupID)
 		defer cancel()
 		if !known {
 			r = checkNewMember(q)
@@ -128,7 +128,7 @@ func (co *Coordinator) beat(
 		if r = cmp.Or(r, co.checkNewTopics(q, access.Join, m.topics...)); r.code != 0 {
 			return r
 		}
-		if _, r = co.prepare(q, m.assignment...); r.code != 0 {
+		if _, r = co.ensureQueues(q, m.assignment...); r.code != 0 {
 			return r
 		}
 	}
@@ -153,11 +153,11 @@ func (co *Coordinator) beat(
 	return refusal{}
 }
 
-// assign returns the topics of a subscription that exist.
-func assign(c *api.Call, group string, topics []string) (list []assigned, _ refusal) {
+// assignTopics returns the topics of a subscription that exist.
+func assignTopics(c *api.Call, group string, topics []string) (list []assignedTopic, _ refusal) {
 	for _, name := range topics {
 		if t, r := topicFor(c, access.Join, name, group); r.code == 0 {
-			list = append(list, assigned{name, topicID(c, t), t.Partitions})
+			list = append(list, assignedTopic{name, topicID(c, t), t.Partitions})
 		} else if r.code != api.ErrUnknownTopicOrPartition {
 			return nil, r
 		}
@@ -165,18 +165,18 @@ func assign(c *api.Call, group string, topics []string) (list []assigned, _ refu
 	return list, refusal{}
 }
 
-// prepare makes the group a share group with a work queue on each topic, and returns the last one's settings. The
+// ensureQueues makes the group a share group with a work queue on each topic, and returns the last one's settings. The
 // caller holds the group's lock.
-func (co *Coordinator) prepare(q queues, topics ...assigned) (settings metadata.GroupSettings, _ refusal) {
+func (co *Coordinator) ensureQueues(q queueAdmin, topics ...assignedTopic) (settings metadata.GroupSettings, _ refusal) {
 	for _, a := range topics { // first, so that a refused member leaves nothing behind
 		if _, err := q.settings(a.name); errors.Is(err, errNotShared) {
-			return settings, q.explain(err)
+			return settings, q.refusalFor(err)
 		}
 	}
-	set, r := co.claim(q)
+	set, r := co.claimGroup(q)
 	for i := 0; i < len(topics) && r.code == 0; i++ {
-		s, err := q.ensure(topics[i].name, set)
-		settings, r = s, q.explain(err)
+		s, err := q.ensureQueue(topics[i].name, set)
+		settings, r = s, q.refusalFor(err)
 	}
 	return settings, r
 }

@@ -18,9 +18,9 @@ const (
 	ackRenew
 )
 
-// outcomes is indexed by acknowledgement type. A client reports a gap for an acquired offset that it could not find,
+// ackOutcomes is indexed by acknowledgement type. A client reports a gap for an acquired offset that it could not find,
 // which a dead letter makes visible.
-var outcomes = [...]workqueue.Outcome{
+var ackOutcomes = [...]workqueue.Outcome{
 	ackGap: workqueue.Rejected, ackAccept: workqueue.Accepted, ackRelease: workqueue.Released,
 	ackReject: workqueue.Rejected, ackRenew: workqueue.Renewed,
 }
@@ -55,34 +55,34 @@ func checkRanges(ranges []ackRange, mayRenew bool) refusal {
 	return refusal{}
 }
 
-// locks has the acquisition locks of one share session on one topic. The worker renews its leases by itself, so the
-// client's deadlines are kept here. All locks share one timer.
-type locks struct {
-	worker   workqueue.Worker
-	counters *Counters
-	began    time.Time
+// recordLocks has the acquisition locks of one share session on one topic. The worker renews its leases by itself, so
+// the client's deadlines are kept here. All locks share one timer.
+type recordLocks struct {
+	worker    workqueue.Worker
+	counters  *Counters
+	startedAt time.Time
 
-	mu    sync.Mutex
-	held  lockTable
-	timer *time.Timer
-	due   time.Duration // when the timer fires, or 0
+	mu            sync.Mutex
+	held          lockTable
+	timer         *time.Timer
+	timerDeadline time.Duration // when the timer fires, or 0
 }
 
-func newLocks(worker workqueue.Worker, n *Counters) *locks {
-	l := &locks{worker: worker, counters: n, began: time.Now()}
+func newRecordLocks(worker workqueue.Worker, n *Counters) *recordLocks {
+	l := &recordLocks{worker: worker, counters: n, startedAt: time.Now()}
 	l.timer = time.AfterFunc(time.Hour, l.expire)
 	l.timer.Stop()
 	return l
 }
 
-func (l *locks) len() int {
+func (l *recordLocks) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.held.len
 }
 
-// edit takes the mutex. Its result updates the gauge and releases the mutex.
-func (l *locks) edit() (done func()) {
+// beginUpdate takes the mutex. Its result updates the gauge and releases the mutex.
+func (l *recordLocks) beginUpdate() (done func()) {
 	l.mu.Lock()
 	before := l.held.len
 	return func() {
@@ -91,26 +91,26 @@ func (l *locks) edit() (done func()) {
 	}
 }
 
-// wakeBy makes the timer fire at deadline or earlier.
-func (l *locks) wakeBy(deadline time.Duration) {
-	if l.due == 0 || deadline < l.due {
-		l.due = deadline
-		l.timer.Reset(deadline - time.Since(l.began))
+// armTimer makes the timer fire at deadline or earlier.
+func (l *recordLocks) armTimer(deadline time.Duration) {
+	if l.timerDeadline == 0 || deadline < l.timerDeadline {
+		l.timerDeadline = deadline
+		l.timer.Reset(deadline - time.Since(l.startedAt))
 	}
 }
 
 // acquire locks records for d.
-func (l *locks) acquire(records []workqueue.Record, d time.Duration) {
-	defer l.edit()()
-	deadline := time.Since(l.began) + d
+func (l *recordLocks) acquire(records []workqueue.Record, d time.Duration) {
+	defer l.beginUpdate()()
+	deadline := time.Since(l.startedAt) + d
 	for i := range records {
 		r := &records[i]
 		at := position{int64(r.Partition), offsetOf(r)}
-		if ended := l.held.put(at, lock{r.Delivery, deadline}); ended != nil { // delivered again, as after a reset
+		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // delivered again, as after a reset
 			l.worker.Settle([]workqueue.Verdict{{Delivery: ended, Outcome: workqueue.Returned}})
 		}
 	}
-	l.wakeBy(deadline)
+	l.armTimer(deadline)
 	l.counters.Acquired.Add(uint64(len(records)))
 }
 
@@ -121,8 +121,8 @@ var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every 
 
 // acknowledge applies all of a partition's ranges, which have passed checkRanges, or none. A renewed lock lasts for d.
 // wait is nil if the member does not hold every offset.
-func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
-	defer l.edit()()
+func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
+	defer l.beginUpdate()()
 	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
 	for _, r := range ranges {
 		for offset := r.first; offset <= r.last; offset++ { // a huge range ends at the first offset without a lock
@@ -130,25 +130,25 @@ func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration)
 			if delivery == nil {
 				return nil
 			} else if !delivery.Active() {
-				l.wakeBy(time.Since(l.began)) // the client will not try again, so forget the ended deliveries
+				l.armTimer(time.Since(l.startedAt)) // the client will not try again, so forget the ended deliveries
 				return nil
 			}
-			verdicts = append(verdicts, workqueue.Verdict{Delivery: delivery, Outcome: outcomes[r.typeAt(offset)]})
+			verdicts = append(verdicts, workqueue.Verdict{Delivery: delivery, Outcome: ackOutcomes[r.typeAt(offset)]})
 		}
 	}
-	var counts [len(outcomes)]uint64
-	deadline := time.Since(l.began) + d
+	var counts [len(ackOutcomes)]uint64
+	deadline := time.Since(l.startedAt) + d
 	for _, r := range ranges {
 		for offset := r.first; offset <= r.last; offset++ {
 			at, t := position{int64(partition), offset}, r.typeAt(offset)
 			if counts[t]++; t == ackRenew {
-				l.held.put(at, lock{l.held.get(at), deadline})
+				l.held.put(at, recordLock{l.held.get(at), deadline})
 			} else {
 				l.held.remove(at)
 			}
 		}
 	}
-	l.wakeBy(deadline)
+	l.armTimer(deadline)
 	l.counters.Accepted.Add(counts[ackAccept])
 	l.counters.Released.Add(counts[ackRelease])
 	l.counters.Rejected.Add(counts[ackReject] + counts[ackGap])
@@ -156,16 +156,16 @@ func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration)
 }
 
 // expire fails the records whose locks have run out, and forgets those whose deliveries the broker has ended.
-func (l *locks) expire() {
-	defer l.edit()()
+func (l *recordLocks) expire() {
+	defer l.beginUpdate()()
 	var verdicts []workqueue.Verdict
-	now := time.Since(l.began)
-	l.due = 0
+	now := time.Since(l.startedAt)
+	l.timerDeadline = 0
 	for at, k := range l.held.all() {
 		outcome := workqueue.Returned
 		if k.delivery.Active() {
 			if now < k.deadline {
-				l.wakeBy(k.deadline)
+				l.armTimer(k.deadline)
 				continue
 			}
 			outcome = workqueue.Expired
@@ -180,16 +180,16 @@ func (l *locks) expire() {
 	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
 }
 
-// drop ends all locks with an outcome. Closing the worker, which must follow, is what returns records.
-func (l *locks) drop(outcome workqueue.Outcome) {
-	defer l.edit()()
+// dropAll ends all locks with an outcome. Closing the worker, which must follow, is what returns records.
+func (l *recordLocks) dropAll(outcome workqueue.Outcome) {
+	defer l.beginUpdate()()
 	l.timer.Stop()
 	if outcome != workqueue.Returned {
 		verdicts := make([]workqueue.Verdict, 0, l.held.len)
 		for _, k := range l.held.all() {
 			v := workqueue.Verdict{Delivery: k.delivery, Outcome: outcome}
 			if outcome == workqueue.Detached {
-				v.Left = max(k.deadline-time.Since(l.began), time.Millisecond)
+				v.Left = max(k.deadline-time.Since(l.startedAt), time.Millisecond)
 			}
 			verdicts = append(verdicts, v)
 		}

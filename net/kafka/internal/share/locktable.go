@@ -15,7 +15,7 @@ type position struct{ partition, offset int64 }
 
 func (p position) pageStart() position { return position{p.partition, p.offset - p.offset%pageLen} }
 
-type lock struct {
+type recordLock struct {
 	delivery workqueue.Delivery // nil if there is no lock
 	deadline time.Duration      // since locks.began
 }
@@ -23,7 +23,7 @@ type lock struct {
 type lockPage struct {
 	start position
 	used  int
-	locks [pageLen]lock
+	locks [pageLen]recordLock
 }
 
 // lockTable maps positions to locks. Offsets mostly come in runs, so it hashes once per page. The zero value is empty.
@@ -49,7 +49,7 @@ func (t *lockTable) get(at position) workqueue.Delivery {
 }
 
 // put returns the delivery that it has replaced, or nil.
-func (t *lockTable) put(at position, k lock) (replaced workqueue.Delivery) {
+func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery) {
 	p := t.page(at)
 	if p == nil {
 		if t.pages == nil {
@@ -69,7 +69,7 @@ func (t *lockTable) put(at position, k lock) (replaced workqueue.Delivery) {
 // remove deletes a lock that exists. It may be called during all.
 func (t *lockTable) remove(at position) {
 	p := t.page(at)
-	p.locks[at.offset%pageLen] = lock{}
+	p.locks[at.offset%pageLen] = recordLock{}
 	t.len--
 	p.used--
 	if p.used == 0 {
@@ -78,8 +78,8 @@ func (t *lockTable) remove(at position) {
 	}
 }
 
-func (t *lockTable) all() iter.Seq2[position, lock] {
-	return func(yield func(position, lock) bool) {
+func (t *lockTable) all() iter.Seq2[position, recordLock] {
+	return func(yield func(position, recordLock) bool) {
 		for start, p := range t.pages {
 			for i, k := range &p.locks {
 				if k.delivery != nil && !yield(position{start.partition, start.offset + int64(i)}, k) {

@@ -14,7 +14,7 @@ import (
 )
 
 type (
-	askedOffsets     = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
+	requestedOffsets = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
 	describedOffsets = kmsg.DescribeShareGroupOffsetsResponseGroupTopic
 )
 
@@ -37,12 +37,12 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 }
 
 // offsetsOf describes the asked partitions, or with nil all that the caller may see.
-func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []askedOffsets) (out []describedOffsets, r refusal) {
-	t, r := co.enter(c, group)
+func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOffsets) (out []describedOffsets, r refusal) {
+	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
 		return nil, r
 	}
-	q, cancel := t.queues(c, group)
+	q, cancel := t.newQueueAdmin(c, group)
 	defer cancel()
 	list, r := q.list(true)
 	if r.code != 0 {
@@ -53,8 +53,8 @@ func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []askedOffsets
 		g := &list[i]
 		parts[g.Topic] = g.Parts
 		if all && c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: group}) {
-			whole := assigned{partitions: uint16(len(g.Parts))}
-			asked = append(asked, askedOffsets{Topic: g.Topic, Partitions: whole.indexes()})
+			whole := assignedTopic{partitions: uint16(len(g.Parts))}
+			asked = append(asked, requestedOffsets{Topic: g.Topic, Partitions: whole.indexes()})
 		}
 	}
 	if len(asked) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
@@ -66,7 +66,7 @@ func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []askedOffsets
 	return out, refusal{}
 }
 
-func describeTopic(c *api.Call, group string, a askedOffsets, parts []coord.GroupPartitionStats) describedOffsets {
+func describeTopic(c *api.Call, group string, a requestedOffsets, parts []coord.GroupPartitionStats) describedOffsets {
 	out := describedOffsets{Topic: a.Topic}
 	topic, r := topicFor(c, access.DescribeGroup, a.Topic, group)
 	switch r.code {
@@ -92,15 +92,15 @@ func describeTopic(c *api.Call, group string, a askedOffsets, parts []coord.Grou
 
 // changeOffsets calls f if the caller may manage the group on all the topics, and nobody consumes them.
 func (co *Coordinator) changeOffsets(
-	c *api.Call, group string, topics []string, f func(queues, *groupSnapshot) refusal,
+	c *api.Call, group string, topics []string, f func(queueAdmin, *groupSnapshot) refusal,
 ) refusal {
 	if len(topics) > maxAdminEntries {
 		return refuse(api.ErrInvalidRequest, "name at most %d topics", maxAdminEntries)
 	} else if !groups.MayAccess(c, access.ManageGroup, group, topics) {
 		return errGroupDenied
 	}
-	defer co.changes.lock(group)()
-	return co.withGroupSnapshot(c, group, func(q queues, s *groupSnapshot) refusal {
+	defer co.groupLocks.lock(group)()
+	return co.withGroupSnapshot(c, group, func(q queueAdmin, s *groupSnapshot) refusal {
 		if r := s.checkEmpty(topics); r.code != 0 {
 			return r
 		}
@@ -114,7 +114,7 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 		names = append(names, asked.Topic)
 	}
 	resp := kmsg.NewPtrAlterShareGroupOffsetsResponse()
-	r := co.changeOffsets(c, req.GroupID, names, func(q queues, _ *groupSnapshot) (r refusal) {
+	r := co.changeOffsets(c, req.GroupID, names, func(q queueAdmin, _ *groupSnapshot) (r refusal) {
 		r = co.checkNewTopics(q, access.ManageGroup, names...)
 		resp.Topics = make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
 		for i := 0; i < len(req.Topics) && r.code == 0; i++ {
@@ -130,13 +130,13 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 
 // alterTopic moves partitions of a work queue, which it creates if necessary. A refusal fails the whole request.
 func (co *Coordinator) alterTopic(
-	q queues, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
+	q queueAdmin, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
 ) refusal {
 	topic, missing := topicFor(q.call, access.ManageGroup, asked.Topic, q.group)
 	out.Topic = asked.Topic
 	if topic != nil {
 		out.TopicID = topicID(q.call, topic)
-		if _, r := co.prepare(q, assigned{name: topic.Name}); r.code != 0 {
+		if _, r := co.ensureQueues(q, assignedTopic{name: topic.Name}); r.code != 0 {
 			return r
 		}
 	}
@@ -154,7 +154,7 @@ func (co *Coordinator) alterTopic(
 			if errors.Is(err, protocol.CodeGroupExistsMismatch) { // a native worker has just joined
 				return refuse(codeNonEmptyGroup, "%v", err)
 			} else if err != nil {
-				return q.explain(err)
+				return q.refusalFor(err)
 			}
 		}
 		out.Partitions = append(out.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
@@ -170,7 +170,7 @@ func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffs
 		names = append(names, asked.Topic)
 	}
 	resp := kmsg.NewPtrDeleteShareGroupOffsetsResponse()
-	r := co.changeOffsets(c, req.GroupID, names, func(q queues, s *groupSnapshot) refusal {
+	r := co.changeOffsets(c, req.GroupID, names, func(q queueAdmin, s *groupSnapshot) refusal {
 		if !s.exists {
 			return notFound(req.GroupID)
 		}
@@ -183,7 +183,7 @@ func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffs
 				r = refuse(api.ErrUnknownTopicOrPartition, "the group has no work queue on this topic")
 			default:
 				if err := q.delete(name); err != nil {
-					return q.explain(err)
+					return q.refusalFor(err)
 				}
 				out.TopicID = topicID(c, topic)
 			}

@@ -25,17 +25,17 @@ const (
 	consoleExpiry = time.Hour
 )
 
-// queues changes the work queues of one share group for one request. It audits changes, but checks no grants.
-type queues struct {
+// queueAdmin changes the work queues of one share group for one request. It audits changes, but checks no grants.
+type queueAdmin struct {
 	ctx   context.Context
 	call  *api.Call
 	group string
 	term  *term
 }
 
-func (t *term) queues(c *api.Call, group string) (queues, context.CancelFunc) {
+func (t *term) newQueueAdmin(c *api.Call, group string) (queueAdmin, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
-	return queues{ctx, c, group, t}, cancel
+	return queueAdmin{ctx, c, group, t}, cancel
 }
 
 // listQueues returns the work queues that q selects and whose topics Kafka clients can use, sorted by topic.
@@ -52,12 +52,12 @@ func listQueues(ctx context.Context, e *engine.Engine, q coord.Query) ([]coord.G
 	return list, nil
 }
 
-func (q queues) list(unsettled bool) ([]coord.GroupStats, refusal) {
+func (q queueAdmin) list(unsettled bool) ([]coord.GroupStats, refusal) {
 	list, err := listQueues(q.ctx, q.call.View.Engine, coord.Query{Group: q.group, Unsettled: unsettled})
-	return list, q.explain(err)
+	return list, q.refusalFor(err)
 }
 
-func (q queues) declare(topic string, m protocol.Declare) ([]byte, error) {
+func (q queueAdmin) declare(topic string, m protocol.Declare) ([]byte, error) {
 	if err := q.ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -65,8 +65,8 @@ func (q queues) declare(topic string, m protocol.Declare) ([]byte, error) {
 	return q.call.View.Engine.DeclareRaw(q.ctx, &m)
 }
 
-// change commits a change. It is audited unless it has certainly failed.
-func (q queues) change(op, topic, detail string, m protocol.Declare) error {
+// commitChange commits a change. It is audited unless it has certainly failed.
+func (q queueAdmin) commitChange(op, topic, detail string, m protocol.Declare) error {
 	_, err := q.declare(topic, m)
 	record := access.Change{Op: op, Topic: topic, Group: q.group, Detail: detail}
 	switch code, refused := protocol.CodeOf(err); {
@@ -84,8 +84,8 @@ func (q queues) change(op, topic, detail string, m protocol.Declare) error {
 
 var errNotShared = errors.New("is not a work queue: use another group id, or delete that group")
 
-// explain translates an error for a request to the coordinator. Clients retry those that are not listed.
-func (q queues) explain(err error) refusal {
+// refusalFor translates an error for a request to the coordinator. Clients retry those that are not listed.
+func (q queueAdmin) refusalFor(err error) refusal {
 	code := api.ErrCoordinatorNotAvailable
 	switch {
 	case err == nil:
@@ -100,8 +100,8 @@ func (q queues) explain(err error) refusal {
 	return refuse(code, "%v", err)
 }
 
-// settings returns those of a work queue, or protocol.CodeUnknownGroup.
-func (q queues) settings(topic string) (s metadata.GroupSettings, err error) {
+// settings returns a work queue's settings. The error is protocol.CodeUnknownGroup if it does not exist.
+func (q queueAdmin) settings(topic string) (s metadata.GroupSettings, err error) {
 	var result protocol.DescribeResult
 	payload, err := q.declare(topic, protocol.Declare{Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe})
 	if err == nil {
@@ -117,7 +117,7 @@ func (q queues) settings(topic string) (s metadata.GroupSettings, err error) {
 }
 
 // maxAttempts returns how many attempts a work queue with the settings s gives a record, or 0 if that is unknown.
-func (q queues) maxAttempts(topic string, s *metadata.GroupSettings) int {
+func (q queueAdmin) maxAttempts(topic string, s *metadata.GroupSettings) int {
 	if n := s.Attempts(int(q.term.defaultAttempts.Load())); n > 0 {
 		return n
 	}
@@ -133,10 +133,10 @@ func (q queues) maxAttempts(topic string, s *metadata.GroupSettings) int {
 	return n
 }
 
-// ensure creates a missing work queue, and returns the queue's settings. The caller holds the group's lock.
+// ensureQueue creates a missing work queue, and returns the queue's settings. The caller holds the group's lock.
 //
 // A queue that starts at a time is created at the oldest message and then moved, so a failure in between skips nothing.
-func (q queues) ensure(topic string, set configs) (metadata.GroupSettings, error) {
+func (q queueAdmin) ensureQueue(topic string, set configs) (metadata.GroupSettings, error) {
 	s, err := q.settings(topic)
 	if !errors.Is(err, protocol.CodeUnknownGroup) {
 		return s, err
@@ -152,7 +152,7 @@ func (q queues) ensure(topic string, set configs) (metadata.GroupSettings, error
 	if set.get(offsetReset) == resetLatest {
 		m.StartPolicy = protocol.StartLatest
 	}
-	err = q.change("group.create", topic, string(m.Settings), m)
+	err = q.commitChange("group.create", topic, string(m.Settings), m)
 	if age, ok := resetAge(set.get(offsetReset)); ok && err == nil {
 		from := uint64(max(q.call.View.Clock.Now().Add(-age).UnixMilli(), 0))
 		err = q.reset(topic, fmt.Sprint("time_ms=", from),
@@ -161,21 +161,21 @@ func (q queues) ensure(topic string, set configs) (metadata.GroupSettings, error
 	return s, err
 }
 
-func (q queues) reset(topic, detail string, to protocol.Reset) error {
-	return q.change("group.reset", topic, detail, protocol.Declare{Flags: protocol.DeclareFlagReset, Reset: to})
+func (q queueAdmin) reset(topic, detail string, to protocol.Reset) error {
+	return q.commitChange("group.reset", topic, detail, protocol.Declare{Flags: protocol.DeclareFlagReset, Reset: to})
 }
 
 // seek makes offset the next one of a partition, or the nearest that it has.
-func (q queues) seek(topic string, partition uint16, offset int64) error {
+func (q queueAdmin) seek(topic string, partition uint16, offset int64) error {
 	return q.reset(topic, fmt.Sprintf("partition=%d offset=%d", partition, offset),
 		protocol.Reset{To: protocol.ResetSequence, Value: uint64(offset) + 1, Partition: partition})
 }
 
-func (q queues) update(topic string, patch []byte) error {
+func (q queueAdmin) update(topic string, patch []byte) error {
 	const merge = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
-	return q.change("group.update", topic, string(patch), protocol.Declare{Flags: merge, Settings: patch})
+	return q.commitChange("group.update", topic, string(patch), protocol.Declare{Flags: merge, Settings: patch})
 }
 
-func (q queues) delete(topic string) error {
-	return q.change("group.delete", topic, "", protocol.Declare{Flags: protocol.DeclareFlagDelete})
+func (q queueAdmin) delete(topic string) error {
+	return q.commitChange("group.delete", topic, "", protocol.Declare{Flags: protocol.DeclareFlagDelete})
 }

@@ -11,18 +11,18 @@ import (
 )
 
 // joinOrdered returns a session with one feed, whose client holds some records for a minute.
-func joinOrdered(r *recall, held int) (*feed, *session) {
+func joinOrdered(r *recall, held int) (*sessionTopic, *session) {
 	l, w := holding(held)
-	f := &feed{wanted: []bool{true}, recall: r, worker: w, locks: l}
-	s := &session{feeds: []*feed{f}}
-	r.admit(f, s)
+	f := &sessionTopic{inSession: []bool{true}, recall: r, worker: w, locks: l}
+	s := &session{topics: []*sessionTopic{f}}
+	r.tryRegister(f, s)
 	return f, s
 }
 
 // requestFor repeats the request until the recall is complete or limit has passed, and returns how long that took.
 func requestFor(r *recall, limit time.Duration) time.Duration {
 	began := time.Now()
-	for r.request() != nil && time.Since(began) < limit {
+	for r.startOrExtend() != nil && time.Since(began) < limit {
 		time.Sleep(time.Second)
 	}
 	synctest.Wait()
@@ -36,10 +36,10 @@ func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
 		if waited := requestFor(&r, time.Hour).Truncate(10 * time.Second); waited != time.Minute {
 			t.Errorf("it waited %v for a lock of a minute", waited)
 		}
-		if r.admit(f, s) {
+		if r.tryRegister(f, s) {
 			t.Error("a worker joined during the final round")
 		}
-		if time.Sleep(recallFor); !r.admit(f, s) {
+		if time.Sleep(recallLifetime); !r.tryRegister(f, s) {
 			t.Error("the recall outlasts a transfer that was given up")
 		}
 	})
@@ -50,17 +50,17 @@ func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 		var log strings.Builder
 		r := recall{log: slog.New(slog.NewTextHandler(&log, nil))}
 		renewing, _ := joinOrdered(&r, 1)
-		renewing.renews.Store(true)
+		renewing.renewsLocks.Store(true)
 		fast, fastSession := joinOrdered(&r, 0)
 		slow, slowSession := joinOrdered(&r, 1)
-		waited := requestFor(&r, 2*slowAfter)
+		waited := requestFor(&r, 2*slowRecallThreshold)
 		slow.locks.acknowledge(0, []ackRange{{0, 0, []int8{ackAccept}}}, time.Minute)
 		waited += requestFor(&r, time.Second)
 
-		if !r.admit(fast, fastSession) || !r.admit(slow, slowSession) {
+		if !r.tryRegister(fast, fastSession) || !r.tryRegister(slow, slowSession) {
 			t.Fatal("a feed that has left cannot join again during the first round")
 		}
-		got := [...]int{renewing.allowance(), fast.allowance(), slow.allowance()}
+		got := [...]int{renewing.recordLimit(), fast.recordLimit(), slow.recordLimit()}
 		if want := [...]int{0, workqueue.MaxHeld, 1}; got != want {
 			t.Errorf("the feeds may get %v records, want %v", got, want)
 		}
@@ -68,8 +68,8 @@ func TestRecall_LetsOthersWorkWhileItWaitsForARenewingClient(t *testing.T) {
 		if waited < maxRenewingWait || waited > maxRenewingWait+time.Second {
 			t.Errorf("it waited %v", waited)
 		}
-		if len(r.feeds) != 0 || fast.allowance() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
-			t.Errorf("%d feeds are left, and the log is %q", len(r.feeds), &log)
+		if len(r.entries) != 0 || fast.recordLimit() != 0 || strings.Count(log.String(), "kafka.recall_overdue") != 1 {
+			t.Errorf("%d feeds are left, and the log is %q", len(r.entries), &log)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestRecall_AStopWaitsBrieflyAndNeverLapses(t *testing.T) {
 			t.Errorf("it waited %v", waited)
 		}
 		time.Sleep(time.Hour)
-		if f.worker != nil || r.admit(f, s) {
+		if f.worker != nil || r.tryRegister(f, s) {
 			t.Error("a worker is in its queue although the node stops")
 		}
 	})

@@ -20,20 +20,20 @@ type partitionID struct {
 // noLeaderHint makes a client ask for metadata if it needs the leader.
 var noLeaderHint = kmsg.ShareFetchResponseTopicPartitionCurrentLeader{LeaderID: -1, LeaderEpoch: -1}
 
-// response builds the topics of a ShareFetch response, in which each partition appears once.
-type response struct {
+// responseBuilder builds the topics of a ShareFetch response, in which each partition appears once.
+type responseBuilder struct {
 	topics      []kmsg.ShareFetchResponseTopic
 	topicAt     map[[16]byte]int
 	partitionAt map[partitionID]int
 	failed      bool // a partition has an error
 }
 
-func newResponse() *response {
-	return &response{topicAt: map[[16]byte]int{}, partitionAt: map[partitionID]int{}}
+func newResponse() *responseBuilder {
+	return &responseBuilder{topicAt: map[[16]byte]int{}, partitionAt: map[partitionID]int{}}
 }
 
-// partition adds a partition unless it is there. The result is valid until the next call.
-func (b *response) partition(id partitionID) *kmsg.ShareFetchResponseTopicPartition {
+// ensurePartition adds a partition unless it is there. The result is valid until the next call.
+func (b *responseBuilder) ensurePartition(id partitionID) *kmsg.ShareFetchResponseTopicPartition {
 	if _, ok := b.topicAt[id.topic]; !ok {
 		b.topicAt[id.topic] = len(b.topics)
 		b.topics = append(b.topics, kmsg.ShareFetchResponseTopic{TopicID: id.topic})
@@ -48,14 +48,14 @@ func (b *response) partition(id partitionID) *kmsg.ShareFetchResponseTopicPartit
 	return &t.Partitions[b.partitionAt[id]]
 }
 
-func (b *response) fail(id partitionID, r refusal) {
-	p := b.partition(id)
+func (b *responseBuilder) fail(id partitionID, r refusal) {
+	p := b.ensurePartition(id)
 	p.ErrorCode, p.ErrorMessage, b.failed = r.code, r.text, true
 }
 
-// failFeed fails the partitions of a topic that are in the session.
-func (b *response) failFeed(f *feed, r refusal) {
-	for index, wanted := range f.wanted {
+// failTopic fails the partitions of a topic that are in the session.
+func (b *responseBuilder) failTopic(f *sessionTopic, r refusal) {
+	for index, wanted := range f.inSession {
 		if wanted {
 			b.fail(partitionID{f.id, int32(index)}, r)
 			r.text = nil // once is enough
@@ -66,7 +66,7 @@ func (b *response) failFeed(f *feed, r refusal) {
 var encoders = sync.Pool{New: func() any { return new(record.AcquiredEncoder) }}
 
 // addRecords encodes a topic's records into buf, and returns what is left of it.
-func (b *response) addRecords(buf []byte, h *haul) []byte {
+func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 	sorted := make([]*workqueue.Record, len(h.records))
 	for i := range sorted {
 		sorted[i] = &h.records[i]
@@ -80,9 +80,9 @@ func (b *response) addRecords(buf []byte, h *haul) []byte {
 	e.Codec = h.compression.codec
 	for len(sorted) > 0 {
 		index := sorted[0].Partition
-		p := b.partition(partitionID{h.id, int32(index)})
+		p := b.ensurePartition(partitionID{h.id, int32(index)})
 		for ; len(sorted) > 0 && sorted[0].Partition == index; sorted = sorted[1:] {
-			buf, p.AcquiredRecords = e.Add(buf, &sorted[0].Stored), acquired(p.AcquiredRecords, sorted[0])
+			buf, p.AcquiredRecords = e.Add(buf, &sorted[0].Stored), appendAcquired(p.AcquiredRecords, sorted[0])
 		}
 		p.Records = e.Flush(buf)
 		buf = p.Records[len(p.Records):]
@@ -93,8 +93,8 @@ func (b *response) addRecords(buf []byte, h *haul) []byte {
 
 type acquiredRange = kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
 
-// acquired adds a record to the ranges of those before it.
-func acquired(ranges []acquiredRange, r *workqueue.Record) []acquiredRange {
+// appendAcquired adds a record to the ranges of those before it.
+func appendAcquired(ranges []acquiredRange, r *workqueue.Record) []acquiredRange {
 	offset, count := offsetOf(r), int16(min(r.Attempt, 1<<15-1))
 	last := len(ranges) - 1
 	if last >= 0 && ranges[last].LastOffset == offset-1 && ranges[last].DeliveryCount == count {

@@ -16,11 +16,11 @@ import (
 type sessionKey struct{ user, group, member string }
 
 var (
-	// errLost ends a session whose connection has broken.
-	errLost = errors.New("the client's connection has ended")
-	// errClosed ends a session at its client's request.
-	errClosed    = errors.New("the client has closed the session")
-	errNoSession = refusal{code: codeSessionNotFound}
+	// errConnectionLost ends a session whose connection has broken.
+	errConnectionLost = errors.New("the client's connection has ended")
+	// errClosedByClient ends a session at its client's request.
+	errClosedByClient = errors.New("the client has closed the session")
+	errNoSession      = refusal{code: codeSessionNotFound}
 )
 
 // session is a share session. It ends at its client's request, with the connection that opened it, or with the term.
@@ -33,15 +33,15 @@ type session struct {
 	// interrupt ends the wait of the latest fetch.
 	interrupt atomic.Pointer[context.CancelFunc]
 
-	mu    sync.Mutex // held throughout a request
-	epoch int32      // of the next request
-	feeds []*feed
+	mu     sync.Mutex // held throughout a request
+	epoch  int32      // of the next request
+	topics []*sessionTopic
 }
 
 // sessionTable has a term's sessions. The zero value is empty.
 type sessionTable struct {
-	byKey  sync.Map
-	shares connlimit.Shares
+	byKey      sync.Map
+	userQuotas connlimit.Shares
 }
 
 func (t *sessionTable) find(key sessionKey) *session {
@@ -50,29 +50,30 @@ func (t *sessionTable) find(key sessionKey) *session {
 	return s
 }
 
-// identify checks what ShareFetch and ShareAcknowledge have in common. The term is nil if this node does not lead.
-func (co *Coordinator) identify(c *api.Call, group, member *string) (t *term, key sessionKey, r refusal) {
+// identifySession checks what ShareFetch and ShareAcknowledge have in common. The term is nil if this node does not
+// lead.
+func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *term, key sessionKey, r refusal) {
 	switch {
 	case group == nil:
 		return nil, key, errMemberID
-	case !mayUse(c, *group):
+	case !mayUseGroup(c, *group):
 		return nil, key, errGroupDenied
 	case member == nil || !validID(*member):
 		return nil, key, errMemberID
 	}
 	// Later fetches name no partitions, so only this error makes a client leave a former leader.
-	if t, r = co.enter(c, *group); r.code == api.ErrNotCoordinator {
+	if t, r = co.termForGroup(c, *group); r.code == api.ErrNotCoordinator {
 		r = errNoSession
 	}
 	return t, sessionKey{c.Session.User(), *group, *member}, r
 }
 
-// open starts a session in place of the member's previous one, and locks it.
-func (co *Coordinator) open(c *api.Call, t *term, key sessionKey) (*session, refusal) {
+// openSession starts a session in place of the member's previous one, and locks it.
+func (co *Coordinator) openSession(c *api.Call, t *term, key sessionKey) (*session, refusal) {
 	if previous := t.sessions.find(key); previous != nil {
 		previous.close(nil)
 	}
-	if held, ok := t.sessions.shares.Acquire(key.user, maxSessions); !ok {
+	if held, ok := t.sessions.userQuotas.Acquire(key.user, maxSessions); !ok {
 		return nil, refuse(codeSessionLimitReached, "user %q has %d share sessions, which is its share of the "+
 			"node's %d", key.user, held, maxSessions)
 	}
@@ -86,15 +87,15 @@ func (co *Coordinator) open(c *api.Call, t *term, key sessionKey) (*session, ref
 	unwatch := context.AfterFunc(c.Context, func() {
 		if errors.Is(context.Cause(c.Context), api.ErrLoginLapsed) {
 			s.end(nil)
-		} else if co.current() == t { // otherwise this node has closed the connection
-			s.end(errLost)
+		} else if co.refreshTerm() == t { // otherwise this node has closed the connection
+			s.end(errConnectionLost)
 		}
 	})
 	context.AfterFunc(s.ctx, func() {
 		unwatch()
-		s.leave()
+		s.leaveQueues()
 		t.sessions.byKey.CompareAndDelete(key, s)
-		t.sessions.shares.Release(key.user)
+		t.sessions.userQuotas.Release(key.user)
 		co.Counters.Sessions.Add(-1)
 		close(s.closed)
 	})
@@ -107,7 +108,7 @@ func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	if s == nil {
 		return nil, errNoSession
 	}
-	s.endWait() // the client has given up on a fetch on another connection
+	s.interruptFetch() // the client has given up on a fetch on another connection
 	s.mu.Lock()
 	switch {
 	case s.ctx.Err() != nil:
@@ -121,7 +122,7 @@ func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	return s, refusal{}
 }
 
-func (s *session) endWait() {
+func (s *session) interruptFetch() {
 	if interrupt := s.interrupt.Load(); interrupt != nil {
 		(*interrupt)()
 	}
@@ -131,7 +132,7 @@ func (s *session) endWait() {
 func (s *session) unlock(epoch int32) {
 	s.mu.Unlock()
 	if epoch == finalEpoch {
-		s.close(errClosed)
+		s.close(errClosedByClient)
 	}
 }
 
@@ -144,53 +145,53 @@ func (s *session) close(cause error) {
 	}
 }
 
-// leave gives up the records that the client holds. They use an attempt if the client has ended the session, because
-// one of them may be the reason. They use none if the broker has.
-func (s *session) leave() {
+// leaveQueues gives up the records that the client holds. They use an attempt if the client has ended the session,
+// because one of them may be the reason. They use none if the broker has.
+func (s *session) leaveQueues() {
 	outcome := workqueue.Returned
 	switch cause := context.Cause(s.ctx); {
-	case errors.Is(cause, errLost):
+	case errors.Is(cause, errConnectionLost):
 		outcome = workqueue.Lost
-	case errors.Is(cause, errClosed):
+	case errors.Is(cause, errClosedByClient):
 		outcome = workqueue.Abandoned
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var leaving sync.WaitGroup
-	for _, f := range s.feeds {
-		leaving.Go(func() { f.leave(outcome) })
+	for _, f := range s.topics {
+		leaving.Go(func() { f.leaveQueue(outcome) })
 	}
 	leaving.Wait()
 }
 
-// feed returns the session's state for a topic, or nil.
-func (s *session) feed(id [16]byte) *feed {
-	if i := slices.IndexFunc(s.feeds, func(f *feed) bool { return f.id == id }); i >= 0 {
-		return s.feeds[i]
+// findTopic returns the session's state for a topic, or nil.
+func (s *session) findTopic(id [16]byte) *sessionTopic {
+	if i := slices.IndexFunc(s.topics, func(f *sessionTopic) bool { return f.id == id }); i >= 0 {
+		return s.topics[i]
 	}
 	return nil
 }
 
-// prune leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled. It also
-// leaves those for which a recall waits no longer.
-func (s *session) prune() {
-	s.feeds = slices.DeleteFunc(s.feeds, func(f *feed) bool {
-		unused := !slices.Contains(f.wanted, true) && f.held() == 0
-		if unused || f.recalled() && f.held() == 0 {
-			f.leave(workqueue.Returned)
-		} else if f.recall != nil && f.recall.evicts(f) {
-			f.leave(workqueue.Detached)
+// pruneTopics leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled. It
+// also leaves those for which a recall waits no longer.
+func (s *session) pruneTopics() {
+	s.topics = slices.DeleteFunc(s.topics, func(f *sessionTopic) bool {
+		unused := !slices.Contains(f.inSession, true) && f.heldCount() == 0
+		if unused || f.recalled() && f.heldCount() == 0 {
+			f.leaveQueue(workqueue.Returned)
+		} else if f.recall != nil && f.recall.mustEvict(f) {
+			f.leaveQueue(workqueue.Detached)
 		}
 		return unused
 	})
 }
 
-// pruneSoon prunes in the background, or hurries the fetch that will. It does not block.
+// pruneSoon interrupts a waiting fetch, which then prunes the topics. An idle session is pruned in the background.
 func (s *session) pruneSoon() {
-	if s.endWait(); s.mu.TryLock() {
+	if s.interruptFetch(); s.mu.TryLock() {
 		go func() {
 			defer s.mu.Unlock()
-			s.prune()
+			s.pruneTopics()
 		}()
 	}
 }

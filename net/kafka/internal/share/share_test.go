@@ -50,9 +50,9 @@ func (w *testWorker) expect(t *testing.T, want settled) {
 }
 
 // holding returns locks on the offsets 0 to n-1 of partition 0, for a minute.
-func holding(n int) (*locks, *testWorker) {
+func holding(n int) (*recordLocks, *testWorker) {
 	w := &testWorker{settled: settled{}}
-	l := newLocks(w, new(Counters))
+	l := newRecordLocks(w, new(Counters))
 	for i := range n {
 		r := workqueue.Record{Stored: batch.Stored{Sequence: uint64(i + 1)}, Delivery: testDelivery(i)}
 		l.acquire([]workqueue.Record{r}, time.Minute)
@@ -85,7 +85,7 @@ func TestLocks_ApplyAllOfAPartitionOrNothing(t *testing.T) {
 		}
 	}
 	w.expect(t, nil)
-	l.drop(workqueue.Lost)
+	l.dropAll(workqueue.Lost)
 	w.expect(t, settled{testDelivery(0): workqueue.Lost, testDelivery(1): workqueue.Lost})
 }
 
@@ -123,8 +123,8 @@ func TestCheckRanges_RefusesMalformedOnes(t *testing.T) {
 func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, _ := holding(1)
-		f := fetch{req: &kmsg.ShareFetchRequest{MaxWaitMillis: 5000}, out: newResponse()}
-		f.session = &session{feeds: []*feed{{locks: l, sentAt: time.Now()}}}
+		f := fetchRequest{req: &kmsg.ShareFetchRequest{MaxWaitMillis: 5000}, out: newResponse()}
+		f.session = &session{topics: []*sessionTopic{{locks: l, sentAt: time.Now()}}}
 		for _, step := range [][2]time.Duration{
 			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxHoldingWait},
 			{time.Minute, 5 * time.Second}, // the lock has expired
@@ -139,7 +139,7 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 func (*testWorker) Close() {}
 
 func TestRoster_LimitsEachUserAndForgetsSilentMembers(t *testing.T) {
-	var r roster
+	var r memberTable
 	now := time.Now()
 	join := func(user string, id int) int16 {
 		_, refused := r.put("g", member{id: fmt.Sprint(id), user: user, deadline: now})

@@ -17,7 +17,7 @@ import (
 // keeps a long job from holding up a worker that runs several at once.
 const lastAttemptWait = time.Second
 
-// retryLimiter sizes a feed's batches of such records.
+// retryLimiter limits the batch size for a topic's records that have failed repeatedly.
 type retryLimiter struct {
 	// maxAttempts is the work queue's limit, or 0 if it is unknown.
 	maxAttempts int
@@ -57,34 +57,34 @@ func (l *retryLimiter) plan(records []workqueue.Record) (attempt uint16, size in
 // receiving all their records each time, only to return most, would take quadratic time.
 func (l *retryLimiter) nextFetch() int { return cmp.Or(l.size, workqueue.MaxHeld) }
 
-// holdsRecent reports whether a client holds records of a feed that sent some within lastAttemptWait.
-func holdsRecent(feeds []*feed) bool {
-	return slices.ContainsFunc(feeds, func(f *feed) bool {
-		return f.held() > 0 && time.Since(f.sentAt) < lastAttemptWait
+// holdsRecentRecords reports whether a client holds records of a topic that sent some within lastAttemptWait.
+func holdsRecentRecords(feeds []*sessionTopic) bool {
+	return slices.ContainsFunc(feeds, func(f *sessionTopic) bool {
+		return f.heldCount() > 0 && time.Since(f.sentAt) < lastAttemptWait
 	})
 }
 
-// throttle reduces a response that has throttled records to one batch of them. The rest goes back to the queues. So
-// does a last attempt while the client is busy with other records; the result is then true, and the response empty.
-func throttle(all []*haul, busy bool) (withheld bool) {
+// throttleRetries reduces a response that has throttled records to one batch of them. The rest goes back to the queues.
+// So does a last attempt while the client is busy with other records; the result is then true, and the response empty.
+func throttleRetries(all []*topicRecords, busy bool) (withheld bool) {
 	for _, chosen := range all {
 		if len(chosen.records) == 0 {
 			continue
 		}
-		attempt, room := chosen.retries.plan(chosen.records)
-		if room == 0 {
+		attempt, remaining := chosen.retries.plan(chosen.records)
+		if remaining == 0 {
 			continue
 		}
 		withheld = busy && int(attempt) >= chosen.retries.maxAttempts
 		if withheld {
-			room = 0
+			remaining = 0
 		}
 		for _, h := range all {
 			h.keepOnly(func(r *workqueue.Record) bool {
-				if h != chosen || r.Attempt != attempt || room == 0 {
+				if h != chosen || r.Attempt != attempt || remaining == 0 {
 					return false
 				}
-				room--
+				remaining--
 				return true
 			})
 		}

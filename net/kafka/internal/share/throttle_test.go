@@ -33,13 +33,14 @@ func TestRetryLimiter_HalvesBatchesAsKafkaDoes(t *testing.T) {
 }
 
 func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
-	haulOf := func(attempts ...uint16) (*haul, *testWorker) {
+	haulOf := func(attempts ...uint16) (*topicRecords, *testWorker) {
 		w := &testWorker{settled: settled{}}
-		return &haul{feed: &feed{worker: w, retries: retryLimiter{maxAttempts: 5}}, records: inAttempts(attempts...)}, w
+		return &topicRecords{sessionTopic: &sessionTopic{worker: w, retries: retryLimiter{maxAttempts: 5}},
+			records: inAttempts(attempts...)}, w
 	}
 	fresh, freshWorker := haulOf(1)
 	mixed, mixedWorker := haulOf(4, 5, 5)
-	throttle([]*haul{fresh, mixed}, false)
+	throttleRetries([]*topicRecords{fresh, mixed}, false)
 	freshWorker.expect(t, settled{testDelivery(0): workqueue.Returned})
 	mixedWorker.expect(t, settled{testDelivery(0): workqueue.Returned, testDelivery(2): workqueue.Returned})
 	if len(fresh.records) != 0 || len(mixed.records) != 1 {
@@ -50,11 +51,11 @@ func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
 func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		locks, w := holding(1)
-		f := &feed{worker: w, locks: locks, sentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
+		f := &sessionTopic{worker: w, locks: locks, sentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
 		want := func(when string, attempt uint16, sent bool) {
 			t.Helper()
-			h := &haul{feed: f, records: inAttempts(attempt)}
-			withheld := throttle([]*haul{h}, holdsRecent([]*feed{f}))
+			h := &topicRecords{sessionTopic: f, records: inAttempts(attempt)}
+			withheld := throttleRetries([]*topicRecords{h}, holdsRecentRecords([]*sessionTopic{f}))
 			if withheld == sent || (len(h.records) == 1) != sent {
 				t.Errorf("%s: withheld is %v, and %d records are sent", when, withheld, len(h.records))
 			}
@@ -65,7 +66,7 @@ func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T
 		time.Sleep(lastAttemptWait)
 		want("beside a long job", 5, true)
 		f.sentAt = time.Now()
-		locks.drop(workqueue.Returned)
+		locks.dropAll(workqueue.Returned)
 		want("after the client's acknowledgement", 5, true)
 	})
 }

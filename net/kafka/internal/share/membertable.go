@@ -10,14 +10,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
-// assigned is a topic of an assignment. A member always gets all of its partitions.
-type assigned struct {
+// assignedTopic is a topic of an assignment. A member always gets all of its partitions.
+type assignedTopic struct {
 	name       string
 	id         [16]byte
 	partitions uint16
 }
 
-func (a assigned) indexes() []int32 {
+func (a assignedTopic) indexes() []int32 {
 	list := make([]int32, a.partitions)
 	for i := range list {
 		list[i] = int32(i)
@@ -29,11 +29,11 @@ func (a assigned) indexes() []int32 {
 type member struct {
 	id, user, clientID, host string
 	rack                     *string
-	// previous is the epoch that the member last sent. It is behind if a response was lost.
-	epoch, previous int32
-	topics          []string
-	assignment      []assigned
-	deadline        time.Time
+	// previousEpoch is the epoch that the member last sent. It stays valid in case the response was lost.
+	epoch, previousEpoch int32
+	topics               []string
+	assignment           []assignedTopic
+	deadline             time.Time
 }
 
 type liveGroup struct {
@@ -41,14 +41,14 @@ type liveGroup struct {
 	members map[string]member
 }
 
-// roster has the members of all groups. The zero value is empty.
-type roster struct {
-	mu     sync.Mutex
-	groups map[string]*liveGroup // none is empty
-	shares connlimit.Shares
+// memberTable has the members of all groups. The zero value is empty.
+type memberTable struct {
+	mu         sync.Mutex
+	groups     map[string]*liveGroup // none is empty
+	userQuotas connlimit.Shares
 }
 
-func (r *roster) find(group, id string) (m member, ok bool) {
+func (r *memberTable) find(group, id string) (m member, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if g := r.groups[group]; g != nil {
@@ -58,7 +58,7 @@ func (r *roster) find(group, id string) (m member, ok bool) {
 }
 
 // list returns a group's epoch, and its members by id.
-func (r *roster) list(group string) (int32, []member) {
+func (r *memberTable) list(group string) (int32, []member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.groups[group]
@@ -70,10 +70,10 @@ func (r *roster) list(group string) (int32, []member) {
 	})
 }
 
-var errOthersMember = refuse(errGroupDenied.code, "another user has this member id")
+var errOtherUsersMember = refuse(errGroupDenied.code, "another user has this member id")
 
 // put adds or replaces a member, and returns its epoch. That rises if its subscription or assignment has changed.
-func (r *roster) put(group string, m member) (int32, refusal) {
+func (r *memberTable) put(group string, m member) (int32, refusal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.groups[group]
@@ -82,12 +82,12 @@ func (r *roster) put(group string, m member) (int32, refusal) {
 	}
 	was, known := g.members[m.id]
 	if !known {
-		if held, ok := r.shares.Acquire(m.user, maxMembers); !ok {
+		if held, ok := r.userQuotas.Acquire(m.user, maxMembers); !ok {
 			return 0, refuse(codeGroupMaxSizeReached, "user %q has %d members in share groups, which is its share "+
 				"of the node's %d", m.user, held, maxMembers)
 		}
 	} else if was.user != m.user {
-		return 0, errOthersMember
+		return 0, errOtherUsersMember
 	}
 	m.epoch = was.epoch
 	if !known || !slices.Equal(was.topics, m.topics) || !slices.Equal(was.assignment, m.assignment) {
@@ -101,27 +101,27 @@ func (r *roster) put(group string, m member) (int32, refusal) {
 	return m.epoch, refusal{}
 }
 
-func (r *roster) remove(group, id string) {
+func (r *memberTable) remove(group, id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.removeLocked(group, id)
 }
 
-func (r *roster) removeLocked(group, id string) {
+func (r *memberTable) removeLocked(group, id string) {
 	g := r.groups[group]
 	if g == nil {
 		return
 	}
 	if m, ok := g.members[id]; ok {
-		r.shares.Release(m.user)
+		r.userQuotas.Release(m.user)
 		if delete(g.members, id); len(g.members) == 0 {
 			delete(r.groups, group)
 		}
 	}
 }
 
-// expire removes the members whose session timeout has passed. Their records are a matter of their share sessions.
-func (r *roster) expire(now time.Time) {
+// expire removes the members whose session timeout has passed. Their share sessions keep their records.
+func (r *memberTable) expire(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, g := range r.groups {
@@ -134,7 +134,7 @@ func (r *roster) expire(now time.Time) {
 }
 
 // topics returns the sorted topics to which a group's members subscribe.
-func (r *roster) topics(group string) []string {
+func (r *memberTable) topics(group string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	names := map[string]bool{}

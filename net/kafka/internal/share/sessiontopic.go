@@ -1,0 +1,215 @@
+package share
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+)
+
+// settingsRefreshInterval is how soon a session follows a change of a work queue's settings.
+const settingsRefreshInterval = time.Second
+
+// sessionTopic is one topic of a share session. The session's mutex guards it.
+type sessionTopic struct {
+	id    [16]byte
+	topic *coord.Topic
+	// inSession has the partitions that are in the session.
+	inSession []bool
+
+	// recall is nil unless the work queue has order per key.
+	recall *recall
+	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if leaving for a recall took at least
+	// slowRecallThreshold. Neither needs the session's mutex.
+	renewsLocks, slowToRecall atomic.Bool
+	// worker and locks are nil until it has joined the work queue.
+	worker workqueue.Worker
+	locks  *recordLocks
+	lease  time.Duration
+	// settingsAt is when the queue's settings were read, and sentAt when the client last got records.
+	settingsAt, sentAt time.Time
+	// recordBytes is the mean size of the latest records.
+	recordBytes int
+	retries     retryLimiter
+	compression codecSampler
+}
+
+func (f *sessionTopic) setInSession(partition int32, wanted bool) {
+	if missing := int(partition) + 1 - len(f.inSession); missing > 0 && wanted {
+		f.inSession = append(f.inSession, make([]bool, missing)...)
+	}
+	if partition >= 0 && int(partition) < len(f.inSession) {
+		f.inSession[partition] = wanted
+	}
+}
+
+// hasAllPartitions reports whether the session has all partitions. A work queue delivers from any of them.
+func (f *sessionTopic) hasAllPartitions() bool {
+	return len(f.inSession) >= int(f.topic.Partitions) && !slices.Contains(f.inSession, false)
+}
+
+func (f *sessionTopic) heldCount() int {
+	if f.locks == nil {
+		return 0
+	}
+	return f.locks.len()
+}
+
+// leaveQueue ends the membership in the work queue. The records that the client holds get the outcome.
+func (f *sessionTopic) leaveQueue(outcome workqueue.Outcome) {
+	if f.worker != nil {
+		f.locks.dropAll(outcome)
+		f.worker.Close()
+		f.worker, f.locks = nil, nil
+		f.settingsAt = time.Time{} // the next worker needs them at once
+	}
+	if f.recall != nil {
+		f.recall.unregister(f)
+	}
+}
+
+// recordLimit returns how many records a fetch may get. A recall lowers it.
+func (f *sessionTopic) recordLimit() int {
+	if f.recall == nil {
+		return workqueue.MaxHeld
+	}
+	return f.recall.recordLimit(f)
+}
+
+func (f *sessionTopic) recalled() bool { return f.recordLimit() == 0 }
+
+// canReceive reports whether a fetch may get records from it.
+func (f *sessionTopic) canReceive() bool {
+	return f.worker != nil && f.hasAllPartitions() && f.heldCount() < workqueue.MaxHeld && !f.recalled()
+}
+
+// refreshSettings reads the work queue's settings, unless that was done recently. After a failure the last ones stay.
+func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration) {
+	if time.Since(f.settingsAt) < settingsRefreshInterval {
+		return
+	}
+	if s, err := q.settings(f.topic.Name); err == nil {
+		f.lease, f.settingsAt = cmp.Or(s.Lease, defaultLease), time.Now()
+		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
+		if f.worker != nil {
+			f.worker.SetLimited(s.Limited())
+		}
+	}
+}
+
+// topicRecords is what one fetch receives from one topic's work queue.
+type topicRecords struct {
+	*sessionTopic
+	// maxRecords is how many records it may get.
+	maxRecords int
+	records    []workqueue.Record
+	err        error
+}
+
+var topicRecordsPool = sync.Pool{New: func() any { return new(topicRecords) }}
+
+func newTopicRecords(f *sessionTopic, limit responseBudget) *topicRecords {
+	h := topicRecordsPool.Get().(*topicRecords)
+	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.heldCount(), max(limit.bytes/max(f.recordBytes, 1), 1))
+	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retries.nextFetch()), 1)
+	return h
+}
+
+func (h *topicRecords) recycle() {
+	clear(h.records)
+	*h = topicRecords{records: h.records[:0]}
+	topicRecordsPool.Put(h)
+}
+
+// receive waits for up to n more records, and returns how many it got.
+func (h *topicRecords) receive(ctx context.Context, n int) int {
+	before := len(h.records)
+	h.records, h.err = h.worker.Receive(ctx, h.records, min(n, h.maxRecords-before))
+	return len(h.records) - before
+}
+
+// receiveAny waits until one of the topics has records. Asking each for all that the client wants would mean giving
+// most of them back, so each is asked for an equal part, and those with a backlog then for the rest.
+func receiveAny(ctx context.Context, all []*topicRecords, most int) {
+	const backlogWait = 2 * time.Millisecond
+	switch len(all) {
+	case 0:
+		<-ctx.Done()
+		return
+	case 1:
+		all[0].receive(ctx, most)
+		return
+	}
+	part := max(most/len(all), 1)
+	first, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var receiving sync.WaitGroup
+	for _, h := range all {
+		receiving.Go(func() {
+			h.receive(first, part)
+			cancel()
+		})
+	}
+	receiving.Wait()
+	for _, h := range all {
+		most -= len(h.records)
+	}
+	rest, cancel := context.WithTimeout(ctx, backlogWait)
+	defer cancel()
+	for _, h := range all {
+		if most > 0 && len(h.records) == part && part < h.maxRecords {
+			most -= h.receive(rest, most)
+		}
+	}
+}
+
+// keepOnly keeps the records for which keep is true, and returns the others to the queue.
+func (h *topicRecords) keepOnly(keep func(*workqueue.Record) bool) {
+	var back []workqueue.Verdict
+	kept := h.records[:0]
+	for i := range h.records {
+		if r := &h.records[i]; keep(r) {
+			kept = append(kept, *r)
+		} else {
+			back = append(back, workqueue.Verdict{Delivery: r.Delivery, Outcome: workqueue.Returned})
+		}
+	}
+	if len(back) > 0 {
+		h.worker.Settle(back)
+	}
+	clear(h.records[len(kept):])
+	h.records = kept
+}
+
+// responseBudget is what is left of a response's limits. Its first record may exceed the bytes.
+type responseBudget struct {
+	records, bytes int
+	hasRecords     bool
+}
+
+// trimToBudget keeps the records that the client has asked for and that fit, and returns the most that they take when
+// encoded. The others go back to the queue.
+func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
+	count, total := len(h.records), 0
+	h.keepOnly(func(r *workqueue.Record) bool {
+		n := record.MaxAcquiredLen(&r.Stored)
+		total += n
+		stray := int(r.Partition) >= len(h.inSession) // the partition was added during this fetch
+		if stray || left.records == 0 || left.hasRecords && n > left.bytes || !r.Delivery.Active() {
+			return false
+		}
+		*left = responseBudget{left.records - 1, left.bytes - n, true}
+		size += n
+		return true
+	})
+	if count > 0 {
+		h.recordBytes = total / count
+	}
+	return size
+}
