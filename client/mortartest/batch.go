@@ -20,16 +20,16 @@ func NewBatch(t testing.TB, records ...client.Record) (*client.Batch, *BatchReco
 		messages[i].Sequence += uint64(i)
 	}
 	b, take := hooks.NewBatch(messages)
-	return b, &BatchRecorder{take: take, failed: map[int]error{}}
+	return b, &BatchRecorder{takeOutcome: take, failed: map[int]error{}}
 }
 
 // BatchRecorder records what a handler does with a batch. It is safe for concurrent use.
 type BatchRecorder struct {
-	take func() (map[int]error, []chan error)
+	takeOutcome func() (map[int]error, []chan error)
 
-	mu      sync.Mutex
-	failed  map[int]error
-	waiting []chan error
+	mu         sync.Mutex
+	failed     map[int]error
+	ackWaiters []chan error
 }
 
 // Failed returns the errors that were passed to BatchMessage.Fail. The key is the record's index in the call of
@@ -37,7 +37,7 @@ type BatchRecorder struct {
 func (r *BatchRecorder) Failed() map[int]error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.collect()
+	r.collectOutcome()
 	return maps.Clone(r.failed)
 }
 
@@ -46,15 +46,15 @@ func (r *BatchRecorder) Failed() map[int]error {
 func (r *BatchRecorder) Confirm(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.collect()
-	for _, acked := range r.waiting {
+	r.collectOutcome()
+	for _, acked := range r.ackWaiters {
 		acked <- err
 	}
-	r.waiting = nil
+	r.ackWaiters = nil
 }
 
-func (r *BatchRecorder) collect() {
-	failed, waiting := r.take()
+func (r *BatchRecorder) collectOutcome() {
+	failed, waiting := r.takeOutcome()
 	maps.Copy(r.failed, failed)
-	r.waiting = append(r.waiting, waiting...)
+	r.ackWaiters = append(r.ackWaiters, waiting...)
 }

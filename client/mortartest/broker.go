@@ -19,8 +19,8 @@ const (
 	envMortard = "MORTARTEST_MORTARD"
 	envServer  = "MORTARTEST_SERVER"
 
-	// timeout bounds a start or a request. It is long because CI machines are often overloaded.
-	timeout = 2 * time.Minute
+	// operationTimeout bounds a start or a request. It is long because CI machines are often overloaded.
+	operationTimeout = 2 * time.Minute
 	// maxLogBytes is how much of the end of the broker's log a failed test prints.
 	maxLogBytes = 64 << 10
 )
@@ -48,7 +48,7 @@ func Start(t testing.TB, flags ...string) *Broker {
 	if addr := os.Getenv(envServer); addr != "" {
 		b := &Broker{t: t, addrs: addresses{Client: addr}}
 		if len(flags) > 0 {
-			b.needsProcess()
+			b.skipIfExternal()
 		}
 		return b
 	}
@@ -66,7 +66,7 @@ func Start(t testing.TB, flags ...string) *Broker {
 		program, "--data-dir=" + filepath.Join(b.dir, "data"),
 		"--shards=1", "--event-loops=1", "--journal-file-bytes=4MiB", "--tail-bytes=4MiB", "--cpu-latency-us=-1",
 	}, addresses{free, free, free}.flags(), flags)
-	t.Cleanup(b.end)
+	t.Cleanup(b.cleanUp)
 	b.launch(b.command)
 	return b
 }
@@ -86,14 +86,14 @@ func (b *Broker) Addr() string { return b.addrs.Client }
 // AdminAddr returns the address of the HTTP API and the metrics.
 func (b *Broker) AdminAddr() string {
 	b.t.Helper()
-	b.needsProcess()
+	b.skipIfExternal()
 	return b.addrs.Admin
 }
 
 // KafkaAddr returns the bootstrap address for Kafka clients.
 func (b *Broker) KafkaAddr() string {
 	b.t.Helper()
-	b.needsProcess()
+	b.skipIfExternal()
 	return b.addrs.Kafka
 }
 
@@ -103,7 +103,7 @@ func (b *Broker) Client(opts ...client.Option) *client.Client {
 	b.t.Helper()
 	defaults := []client.Option{client.WithLogger(nil), client.WithToken(os.Getenv("MORTARTEST_TOKEN"))}
 	var c *client.Client
-	b.must("connect to "+b.Addr(), func(ctx context.Context) (err error) {
+	b.mustSucceed("connect to "+b.Addr(), func(ctx context.Context) (err error) {
 		c, err = client.Dial(ctx, b.Addr(), append(defaults, opts...)...)
 		return err
 	})
@@ -115,13 +115,13 @@ func (b *Broker) Client(opts ...client.Option) *client.Client {
 func (b *Broker) Topic(partitions uint16, opts ...client.Option) string {
 	b.t.Helper()
 	c, name := b.Client(opts...), "test-"+rand.Text()
-	b.must("create a topic", func(ctx context.Context) error {
+	b.mustSucceed("create a topic", func(ctx context.Context) error {
 		_, err := c.Declare(ctx, name, client.DeclareOptions{Partitions: partitions})
 		return err
 	})
 	if b.process == nil {
 		b.t.Cleanup(func() {
-			b.must("delete topic "+name, func(ctx context.Context) error { return c.DeleteTopic(ctx, name) })
+			b.mustSucceed("delete topic "+name, func(ctx context.Context) error { return c.DeleteTopic(ctx, name) })
 		})
 	}
 	return name
@@ -131,12 +131,12 @@ func (b *Broker) Topic(partitions uint16, opts ...client.Option) string {
 // by themselves.
 func (b *Broker) Restart() {
 	b.t.Helper()
-	b.needsProcess()
+	b.skipIfExternal()
 	b.kill()
 	b.launch(slices.Concat(b.command, b.addrs.flags()))
 }
 
-func (b *Broker) needsProcess() {
+func (b *Broker) skipIfExternal() {
 	b.t.Helper()
 	if b.process == nil {
 		b.t.Skipf("mortartest: the test needs a broker of its own, but %s is set", envServer)
@@ -145,7 +145,7 @@ func (b *Broker) needsProcess() {
 
 func (b *Broker) launch(command []string) {
 	b.t.Helper()
-	b.must("start mortard", func(ctx context.Context) (err error) {
+	b.mustSucceed("start mortard", func(ctx context.Context) (err error) {
 		b.process, b.addrs, err = startProcess(ctx, b.dir, command)
 		return err
 	})
@@ -160,17 +160,18 @@ func (b *Broker) kill() {
 	}
 }
 
-func (b *Broker) end() {
+func (b *Broker) cleanUp() {
 	if b.kill(); b.t.Failed() {
 		log, _ := os.ReadFile(filepath.Join(b.dir, logFile))
 		b.t.Logf("mortard's log:\n%s", log[max(len(log)-maxLogBytes, 0):])
 	}
 }
 
-// must does not use the test's context, which has ended when cleanup functions run.
-func (b *Broker) must(what string, do func(context.Context) error) {
+// mustSucceed runs do with a timeout, and fails the test on an error. It does not use the test's context, which has
+// ended when cleanup functions run.
+func (b *Broker) mustSucceed(what string, do func(context.Context) error) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), operationTimeout)
 	defer cancel()
 	if err := do(ctx); err != nil {
 		b.t.Fatalf("mortartest: cannot %s: %v", what, err)

@@ -30,7 +30,7 @@ func NewMessage(t testing.TB, record client.Record) (*client.Message, *Recorder)
 	if err != nil {
 		t.Fatalf("mortartest: invalid record: %v", err)
 	}
-	r.end = end
+	r.endDelivery = end
 	return m, r
 }
 
@@ -39,12 +39,12 @@ func NewMessage(t testing.TB, record client.Record) (*client.Message, *Recorder)
 // It does not see what a handler returns. Check that error itself, with errors.Is(err, client.ErrReject) or
 // [client.RetryDelay].
 type Recorder struct {
-	end func()
+	endDelivery func()
 
-	mu       sync.Mutex
-	outcome  Outcome
-	nack     client.NackOptions
-	progress int
+	mu            sync.Mutex
+	outcome       Outcome
+	nack          client.NackOptions
+	progressCalls int
 }
 
 func (r *Recorder) observe(event testhook.Event, opts client.NackOptions) {
@@ -52,7 +52,7 @@ func (r *Recorder) observe(event testhook.Event, opts client.NackOptions) {
 	defer r.mu.Unlock()
 	switch event {
 	case testhook.Progress:
-		r.progress++
+		r.progressCalls++
 	case testhook.Ack:
 		r.outcome = Acked
 	case testhook.Nack:
@@ -80,9 +80,9 @@ func (r *Recorder) NackOptions() client.NackOptions {
 func (r *Recorder) ProgressCalls() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.progress
+	return r.progressCalls
 }
 
 // EndDelivery simulates a lost connection or a revoked partition. The message is no longer Active, and the methods
 // that finish or renew it return [client.ErrDeliveryEnded].
-func (r *Recorder) EndDelivery() { r.end() }
+func (r *Recorder) EndDelivery() { r.endDelivery() }

@@ -63,7 +63,8 @@ func startProcess(ctx context.Context, dir string, command []string) (p *process
 	return p, addrs, nil
 }
 
-// run keeps its thread, because the kernel kills the child when the thread that started it ends.
+// run starts the process and waits for it. It keeps its thread, because the kernel kills the child when the thread that
+// started it ends.
 func (p *process) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -2,5 +2,5 @@ package mortartest
 
 import "syscall"
 
-// killedWithParent covers a test binary that ends without its cleanup, as after a timeout.
+// killedWithParent makes the kernel kill the broker if the test binary ends without its cleanup, as after a timeout.
 func killedWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
