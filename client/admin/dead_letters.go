@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// stepTimeout bounds each request about dead letters, and the wait for the next one.
-const stepTimeout = 30 * time.Second
+// deadLetterTimeout bounds each request about dead letters, and the wait for the next one.
+const deadLetterTimeout = 30 * time.Second
 
 // DeadLetter is a message that a consumer group could not process.
 type DeadLetter struct {
@@ -98,7 +98,9 @@ func (f *Filter) conditions() (*dlq.Filter, error) {
 	return c, c.SetReason(string(f.Reason))
 }
 
-func (f *Filter) accepts(l *dlq.Letter) bool { return f.Match == nil || f.Match(deadLetterOf(l)) }
+func (f *Filter) passesCustomMatch(l *dlq.Letter) bool {
+	return f.Match == nil || f.Match(deadLetterOf(l))
+}
 
 // DeadLetters yields the dead letters that a consumer group has now, oldest first, or ends with an error. It changes
 // nothing. Groups of the same name share their dead letters across topics. An unknown group has none.
@@ -114,7 +116,7 @@ func (a *Client) DeadLetters(ctx context.Context, group string, filter Filter) i
 	}
 }
 
-// eachDeadLetter returns nil as soon as visit returns false.
+// eachDeadLetter calls visit for each dead letter that f selects. It returns nil as soon as visit returns false.
 func (a *Client) eachDeadLetter(ctx context.Context, group string, f *Filter, visit func(DeadLetter) bool) error {
 	conditions, err := f.conditions()
 	if err != nil {
@@ -126,8 +128,8 @@ func (a *Client) eachDeadLetter(ctx context.Context, group string, f *Filter, vi
 	}
 	for _, s := range stores.List {
 		stopped := false
-		err := s.Each(ctx, max(f.Sequence, 1), stepTimeout, func(l *dlq.Letter) error {
-			stopped = conditions.Match(l) && f.accepts(l) && !visit(deadLetterOf(l))
+		err := s.Each(ctx, max(f.Sequence, 1), deadLetterTimeout, func(l *dlq.Letter) error {
+			stopped = conditions.Match(l) && f.passesCustomMatch(l) && !visit(deadLetterOf(l))
 			if stopped || f.Sequence != 0 {
 				return dlq.Stop
 			}
@@ -140,7 +142,7 @@ func (a *Client) eachDeadLetter(ctx context.Context, group string, f *Filter, vi
 			return err
 		}
 	}
-	return unreachable(stores.Unreachable)
+	return unreachableError(stores.Unreachable)
 }
 
 // deadLetterStores finds a group's dead-letter topic in the replica groups that f selects.

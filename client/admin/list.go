@@ -56,7 +56,7 @@ func (a *Client) Topics(ctx context.Context) ([]Topic, error) {
 		topics[i] = Topic(t)
 	}
 	slices.SortFunc(topics, func(a, b Topic) int { return cmp.Compare(a.Name, b.Name) })
-	return topics, unreachable(missing)
+	return topics, unreachableError(missing)
 }
 
 // Groups lists the consumer groups of a topic, or of all topics if it is empty, ordered by topic and name. It leaves
@@ -77,7 +77,7 @@ func (a *Client) Groups(ctx context.Context, topic string) ([]Group, error) {
 	slices.SortFunc(groups, func(a, b Group) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name))
 	})
-	return groups, unreachable(missing)
+	return groups, unreachableError(missing)
 }
 
 // list returns what q lists in all replica groups, and the replica groups that did not respond.
@@ -129,8 +129,8 @@ func (a *Client) listLocal(ctx context.Context, q protocol.Stats) (found stat.Li
 	}
 }
 
-// unreachable returns a *client.ShareError for each replica group, or nil if there are none.
-func unreachable(groups []stat.Unreachable) error {
+// unreachableError returns a *client.ShareError for each replica group, or nil if there are none.
+func unreachableError(groups []stat.Unreachable) error {
 	var errs []error
 	for _, g := range groups {
 		errs = append(errs, &client.ShareError{Group: g.ReplicaGroup, Err: errors.New(g.Error)})

@@ -74,9 +74,9 @@ func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions
 		return r, err
 	}
 	run := dlq.Redrive{
-		Topic: client.DeadLetterTopic(group), Limit: opts.Limit, Timeout: stepTimeout,
+		Topic: client.DeadLetterTopic(group), Limit: opts.Limit, Timeout: deadLetterTimeout,
 		Warnings: dlq.NewWarnings(group, opts.OnWarning),
-		Match:    func(l *dlq.Letter) bool { return conditions.MatchRedrive(l) && f.accepts(l) },
+		Match:    func(l *dlq.Letter) bool { return conditions.MatchRedrive(l) && f.passesCustomMatch(l) },
 	}
 	if f.Sequence != 0 {
 		run.Limit = 1
@@ -89,5 +89,5 @@ func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions
 	} else {
 		r, err = run.RunEach(ctx, stores.List)
 	}
-	return r, errors.Join(err, unreachable(stores.Unreachable))
+	return r, errors.Join(err, unreachableError(stores.Unreachable))
 }

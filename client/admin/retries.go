@@ -153,7 +153,7 @@ type Intervention struct {
 func (a *Client) RetryNow(
 	ctx context.Context, topic, group string, which Selection, opts RetryNowOptions,
 ) (Intervention, error) {
-	r, err := a.intervene(ctx, topic, group, protocol.RetriesRetry, which, DeadLetterNowOptions{DryRun: opts.DryRun})
+	r, err := a.sendRetryAction(ctx, topic, group, protocol.RetriesRetry, which, DeadLetterNowOptions{DryRun: opts.DryRun})
 	if err != nil {
 		err = fmt.Errorf("retry in group %q of topic %q: %w", group, topic, err)
 	}
@@ -167,14 +167,14 @@ func (a *Client) RetryNow(
 func (a *Client) DeadLetterNow(
 	ctx context.Context, topic, group string, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {
-	r, err := a.intervene(ctx, topic, group, protocol.RetriesDeadLetter, which, opts)
+	r, err := a.sendRetryAction(ctx, topic, group, protocol.RetriesDeadLetter, which, opts)
 	if err != nil {
 		err = fmt.Errorf("dead-letter in group %q of topic %q: %w", group, topic, err)
 	}
 	return r, err
 }
 
-func (a *Client) intervene(
+func (a *Client) sendRetryAction(
 	ctx context.Context, topic, group string, action protocol.RetriesAction, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {
 	m := protocol.Retries{Action: action, Partition: which.partition, Sequence: which.sequence, Flags: which.flags}

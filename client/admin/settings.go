@@ -10,7 +10,8 @@ import (
 // Setting names a setting whose default an update restores. Its value is the setting's key in JSON.
 type Setting string
 
-// encodeForCreate returns nil if nothing is set, so that the broker accepts whatever exists.
+// encodeForCreate returns the settings as JSON. It returns nil if none is set, so that the broker accepts an existing
+// topic or group as it is.
 func encodeForCreate(settings json.Marshaler) ([]byte, error) {
 	text, err := settings.MarshalJSON()
 	if string(text) == "{}" {
