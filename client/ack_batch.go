@@ -30,7 +30,7 @@ func (b *AckBatch) Ack(messages ...*Message) {
 }
 
 // ackPartition sends ranges, and a single ACK for the last message. That tells the broker not to delay the commit.
-func (b *AckBatch) ackPartition(part *assigned, messages []*Message) {
+func (b *AckBatch) ackPartition(part *assignedPartition, messages []*Message) {
 	mb := part.member
 	if mb == nil {
 		for _, m := range messages {
@@ -42,30 +42,30 @@ func (b *AckBatch) ackPartition(part *assigned, messages []*Message) {
 	defer mb.mu.Unlock()
 	mb.acks.flush() // a frame has one result, which must not depend on other callers' messages
 	for i, m := range messages {
-		if i == len(messages)-1 || !m.Active() || !mb.gathers(m) || mb.sub.leaveSent || mb.detachment.active() {
+		if i == len(messages)-1 || !m.Active() || !mb.canBufferAck(m) || mb.sub.leaveSent || mb.detachment.active() {
 			waiter := make(chan error, 1)
-			b.expect(waiter, mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}))
+			b.trackResponse(waiter, mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}))
 			continue
 		}
-		mb.acks.gather(m, 1, mb.tick-m.renewed, true)
-		if last := &part.acks[len(part.acks)-1]; last.waiter == nil {
+		mb.acks.bufferAck(m, 1, mb.tick-m.renewedAt, true)
+		if last := &part.bufferedAcks[len(part.bufferedAcks)-1]; last.waiter == nil {
 			last.waiter = make(chan error, 1)
-			b.expect(last.waiter, nil)
+			b.trackResponse(last.waiter, nil)
 		}
-		mb.end(m, true)
+		mb.endDelivery(m, true)
 	}
 	mb.acks.flush()
-	mb.settleRevoke(part)
+	mb.tryConfirmRevoke(part)
 }
 
 // Nack reports that a message failed, like Message.NackWith.
 func (b *AckBatch) Nack(m *Message, opts NackOptions) {
 	waiter := make(chan error, 1)
-	b.expect(waiter, m.part.member.nack(m, opts, waiter))
+	b.trackResponse(waiter, m.part.member.nack(m, opts, waiter))
 }
 
-// expect adds a request, unless sending it has failed with err.
-func (b *AckBatch) expect(waiter chan error, err error) {
+// trackResponse makes Wait wait for a request's response. If sending the request failed, it records err instead.
+func (b *AckBatch) trackResponse(waiter chan error, err error) {
 	b.err = cmp.Or(b.err, err)
 	if err == nil {
 		b.pending = append(b.pending, waiter)
@@ -79,7 +79,7 @@ func (b *AckBatch) Wait(ctx context.Context) error {
 	pending, first := b.pending, b.err
 	*b = AckBatch{}
 	for _, waiter := range pending {
-		if err := awaitAnswer(ctx, waiter, nil); !errors.Is(err, protocol.CodeDLQUnavailable) {
+		if err := awaitResponse(ctx, waiter, nil); !errors.Is(err, protocol.CodeDLQUnavailable) {
 			first = cmp.Or(first, err)
 		}
 	}

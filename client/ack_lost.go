@@ -1,21 +1,22 @@
 package client
 
-// lostAck names the message of an ACK that may not be committed.
+// lostAck identifies a message whose ACK may not be committed.
 type lostAck struct {
 	partition uint16
 	sequence  uint64
 }
 
-// maxLost bounds lostAcks to the largest window. Beyond it, Close reports too low a number.
-const maxLost = maxCreditCount
+// maxLostAcks bounds lostAcks to the largest window. Beyond it, Close reports too low a number.
+const maxLostAcks = maxCreditCount
 
-// lostAcks are the ACKs that were lost with a connection, or missed it, and were not repeated.
+// lostAcks is the set of ACKs that were in flight when a connection broke, or came after that, and that the broker has
+// not confirmed since.
 type lostAcks map[lostAck]struct{}
 
 // add records that the ACKs of count messages from m on may not be committed.
 func (l lostAcks) add(m *Message, count int) {
 	for name := range l {
-		if len(l)+count <= maxLost {
+		if len(l)+count <= maxLostAcks {
 			break
 		}
 		delete(l, name)
@@ -25,16 +26,16 @@ func (l lostAcks) add(m *Message, count int) {
 	}
 }
 
-// addLate counts an ACK as lost if the message's connection broke before it.
-func (l lostAcks) addLate(m *Message) {
-	if m.cut {
-		m.cut = false
+// addIfDisconnected records the ACK of m as lost if m's delivery ended because its connection broke.
+func (l lostAcks) addIfDisconnected(m *Message) {
+	if m.connectionLost {
+		m.connectionLost = false
 		l.add(m, m.count())
 	}
 }
 
-// missing returns how many of count messages from m on have no ACK in l, not even one of an earlier delivery.
-func (l lostAcks) missing(m *Message, count int) (n int) {
+// countAbsent returns how many of the count messages starting at m are not in l.
+func (l lostAcks) countAbsent(m *Message, count int) (n int) {
 	for i := range count {
 		if _, lost := l[lostAck{m.part.id, m.Sequence + uint64(i)}]; !lost {
 			n++

@@ -14,21 +14,21 @@ import (
 // state. From then on the broker refuses connections that do not follow routes. A session treats that refusal like a
 // lost connection, and continues on the share's client with everything that it had in flight.
 
-// adoption is where the session of an adopted topic continues.
+// adoption has the route and the client with which a session continues after its topic was adopted.
 type adoption struct {
 	route *Route
-	share *Client // of the first share
+	share *Client // the client of the first share
 }
 
-// reportsAdoption reports whether err means that the topic of one of c's sessions is no longer plain.
-func (c *Client) reportsAdoption(err error) bool {
+// isAdoptionError reports whether err means that the topic of one of c's sessions is no longer plain.
+func (c *Client) isAdoptionError(err error) bool {
 	return !c.cfg.LocalShares && errors.Is(err, ErrSpreadTopic)
 }
 
 // findAdoption returns the adoption that made a session on t fail with cause. Otherwise it returns cause, or why the
 // adoption cannot be followed.
 func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, cause error) (*adoption, error) {
-	if !c.reportsAdoption(cause) {
+	if !c.isAdoptionError(cause) {
 		return nil, cause
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
@@ -43,9 +43,9 @@ func (c *Client) findAdoption(ctx context.Context, t Topic, b topicBinding, caus
 	return a, nil
 }
 
-// lookUpAdoption tells an adoption of t from a new spread topic of the same name.
+// lookUpAdoption returns the adoption of t. It fails if the spread topic of that name is a new topic instead.
 func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*adoption, error) {
-	recreated := &otherTopic{"the plain topic was deleted"}
+	recreated := &topicReplacedError{"the plain topic was deleted"}
 	r, err := c.fetchRoute(ctx, t.Name, c.routeSources(t.Name))
 	switch {
 	case err != nil:
@@ -67,7 +67,7 @@ func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*
 	if err != nil {
 		return nil, err
 	}
-	if local.ID != t.ID || (b.known && incarnation != b.number) {
+	if local.ID != t.ID || (b.known && incarnation != b.knownIncarnation) {
 		return nil, recreated
 	}
 	return &adoption{r, share}, nil
@@ -75,7 +75,7 @@ func (c *Client) lookUpAdoption(ctx context.Context, t Topic, b topicBinding) (*
 
 // Relocate implements link.Relocating.
 func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
-	a, err := s.client.findAdoption(ctx, s.local, s.binding, cause)
+	a, err := s.client.findAdoption(ctx, s.localTopic, s.binding, cause)
 	if a == nil {
 		return nil, err
 	}
@@ -85,10 +85,10 @@ func (s *producerSession) Relocate(ctx context.Context, cause error) (*link.Link
 		return nil, ErrClosed
 	}
 	first, owner := a.route.Shares[0], s.client
-	s.local.Partitions = first.Partitions // the topic may have grown just before its adoption
+	s.localTopic.Partitions = first.Partitions // the topic may have grown just before its adoption
 	s.addPartitions()
 	s.client, s.share = a.share, &producerShare{group: first.Group}
-	if err := s.follow(owner, a.route); err != nil {
+	if err := s.followRoute(owner, a.route); err != nil {
 		s.stop(err)
 	}
 	return a.share.link, nil
@@ -107,11 +107,11 @@ func (f *fetcher) Relocate(ctx context.Context, cause error) (*link.Link, error)
 
 // Relocate implements link.Relocating.
 func (s *txSession) Relocate(ctx context.Context, cause error) (*link.Link, error) {
-	a, err := s.via.findAdoption(ctx, s.topic, s.binding, cause)
+	a, err := s.connClient.findAdoption(ctx, s.topic, s.binding, cause)
 	if a == nil {
 		return nil, err
 	}
-	s.via, s.replicaGroup = a.share, a.route.Shares[0].Group
+	s.connClient, s.replicaGroup = a.share, a.route.Shares[0].Group
 	s.onAdoption(a.route)
 	return a.share.link, nil
 }
@@ -125,7 +125,7 @@ type adoptableSet[T any] struct {
 	stopped bool
 }
 
-// adopt makes the sole session that of the first share, and starts the shares; more is as for shareSessions.start.
+// adopt moves the sole session into the first share's slot, and calls shares.start(more).
 func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +137,7 @@ func (s *adoptableSet[T]) adopt(shares *shareSessions[T], more bool) {
 	slots[0].session.Store(s.sole.all[0])
 	close(slots[0].opened)
 	for _, slot := range slots[1:] {
-		slot.late = true
+		slot.addedLater = true
 	}
 	shares.start(more)
 	s.shares.Store(shares)

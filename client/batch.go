@@ -28,18 +28,18 @@ type Batch struct {
 	// Messages is never empty. The handler may reorder or shorten it, which does not change what is acknowledged.
 	Messages []BatchMessage
 
-	verdict *batchVerdict
+	outcome *batchOutcome
 }
 
 // Acked returns a channel that receives one value after the handler has returned: nil once the broker has committed
 // the ACK of every message that succeeded, and otherwise an error as from Message.AckSync. Call it in the handler, but
 // do not wait for it there. The channel stays valid, and need not be read.
 func (b *Batch) Acked() <-chan error {
-	v := b.verdict
+	v := b.outcome
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.acked = append(v.acked, make(chan error, 1))
-	return v.acked[len(v.acked)-1]
+	v.ackWaiters = append(v.ackWaiters, make(chan error, 1))
+	return v.ackWaiters[len(v.ackWaiters)-1]
 }
 
 // BatchMessage is a message of a Batch. Its fields and methods mean the same as those of Message.
@@ -52,10 +52,10 @@ type BatchMessage struct {
 	Attempt     uint16
 	Redriven    bool
 
-	index      int32 // in the batch as it was handed out
+	index      int32 // its position in the batch before the handler could reorder it
 	storedAtMs int64
 	properties rawProperties
-	verdict    *batchVerdict
+	outcome    *batchOutcome
 }
 
 // Properties decodes the message's headers, tag, id and producer time. Header values are borrowed, like Key and Value.
@@ -69,7 +69,7 @@ func (m *BatchMessage) StoredAt() time.Time { return optionalTime(m.storedAtMs) 
 // Fail, on any copy of the message, until the handler returns.
 func (m *BatchMessage) Fail(err error) {
 	if err != nil {
-		m.verdict.fail(int(m.index), err)
+		m.outcome.fail(int(m.index), err)
 	}
 }
 
@@ -96,14 +96,15 @@ func nilIfEmpty(b []byte) []byte {
 	return b
 }
 
-// batchVerdict is what a handler has said about its batch. Each batch has its own, so a late call affects no other.
-type batchVerdict struct {
-	mu     sync.Mutex
-	failed map[int]error // by index
-	acked  []chan error
+// batchOutcome records a handler's calls of Fail and Acked. Each batch has its own, so a call after the handler has
+// returned affects no other batch.
+type batchOutcome struct {
+	mu         sync.Mutex
+	failed     map[int]error // by index
+	ackWaiters []chan error
 }
 
-func (v *batchVerdict) fail(index int, err error) {
+func (v *batchOutcome) fail(index int, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.failed == nil {
@@ -112,10 +113,10 @@ func (v *batchVerdict) fail(index int, err error) {
 	v.failed[index] = err
 }
 
-// take returns the verdict and detaches it from later calls.
-func (v *batchVerdict) take() (failed map[int]error, acked []chan error) {
+// take returns the recorded failures and ACK waiters, and clears them.
+func (v *batchOutcome) take() (failed map[int]error, acked []chan error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	failed, acked, v.failed, v.acked = v.failed, v.acked, nil, nil
+	failed, acked, v.failed, v.ackWaiters = v.failed, v.ackWaiters, nil, nil
 	return failed, acked
 }

@@ -10,11 +10,11 @@ import (
 
 // BatchResult has the outcome of each record of a SendBatch. It may be kept.
 type BatchResult struct {
-	count  int
-	places []place  // by record; nil if they all went to one partition, beginning at first
-	first  place    // see places
-	tags   []uint64 // by record; nil if all are 0
-	runs   *resultRuns
+	count     int
+	positions []recordPosition // by record; nil if all records went to one partition
+	first     recordPosition   // the position of record 0, if positions is nil
+	tags      []uint64         // by record; nil if all are 0
+	runs      *resultRuns
 }
 
 // Len returns the number of records.
@@ -25,9 +25,9 @@ func (r BatchResult) At(i int) (Result, error) {
 	if i < 0 || i >= r.count {
 		panic(fmt.Sprintf("client: index %d is out of range for a batch of %d records", i, r.count))
 	}
-	at := r.first + place(i)
-	if r.places != nil {
-		at = r.places[i]
+	at := r.first + recordPosition(i)
+	if r.positions != nil {
+		at = r.positions[i]
 	}
 	run := r.runs.find(at)
 	result := run.result
@@ -40,51 +40,53 @@ func (r BatchResult) At(i int) (Result, error) {
 	return result, run.err
 }
 
-// place identifies a record of a batch by its partition, in the top 16 bits, and its index among the batch's records
-// for that partition.
-type place uint64
+// recordPosition identifies a record of a batch by its partition, in the top 16 bits, and its index among the batch's
+// records for that partition.
+type recordPosition uint64
 
-const placeIndexBits = 48
+const positionIndexBits = 48
 
-func firstPlace(part *partition) place { return place(part.global) << placeIndexBits }
+func firstPosition(part *partition) recordPosition {
+	return recordPosition(part.globalID) << positionIndexBits
+}
 
-func (p place) partition() int { return int(p >> placeIndexBits) }
+func (p recordPosition) partition() int { return int(p >> positionIndexBits) }
 
 // resultRun is the outcome of the records from first up to the next run. They were sent in one frame.
 type resultRun struct {
-	first  place
+	first  recordPosition
 	result Result
 	err    error
 }
 
-// resultRuns are in the order of their arrival until the first search, because most callers need only the error.
+// resultRuns holds a batch's results. They are sorted on the first search, because most callers need only the error.
 type resultRuns struct {
 	list   []resultRun
 	sorted sync.Once
 }
 
-func (r *resultRuns) find(at place) *resultRun {
+func (r *resultRuns) find(at recordPosition) *resultRun {
 	r.sorted.Do(func() { slices.SortFunc(r.list, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) }) })
 	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
 }
 
 // batchCall collects the results of one SendBatch. The Producer's lock guards it until the last one has arrived.
 type batchCall struct {
-	result BatchResult
-	left   int // records without a result
-	failed int
-	done   func(BatchResult, error)
+	result    BatchResult
+	remaining int // records without a result
+	failed    int
+	done      func(BatchResult, error)
 }
 
-// add records the outcome of count records, and reports whether they were the last.
-func (c *batchCall) add(first place, count int, r Result, err error) bool {
+// addResults records the outcome of count records, and reports whether they were the last.
+func (c *batchCall) addResults(first recordPosition, count int, r Result, err error) bool {
 	r.Tag = 0
 	c.result.runs.list = append(c.result.runs.list, resultRun{first, r, err})
 	if err != nil {
 		c.failed += count
 	}
-	c.left -= count
-	return c.left == 0
+	c.remaining -= count
+	return c.remaining == 0
 }
 
 // finish calls done. It has the signature of a completion's function, and ignores the arguments.

@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	// attemptLimitAge is how long a group's attempt limit is used before it is read again.
-	attemptLimitAge = 10 * time.Second
-	// maxRemembered bounds retrySizer.failedIn. Entries stay behind if their retries go to other members.
-	maxRemembered = 1 << 16
-	// narrowingShift is the log2 of how much larger the parts of a failed batch may be for each attempt they have left.
+	// attemptLimitTTL is how long a group's attempt limit is used before it is read again.
+	attemptLimitTTL = 10 * time.Second
+	// maxTrackedFailures bounds retrySizer.failedBatchSize. Entries stay behind if their retries go to other members.
+	maxTrackedFailures = 1 << 16
+	// narrowingShift limits the retry of a failed batch to 1<<(narrowingShift*n) messages, with n attempts left after
+	// it.
 	narrowingShift = 4
 )
 
@@ -23,9 +24,10 @@ const (
 // other to the dead-letter topic. The workers of one RunBatch share it. Its lock may be taken under a member's.
 type retrySizer struct {
 	mu sync.Mutex
-	// failedIn has, for a message that failed here, the number of messages that failed in that call of the handler.
-	failedIn map[retryKey]int
-	limits   map[*member]attemptLimit
+	// failedBatchSize has, for a message that failed here, the number of messages that failed in that call of the
+	// handler.
+	failedBatchSize map[retryKey]int
+	limits          map[*member]attemptLimit
 }
 
 type retryKey struct {
@@ -35,76 +37,78 @@ type retryKey struct {
 
 // attemptLimit is a group's max_attempts, or 0 while that is unknown.
 type attemptLimit struct {
-	attempts int
-	asked    time.Time
+	attempts    int
+	requestedAt time.Time
 }
 
 func newRetrySizer() *retrySizer {
-	return &retrySizer{failedIn: map[retryKey]int{}, limits: map[*member]attemptLimit{}}
+	return &retrySizer{failedBatchSize: map[retryKey]int{}, limits: map[*member]attemptLimit{}}
 }
 
-// failed records the messages that failed in one call of the handler, by its result or by Fail.
-func (s *retrySizer) failed(batch []*Message) {
+// recordFailures records the messages that failed in one call of the handler, by its result or by Fail.
+func (s *retrySizer) recordFailures(batch []*Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.failedIn) >= maxRemembered {
-		clear(s.failedIn)
+	if len(s.failedBatchSize) >= maxTrackedFailures {
+		clear(s.failedBatchSize)
 	}
 	for _, m := range batch {
-		s.failedIn[retryKey{m.Partition, m.Sequence}] = len(batch)
+		s.failedBatchSize[retryKey{m.Partition, m.Sequence}] = len(batch)
 	}
 }
 
-// started forgets the earlier failures of a batch's messages.
-func (s *retrySizer) started(batch []*Message) {
+// forgetFailures forgets the earlier failures of a batch's messages.
+func (s *retrySizer) forgetFailures(batch []*Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range batch {
-		delete(s.failedIn, retryKey{m.Partition, m.Sequence})
+		delete(s.failedBatchSize, retryKey{m.Partition, m.Sequence})
 	}
 }
 
-// together returns the size of the largest batch that may have both messages. Different attempts mix only while nothing
-// limits either, as after one crash: those retries arrive scattered among new messages.
-func (s *retrySizer) together(ctx context.Context, a, b *Message) int {
-	most := min(s.most(ctx, a), s.most(ctx, b))
-	if a.Attempt != b.Attempt && most < gatherCount {
+// maxSizeForPair returns the size of the largest batch that may have both messages. Different attempts mix only while
+// nothing limits either, as after one crash: those retries arrive scattered among new messages.
+func (s *retrySizer) maxSizeForPair(ctx context.Context, a, b *Message) int {
+	most := min(s.maxBatchSize(ctx, a), s.maxBatchSize(ctx, b))
+	if a.Attempt != b.Attempt && most < maxHandlerBatchCount {
 		return 0
 	}
 	return most
 }
 
-// most returns the size of the largest batch that a message may be in. For a retry it is 1 while the group's
+// maxBatchSize returns the size of the largest batch that a message may be in. For a retry it is 1 while the group's
 // attempt limit is being read, and with a broker that does not report it.
-func (s *retrySizer) most(ctx context.Context, m *Message) int {
+func (s *retrySizer) maxBatchSize(ctx context.Context, m *Message) int {
 	if m.Attempt <= 1 {
-		return gatherCount
+		return maxHandlerBatchCount
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	mb := m.part.member
-	if time.Since(s.limits[mb].asked) > attemptLimitAge {
-		s.limits[mb] = attemptLimit{asked: time.Now()}
-		go s.readLimit(ctx, mb, mb.topic.Name)
+	if time.Since(s.limits[mb].requestedAt) > attemptLimitTTL {
+		s.limits[mb] = attemptLimit{requestedAt: time.Now()}
+		go s.fetchAttemptLimit(ctx, mb, mb.topic.Name)
 	}
-	return retryBatchSize(int(m.Attempt), s.limits[mb].attempts, s.failedIn[retryKey{m.Partition, m.Sequence}])
+	return retryBatchSize(int(m.Attempt), s.limits[mb].attempts, s.failedBatchSize[retryKey{m.Partition, m.Sequence}])
 }
 
-// retryBatchSize is most for an attempt after the first. failedIn is 0 unless the message failed here.
+// retryBatchSize computes maxBatchSize for a retry. failedIn is how many messages failed together with this one, or 0
+// if no failure of it is recorded.
 func retryBatchSize(attempt, maxAttempts, failedIn int) int {
 	switch left := maxAttempts - attempt; {
 	case left <= 0:
 		return 1
 	case failedIn > 0:
-		return min((failedIn+1)/2, gatherCount/2, 1<<min(narrowingShift*left, 16))
+		return min((failedIn+1)/2, maxHandlerBatchCount/2, 1<<min(narrowingShift*left, 16))
 	default:
-		return max(gatherCount>>(attempt-2), 1)
+		return max(maxHandlerBatchCount>>(attempt-2), 1)
 	}
 }
 
-// readLimit uses the statistics, because the group's own settings leave out the broker's default.
-func (s *retrySizer) readLimit(ctx context.Context, mb *member, topic string) {
-	ctx, cancel := context.WithTimeout(ctx, attemptLimitAge)
+// fetchAttemptLimit reads the group's max_attempts from the statistics, because the group's own settings leave out the
+// broker's default.
+func (s *retrySizer) fetchAttemptLimit(ctx context.Context, mb *member, topic string) {
+	ctx, cancel := context.WithTimeout(ctx, attemptLimitTTL)
 	defer cancel()
 	var report struct {
 		Groups []struct {

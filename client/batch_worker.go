@@ -11,8 +11,8 @@ import (
 
 // A worker of RunBatch stops gathering at either limit. It never splits a stored batch, so it may exceed them by one.
 const (
-	gatherCount = 1024
-	gatherBytes = 1 << 20
+	maxHandlerBatchCount = 1024
+	maxHandlerBatchBytes = 1 << 20
 )
 
 // RunBatch is Run with a handler that takes many messages at a time and borrows their memory. It costs far less per
@@ -30,15 +30,15 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return errors.New("client: RunBatch needs a handler")
 	}
-	k.inbox.borrowers.Add(1)
-	defer k.inbox.borrowers.Add(-1)
+	k.inbox.batchRunners.Add(1)
+	defer k.inbox.batchRunners.Add(-1)
 	retries := newRetrySizer()
 	return k.runWorkers(ctx, func(working context.Context) {
-		w := batchWorker{run: ctx, working: working, handler: h, retries: retries}
-		for l := k.inbox.next(ctx); l != nil; l = k.inbox.next(ctx) {
+		w := batchWorker{runCtx: ctx, handlerCtx: working, handler: h, retries: retries}
+		for l := k.inbox.nextLane(ctx); l != nil; l = k.inbox.nextLane(ctx) {
 			w.mb = l.part.member
-			if l = w.claim(l); l != nil {
-				w.handle(l)
+			if l = w.claimBatch(l); l != nil {
+				w.handleBatch(l)
 			}
 		}
 	})
@@ -46,45 +46,46 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 
 // batchWorker is one goroutine of RunBatch.
 type batchWorker struct {
-	run, working context.Context // that of RunBatch, and the parent of the handlers'
-	handler      BatchHandler
-	retries      *retrySizer
+	runCtx, handlerCtx context.Context // RunBatch's context, and the parent of the handlers' contexts
+	handler            BatchHandler
+	retries            *retrySizer
 
 	// The current batch. The slices are reused.
-	mb       *member
-	claimed  []*Message // single messages and runs
-	messages []BatchMessage
-	answers  chan error // gets the responses to ACKs, if the handler has asked for them
-	awaited  int        // how many
-	unsent   error      // why an ACK was not sent
+	mb          *member
+	claimed     []*Message // single messages and runs
+	messages    []BatchMessage
+	ackResults  chan error // receives the responses to ACKs; nil unless the handler called Acked
+	awaitedAcks int        // how many responses ackResults will receive
+	sendErr     error      // why an ACK was not sent
 }
 
-// claim starts the next messages of a lane that was offered, and returns the lane that is busy with them, or nil.
-func (w *batchWorker) claim(l *lane) *lane {
+// claimBatch moves the next messages of l to w.claimed. It returns the lane that it has marked busy, or nil if no
+// message can be started.
+func (w *batchWorker) claimBatch(l *lane) *lane {
 	mb := w.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	l.queued = false
-	if l.part.calls > 0 || mb.sub.closing { // after the callbacks it is offered again
+	l.inInbox = false
+	if l.part.pendingCallbacks > 0 || mb.sub.closing { // after the callbacks it is offered again
 		return nil
 	}
-	most := gatherCount
+	most := maxHandlerBatchCount
 	if mb.dispatch.shared {
 		most = min(most, max(mb.opts.SharedCreditCount/mb.opts.Concurrency, 1))
 	}
 	w.claimed = w.claimed[:0]
-	for count, size := 0, 0; count < most && size < gatherBytes && l.queue.Len() > 0; {
+	for count, size := 0, 0; count < most && size < maxHandlerBatchBytes && l.queue.Len() > 0; {
 		m := *l.queue.Front()
 		if count > 0 && (m.Attempt > 1 || w.claimed[0].Attempt > 1) {
-			if most = min(most, w.retries.together(w.run, w.claimed[0], m)); count >= most {
+			if most = min(most, w.retries.maxSizeForPair(w.runCtx, w.claimed[0], m)); count >= most {
 				break
 			}
 		}
-		if l.queue.Take(); m.Active() && m.lapsed != nil {
+		if l.queue.Take(); m.Active() && m.expiredSeqs != nil {
 			mb.splitFront(l, m, nil)
 			continue
 		}
-		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
 		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
@@ -93,24 +94,24 @@ func (w *batchWorker) claim(l *lane) *lane {
 		return nil
 	}
 	if w.claimed[0].Attempt > 1 {
-		w.retries.started(w.claimed)
-		if d := &mb.dispatch; d.inbox.widens && !d.shared && d.lanes == 1 {
-			mb.credit.widen() // expectRuns does so only for first attempts, and a new owner begins with the retries
+		w.retries.forgetFailures(w.claimed)
+		if d := &mb.dispatch; d.inbox.mayWidenWindow && !d.shared && d.laneCount == 1 {
+			mb.credit.widenWindow() // a new owner begins with retries, for which prepareForRuns does not widen it
 		}
 	}
-	l = mb.dispatch.occupy(l)
+	l = mb.dispatch.markBusy(l)
 	l.batch = w.claimed
-	l.at.Store(w.claimed[0])
+	l.current.Store(w.claimed[0])
 	return l
 }
 
-// handle runs the handler on the claimed messages, finishes them and gives the lane back.
-func (w *batchWorker) handle(l *lane) {
+// handleBatch runs the handler on the claimed messages, finishes them and gives the lane back.
+func (w *batchWorker) handleBatch(l *lane) {
 	mb := w.mb
-	scope, verdict := mb.handlerContext(w.working, l.part), new(batchVerdict)
+	scope, outcome := mb.handlerContext(w.handlerCtx, l.part), new(batchOutcome)
 	var err error
-	if w.decode(verdict); len(w.messages) > 0 {
-		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), verdict}
+	if w.decode(outcome); len(w.messages) > 0 {
+		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), outcome}
 		err = callHandler(scope, w.handler, b)
 	}
 	if mb.slotShare != nil {
@@ -118,27 +119,27 @@ func (w *batchWorker) handle(l *lane) {
 			mb.slotShare.handlerReturned(m)
 		}
 	}
-	failed, acked := verdict.take()
-	w.answers, w.awaited, w.unsent = nil, 0, nil
+	failed, acked := outcome.take()
+	w.ackResults, w.awaitedAcks, w.sendErr = nil, 0, nil
 	if len(acked) > 0 {
-		w.answers = make(chan error, len(w.messages))
+		w.ackResults = make(chan error, len(w.messages))
 	}
 	var rest []*Message
 	if err == nil && len(failed) == 0 {
 		w.ackAll()
 	} else {
-		rest = w.concludeEach(scope, err, failed)
+		rest = w.finishIndividually(scope, err, failed)
 	}
 	if len(acked) > 0 {
-		go reportAcks(w.answers, w.awaited, w.unsent, acked)
+		go reportAcks(w.ackResults, w.awaitedAcks, w.sendErr, acked)
 	}
-	mb.giveBack(l, rest)
+	mb.releaseLane(l, rest)
 	clear(w.claimed)
 	clear(w.messages) // an idle worker keeps no buffers alive
 }
 
 // decode fills w.messages. A run that cannot be decoded is left out and ended.
-func (w *batchWorker) decode(verdict *batchVerdict) {
+func (w *batchWorker) decode(outcome *batchOutcome) {
 	count := 0
 	for _, m := range w.claimed {
 		count += m.count()
@@ -164,7 +165,7 @@ func (w *batchWorker) decode(verdict *batchVerdict) {
 		}
 		for i := first; i < n; i++ {
 			view := &w.messages[i]
-			view.Attempt, view.index, view.verdict = m.Attempt, int32(i), verdict
+			view.Attempt, view.index, view.outcome = m.Attempt, int32(i), outcome
 		}
 	}
 	w.messages = w.messages[:n]
@@ -176,59 +177,60 @@ func (w *batchWorker) ackAll() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	list, runs := w.claimed, false
-	if slices.ContainsFunc(list, func(m *Message) bool { return m.lapsed != nil }) {
+	if slices.ContainsFunc(list, func(m *Message) bool { return m.expiredSeqs != nil }) {
 		list = nil
 		for _, m := range w.claimed {
-			list = mb.split(list, m)
+			list = mb.splitRun(list, m)
 		}
 	}
 	w.ack(list)
 	for _, m := range list {
-		if poison(m); m.run != nil {
+		if poisonContent(m); m.run != nil {
 			m.run.Release()
 			m.run, runs = nil, true
 		}
 	}
 	if runs && mb.sub.connected && w.claimed[0].part.idle() && mb.dispatch.inbox.idle() {
-		mb.credit.idle()
+		mb.credit.onIdle()
 	}
 }
 
 // ack acknowledges the batch's messages that succeeded. It needs the member's lock.
 //
-// A request with a waiter gets a frame of its own. So several are gathered without one, and get it once they are sent.
+// A request with a waiter would get a frame of its own. To send ranges instead, ack buffers the requests without a
+// waiter, and attaches the waiter after flushing them.
 func (w *batchWorker) ack(list []*Message) {
-	mb, waiter := w.mb, w.answers
-	together := waiter != nil && len(list) > 1 && mb.acks.ranges
+	mb, waiter := w.mb, w.ackResults
+	together := waiter != nil && len(list) > 1 && mb.acks.supportsRanges
 	if together {
-		mb.acks.flush() // those of other batches
+		mb.acks.flush() // send the ACKs of other batches first
 		waiter = nil
 	}
 	first := mb.acks.inflight.Len()
 	for _, m := range list {
 		if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}); err != nil {
-			w.unsent = err
+			w.sendErr = err
 		} else {
-			w.awaited++
+			w.awaitedAcks++
 		}
 	}
 	if together {
 		mb.acks.flush()
-		w.awaited = mb.acks.inflight.Len() - first // merged ACKs have one response
+		w.awaitedAcks = mb.acks.inflight.Len() - first // merged ACKs have one response
 		for i := first; i < mb.acks.inflight.Len(); i++ {
-			mb.acks.inflight.At(i).waiter = w.answers
+			mb.acks.inflight.At(i).waiter = w.ackResults
 		}
 	}
 }
 
-// concludeEach finishes a batch in which something has failed, and returns the messages to give back. err is the
+// finishIndividually finishes a batch in which something has failed, and returns the messages to give back. err is the
 // handler's result, and failed has the errors of single messages.
-func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[int]error) (rest []*Message) {
+func (w *batchWorker) finishIndividually(scope context.Context, err error, failed map[int]error) (rest []*Message) {
 	mb := w.mb
 	var singles []*Message
 	mb.mu.Lock()
 	for _, m := range w.claimed {
-		singles = mb.split(singles, m)
+		singles = mb.splitRun(singles, m)
 	}
 	mb.mu.Unlock()
 	if errors.Is(err, ErrReject) && len(singles) > 1 {
@@ -236,46 +238,46 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 	}
 	var blamed, succeeded []*Message
 	for i, m := range singles {
-		if cause := cmp.Or(failed[i], err); cause != nil && !blameless(w.run, scope, cause) {
+		if cause := cmp.Or(failed[i], err); cause != nil && !isInterruption(w.runCtx, scope, cause) {
 			blamed = append(blamed, m)
 		}
 	}
-	w.retries.failed(blamed) // before any NACK, because another worker may get the retry
+	w.retries.recordFailures(blamed) // before any NACK, because another worker may get the retry
 	logged := false
 	for i, m := range singles {
 		switch cause := cmp.Or(failed[i], err); {
 		case cause == nil:
 			succeeded = append(succeeded, m)
 			continue
-		case blameless(w.run, scope, cause):
-			m.turn.Store(0)
+		case isInterruption(w.runCtx, scope, cause):
+			m.stage.Store(0)
 			rest = append(rest, m)
 			continue
 		case failed[i] != nil || len(singles) == 1:
-			mb.conclude(m, cause)
+			mb.ackOrNack(m, cause)
 		default:
 			if !logged {
 				logged = true
 				mb.log.Warn("batch failed", "partition", m.Partition,
 					"sequence", m.Sequence, "messages", len(singles), "error", cause)
 			}
-			mb.fail(m, cause)
+			mb.nackWithError(m, cause)
 		}
-		poison(m)
+		poisonContent(m)
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	w.ack(succeeded)
 	for _, m := range succeeded {
-		poison(m)
+		poisonContent(m)
 	}
 	return rest
 }
 
 // reportAcks waits for n responses and passes the first error, or err, to the channels of Batch.Acked.
-func reportAcks(answers <-chan error, n int, err error, to []chan error) {
+func reportAcks(responses <-chan error, n int, err error, to []chan error) {
 	for range n {
-		err = cmp.Or(err, <-answers)
+		err = cmp.Or(err, <-responses)
 	}
 	for _, ch := range to {
 		ch <- err
@@ -285,8 +287,8 @@ func reportAcks(answers <-chan error, n int, err error, to []chan error) {
 // poisonByte fills borrowed memory after its handler has returned, in race builds.
 const poisonByte = 0xDB
 
-// poison overwrites the keys and values of a finished message or run, in race builds.
-func poison(m *Message) {
+// poisonContent overwrites the keys and values of a finished message or run, in race builds.
+func poisonContent(m *Message) {
 	if !poisonBorrowed {
 		return
 	}

@@ -42,7 +42,7 @@ func startBatchRun(t *testing.T, opts ConsumerOptions) *batchRun {
 			}
 		})
 	}()
-	await.True(t, "RunBatch has started", func() bool { return r.inbox.borrowers.Load() == 1 })
+	await.True(t, "RunBatch has started", func() bool { return r.inbox.batchRunners.Load() == 1 })
 	return r
 }
 
@@ -224,23 +224,23 @@ func TestRunBatch_WithoutTheAttemptLimitAFailedBatchIsRetriedOneByOne(t *testing
 func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
 	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
-	r.deliver(runFrame(1, gatherCount, 1), runFrame(gatherCount+1, 3, 1))
-	b := r.next(t, 1, gatherCount)
+	r.deliver(runFrame(1, maxHandlerBatchCount, 1), runFrame(maxHandlerBatchCount+1, 3, 1))
+	b := r.next(t, 1, maxHandlerBatchCount)
 	await.True(t, "both runs have arrived", func() bool {
 		r.sole().mu.Lock()
 		defer r.sole().mu.Unlock()
-		return r.sole().part(0).tail.Sequence > 1
+		return r.sole().ensurePartition(0).tail.Sequence > 1
 	})
 	r.cancel()
-	b.Messages[gatherCount-1].Fail(context.Canceled)
+	b.Messages[maxHandlerBatchCount-1].Fail(context.Canceled)
 	r.results <- nil
 	<-r.done
 	for i, m := range receive(t, r.Consumer, 4) {
-		if want := gatherCount + i; string(m.Value) != fmt.Sprint(want) || m.Attempt != 1 || m.Ack() != nil {
+		if want := maxHandlerBatchCount + i; string(m.Value) != fmt.Sprint(want) || m.Attempt != 1 || m.Ack() != nil {
 			t.Errorf("got %q, want %d", m.Value, want)
 		}
 	}
-	r.requireOutcome(t, sequences(1, gatherCount+3), nil)
+	r.requireOutcome(t, sequences(1, maxHandlerBatchCount+3), nil)
 }
 
 func TestRunBatch_RenewsEveryLeaseAndEndsOnlyTheMessageThatIsRedelivered(t *testing.T) {
@@ -279,8 +279,8 @@ func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
 		mb := r.sole()
 		mb.mu.Lock()
 		err := mb.onFrame(protocol.OpMsgBatch, frame.AppendFrame(nil)[protocol.HeaderSize:], nil)
-		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.part(0).idle() {
-			t.Errorf("%s: error %v, queued: %t", name, err, !mb.part(0).idle())
+		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.ensurePartition(0).idle() {
+			t.Errorf("%s: error %v, queued: %t", name, err, !mb.ensurePartition(0).idle())
 		}
 		mb.mu.Unlock()
 	}
@@ -348,7 +348,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 	})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if m := mb.part(0).head; m == nil || m.Sequence != 4 {
+	if m := mb.ensurePartition(0).head; m == nil || m.Sequence != 4 {
 		t.Error("the waiting messages are no longer among the unfinished ones")
 	}
 }
@@ -431,7 +431,7 @@ func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 		in, first, got := newInbox(), &justCancelled{Context: t.Context()}, make(chan *lane, 2)
 		defer in.stop(nil)
 		for _, ctx := range []context.Context{first, t.Context()} {
-			go func() { got <- in.next(ctx) }()
+			go func() { got <- in.nextLane(ctx) }()
 			synctest.Wait()
 		}
 		first.cancelled.Store(true)

@@ -51,7 +51,7 @@ type CancelResult struct {
 // It needs feature level 6, and the publish grant if m has an ID, or else the admin grant.
 func (c *Client) Cancel(ctx context.Context, topic string, m CancelTarget) (CancelResult, error) {
 	result, err := m.cancel(ctx, c, topic)
-	if outdatesTopic(err) {
+	if isStaleTopicError(err) {
 		c.jobTopics.forget(topic)
 		result, err = m.cancel(ctx, c, topic)
 	}
@@ -89,7 +89,7 @@ func (m CancelTarget) cancel(ctx context.Context, c *Client, topic string) (Canc
 	if m.Sequence == 0 && !m.InPartition {
 		m.Partition = t.partitionOf(m.Key, m.ID, m.Murmur2)
 	}
-	if t, err = t.including(ctx, m.Partition); err != nil {
+	if t, err = t.ensurePartition(ctx, m.Partition); err != nil {
 		return CancelResult{}, err
 	}
 	var result protocol.CancelResult

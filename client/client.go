@@ -12,14 +12,14 @@ import (
 // is safe for concurrent use.
 type Client struct {
 	link    *link.Link      // to the Client's own replica group
-	cfg     *link.Config    // the link's
-	ctx     context.Context // the link's; ends with Close
+	cfg     *link.Config    // the link's configuration
+	ctx     context.Context // the link's context; ends with Close
 	options config          // without the defaults that depend on the number of nodes
 
-	routes    routeCache
-	groups    replicaGroups
-	jobTopics jobTopics
-	owned     bool // by the Client whose ShareClient returned it
+	routes        routeCache
+	groups        replicaGroups
+	jobTopics     jobTopics
+	isShareClient bool // it came from ShareClient, so only its parent closes it
 }
 
 // Topic describes a topic.
@@ -82,7 +82,7 @@ func newClient(ctx context.Context, options config, addrs []string) *Client {
 // Close ends every Producer and Consumer of the Client immediately, and their unfinished work fails with ErrClosed. For
 // a graceful shutdown, close each of them first.
 func (c *Client) Close() error {
-	if !c.owned {
+	if !c.isShareClient {
 		c.close()
 	}
 	return nil
@@ -159,7 +159,7 @@ func (c *Client) lookUpLocal(ctx context.Context, name string) (Topic, error) {
 }
 
 func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) (t Topic, err error) {
-	r, err := c.plainOrRoute(ctx, string(m.Topic), func(ctx context.Context) (err error) {
+	r, err := c.runPlainOrGetRoute(ctx, string(m.Topic), func(ctx context.Context) (err error) {
 		t, err = c.declareLocal(ctx, what, m)
 		return err
 	})

@@ -21,14 +21,14 @@ import (
 // for each, and partition numbers are global. The replica groups take turns for the handlers. One that is down does not
 // delay the others, and is joined when it returns (see Unreachable). So is a share that is added later.
 type Consumer struct {
-	opts    ConsumerOptions
-	members sessionSet[member]
-	inbox   *inbox
-	slots   *slots
-	pump    sync.Once // starts the worker of Messages
+	opts         ConsumerOptions
+	members      sessionSet[member]
+	inbox        *inbox
+	slots        *messageSlots
+	startChannel sync.Once // starts the worker of Messages
 
-	abandoned context.Context // ends when the results of handlers no longer count
-	abandon   context.CancelFunc
+	handlersCtx     context.Context // cancelled once the results of handlers are ignored
+	abandonHandlers context.CancelFunc
 }
 
 // NewConsumer joins a consumer group, creating it if necessary, and returns when the broker has accepted the member.
@@ -54,14 +54,14 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
 	k := &Consumer{opts: opts, inbox: newInbox(), slots: newSlots(opts.SharedCreditCount)}
-	k.inbox.widens = widens
-	k.abandoned, k.abandon = context.WithCancel(context.Background())
+	k.inbox.mayWidenWindow = widens
+	k.handlersCtx, k.abandonHandlers = context.WithCancel(context.Background())
 	if route != nil {
 		err = k.openSpread(ctx, c, route, group)
 	} else {
 		mb := newMember(c, t, group, &opts, k.slots, k.inbox)
-		mb.share.sole, k.members = true, newSoleSession(t, &mb.grown, mb)
-		context.AfterFunc(mb.abandoned, k.abandon)
+		mb.share.onlyMember, k.members = true, newSoleSession(t, &mb.partitionCount, mb)
+		context.AfterFunc(mb.handlersCtx, k.abandonHandlers)
 		err = mb.open(ctx, reads)
 	}
 	switch {
@@ -172,7 +172,7 @@ func (k *Consumer) Close(ctx context.Context) error {
 		leaving.Go(func() { problems[i] = mb.finishClose(ctx, early, running) })
 	}
 	leaving.Wait()
-	k.abandon()
+	k.abandonHandlers()
 	if running != nil && len(problems) > 0 { // every member reports the same
 		return problems[0]
 	}

@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// takeBatch is how many messages of a lane a worker takes at once.
-const takeBatch = 32
+// claimBatchSize is how many messages of a lane a worker takes at once.
+const claimBatchSize = 32
 
 // Handler processes a message. Returning nil acknowledges it. An error or a panic has it redelivered later, and
 // ErrReject moves it to the dead-letter topic. RetryAfter chooses the delay. The broker keeps the error's text; see
@@ -30,16 +30,16 @@ type Handler func(ctx context.Context, m *Message) error
 //
 // When ctx ends, Run waits for the running handlers and returns nil. If the consumer ends by itself, Run returns Err.
 func (k *Consumer) Run(ctx context.Context, h Handler) error {
-	return k.runWorkers(ctx, func(working context.Context) { k.work(ctx, working, h) })
+	return k.runWorkers(ctx, func(working context.Context) { k.runWorker(ctx, working, h) })
 }
 
 // runWorkers runs ConsumerOptions.Concurrency calls of work until they return. Their handlers' contexts derive from
 // working.
 func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Context)) error {
-	defer wakeAtEnd(ctx, &k.inbox.changed)()
+	defer wakeOnCancel(ctx, &k.inbox.changed)()
 	working, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(k.abandoned, cancel)()
+	defer context.AfterFunc(k.handlersCtx, cancel)()
 	k.slots.addStream(1)
 	context.AfterFunc(working, func() { k.slots.addStream(-1) })
 	var wg sync.WaitGroup
@@ -56,30 +56,30 @@ func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Con
 	return k.Err()
 }
 
-// work is one worker of Run. It ends with ctx; the contexts of handlers derive from working.
-func (k *Consumer) work(ctx, working context.Context, h Handler) {
-	var batch [takeBatch]*Message
+// runWorker is one worker of Run. It ends with ctx; the contexts of handlers derive from working.
+func (k *Consumer) runWorker(ctx, working context.Context, h Handler) {
+	var batch [claimBatchSize]*Message
 	for {
-		l, n := k.inbox.take(ctx, batch[:])
+		l, n := k.inbox.claimMessages(ctx, batch[:])
 		if l == nil {
 			return
 		}
-		k.handle(ctx, working, h, l, batch[:n])
+		k.handleClaimed(ctx, working, h, l, batch[:n])
 		clear(batch[:n])
 	}
 }
 
-// handle runs the handler on messages that were taken from a lane, and gives the lane back.
-func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batch []*Message) {
+// handleClaimed runs the handler on messages that were taken from a lane, and gives the lane back.
+func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lane, batch []*Message) {
 	part, mb := l.part, l.part.member
 	scope := mb.handlerContext(working, part)
 	i, acked := 0, 0
-	for ; i < len(batch) && ctx.Err() == nil && !part.stop.Load() && !mb.stop.Load(); i++ {
+	for ; i < len(batch) && ctx.Err() == nil && !part.revoking.Load() && !mb.stopping.Load(); i++ {
 		m := batch[i]
-		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+		if !m.Active() || !m.stage.CompareAndSwap(0, stageRunning) {
 			continue
 		}
-		l.at.Store(m)
+		l.current.Store(m)
 		err := callHandler(scope, h, m)
 		if mb.slotShare != nil {
 			mb.slotShare.handlerReturned(m)
@@ -87,22 +87,22 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batc
 		if err == nil && k.opts.CumulativeAcks {
 			continue
 		}
-		if blameless(ctx, scope, err) {
-			m.turn.Store(0)
+		if isInterruption(ctx, scope, err) {
+			m.stage.Store(0)
 			break
 		}
-		mb.ackTogether(part, batch[acked:i])
+		mb.ackHandled(part, batch[acked:i])
 		acked = i + 1
-		mb.conclude(m, err)
+		mb.ackOrNack(m, err)
 	}
-	mb.ackTogether(part, batch[acked:i])
-	mb.giveBack(l, batch[i:])
+	mb.ackHandled(part, batch[acked:i])
+	mb.releaseLane(l, batch[i:])
 }
 
-// blameless reports whether a handler's error comes from the end of Run or a revocation, and so costs no attempt.
-func blameless(run, scope context.Context, err error) bool {
+// isInterruption reports whether a handler's error comes from the end of Run or a revocation, and so costs no attempt.
+func isInterruption(run, scope context.Context, err error) bool {
 	stopped := run.Err()
-	return stopped != nil && errors.Is(err, stopped) || interrupted(scope, err)
+	return stopped != nil && errors.Is(err, stopped) || failedByRevocation(scope, err)
 }
 
 func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m T) (err error) {
@@ -122,7 +122,7 @@ func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m
 // returns ErrDeliveryEnded.
 func (k *Consumer) Messages() <-chan *Message {
 	in := k.inbox
-	k.pump.Do(func() {
+	k.startChannel.Do(func() {
 		if !in.addWorker() {
 			close(in.messages)
 			return
@@ -131,53 +131,53 @@ func (k *Consumer) Messages() <-chan *Message {
 		go func() {
 			defer in.workers.Done()
 			defer close(in.messages)
-			k.feed()
-			in.emptyChannel()
+			k.feedChannel()
+			in.drainChannel()
 		}()
 	})
 	return in.messages
 }
 
-// feed is the worker that moves messages to the channel.
-func (k *Consumer) feed() {
+// feedChannel is the worker that moves messages to the channel.
+func (k *Consumer) feedChannel() {
 	in := k.inbox
-	var batch [takeBatch]*Message
+	var batch [claimBatchSize]*Message
 	for {
-		l, n := in.take(context.Background(), batch[:])
+		l, n := in.claimMessages(context.Background(), batch[:])
 		if l == nil {
 			return
 		}
 		mb, i, stopped := l.part.member, 0, false
-		for ; i < n && !stopped && !l.part.stop.Load(); i++ {
+		for ; i < n && !stopped && !l.part.revoking.Load(); i++ {
 			if mb.dispatch.shared {
-				k.slots.awaitRoom(batch[i], in.stopped) // a message in the channel cannot be released
+				k.slots.awaitFreeSlot(batch[i], in.stopped) // a message in the channel cannot be released
 			}
-			turn := in.handed.Load() + 1
-			if !batch[i].Active() || !batch[i].turn.CompareAndSwap(0, turn) {
+			turn := in.sentCount.Load() + 1
+			if !batch[i].Active() || !batch[i].stage.CompareAndSwap(0, turn) {
 				continue
 			}
 			if mb.dispatch.shared {
-				k.slots.hand()
+				k.slots.countHandedOut()
 			}
 			select {
 			case in.messages <- batch[i]:
-				in.handed.Store(turn)
+				in.sentCount.Store(turn)
 			case <-in.stopped:
 				stopped = true
 				i--
 			}
 		}
-		mb.giveBack(l, batch[i:n])
+		mb.releaseLane(l, batch[i:n])
 		clear(batch[:n])
 	}
 }
 
-// followDemand tells the members of a gateway that a Receive has begun or ended.
-func (k *Consumer) followDemand() {
+// notifyDemandChanged makes a gateway's members update their credit windows when a Receive begins or ends.
+func (k *Consumer) notifyDemandChanged() {
 	for _, mb := range k.members.sessions() {
-		if mb.hosting != nil {
+		if mb.gateway != nil {
 			mb.mu.Lock()
-			mb.hosting.followDemand()
+			mb.gateway.updateWindow()
 			mb.mu.Unlock()
 		}
 	}
@@ -196,26 +196,26 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 		return 0, cmp.Or(k.Err(), ErrClosed)
 	}
 	defer k.inbox.workers.Done()
-	defer wakeAtEnd(ctx, &k.inbox.changed)()
+	defer wakeOnCancel(ctx, &k.inbox.changed)()
 	s := k.slots
 	s.addDemand(len(into), 0)
-	k.followDemand()
-	defer k.followDemand()
+	k.notifyDemandChanged()
+	defer k.notifyDemandChanged()
 	handed := 0
 	defer func() { s.addDemand(-len(into), handed) }()
 	for n == 0 {
-		l, taken := k.inbox.take(ctx, into)
+		l, taken := k.inbox.claimMessages(ctx, into)
 		if l == nil {
 			return 0, cmp.Or(ctx.Err(), k.Err(), ErrClosed)
 		}
 		mb, rest := l.part.member, into[:taken]
-		for ; len(rest) > 0 && !l.part.stop.Load(); rest = rest[1:] {
-			if m := rest[0]; m.Active() && m.turn.CompareAndSwap(0, received) {
+		for ; len(rest) > 0 && !l.part.revoking.Load(); rest = rest[1:] {
+			if m := rest[0]; m.Active() && m.stage.CompareAndSwap(0, stageReceived) {
 				into[n] = m
 				n++
 			}
 		}
-		if mb.giveBack(l, rest); mb.dispatch.shared {
+		if mb.releaseLane(l, rest); mb.dispatch.shared {
 			handed = n
 		}
 		clear(into[n:taken])

@@ -10,85 +10,87 @@ import (
 const (
 	// surplusGrace is how long a message that nobody can start is kept before it is released to the group.
 	surplusGrace = 20 * time.Millisecond
-	// turnGrace is how long a free slot is kept for a share that had to release a message.
-	turnGrace = 50 * time.Millisecond
+	// reservationTimeout is how long a free slot is kept for a share that had to release a message.
+	reservationTimeout = 50 * time.Millisecond
 )
 
-// slots counts how many messages of a shared group the application can take, which determines the credit window. All
-// members of a Consumer share them: each offers the free slots to its replica group, and releases what arrives after
-// another has filled them.
+// messageSlots counts how many messages of a shared group the application can take, which determines the credit window.
+// All members of a Consumer share the slots. Each offers the free ones to its replica group, and releases the messages
+// that arrive after another member has filled them.
 //
 // Its lock may be taken under a member's, never the other way round.
-type slots struct {
-	mu     sync.Mutex
-	most   int // ConsumerOptions.SharedCreditCount
-	limit  int // see Consumer.Limit
-	floor  int // see clienthook.ReadAhead
-	closed bool
-	// streams counts the calls of Run and Messages, which want all slots. asked is what waiting Receive calls can take.
-	streams, asked int
-	streamed       bool // streams has been above 0
-	// used counts unfinished messages, and handlers still running on a message whose delivery has ended. handed counts
-	// the unfinished messages that left through Messages or Receive.
-	used, handed int
-	freed        chan struct{} // signals that used has fallen
+type messageSlots struct {
+	mu          sync.Mutex
+	maxSlots    int // ConsumerOptions.SharedCreditCount
+	limit       int // see Consumer.Limit
+	minCapacity int // see clienthook.ReadAhead
+	closed      bool
+	// activeStreams counts the calls of Run, RunBatch and Messages, which want all slots. requested is how many
+	// messages the waiting Receive calls can take.
+	activeStreams, requested int
+	everStreamed             bool // activeStreams has been above 0
+	// used counts unfinished messages, and handlers still running on a message whose delivery has ended. handedOut
+	// counts the unfinished messages that left through Messages or Receive.
+	used, handedOut int
+	freed           chan struct{} // signals that used has fallen
 
 	slotShares []*slotShare
-	// owed are the members that have released a message, and so get the next free slots. Otherwise the nearest replica
-	// group would win every race for as long as it has a backlog.
-	owed  []*slotShare
-	turns *time.Timer // ends the first one's turn; nil unless it is running
+	// reservations are the members that have released a message, and so get the next free slots. Otherwise the nearest
+	// replica group would win every race for as long as it has a backlog.
+	reservations     []*slotShare
+	reservationTimer *time.Timer // expires the oldest reservation; nil unless it is running
 }
 
-func newSlots(most int) *slots {
-	return &slots{most: most, limit: math.MaxInt, freed: make(chan struct{}, 1)}
+func newSlots(most int) *messageSlots {
+	return &messageSlots{maxSlots: most, limit: math.MaxInt, freed: make(chan struct{}, 1)}
 }
 
 // capacity is how many slots there are. It needs s.mu.
-func (s *slots) capacity() int {
+func (s *messageSlots) capacity() int {
 	switch {
 	case s.closed:
 		return 0
-	case s.streams > 0:
-		return min(s.most, s.limit)
+	case s.activeStreams > 0:
+		return min(s.maxSlots, s.limit)
 	default:
-		return min(s.most, s.limit, max(s.asked+s.handed, s.floor))
+		return min(s.maxSlots, s.limit, max(s.requested+s.handedOut, s.minCapacity))
 	}
 }
 
-// update applies a change and has every slot share but by adjust its credit window. by does so itself, and may be nil.
-func (s *slots) update(by *slotShare, change func()) {
+// update runs change under the lock, and makes the slot shares adjust their credit windows. It skips by, which is the
+// calling share or nil.
+func (s *messageSlots) update(by *slotShare, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
-	s.notify(by)
+	s.notifyShares(by)
 }
 
-func (s *slots) notify(by *slotShare) {
+func (s *messageSlots) notifyShares(by *slotShare) {
 	for _, share := range s.slotShares {
 		if share != by {
-			share.follow.Reset(0)
+			share.windowTimer.Reset(0)
 		}
 	}
-	if len(s.owed) > 0 && s.turns == nil && s.used < s.capacity() {
-		s.turns = time.AfterFunc(turnGrace, func() { s.update(nil, s.endTurn) })
+	if len(s.reservations) > 0 && s.reservationTimer == nil && s.used < s.capacity() {
+		s.reservationTimer = time.AfterFunc(reservationTimeout, func() { s.update(nil, s.expireReservation) })
 	}
 }
 
-func (s *slots) endTurn() {
-	s.turns = nil
-	if len(s.owed) > 0 && s.used < s.capacity() {
-		s.owed = slices.Delete(s.owed, 0, 1)
+func (s *messageSlots) expireReservation() {
+	s.reservationTimer = nil
+	if len(s.reservations) > 0 && s.used < s.capacity() {
+		s.reservations = slices.Delete(s.reservations, 0, 1)
 	}
 }
 
-func (s *slots) forgive(share *slotShare) {
-	if at := slices.Index(s.owed, share); at >= 0 {
-		s.owed = slices.Delete(s.owed, at, at+1)
+func (s *messageSlots) cancelReservation(share *slotShare) {
+	if at := slices.Index(s.reservations, share); at >= 0 {
+		s.reservations = slices.Delete(s.reservations, at, at+1)
 	}
 }
 
-func (s *slots) free() {
+func (s *messageSlots) freeSlot() {
 	s.used--
 	select {
 	case s.freed <- struct{}{}:
@@ -96,51 +98,53 @@ func (s *slots) free() {
 	}
 }
 
-func (s *slots) addStream(n int) { s.update(nil, func() { s.streams, s.streamed = s.streams+n, true }) }
+func (s *messageSlots) addStream(n int) {
+	s.update(nil, func() { s.activeStreams, s.everStreamed = s.activeStreams+n, true })
+}
 
-func (s *slots) setFloor(n int) { s.update(nil, func() { s.floor = n }) }
+func (s *messageSlots) setMinCapacity(n int) { s.update(nil, func() { s.minCapacity = n }) }
 
 // addDemand counts the beginning or the end of a Receive. It wakes the members only if that changes the capacity.
-func (s *slots) addDemand(asked, handed int) {
+func (s *messageSlots) addDemand(asked, handed int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.capacity()
-	s.asked, s.handed = s.asked+asked, s.handed+handed
+	s.requested, s.handedOut = s.requested+asked, s.handedOut+handed
 	if s.capacity() != before {
-		s.notify(nil)
+		s.notifyShares(nil)
 	}
 }
 
-func (s *slots) hand() {
+func (s *messageSlots) countHandedOut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handed++
+	s.handedOut++
 }
 
-// wanted returns how many more messages the application would take now.
-func (s *slots) wanted() int {
+// currentDemand returns how many more messages the application would take now.
+func (s *messageSlots) currentDemand() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.streams > 0 {
+	if s.activeStreams > 0 {
 		return maxCreditCount
 	}
-	return s.asked
+	return s.requested
 }
 
-// overfull reports whether there are more messages than slots.
-func (s *slots) overfull() bool {
+// overCapacity reports whether there are more messages than slots.
+func (s *messageSlots) overCapacity() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.used > s.capacity()
 }
 
-// awaitRoom waits until the application has a slot for m, m has ended, or stop is closed.
-func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
+// awaitFreeSlot waits until the application has a slot for m, m has ended, or stop is closed.
+func (s *messageSlots) awaitFreeSlot(m *Message, stop <-chan struct{}) {
 	for m.Active() {
 		s.mu.Lock()
-		room := s.handed < s.most
+		hasSlot := s.handedOut < s.maxSlots
 		s.mu.Unlock()
-		if room {
+		if hasSlot {
 			return
 		}
 		select {
@@ -153,17 +157,17 @@ func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
 
 // slotShare is one member's share of the slots. The member's lock guards it.
 type slotShare struct {
-	slots *slots
-	held  int // its unfinished messages
-	// follow brings the credit window up to date. shed releases the surplus, if shedding.
-	follow, shed *time.Timer
-	shedding     bool
+	slots     *messageSlots
+	usedSlots int // the member's unfinished messages
+	// windowTimer updates the credit window. surplusTimer releases the messages that have no slot.
+	windowTimer, surplusTimer *time.Timer
+	surplusTimerSet           bool
 }
 
 func newSlotShare(mb *member) *slotShare {
 	t := &slotShare{slots: mb.slots}
-	t.shed = lockedTimer(&mb.mu, mb.releaseSurplus)
-	t.follow = lockedTimer(&mb.mu, func() {
+	t.surplusTimer = lockedTimer(&mb.mu, mb.releaseSurplus)
+	t.windowTimer = lockedTimer(&mb.mu, func() {
 		if mb.sub.connected {
 			mb.credit.flushSoon()
 		}
@@ -176,78 +180,79 @@ func (t *slotShare) close() {
 	s := t.slots
 	s.update(t, func() {
 		s.slotShares = slices.DeleteFunc(s.slotShares, func(other *slotShare) bool { return other == t })
-		s.forgive(t)
+		s.cancelReservation(t)
 	})
-	t.follow.Stop()
-	t.shed.Stop()
+	t.windowTimer.Stop()
+	t.surplusTimer.Stop()
 }
 
-// window returns the credit window that fills the free slots, and whether the application has stopped taking messages.
-func (t *slotShare) window() (count int, stopped bool) {
+// creditWindow returns the credit window that fills the free slots, and whether the application has stopped taking
+// messages.
+func (t *slotShare) creditWindow() (count int, stopped bool) {
 	s := t.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	reserved := slices.Index(s.owed, t)
+	reserved := slices.Index(s.reservations, t)
 	if reserved < 0 {
-		reserved = len(s.owed)
+		reserved = len(s.reservations)
 	}
 	t.watchSurplus()
-	stopped = s.closed || s.limit == 0 || s.streamed && s.capacity() == 0
-	return max(s.capacity()-(s.used-t.held)-reserved, 0), stopped
+	stopped = s.closed || s.limit == 0 || s.everStreamed && s.capacity() == 0
+	return max(s.capacity()-(s.used-t.usedSlots)-reserved, 0), stopped
 }
 
-// watchSurplus starts the grace period if there are more messages than slots. It needs slots.mu.
+// watchSurplus starts the grace period if there are more messages than slots. It needs messageSlots.mu.
 func (t *slotShare) watchSurplus() {
-	if !t.shedding && t.held > 0 && t.slots.used > t.slots.capacity() {
-		t.shedding = true
-		t.shed.Reset(surplusGrace)
+	if !t.surplusTimerSet && t.usedSlots > 0 && t.slots.used > t.slots.capacity() {
+		t.surplusTimerSet = true
+		t.surplusTimer.Reset(surplusGrace)
 	}
 }
 
-// arrived takes a slot for a new message, even if none is free.
-func (t *slotShare) arrived() {
-	t.held++
+// takeSlot takes a slot for a new message, even if none is free.
+func (t *slotShare) takeSlot() {
+	t.usedSlots++
 	t.slots.update(t, func() {
 		t.slots.used++
-		t.slots.forgive(t)
+		t.slots.cancelReservation(t)
 		t.watchSurplus()
 	})
 }
 
-// ended frees a message's slot, unless its handler is still running: see handlerReturned.
-func (t *slotShare) ended(m *Message) {
-	t.held--
-	if !m.turn.CompareAndSwap(0, skipped) && m.turn.CompareAndSwap(begun, orphaned) {
+// onDeliveryEnded frees a message's slot, unless its handler is still running: see handlerReturned.
+func (t *slotShare) onDeliveryEnded(m *Message) {
+	t.usedSlots--
+	if !m.stage.CompareAndSwap(0, stageSkipped) && m.stage.CompareAndSwap(stageRunning, stageOrphaned) {
 		return
 	}
 	t.slots.update(t, func() {
-		if turn := m.turn.Load(); turn != 0 && turn <= received {
-			t.slots.handed--
+		if stage := m.stage.Load(); stage != 0 && stage <= stageReceived {
+			t.slots.handedOut--
 		}
-		t.slots.free()
+		t.slots.freeSlot()
 	})
 }
 
 // handlerReturned frees m's slot if its delivery ended while the handler ran. It does not need the member's lock.
 func (t *slotShare) handlerReturned(m *Message) {
-	if m.turn.Swap(returned) == orphaned {
-		t.slots.update(nil, t.slots.free)
+	if m.stage.Swap(stageHandled) == stageOrphaned {
+		t.slots.update(nil, t.slots.freeSlot)
 	}
 }
 
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
 func (mb *member) releaseSurplus() {
 	t, s := mb.slotShare, mb.slots
-	t.shedding = false
-	if !mb.sub.leases || mb.sub.leaveSent {
+	t.surplusTimerSet = false
+	if !mb.sub.supportsLeases || mb.sub.leaveSent {
 		return
 	}
 	for _, part := range mb.parts {
-		for m := part.tail; m != nil && s.overfull(); {
+		for m := part.tail; m != nil && s.overCapacity(); {
 			previous := m.prev
-			if m.turn.CompareAndSwap(0, skipped) {
+			if m.stage.CompareAndSwap(0, stageSkipped) {
 				mb.release(m)
-				s.update(t, t.claimTurn)
+				s.update(t, t.reserveSlot)
 			}
 			m = previous
 		}
@@ -255,8 +260,8 @@ func (mb *member) releaseSurplus() {
 	}
 }
 
-func (t *slotShare) claimTurn() {
-	if s := t.slots; len(s.slotShares) > 1 && !slices.Contains(s.owed, t) {
-		s.owed = append(s.owed, t)
+func (t *slotShare) reserveSlot() {
+	if s := t.slots; len(s.slotShares) > 1 && !slices.Contains(s.reservations, t) {
+		s.reservations = append(s.reservations, t)
 	}
 }

@@ -11,23 +11,23 @@ import (
 
 // spreadConsumer opens a member for each share of a spread topic, and connects it to the Consumer's inbox and slots.
 type spreadConsumer struct {
-	client  *Client // the one that follows routes
-	group   string
-	opts    ConsumerOptions
-	inbox   *inbox
-	slots   *slots
-	abandon context.CancelFunc // cancels the handlers
-	members *shareSessions[member]
+	client          *Client // the application's Client, which follows routes
+	group           string
+	opts            ConsumerOptions
+	inbox           *inbox
+	slots           *messageSlots
+	abandonHandlers context.CancelFunc // cancels the handlers
+	members         *shareSessions[member]
 
-	id       uint64     // lets every replica group put the consumers in the same order
-	creating bool       // the group is new and starts at the latest messages; see createAtLatest
-	calling  sync.Mutex // serializes the members' calls of OnAssign and OnRevoke
+	id            uint64     // lets every replica group put the consumers in the same order
+	creatingGroup bool       // the group is new and starts at the latest messages; see createAtLatest
+	callbackMu    sync.Mutex // serializes the members' calls of OnAssign and OnRevoke
 }
 
 // openSpread joins the group in the shares of route. After an error the Consumer is closed.
 func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, group string) error {
 	s := &spreadConsumer{
-		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, abandon: k.abandon,
+		client: c, group: group, opts: k.opts, inbox: k.inbox, slots: k.slots, abandonHandlers: k.abandonHandlers,
 		id: 1 + rand.Uint64N(math.MaxUint64),
 	}
 	s.members = newShareSessions(c, route, s.join, serveMember)
@@ -44,10 +44,10 @@ func (k *Consumer) openSpread(ctx context.Context, c *Client, route *Route, grou
 		err = s.members.awaitAny(ctx, grace)
 	}
 	if err != nil {
-		_ = k.Close(ctx) // the first error says more
+		_ = k.Close(ctx) // the original error is the one to report
 		return err
 	}
-	context.AfterFunc(s.members.ctx, s.ended)
+	context.AfterFunc(s.members.ctx, s.onMembersEnded)
 	return nil
 }
 
@@ -58,35 +58,35 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	if err != nil {
 		return nil, err
 	}
-	fromOldest, err := s.inherit(ctx, share, slot, &opts)
+	fromOldest, err := s.prepareGroup(ctx, share, slot, &opts)
 	if err != nil {
 		return nil, err
 	}
-	s.translateCallbacks(&opts, slot.first)
+	s.translateCallbacks(&opts, slot.firstPartition)
 	// Until open has succeeded the member may be dropped, so it must not reach the handlers.
 	mb := newMember(share, t, s.group, &opts, s.slots, newInbox())
-	mb.share = consumerShare{first: slot.first, consumerID: s.id, fromOldest: fromOldest}
-	mb.share.foreign = s.client.foreignDeadLetters(s.members.route(), slot.index)
+	mb.share = consumerShare{firstPartition: slot.firstPartition, consumerID: s.id, fromOldest: fromOldest}
+	mb.share.foreignDeadLetters = s.client.foreignDeadLetters(s.members.route(), slot.index)
 	if err := mb.open(ctx, route); err != nil {
 		return nil, err
 	}
-	context.AfterFunc(mb.abandoned, s.abandon)
-	mb.moveTo(s.inbox)
+	context.AfterFunc(mb.handlersCtx, s.abandonHandlers)
+	mb.switchInbox(s.inbox)
 	return mb, nil
 }
 
 func (s *spreadConsumer) translateCallbacks(opts *ConsumerOptions, first uint16) {
 	if assign := opts.OnAssign; assign != nil {
 		opts.OnAssign = func(partition uint16) {
-			s.calling.Lock()
-			defer s.calling.Unlock()
+			s.callbackMu.Lock()
+			defer s.callbackMu.Unlock()
 			assign(first + partition)
 		}
 	}
 	if revoke := opts.OnRevoke; revoke != nil {
 		opts.OnRevoke = func(partition uint16, lost bool) {
-			s.calling.Lock()
-			defer s.calling.Unlock()
+			s.callbackMu.Lock()
+			defer s.callbackMu.Unlock()
 			revoke(first+partition, lost)
 		}
 	}
@@ -100,8 +100,9 @@ func serveMember(ctx context.Context, mb *member) error {
 	return cmp.Or(mb.status().err, ErrClosed)
 }
 
-// ended is called when the set of members has ended. Unless Close caused that, a graceful shutdown is impossible.
-func (s *spreadConsumer) ended() {
+// onMembersEnded is called when the set of members has ended. Unless Close caused that, a graceful shutdown is
+// impossible.
+func (s *spreadConsumer) onMembersEnded() {
 	err := s.members.err()
 	if errors.Is(err, ErrClosed) {
 		err = nil
@@ -109,7 +110,7 @@ func (s *spreadConsumer) ended() {
 	if !s.inbox.stop(err) {
 		return
 	}
-	s.abandon()
+	s.abandonHandlers()
 	for _, mb := range s.members.stop() {
 		mb.cancel()
 	}

@@ -14,7 +14,7 @@ import (
 // errGroupNotDefined makes a member try again, because only the first share can create a group.
 var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
 
-func (s *spreadConsumer) part(route *Route) definedPart {
+func (s *spreadConsumer) groupDefinition(route *Route) definedPart {
 	return s.client.definedPart(route, protocol.DefinitionNewGroup, s.group)
 }
 
@@ -25,8 +25,8 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if opts := &s.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
 	}
-	part, deciding := s.part(s.members.route()), 1
-	defined, exists, err := part.find(ctx)
+	part, deciding := s.groupDefinition(s.members.route()), 1
+	defined, exists, err := part.readStatus(ctx)
 	if err == nil && !defined {
 		var settings []byte
 		settings, err = s.client.findGroup(ctx, s.members.awaitedRoute(), s.group)
@@ -35,8 +35,8 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if exists {
 		return nil
 	}
-	s.creating = true
-	defer func() { s.creating = false }()
+	s.creatingGroup = true
+	defer func() { s.creatingGroup = false }()
 	if err == nil {
 		err = s.members.openNow(ctx, deciding)
 	}
@@ -45,34 +45,34 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	}
 	if err == nil && defined { // so far the followers have only reserved it
 		err = part.eachFollower(ctx, func(ctx context.Context, _ int, share *Client) error {
-			if _, err := part.provide(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
+			if _, err := part.ensureGroup(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
 				return err
 			}
 			return nil
 		})
 	}
-	return explainLatest(err)
+	return wrapStartLatestError(err)
 }
 
-// inherit keeps a member from creating the group in a share with other settings than it has elsewhere. It reports
-// whether to start at the oldest message.
-func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *shareSlot[member],
+// prepareGroup runs before a member joins in a share, so that the group has the same settings there as in the other
+// shares. It reports whether to start at the oldest message.
+func (s *spreadConsumer) prepareGroup(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions,
 ) (fromOldest bool, err error) {
-	if s.creating {
+	if s.creatingGroup {
 		return false, nil
 	}
 	route := s.members.route()
 	added := slot.index >= foundingShares(route) || isDeadLetterTopic(route.Topic)
-	fromOldest = added && (slot.late || !opts.Broadcast)
-	// A limit lets the next attempt find a group that the controller has brought meanwhile.
+	fromOldest = added && (slot.addedLater || !opts.Broadcast)
+	// With a timeout, the next attempt can find a group that the controller has copied here meanwhile.
 	limit := share.cfg.DialTimeout
 	if opts.ContinueWithoutLeader {
 		limit = min(limit, joinGrace)
 	}
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	exists, err := s.part(route).provide(bounded, share, func() {
+	exists, err := s.groupDefinition(route).ensureGroup(bounded, share, func() {
 		select {
 		case <-s.members.view.Load().slots[0].opened: // that member creates a new group
 		case <-time.After(joinGrace / 2):
@@ -114,7 +114,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 		defer cancel()
 	}
 	answered := optional
-	err = s.client.askFounders(ctx, route, s.group, slot.index, func(settings []byte) bool {
+	err = s.client.queryFoundingShares(ctx, route, s.group, slot.index, func(settings []byte) bool {
 		if answered = true; settings != nil {
 			opts.GroupSettings = settings
 		}

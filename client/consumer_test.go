@@ -1174,7 +1174,7 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 		eventually(t, b, "the reject has its answer", func() bool {
 			k.sole().mu.Lock()
 			defer k.sole().mu.Unlock()
-			return len(b.nacks) == 1 && len(k.sole().acks.retry) == 0 && k.sole().acks.inflight.Len() == 0
+			return len(b.nacks) == 1 && len(k.sole().acks.retryQueue) == 0 && k.sole().acks.inflight.Len() == 0
 		})
 		close(goOn)
 		eventually(t, b, "messages are acknowledged together again", func() bool {

@@ -7,23 +7,23 @@ import (
 
 func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 	const last = maxUnsettled + 10
-	var u unsettled
+	var u unsettledSet
 	for seq := range uint64(last) {
-		u.ended(seq+1, false)
+		u.onDeliveryEnded(seq+1, false)
 	}
-	u.trusted = math.MaxUint64
-	if u.settle(last - 1); !u.any() {
+	u.floorValidUpTo = math.MaxUint64
+	if u.applyAckFloor(last - 1); !u.nonEmpty() {
 		t.Error("a message above the floor was forgotten")
 	}
-	if u.settle(last); u.any() {
+	if u.applyAckFloor(last); u.nonEmpty() {
 		t.Error("messages remain below the floor")
 	}
 }
 
 func TestUnsettled_IgnoresAFloorFromBeforeAReset(t *testing.T) {
-	u := unsettled{highest: 100, trusted: math.MaxUint64}
-	u.arrived(5, 5)
-	if u.settle(100); !u.any() {
+	u := unsettledSet{highest: 100, floorValidUpTo: math.MaxUint64}
+	u.onDelivered(5, 5)
+	if u.applyAckFloor(100); !u.nonEmpty() {
 		t.Error("a message that arrived after the floor was requested was forgotten")
 	}
 }

@@ -54,9 +54,10 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	if c.cfg.LocalShares {
 		return nil, nil
 	}
-	result, err := firstAnswer(ctx, c.routeSources(topic), func(ctx context.Context, group *Client) (protocol.RouteResult, error) {
-		return group.queryRoutes(ctx, protocol.RouteQuery{Topic: topic})
-	})
+	result, err := firstResponse(ctx, c.routeSources(topic),
+		func(ctx context.Context, group *Client) (protocol.RouteResult, error) {
+			return group.queryRoutes(ctx, protocol.RouteQuery{Topic: topic})
+		})
 	if err != nil {
 		return nil, fmt.Errorf("look up the replica groups of %q: %w", topic, err)
 	}
@@ -64,17 +65,17 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 		return nil, nil
 	}
 	shares := result.Groups
-	c.groups.readdress(shares...)
+	c.groups.updateAddrs(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
 		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.Given()), Partitions: 1})
 	}
 	return shares, nil
 }
 
-// routeToRead is plainOrRoute for the reading side, where dead-letter topics have routes too.
+// routeToRead is like runPlainOrGetRoute, but also builds a route for a dead-letter topic once there are spread topics.
 func (c *Client) routeToRead(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
 	if !isDeadLetterTopic(topic) {
-		return c.plainOrRoute(ctx, topic, plain)
+		return c.runPlainOrGetRoute(ctx, topic, plain)
 	}
 	shares, err := c.DeadLetterShares(ctx, topic)
 	switch {

@@ -25,8 +25,9 @@ func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[i
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	sources, problems := make([]*stat.LetterSources, len(route.Shares)), make([]error, len(route.Shares))
-	_ = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error { // the caller meets the errors that matter
-		sources[i], problems[i] = share.letterSources(ctx, route.Topic)
+	// The caller's own requests report failures.
+	_ = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
+		sources[i], problems[i] = share.deadLetterSources(ctx, route.Topic)
 		if i == home && (sources[i] == nil || !sources[i].Plain) {
 			cancel() // every share is needed
 		}
@@ -44,8 +45,8 @@ func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[i
 	return skipped
 }
 
-// letterSources asks the leader of c's own replica group about a dead-letter topic.
-func (c *Client) letterSources(ctx context.Context, topic string) (*stat.LetterSources, error) {
+// deadLetterSources asks the leader of c's own replica group about a dead-letter topic.
+func (c *Client) deadLetterSources(ctx context.Context, topic string) (*stat.LetterSources, error) {
 	text, err := c.ShareStats(ctx, protocol.Stats{Topic: topic, Routes: true})
 	if err != nil {
 		return nil, err
@@ -66,7 +67,7 @@ func (c *Client) letterSources(ctx context.Context, topic string) (*stat.LetterS
 func (s *shareSessions[T]) skipUnrelated(ctx context.Context) {
 	v := s.view.Load()
 	for i := range s.client.skippedShares(ctx, v.route) {
-		v.slots[i].skipped, v.slots[i].late = true, true
+		v.slots[i].skipped, v.slots[i].addedLater = true, true
 	}
 }
 

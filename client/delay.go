@@ -31,8 +31,9 @@ func (m *Record) dueMs() uint64 {
 	return uint64(max(m.DeliverAt.Add(time.Millisecond-1).UnixMilli(), 0))
 }
 
-// withDue returns the flags of a frame, and by how much its due time makes it longer. Without accepted it has only the delay.
-func (o *pubOptions) withDue(accepted bool) (flags uint16, extra int) {
+// flagsWithDueTime returns a frame's flags, and the bytes that its due time adds. The due time is left out unless
+// accepted says that the broker supports it.
+func (o *pubOptions) flagsWithDueTime(accepted bool) (flags uint16, extra int) {
 	if !accepted || o.dueMs == 0 {
 		return o.flags, 0
 	}

@@ -77,8 +77,8 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 	if route != nil {
 		err = f.searchShares(ctx, c, route)
 	}
-	if f.invalid != nil {
-		err = f.invalid
+	if f.argumentErr != nil {
+		err = f.argumentErr
 	}
 	if err != nil {
 		return FindResult{}, fmt.Errorf("find in %q: %w", topic, err)
@@ -86,7 +86,7 @@ func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (Find
 	return f.result, nil
 }
 
-// findPosition is where a search stands. Its encoding is the continuation token.
+// findPosition is the progress of a search. Its encoding is the continuation token.
 type findPosition struct {
 	Incarnation        uint64
 	TopicID, Partition uint16
@@ -96,16 +96,16 @@ type findPosition struct {
 
 // finder is one call of Find. It keeps its progress when it moves to another connection.
 type finder struct {
-	opts   FindOptions
-	query  protocol.Query
-	at     findPosition // TopicID is 0 until the topic is known
-	in     sharePosition
-	first  uint16 // the global number of the share's partition 0
-	began  time.Time
-	bytes  int
-	result FindResult
-	// invalid is a fault of the arguments that only showed once the topic was known.
-	invalid error
+	opts           FindOptions
+	query          protocol.Query
+	position       findPosition // TopicID is 0 until the topic is known
+	sharePos       sharePosition
+	firstPartition uint16 // the global number of the share's partition 0
+	startedAt      time.Time
+	bytes          int
+	result         FindResult
+	// argumentErr is an error in the arguments that could only be detected once the topic was known.
+	argumentErr error
 }
 
 func invalidSearch(format string, args ...any) error {
@@ -128,40 +128,41 @@ func newFinder(topic string, opts FindOptions) (*finder, error) {
 	case !opts.Until.IsZero() && !opts.Since.Before(opts.Until):
 		return f, invalidSearch("the time range is empty: since must be before until")
 	}
-	if opts.Continue != "" && !f.resume(opts.Continue) {
+	if opts.Continue != "" && !f.decodeToken(opts.Continue) {
 		return f, invalidSearch("the continuation token is malformed")
 	}
 	return f, protocol.ValidateLookup([]byte(topic))
 }
 
-var errOtherSearch = invalidSearch("the search began in another topic, or this one was recreated since")
+var errTokenMismatch = invalidSearch("the search began in another topic, or this one was recreated since")
 
-// resume decodes a continuation token and reports whether it is well-formed.
-func (f *finder) resume(text string) bool {
+// decodeToken decodes a continuation token and reports whether it is well-formed.
+func (f *finder) decodeToken(text string) bool {
 	token, err := base64.RawURLEncoding.DecodeString(text)
-	n, _ := binary.Decode(token, binary.BigEndian, &f.at)
+	n, _ := binary.Decode(token, binary.BigEndian, &f.position)
 	if err != nil || n == 0 {
 		return false
 	}
 	if n == len(token) {
-		return f.at.TopicID != 0
+		return f.position.TopicID != 0
 	}
-	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.in)
-	return n+more == len(token) && f.in.Route != 0
+	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.sharePos)
+	return n+more == len(token) && f.sharePos.Route != 0
 }
 
-// suspend ends the call with a continuation token.
-func (f *finder) suspend() {
-	token, _ := binary.Append(nil, binary.BigEndian, f.at) // both have a fixed size
-	if f.in.Route != 0 {
-		token, _ = binary.Append(token, binary.BigEndian, f.in)
+// setContinueToken ends the call with a continuation token.
+func (f *finder) setContinueToken() {
+	token, _ := binary.Append(nil, binary.BigEndian, f.position) // both have a fixed size
+	if f.sharePos.Route != 0 {
+		token, _ = binary.Append(token, binary.BigEndian, f.sharePos)
 	}
 	f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
 }
 
-// full reports whether the call has reached one of its limits.
-func (f *finder) full() bool {
-	return len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes || f.opts.MaxTime > 0 && !f.began.IsZero() && time.Since(f.began) >= f.opts.MaxTime
+// reachedLimit reports whether the call has reached one of its limits.
+func (f *finder) reachedLimit() bool {
+	return len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes ||
+		f.opts.MaxTime > 0 && !f.startedAt.IsZero() && time.Since(f.startedAt) >= f.opts.MaxTime
 }
 
 // ceilMs returns the first Unix millisecond that is not before t, at least 1, or 0 for the zero time.
@@ -172,10 +173,10 @@ func ceilMs(t time.Time) uint64 {
 	return uint64(max(t.Add(time.Millisecond-1).UnixMilli(), 1))
 }
 
-// runPlain is run for a topic that has turned out not to be spread.
+// runPlain searches a plain topic. It refuses a continuation token from a spread topic.
 func (f *finder) runPlain(l *readLink) error {
-	if f.in.Route != 0 {
-		f.invalid = errOtherSearch
+	if f.sharePos.Route != 0 {
+		f.argumentErr = errTokenMismatch
 		return nil
 	}
 	return f.run(l)
@@ -186,37 +187,38 @@ func (f *finder) run(l *readLink) error {
 	if !l.Broker.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}
-	f.invalid = f.bind(l)
-	if f.invalid != nil {
+	f.argumentErr = f.bindTopic(l)
+	if f.argumentErr != nil {
 		return nil // another node would not help
 	}
-	if f.began.IsZero() {
-		f.began = time.Now()
+	if f.startedAt.IsZero() {
+		f.startedAt = time.Now()
 	}
-	for more := f.seek(l, f.at.Partition); more; {
-		r, err := f.ask(l)
+	for more := f.seekPartition(l, f.position.Partition); more; {
+		r, err := f.sendQuery(l)
 		if err != nil {
 			return err
 		}
-		f.at.From, f.at.To = r.Next, r.To
+		f.position.From, f.position.To = r.Next, r.To
 		if r.Next > r.To {
-			more = f.seek(l, f.at.Partition+1)
+			more = f.seekPartition(l, f.position.Partition+1)
 		}
-		if more && f.full() {
-			f.suspend()
+		if more && f.reachedLimit() {
+			f.setContinueToken()
 			break
 		}
 	}
 	return nil
 }
 
-// bind ties the search to the topic that the node knows by its name.
-func (f *finder) bind(l *readLink) error {
-	if f.at.TopicID == 0 {
-		f.at.TopicID, f.at.Incarnation = l.topic.ID, l.binding.number
+// bindTopic records the topic's id and incarnation, or checks that they are unchanged. It also checks the requested
+// partitions.
+func (f *finder) bindTopic(l *readLink) error {
+	if f.position.TopicID == 0 {
+		f.position.TopicID, f.position.Incarnation = l.topic.ID, l.binding.knownIncarnation
 	}
-	if f.at.TopicID != l.topic.ID || f.at.Incarnation != l.binding.number {
-		return errOtherSearch
+	if f.position.TopicID != l.topic.ID || f.position.Incarnation != l.binding.knownIncarnation {
+		return errTokenMismatch
 	}
 	if err := checkPartitions(f.opts.Partitions, int(l.topic.Partitions)); err != nil {
 		return err
@@ -225,8 +227,8 @@ func (f *finder) bind(l *readLink) error {
 	return nil
 }
 
-// seek moves to the first partition to search from p on, and reports whether there is one.
-func (f *finder) seek(l *readLink, p uint16) bool {
+// seekPartition moves to the first partition to search from p on, and reports whether there is one.
+func (f *finder) seekPartition(l *readLink, p uint16) bool {
 	if wanted := f.opts.Partitions; len(wanted) > 0 {
 		i, _ := slices.BinarySearch(wanted, p)
 		if i == len(wanted) {
@@ -234,16 +236,17 @@ func (f *finder) seek(l *readLink, p uint16) bool {
 		}
 		p = wanted[i]
 	}
-	if p != f.at.Partition {
-		f.at.Partition, f.at.From, f.at.To = p, 0, 0
+	if p != f.position.Partition {
+		f.position.Partition, f.position.From, f.position.To = p, 0, 0
 	}
 	return p < l.topic.Partitions
 }
 
-// ask sends one QUERY. Its messages are added to the result only when the whole response has arrived.
-func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
+// sendQuery sends one QUERY. Its messages are added to the result only when the whole response has arrived.
+func (f *finder) sendQuery(l *readLink) (r protocol.QueryResult, err error) {
 	q := &f.query
-	q.Partition, q.From, q.To, q.Limit = f.at.Partition, f.at.From, f.at.To, uint16(f.opts.Limit-len(f.result.Messages))
+	q.Partition, q.From, q.To, q.Limit = f.position.Partition, f.position.From, f.position.To,
+		uint16(f.opts.Limit-len(f.result.Messages))
 	if _, err := l.Write(q.AppendFrame(nil)); err != nil {
 		return r, err
 	}
@@ -266,10 +269,10 @@ func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
 	var s batch.Scanner
 	messages := f.result.Messages
 	for s.Reset(frame.Records); s.Next(); {
-		messages = append(messages, scanned(f.first+q.Partition, &s))
+		messages = append(messages, scannedMessage(f.firstPartition+q.Partition, &s))
 	}
 	if s.Err() != nil {
-		return r, fmt.Errorf("partition %d: %w", f.first+q.Partition, s.Err())
+		return r, fmt.Errorf("partition %d: %w", f.firstPartition+q.Partition, s.Err())
 	}
 	f.bytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned

@@ -5,7 +5,8 @@ import (
 	"errors"
 )
 
-// sharePosition is the share in which the search of a spread topic stands. In a continuation token it follows the findPosition.
+// sharePosition identifies the share that the search of a spread topic has reached. In a continuation token it follows
+// the findPosition.
 type sharePosition struct {
 	Route uint64 // the route's id; 0 on a plain topic
 	Share uint16
@@ -17,25 +18,25 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 	if err := checkPartitions(global, route.Partitions()); err != nil {
 		return err
 	}
-	if f.opts.Continue != "" && (f.in.Route != route.ID || int(f.in.Share) >= len(route.Shares)) {
-		return errOtherSearch
+	if f.opts.Continue != "" && (f.sharePos.Route != route.ID || int(f.sharePos.Share) >= len(route.Shares)) {
+		return errTokenMismatch
 	}
 	var skipped map[int]bool
 	if len(global) == 0 {
 		skipped = c.skippedShares(ctx, route)
 	}
 	searched := f.opts.Continue != "" || len(global) > 0
-	for f.in.Route = route.ID; int(f.in.Share) < len(route.Shares); f.in.Share, f.at = f.in.Share+1, (findPosition{}) {
-		i, wanted := int(f.in.Share), false
+	for f.sharePos.Route = route.ID; int(f.sharePos.Share) < len(route.Shares); f.sharePos.Share, f.position = f.sharePos.Share+1, (findPosition{}) {
+		i, wanted := int(f.sharePos.Share), false
 		f.opts.Partitions, wanted = localPartitions(global, route, i)
 		if !wanted || skipped[i] {
 			continue
 		}
-		if f.full() {
-			f.suspend()
+		if f.reachedLimit() {
+			f.setContinueToken()
 			return nil
 		}
-		f.first = uint16(route.FirstPartition(i))
+		f.firstPartition = uint16(route.FirstPartition(i))
 		share, err := c.ShareClient(route.Shares[i])
 		if err == nil {
 			err = share.readFrom(ctx, route.Topic, f.run)
@@ -45,7 +46,7 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 			continue
 		case err != nil:
 			return &ShareError{Group: route.Shares[i].Group, Err: err}
-		case f.invalid != nil || f.result.Continue != "":
+		case f.argumentErr != nil || f.result.Continue != "":
 			return nil
 		}
 		searched = true

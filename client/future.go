@@ -47,71 +47,72 @@ type Result struct {
 
 // Future is the pending result of SendAsync.
 type Future struct {
-	mu       sync.Mutex
-	complete bool
-	waiting  int           // in Wait
-	ch       chan struct{} // made when somebody asks for it; nil before
-	result   Result
-	err      error
-	unheard  *unheard // it counts as one of these until somebody gets err
+	mu         sync.Mutex
+	complete   bool
+	waiting    int           // goroutines in Wait
+	doneCh     chan struct{} // created by Done, if the result is still pending
+	result     Result
+	err        error
+	unreported *unreportedFailures // counts this failure until Wait returns it
 }
 
-// unheard are failures of messages whose Futures nobody has looked at.
-type unheard struct {
-	mu    sync.Mutex
-	count int
-	some  []failure // up to maxSome of them
+// unreportedFailures tracks the failed Futures whose errors the application has not read, so that Flush can report
+// them.
+type unreportedFailures struct {
+	mu      sync.Mutex
+	count   int
+	samples []failedFuture // at most maxFailureSamples
 }
 
-type failure struct {
-	f   *Future
-	err error
+type failedFuture struct {
+	future *Future
+	err    error
 }
 
-const maxSome = 64
+const maxFailureSamples = 64
 
-// fails notes, under the Producer's lock, that the message of f has failed. The Future has yet to be finished.
-func (u *unheard) fails(f *Future, err error) {
+// add records that the message of f has failed. Call it under the Producer's lock, before f is finished.
+func (u *unreportedFailures) add(f *Future, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	f.unheard = u
+	f.unreported = u
 	u.count++
-	if len(u.some) < maxSome {
-		u.some = append(u.some, failure{f, err})
+	if len(u.samples) < maxFailureSamples {
+		u.samples = append(u.samples, failedFuture{f, err})
 	}
 }
 
-// heard takes a failure back.
-func (u *unheard) heard(f *Future) {
+// remove forgets the failure of f, which the application has now seen.
+func (u *unreportedFailures) remove(f *Future) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.count--
-	u.some = slices.DeleteFunc(u.some, func(s failure) bool { return s.f == f })
+	u.samples = slices.DeleteFunc(u.samples, func(s failedFuture) bool { return s.future == f })
 }
 
 // err returns an error that sums up the unreported failures, or nil if there are none.
-func (u *unheard) err() error {
+func (u *unreportedFailures) err() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	switch {
 	case u.count == 0:
 		return nil
-	case len(u.some) == 0:
+	case len(u.samples) == 0:
 		return fmt.Errorf("%d message(s) of SendAsync failed", u.count)
 	default:
-		return fmt.Errorf("%d message(s) of SendAsync failed, one of them with: %w", u.count, u.some[0].err)
+		return fmt.Errorf("%d message(s) of SendAsync failed, one of them with: %w", u.count, u.samples[0].err)
 	}
 }
 
-// tell records that the application has seen the error, so that Flush does not report it again.
-func (f *Future) tell() {
-	if f.unheard != nil {
-		f.unheard.heard(f)
-		f.unheard = nil
+// markReported records that the application has seen the error, so that Flush does not report it again.
+func (f *Future) markReported() {
+	if f.unreported != nil {
+		f.unreported.remove(f)
+		f.unreported = nil
 	}
 }
 
-// closedChan is the Done channel of futures that were complete before anybody asked.
+// closedChan is what Done returns if the Future was complete before its first call.
 var closedChan = func() chan struct{} {
 	ch := make(chan struct{})
 	close(ch)
@@ -122,13 +123,13 @@ var closedChan = func() chan struct{} {
 func (f *Future) Done() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.ch == nil {
+	if f.doneCh == nil {
 		if f.complete {
 			return closedChan
 		}
-		f.ch = make(chan struct{})
+		f.doneCh = make(chan struct{})
 	}
-	return f.ch
+	return f.doneCh
 }
 
 // Wait waits for the result, or until ctx ends. That does not cancel the publish: call Wait again, or use Done.
@@ -146,7 +147,7 @@ func (f *Future) Wait(ctx context.Context) (Result, error) {
 	if !f.complete {
 		return Result{}, ctx.Err()
 	}
-	f.tell()
+	f.markReported()
 	return f.result, f.err
 }
 
@@ -154,52 +155,52 @@ func (f *Future) finish(r Result, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.result, f.err, f.complete = r, err, true
-	if f.ch != nil {
-		close(f.ch)
+	if f.doneCh != nil {
+		close(f.doneCh)
 	}
 	if f.waiting > 0 {
-		f.tell()
+		f.markReported()
 	}
 }
 
-// completion is a result on its way to whoever sent the message.
+// completion is a result that has yet to be passed to its future or callback.
 type completion struct {
-	future *Future
-	f      func(Result, error)
-	result Result
-	err    error
-	// senders, if set, replace future and f. They have sent consecutive messages, and result is that of the first.
-	senders *[]sender
+	future   *Future
+	callback func(Result, error)
+	result   Result
+	err      error
+	// targets, if set, replaces future and callback. Their messages are consecutive, and result is that of the first.
+	targets *[]resultTarget
 }
 
 // count returns how many results c stands for.
 func (c *completion) count() int {
-	if c.senders != nil {
-		return len(*c.senders)
+	if c.targets != nil {
+		return len(*c.targets)
 	}
 	return 1
 }
 
 func (c *completion) deliver() {
-	if c.senders == nil {
+	if c.targets == nil {
 		c.deliverOne()
 		return
 	}
-	for i := range *c.senders {
-		from := &(*c.senders)[i]
-		c.future, c.f, c.result.Tag = from.future, from.f, from.tag
+	for i := range *c.targets {
+		from := &(*c.targets)[i]
+		c.future, c.callback, c.result.Tag = from.future, from.callback, from.tag
 		if c.deliverOne(); c.result.Sequence != 0 {
 			c.result.Sequence++
 		}
 	}
-	recycleSenders(c.senders)
+	recycleTargets(c.targets)
 }
 
 func (c *completion) deliverOne() {
 	if c.future != nil {
 		c.future.finish(c.result, c.err)
 	}
-	if c.f != nil {
-		c.f(c.result, c.err)
+	if c.callback != nil {
+		c.callback(c.result, c.err)
 	}
 }

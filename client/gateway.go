@@ -18,7 +18,7 @@ type MemoryLimit interface {
 //   - A lost connection or an expired lease uses no attempt. Report a lost worker with NackOptions.Lost.
 //   - TxProducer.Prepare does not retry when a quota or a full disk refuses its first attempt.
 func WithGateway(limit MemoryLimit) Option {
-	return func(c *config) { c.gateway, c.link.Lean = limit, limit != nil }
+	return func(c *config) { c.gatewayMemory, c.link.Lean = limit, limit != nil }
 }
 
 // DropContent clears the key, value and properties of a message that has been passed on, so that it takes little memory
@@ -27,18 +27,18 @@ func (m *Message) DropContent() { dropContents([]*Message{m}) }
 
 // dropContents is DropContent for at least one message. All have the same member.
 func dropContents(messages []*Message) {
-	var h *hosting
+	var h *gatewayState
 	if part := messages[0].part; part != nil && part.member != nil {
 		part.member.mu.Lock()
 		defer part.member.mu.Unlock()
-		h = part.member.hosting
+		h = part.member.gateway
 	}
 	for _, m := range messages {
 		if h != nil && m.properties != nil {
 			m.properties.headers = nil // the properties are allocated with the message
 		}
 		m.Key, m.Value, m.properties = nil, nil, nil
-		h.discharge(m)
+		h.uncharge(m)
 	}
-	h.report()
+	h.reportMemory()
 }

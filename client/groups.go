@@ -90,7 +90,7 @@ func (c *Client) ResetGroupReport(ctx context.Context, topic, group string, targ
 		return nil, fmt.Errorf("reset: %w", err)
 	}
 	var moves []ResetReport
-	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		moves, err = c.resetLocal(ctx, topic, group, target, opts)
 		return err
 	})
@@ -114,7 +114,7 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	if opts.DryRun {
 		m.Reset.Options |= protocol.ResetDryRun
 	}
-	plain, counts := m, target != Earliest() // which passes over nothing
+	plain, counts := m, target != Earliest() // a reset to the start skips no delayed message
 	if counts {
 		m.Reset.Options |= protocol.ResetCountDelayed
 	}
@@ -167,7 +167,7 @@ type GroupOptions struct {
 	MaxAge time.Duration
 }
 
-// settings returns the JSON object that o stands for, nil if it names nothing.
+// settings merges o's fields into o.Settings. The result is empty if nothing is set.
 func (o *GroupOptions) settings() ([]byte, error) {
 	if !o.Shared && o.MaxMembers == 0 && len(o.Tags) == 0 && !o.Ordered && o.MaxAge == 0 {
 		return o.Settings, nil

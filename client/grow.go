@@ -86,8 +86,8 @@ func firstPartitionCount(ctx context.Context, c *Client, topic string, current u
 	return accepted, nil
 }
 
-// countEveryTicks is how often a session asks for its topic's partition count.
-const countEveryTicks = 10
+// partitionPollTicks is how often a session asks for its topic's partition count.
+const partitionPollTicks = 10
 
 // partitionCount follows the partition count of a session's topic, which only rises. The session's Topic keeps the
 // count that it was opened with. Any goroutine may call the methods.
@@ -96,8 +96,8 @@ type partitionCount struct {
 	ticks   atomic.Uint32
 }
 
-// of returns t with the latest count.
-func (n *partitionCount) of(t Topic) Topic {
+// applyTo returns t with the latest partition count.
+func (n *partitionCount) applyTo(t Topic) Topic {
 	t.Partitions = max(t.Partitions, uint16(n.highest.Load()))
 	return t
 }
@@ -108,9 +108,9 @@ func (n *partitionCount) raise(count uint16) {
 	}
 }
 
-// bind is Client.bindTopic for a topic that may have grown.
-func (n *partitionCount) bind(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
-	t = n.of(t)
+// bindTopic is Client.bindTopic for a topic that may have grown.
+func (n *partitionCount) bindTopic(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
+	t = n.applyTo(t)
 	err := c.bindTopic(l, &t, b, first)
 	if err == nil {
 		n.raise(t.Partitions)
@@ -118,16 +118,16 @@ func (n *partitionCount) bind(c *Client, l *link.Conn, t Topic, b *topicBinding,
 	return err
 }
 
-// query is called every tick of a connection. It returns a PARTITIONS frame if one is due, and otherwise nil.
-func (n *partitionCount) query(l *link.Conn, topic uint16, b *topicBinding) []byte {
-	if n.ticks.Add(1)%countEveryTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
+// pollFrame is called every tick of a connection. It returns a PARTITIONS frame if one is due, and otherwise nil.
+func (n *partitionCount) pollFrame(l *link.Conn, topic uint16, b *topicBinding) []byte {
+	if n.ticks.Add(1)%partitionPollTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
 		return nil
 	}
 	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
 }
 
-// takes reports whether a frame is the response to a query, and notes the count if so.
-func (n *partitionCount) takes(op protocol.Op, payload []byte) bool {
+// consumeResponse reports whether a frame is the response to pollFrame's request, and records the count if so.
+func (n *partitionCount) consumeResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var result protocol.PartitionsResult
 	if op != protocol.OpOK || ok.Decode(payload) != nil || ok.RequestOp != protocol.OpPartitions ||
@@ -138,8 +138,8 @@ func (n *partitionCount) takes(op protocol.Op, payload []byte) bool {
 	return true
 }
 
-// growsTopics reports whether topics at l's node may have more partitions than they were created with.
-func growsTopics(l *link.Conn) bool {
+// supportsGrowth reports whether topics at l's node may have more partitions than they were created with.
+func supportsGrowth(l *link.Conn) bool {
 	return l.Broker.Features.Has(protocol.FeatureGrowth) &&
 		feature.Level(l.Broker.FeatureLevel) >= feature.AddedPartitions.Level
 }
@@ -147,20 +147,20 @@ func growsTopics(l *link.Conn) bool {
 // addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares
 // of a spread topic never grow.
 func (s *producerSession) addPartitions() {
-	for id := uint16(len(s.owned)); id < s.grown.of(s.local).Partitions && s.share == nil; id++ {
-		part := &partition{session: s, id: id, global: id, producerID: s.newProducerID(), next: 1}
-		s.owned, s.parts = append(s.owned, part), append(s.parts, part)
-		s.usable.raise(id + 1)
+	for id := uint16(len(s.ownParts)); id < s.partitionCount.applyTo(s.localTopic).Partitions && s.share == nil; id++ {
+		part := &partition{session: s, id: id, globalID: id, producerID: s.newProducerID(), nextSeq: 1}
+		s.ownParts, s.parts = append(s.ownParts, part), append(s.parts, part)
+		s.routableCount.raise(id + 1)
 	}
 }
 
 // addCursors lets a Reader of all partitions read those that its topic has gained, from their first message. Only the
 // session's goroutine calls it.
 func (f *fetcher) addCursors() {
-	for id := uint16(len(f.cursors)); id < f.grown.of(f.topic).Partitions && f.grows; id++ {
+	for id := uint16(len(f.cursors)); id < f.partitionCount.applyTo(f.topic).Partitions && f.followsGrowth; id++ {
 		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, next: 1}
 		f.cursors = append(f.cursors, c)
-		f.width.Add(1)
+		f.cursorCount.Add(1)
 		f.schedule(c)
 	}
 }
@@ -175,7 +175,7 @@ func (p *Producer) Refresh(ctx context.Context) error {
 	if spread {
 		return nil
 	}
-	err := p.grown.refresh(ctx, c, p.topic)
+	err := p.partitionCount.refresh(ctx, c, p.topic)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.addPartitions()
@@ -189,12 +189,12 @@ func (p *TxProducer) Refresh(ctx context.Context) error {
 		return nil
 	}
 	s := r.sole.all[0]
-	return s.grown.refresh(ctx, s.client, s.topic)
+	return s.partitionCount.refresh(ctx, s.client, s.topic)
 }
 
 func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
 	now, err := c.lookUpLocal(ctx, t.Name)
-	if c.reportsAdoption(err) { // the session follows that with its next request
+	if c.isAdoptionError(err) { // the session follows that with its next request
 		return nil
 	}
 	if err == nil && now.ID == t.ID {

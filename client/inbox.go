@@ -12,25 +12,25 @@ import (
 // All members offer their lanes to one queue, so shares take turns as the partitions of a plain topic do. Its lock is
 // taken once per batch of messages. A member's lock may be held while taking it, never the other way round.
 type inbox struct {
-	messages chan *Message // see Consumer.Messages
-	handed   atomic.Uint64 // how many messages were sent to it
-	hung     atomic.Pointer[hungHandler]
-	// borrowers counts the running calls of RunBatch.
-	borrowers atomic.Int32
-	// widens says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
-	widens  bool
-	workers sync.WaitGroup
-	stopped chan struct{} // closed when closing is set
+	messages  chan *Message // see Consumer.Messages
+	sentCount atomic.Uint64 // how many messages were sent to that channel
+	hung      atomic.Pointer[hungHandler]
+	// batchRunners counts the running calls of RunBatch.
+	batchRunners atomic.Int32
+	// mayWidenWindow says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
+	mayWidenWindow bool
+	workers        sync.WaitGroup
+	stopped        chan struct{} // closed when closing is set
 
-	mu      sync.Mutex
-	changed sync.Cond
-	ready   container.Deque[*lane]
-	closing bool
-	err     error // see Consumer.Err
+	mu         sync.Mutex
+	changed    sync.Cond
+	readyLanes container.Deque[*lane]
+	closing    bool
+	err        error // see Consumer.Err
 }
 
 func newInbox() *inbox {
-	in := &inbox{messages: make(chan *Message, takeBatch), stopped: make(chan struct{})}
+	in := &inbox{messages: make(chan *Message, claimBatchSize), stopped: make(chan struct{})}
 	in.changed.L = &in.mu
 	return in
 }
@@ -39,31 +39,31 @@ func newInbox() *inbox {
 func (in *inbox) offer(l *lane) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.ready.Push(l)
+	in.readyLanes.Push(l)
 	in.changed.Signal()
 }
 
-// take waits for a lane and moves some of its messages to batch. The caller must give the lane back to its member.
-// The lane is nil if the inbox has stopped, or if ctx has ended, for which the caller must use wakeAtEnd.
-func (in *inbox) take(ctx context.Context, batch []*Message) (*lane, int) {
-	for l := in.next(ctx); l != nil; l = in.next(ctx) {
-		if work, n := l.part.member.claim(l, batch); n > 0 {
+// claimMessages waits for a lane and moves some of its messages to batch. The caller must give the lane back to its
+// member. The lane is nil if the inbox has stopped, or if ctx has ended, for which the caller must use wakeOnCancel.
+func (in *inbox) claimMessages(ctx context.Context, batch []*Message) (*lane, int) {
+	for l := in.nextLane(ctx); l != nil; l = in.nextLane(ctx) {
+		if work, n := l.part.member.claimMessages(l, batch); n > 0 {
 			return work, n
 		}
 	}
 	return nil, 0
 }
 
-func (in *inbox) next(ctx context.Context) *lane {
+func (in *inbox) nextLane(ctx context.Context) *lane {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for ctx.Err() == nil && !in.closing {
-		if in.ready.Len() > 0 {
-			return in.ready.Take()
+		if in.readyLanes.Len() > 0 {
+			return in.readyLanes.Take()
 		}
 		in.changed.Wait()
 	}
-	if in.ready.Len() > 0 {
+	if in.readyLanes.Len() > 0 {
 		in.changed.Signal() // this caller may have been woken for a lane that it now leaves to others
 	}
 	return nil
@@ -73,15 +73,15 @@ func (in *inbox) next(ctx context.Context) *lane {
 func (in *inbox) idle() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.ready.Len() == 0
+	return in.readyLanes.Len() == 0
 }
 
 // moveLanes offers the queued lanes to another inbox instead.
 func (in *inbox) moveLanes(to *inbox) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for in.ready.Len() > 0 {
-		to.offer(in.ready.Take())
+	for in.readyLanes.Len() > 0 {
+		to.offer(in.readyLanes.Take())
 	}
 }
 
@@ -123,8 +123,8 @@ func (in *inbox) stop(cause error) (first bool) {
 	return true
 }
 
-// end is stop that also records a cause that arises during Close.
-func (in *inbox) end(cause error) {
+// stopWithError is like stop, but records cause even if the inbox has already stopped.
+func (in *inbox) stopWithError(cause error) {
 	if !in.stop(cause) {
 		in.mu.Lock()
 		defer in.mu.Unlock()
@@ -133,10 +133,12 @@ func (in *inbox) end(cause error) {
 }
 
 // inChannel reports whether the message that was sent to the channel with this number is still in it.
-func (in *inbox) inChannel(turn uint64) bool { return turn+uint64(len(in.messages)) > in.handed.Load() }
+func (in *inbox) inChannel(turn uint64) bool {
+	return turn+uint64(len(in.messages)) > in.sentCount.Load()
+}
 
-// emptyChannel removes the messages that the application has not taken yet, because they will be redelivered anyway.
-func (in *inbox) emptyChannel() {
+// drainChannel removes the messages that the application has not taken yet, because they will be redelivered anyway.
+func (in *inbox) drainChannel() {
 	for {
 		select {
 		case _, open := <-in.messages:
@@ -155,17 +157,18 @@ type hungHandler struct {
 	message *Message
 }
 
-// noteHung makes the other members leave their groups too, because their messages wait for the same workers.
+// noteHung records a hung handler. The other members then leave their groups too, because their messages wait for the
+// same workers.
 func (in *inbox) noteHung(l *lane, m *Message) { in.hung.Store(&hungHandler{l, m}) }
 
-// hangs reports whether a handler that any member found to be hung is still running.
-func (in *inbox) hangs() bool {
+// hasHungHandler reports whether a handler that any member found to be hung is still running.
+func (in *inbox) hasHungHandler() bool {
 	h := in.hung.Load()
-	return h != nil && h.lane.at.Load() == h.message
+	return h != nil && h.lane.current.Load() == h.message
 }
 
-// wakeAtEnd wakes the goroutines that wait on cond when ctx ends, unless stop was called before.
-func wakeAtEnd(ctx context.Context, cond *sync.Cond) (stop func() bool) {
+// wakeOnCancel wakes the goroutines that wait on cond when ctx ends, unless stop was called before.
+func wakeOnCancel(ctx context.Context, cond *sync.Cond) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		cond.L.Lock()
 		defer cond.L.Unlock()

@@ -16,7 +16,7 @@ import (
 // Route.ID, while dead letters have the incarnation of their share.
 func (c *Client) TopicIncarnation(ctx context.Context, name string) (uint64, error) {
 	var incarnation uint64
-	r, err := c.plainOrRoute(ctx, name, func(ctx context.Context) (err error) {
+	r, err := c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
 		incarnation, err = c.localIncarnation(ctx, name)
 		return err
 	})
@@ -48,8 +48,8 @@ func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, err
 
 // topicBinding ties a session to one topic across its connections, although the topic's id may be reused.
 type topicBinding struct {
-	known  bool
-	number uint64
+	known            bool
+	knownIncarnation uint64
 }
 
 // incarnation returns the value for PUB_BATCH and FETCH.
@@ -57,11 +57,11 @@ func (b *topicBinding) incarnation() uint64 {
 	if !b.known {
 		return protocol.UnknownIncarnation
 	}
-	return b.number
+	return b.knownIncarnation
 }
 
-// bindTopic is checkTopic that also learns the topic's incarnation or, once b has it, compares it. On a session's first connection there
-// is nothing to check unless the broker reuses ids.
+// bindTopic calls checkTopic, and then records the topic's incarnation in b or checks that it is unchanged. On a
+// session's first connection there is nothing to check unless the broker reuses ids.
 func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) error {
 	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
 	if first && !reusesIDs {
@@ -70,7 +70,7 @@ func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) 
 	if err := c.checkTopic(l, t); err != nil || !reusesIDs {
 		return err
 	}
-	result, err := c.lookUpOn(l, t, protocol.DeclareFlagIncarnation)
+	result, err := c.lookUpOnConn(l, t, protocol.DeclareFlagIncarnation)
 	if err != nil {
 		return err
 	}
@@ -79,30 +79,32 @@ func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) 
 		return err
 	}
 	switch {
-	case !b.known || r.Incarnation == b.number:
+	case !b.known || r.Incarnation == b.knownIncarnation:
 		*b = topicBinding{true, r.Incarnation}
 		return nil
 	case l.CheckLeader() != nil: // this node may be a former leader with outdated metadata
-		return fmt.Errorf("topic %q has incarnation %d at %s, expected %d", t.Name, r.Incarnation, l.Addr, b.number)
+		return fmt.Errorf("topic %q has incarnation %d at %s, expected %d", t.Name, r.Incarnation, l.Addr,
+			b.knownIncarnation)
 	default:
-		return &otherTopic{fmt.Sprintf("topic %q was deleted and recreated", t.Name)}
+		return &topicReplacedError{fmt.Sprintf("topic %q was deleted and recreated", t.Name)}
 	}
 }
 
-// errOtherTopic ends a session whose topic is another one now.
-var errOtherTopic = errors.New("the topic was deleted or replaced")
+// errTopicReplaced ends a session whose topic was deleted, or replaced by another of the same name.
+var errTopicReplaced = errors.New("the topic was deleted or replaced")
 
-// otherTopic is errOtherTopic and ErrUnknownTopic, whose own text would say that there is no such topic.
-type otherTopic struct{ text string }
+// topicReplacedError matches both errTopicReplaced and ErrUnknownTopic. It has its own text, because a topic of that
+// name may exist.
+type topicReplacedError struct{ text string }
 
-func (e *otherTopic) Error() string { return e.text }
-func (*otherTopic) Unwrap() []error { return []error{errOtherTopic, ErrUnknownTopic} }
+func (e *topicReplacedError) Error() string { return e.text }
+func (*topicReplacedError) Unwrap() []error { return []error{errTopicReplaced, ErrUnknownTopic} }
 
-// checkTopic asks, on a connection on which nothing else is going on yet, whether a topic has the id by which it is known here. Messages
-// carry nothing else. On a broker that was restored from a backup, or was recreated, another topic may have it.
-// If the topic has grown, t gets its count.
+// checkTopic checks that the topic's name still maps to t.ID. Messages carry only the id, which may belong to another
+// topic after a restore or a deletion. If the topic has grown, it updates t.Partitions. No other request may be in
+// flight on l.
 func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
-	result, err := c.lookUpOn(l, t, protocol.DeclareFlagLookup)
+	result, err := c.lookUpOnConn(l, t, protocol.DeclareFlagLookup)
 	if err != nil {
 		return err
 	}
@@ -115,25 +117,25 @@ func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 		return fmt.Errorf("topic %q has id %d and %d partitions at %s, expected id %d and %d partitions",
 			t.Name, r.TopicID, r.Partitions, l.Addr, t.ID, t.Partitions)
 	}
-	if r.TopicID == t.ID && growsTopics(l) {
+	if r.TopicID == t.ID && supportsGrowth(l) {
 		t.Partitions = max(t.Partitions, r.Partitions)
 	}
 	if r.TopicID != t.ID || r.Partitions != t.Partitions {
-		return &otherTopic{fmt.Sprintf("topic %q was recreated, or the broker's data was replaced: it has id %d and %d partitions, expected id %d and %d partitions",
+		return &topicReplacedError{fmt.Sprintf("topic %q was recreated, or the broker's data was replaced: it has id %d and %d partitions, expected id %d and %d partitions",
 			t.Name, r.TopicID, r.Partitions, t.ID, t.Partitions)}
 	}
 	return nil
 }
 
-// lookUpOn sends a DECLARE with flags for a session's topic and returns the result.
-func (c *Client) lookUpOn(l *link.Conn, t *Topic, flags uint16) ([]byte, error) {
+// lookUpOnConn sends a DECLARE with flags for a session's topic and returns the result.
+func (c *Client) lookUpOnConn(l *link.Conn, t *Topic, flags uint16) ([]byte, error) {
 	defer func(was time.Duration) { l.Silence = was }(l.Silence)
 	l.Silence = min(l.Silence, c.cfg.DialTimeout)
 	defer c.link.Watch(l)()
 	m := protocol.Declare{Topic: []byte(t.Name), Flags: flags}
 	result, err := l.RoundTrip(protocol.OpDeclare, m.AppendFrame(nil))
 	if errors.Is(err, ErrUnknownTopic) {
-		return nil, fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errOtherTopic, err)
+		return nil, fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errTopicReplaced, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look up %q: %w", t.Name, err)

@@ -12,25 +12,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errNoJobs stands for the response of a broker that lacks protocol.FeatureJobs.
-var errNoJobs = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
+// errJobsUnsupported stands for the response of a broker that lacks protocol.FeatureJobs.
+var errJobsUnsupported = fmt.Errorf("%w: %w", ErrBrokerTooOld, &Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `it cannot deduplicate by id, cancel or list running jobs: upgrade every node, ` +
 		`then run "mortarmq cluster finalize"`})
 
-// jobsRequest returns a request that only a broker with protocol.FeatureJobs gets.
+// jobsRequest returns a request that fails without being sent if the broker lacks protocol.FeatureJobs.
 func jobsRequest(frame []byte) link.Request {
 	return link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
 		if !conn.Broker.Features.Has(protocol.FeatureJobs) {
-			return nil, errNoJobs
+			return nil, errJobsUnsupported
 		}
 		return frame, nil
 	}}
 }
 
-// jobTopics caches the topics of PublishOnce and Cancel. An entry lasts countEveryTicks, so that keys follow added
+// jobTopics caches the topics of PublishOnce and Cancel. An entry lasts partitionPollTicks, so that keys follow added
 // partitions as soon as a Producer's do.
 type jobTopics struct {
-	byName sync.Map // of *lookup[jobTopic]
+	byName sync.Map // values are *cachedLookup[jobTopic]
 }
 
 func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic, error) {
@@ -38,40 +38,40 @@ func (j *jobTopics) find(ctx context.Context, c *Client, name string) (*jobTopic
 	if !found {
 		entry, _ = j.byName.LoadOrStore(name, newLookup[jobTopic]())
 	}
-	return entry.(*lookup[jobTopic]).get(ctx, func() (*jobTopic, error) {
+	return entry.(*cachedLookup[jobTopic]).get(ctx, func() (*jobTopic, error) {
 		expire := func() { j.byName.CompareAndDelete(name, entry) }
 		t, err := lookUpJobTopic(ctx, c, name)
 		if err != nil {
 			expire()
 			return nil, err
 		}
-		time.AfterFunc(countEveryTicks*c.cfg.Tick, expire)
+		time.AfterFunc(partitionPollTicks*c.cfg.Tick, expire)
 		return t, nil
 	})
 }
 
 func (j *jobTopics) forget(name string) { j.byName.Delete(name) }
 
-// outdatesTopic reports whether err may mean that a cached topic has been recreated or adopted.
-func outdatesTopic(err error) bool {
+// isStaleTopicError reports whether err may mean that a cached topic has been recreated or adopted.
+func isStaleTopicError(err error) bool {
 	return errors.Is(err, ErrUnknownTopic) || errors.Is(err, ErrSpreadTopic)
 }
 
-// lookup is a value that one caller fetches while the others wait. Failures are not kept.
-type lookup[T any] struct {
-	turn  chan struct{}
-	value atomic.Pointer[T]
+// cachedLookup is a value that one caller fetches while the others wait. Failures are not kept.
+type cachedLookup[T any] struct {
+	fetchLock chan struct{}
+	value     atomic.Pointer[T]
 }
 
-func newLookup[T any]() *lookup[T] { return &lookup[T]{turn: make(chan struct{}, 1)} }
+func newLookup[T any]() *cachedLookup[T] { return &cachedLookup[T]{fetchLock: make(chan struct{}, 1)} }
 
-func (l *lookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T, error) {
+func (l *cachedLookup[T]) get(ctx context.Context, fetch func() (*T, error)) (*T, error) {
 	if v := l.value.Load(); v != nil {
 		return v, nil
 	}
 	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
+	case l.fetchLock <- struct{}{}:
+		defer func() { <-l.fetchLock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -94,12 +94,12 @@ type jobTopic struct {
 
 	plain  *jobShare // nil on a spread topic
 	route  *Route
-	shares []*lookup[jobShare] // fetched on first use, because a replica group may be down
+	shares []*cachedLookup[jobShare] // fetched on first use, because a replica group may be down
 }
 
 func lookUpJobTopic(ctx context.Context, c *Client, name string) (t *jobTopic, err error) {
 	t = &jobTopic{client: c}
-	t.route, err = c.plainOrRoute(ctx, name, func(ctx context.Context) (err error) {
+	t.route, err = c.runPlainOrGetRoute(ctx, name, func(ctx context.Context) (err error) {
 		t.plain, err = lookUpJobShare(ctx, c, name)
 		return err
 	})
@@ -142,8 +142,8 @@ func (t *jobTopic) partitionOf(key []byte, id string, murmur2 bool) uint16 {
 	}
 }
 
-// including returns t if it has the partition. Otherwise it looks the topic up again, because it may have grown.
-func (t *jobTopic) including(ctx context.Context, partition uint16) (*jobTopic, error) {
+// ensurePartition returns t if it has the partition. Otherwise it looks the topic up again, because it may have grown.
+func (t *jobTopic) ensurePartition(ctx context.Context, partition uint16) (*jobTopic, error) {
 	if partition < t.topic.Partitions {
 		return t, nil
 	}
@@ -168,7 +168,7 @@ func (t *jobTopic) atPartition(ctx context.Context, partition uint16, f func(*jo
 	}
 	share, err := t.shares[i].get(ctx, func() (*jobShare, error) { return lookUpJobShare(ctx, inner, t.topic.Name) })
 	if err == nil && share.topic.Partitions != placed.Partitions {
-		err = &otherTopic{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
+		err = &topicReplacedError{fmt.Sprintf("spread topic %q was recreated", t.topic.Name)}
 	}
 	if err == nil {
 		err = f(share, local)
@@ -186,7 +186,7 @@ type jobShare struct {
 	incarnation  uint64
 	idPartitions uint16
 	queues       []onceQueue // by partition
-	checked      sync.Map    // the set of connections that have passed checkConn
+	checkedConns sync.Map    // the set of connections that have passed checkConn
 }
 
 func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, error) {
@@ -195,7 +195,7 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 		return nil, err
 	}
 	s := &jobShare{client: c}
-	// The leader has the last word on the count, because the lookup may have reached a follower that lags.
+	// Check the count at the leader, because the lookup may have reached a follower that lags.
 	payload, err := c.link.CallPooled(ctx, link.Request{Frame: func(conn *link.Conn) ([]byte, error) {
 		var binding topicBinding
 		if err := bindJobTopic(c, conn, &topic, &binding); err != nil {
@@ -224,14 +224,15 @@ func lookUpJobShare(ctx context.Context, c *Client, name string) (*jobShare, err
 
 // checkConn makes sure that the topic's id means the same topic on conn, which may reach a restored broker.
 func (s *jobShare) checkConn(conn *link.Conn) error {
-	if _, ok := s.checked.Load(conn); ok {
+	if _, ok := s.checkedConns.Load(conn); ok {
 		return nil
 	}
-	topic, binding := s.topic, topicBinding{known: s.incarnation != protocol.UnknownIncarnation, number: s.incarnation}
+	topic, binding := s.topic, topicBinding{known: s.incarnation != protocol.UnknownIncarnation,
+		knownIncarnation: s.incarnation}
 	if err := bindJobTopic(s.client, conn, &topic, &binding); err != nil {
 		return err
 	}
-	s.checked.Store(conn, nil)
+	s.checkedConns.Store(conn, nil)
 	return nil
 }
 
@@ -244,7 +245,7 @@ func bindJobTopic(c *Client, conn *link.Conn, t *Topic, b *topicBinding) error {
 		return err
 	}
 	if !conn.Broker.Features.Has(protocol.FeatureJobs) {
-		return errNoJobs
+		return errJobsUnsupported
 	}
 	return c.bindTopic(conn, t, b, false)
 }

@@ -304,14 +304,14 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for range messages {
-			k.sole().credit.add(1, 1, paceMessage)
+			k.sole().credit.addOwed(1, 1, paceMessage)
 		}
 	}
 	unanswered := func(n int) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for k.sole().acks.inflight.Len() < n {
-			k.sole().acks.inflight.Push(ackRequest{m: &Message{part: &assigned{}}, op: protocol.OpAck})
+			k.sole().acks.inflight.Push(ackRequest{m: &Message{part: &assignedPartition{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {
@@ -346,7 +346,7 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 func held(k *Consumer) bool {
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	return k.sole().credit.held
+	return k.sole().credit.withheld
 }
 
 // The connection breaks before LEAVE is answered, as it does when the leader changes: it is sent again on the next one.

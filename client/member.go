@@ -15,9 +15,9 @@ import (
 // member is a Consumer's membership in the consumer group of one replica group: one connection with its credit, leases
 // and ACKs. A plain topic has one member, a spread topic one for each share.
 //
-// A message takes this path: read decodes a frame, deliver queues the message in a lane, and offer puts the lane in
-// the inbox. A worker of the Consumer takes the lane from there, claims a batch of its messages, and passes them to the
-// application. finish sends the ACK, and end returns the credit.
+// A message takes this path: readFrames decodes a frame, deliver queues the message in a lane, and offer puts the lane
+// in the inbox. A worker of the Consumer takes the lane from there, claims a batch of its messages, and passes them to
+// the application. finishMessage sends the ACK, and endDelivery returns the credit.
 //
 // Methods need mu unless they take it themselves. The locks of the inbox and the slots may be taken under it.
 type member struct {
@@ -27,23 +27,23 @@ type member struct {
 	topic     Topic
 	group     string
 	share     consumerShare
-	slots     *slots
+	slots     *messageSlots
 	slotShare *slotShare // nil unless the group is shared
 
-	hosting    *hosting    // nil without WithGateway
-	detachment *detachment // nil without ContinueWithoutLeader
-	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session sets it under mu
+	gateway    *gatewayState // nil without WithGateway
+	detachment *detachment   // nil without ContinueWithoutLeader
+	prefetch   *prefetcher   // nil until the leader refers a backlog to a follower; the session sets it under mu
 
-	cancel     context.CancelFunc
-	done       chan struct{} // closed when the session has ended
-	joined     chan struct{} // closed by the first successful SUB, or at the end
-	markJoined func()
-	conn       *link.Conn   // owned by the session's goroutine
-	binding    topicBinding // likewise
-	grown      partitionCount
-	abandoned  context.Context // ends when the results of handlers no longer count
-	abandon    context.CancelFunc
-	stop       atomic.Bool // equals sub.closing
+	cancel          context.CancelFunc
+	done            chan struct{} // closed when the session has ended
+	joined          chan struct{} // closed by the first successful SUB, or at the end
+	markJoined      func()
+	conn            *link.Conn   // owned by the session's goroutine
+	binding         topicBinding // owned by the session's goroutine
+	partitionCount  partitionCount
+	handlersCtx     context.Context // cancelled once the results of handlers are ignored
+	abandonHandlers context.CancelFunc
+	stopping        atomic.Bool // a copy of sub.closing that is read without the lock
 
 	mu             sync.Mutex // guards everything below
 	changed        sync.Cond  // Close waits on it for responses and connections
@@ -53,8 +53,8 @@ type member struct {
 	tick           uint64     // seconds connected
 	undeliverable  string     // the broker's last report of messages that it cannot deliver
 	fetchingFloors bool       // fetchFloors is running
-	parts          map[uint16]*assigned
-	recent         *assigned // the last one looked up
+	parts          map[uint16]*assignedPartition
+	cachedPart     *assignedPartition // the latest result of ensurePartition
 
 	sub       subscription
 	acks      ackStream
@@ -62,52 +62,52 @@ type member struct {
 	dispatch  dispatcher
 	lease     leaseTerms
 	renewals  renewalQueue
-	resume    resumption
-	handovers handovers
-	callbacks callbacks
+	resume    leaseResumption
+	handovers handoverTracker
+	callbacks callbackQueue
 	arena     messageArena
 }
 
-// consumerShare is a member's place in its Consumer. On a plain topic only sole is set.
+// consumerShare describes the share of the topic that a member serves. On a plain topic only onlyMember is set.
 type consumerShare struct {
-	sole       bool   // there are no other members, so the inbox is this one's to empty and to end
-	first      uint16 // the global number of local partition 0
-	consumerID uint64
-	fromOldest bool // overrides ConsumerOptions.Start for the first SUB
-	foreign    bool // see foreignDeadLetters
+	onlyMember         bool   // the Consumer has no other member, so this one drains and stops the inbox
+	firstPartition     uint16 // the global number of local partition 0
+	consumerID         uint64
+	fromOldest         bool // overrides ConsumerOptions.Start for the first SUB
+	foreignDeadLetters bool // see Client.foreignDeadLetters
 }
 
-func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *slots, inbox *inbox) *member {
+func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *messageSlots, inbox *inbox) *member {
 	log := c.cfg.Logger.With("topic", t.Name, "group", group)
 	mb := &member{
 		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
-		joined: make(chan struct{}), parts: map[uint16]*assigned{}, handovers: handovers{log: log},
+		joined: make(chan struct{}), parts: map[uint16]*assignedPartition{}, handovers: handoverTracker{log: log},
 		lease:     leaseTerms{log: log, maxProcessing: uint64(opts.MaxProcessing / time.Second)},
-		dispatch:  dispatcher{inbox: inbox, lanes: opts.lanes(), seed: maphash.MakeSeed()},
-		callbacks: callbacks{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
+		dispatch:  dispatcher{inbox: inbox, laneCount: opts.laneCount(), seed: maphash.MakeSeed()},
+		callbacks: callbackQueue{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
 	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lost: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
-	mb.hosting = newHosting(mb)
-	mb.resume = resumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, end: mb.end}
-	mb.lease.assume(opts.Lease)
+	mb.gateway = newGatewayState(mb)
+	mb.resume = leaseResumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, endDelivery: mb.endDelivery}
+	mb.lease.setLength(opts.Lease)
 	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
-	mb.abandoned, mb.abandon = context.WithCancel(context.Background())
+	mb.handlersCtx, mb.abandonHandlers = context.WithCancel(context.Background())
 	return mb
 }
 
 // open starts the session and waits until the broker has accepted the member. reads comes from lookUpForConsumer.
 func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	mb.detachment = newDetachment(mb, reads)
-	mb.sub.out.Init(&mb.mu, mb.credit.fill)
+	mb.sub.out.Init(&mb.mu, mb.credit.fillOutbox)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
-	mb.credit.hosting, mb.credit.resumption = mb.hosting, &mb.resume
+	mb.credit.gateway, mb.credit.resumption = mb.gateway, &mb.resume
 	mb.cancel, mb.done, err = mb.client.link.Start(mb)
 	if err != nil {
 		return err
 	}
-	go mb.callbacks.run(&mb.opts, func(part *assigned) {
-		mb.settleRevoke(part)
+	go mb.callbacks.run(&mb.opts, func(part *assignedPartition) {
+		mb.tryConfirmRevoke(part)
 		for _, l := range part.lanes {
 			mb.dispatch.offer(l)
 		}
@@ -127,8 +127,8 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	}
 }
 
-// moveTo makes the member offer its lanes to another inbox, including those that it has offered already.
-func (mb *member) moveTo(to *inbox) {
+// switchInbox makes the member offer its lanes to another inbox, including those that it has offered already.
+func (mb *member) switchInbox(to *inbox) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.dispatch.inbox.moveLanes(to)
@@ -153,14 +153,14 @@ func (mb *member) partitions() (ids []uint16) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if mb.dispatch.shared && mb.sub.memberID != 0 {
-		for id := range mb.grown.of(mb.topic).Partitions {
-			ids = append(ids, mb.share.first+id)
+		for id := range mb.partitionCount.applyTo(mb.topic).Partitions {
+			ids = append(ids, mb.share.firstPartition+id)
 		}
 		return ids
 	}
 	for id, part := range mb.parts {
-		if part.owned && part.revoke == nil {
-			ids = append(ids, mb.share.first+id)
+		if part.owned && part.pendingRevoke == nil {
+			ids = append(ids, mb.share.firstPartition+id)
 		}
 	}
 	slices.Sort(ids)

@@ -6,19 +6,19 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// conclude acknowledges or refuses a message according to its handler's result.
-func (mb *member) conclude(m *Message, err error) {
+// ackOrNack acknowledges m if its handler returned nil. Otherwise it logs err and sends a NACK.
+func (mb *member) ackOrNack(m *Message, err error) {
 	if err == nil {
 		_ = m.Ack() // it fails only if the delivery has ended, which the broker knows
 		return
 	}
 	mb.log.Warn("message failed", "partition", m.Partition, "sequence", m.Sequence,
 		"attempt", m.Attempt, "error", err)
-	mb.fail(m, err)
+	mb.nackWithError(m, err)
 }
 
-// finish ends a's message for the application and tells the broker.
-func (mb *member) finish(a ackRequest) error {
+// finishMessage sends an ACK or NACK and ends the message's delivery. mb is nil for a message from package mortartest.
+func (mb *member) finishMessage(a ackRequest) error {
 	if mb == nil {
 		return a.m.recordAck(a.waiter)
 	}
@@ -31,58 +31,58 @@ func (mb *member) finishLocked(a ackRequest) error {
 	m := a.m
 	if m.ended.Load() || mb.sub.leaveSent { // after LEAVE, unacknowledged messages go to another member
 		if a.op == protocol.OpAck {
-			mb.acks.lost.addLate(m)
+			mb.acks.lost.addIfDisconnected(m)
 		}
 		return ErrDeliveryEnded
 	}
 	if a.reason == protocol.NackReject {
-		m.part.rejects++
+		m.part.pendingRejects++
 	}
 	if a.op == protocol.OpAck && a.waiter == nil {
 		mb.ack(m)
 	} else {
 		mb.sendAck(a)
 	}
-	mb.end(m, a.final() || mb.opts.Broadcast)
-	mb.settleRevoke(m.part)
+	mb.endDelivery(m, a.preventsRedelivery() || mb.opts.Broadcast)
+	mb.tryConfirmRevoke(m.part)
 	return nil
 }
 
 // sendAck sends an ACK or NACK in a frame of its own and queues it for its response.
 func (mb *member) sendAck(a ackRequest) {
-	if mb.detachment.takes(&a) || mb.resume.parks(&a) {
+	if mb.detachment.interceptAck(&a) || mb.resume.tryPark(&a) {
 		return
 	}
 	if mb.sub.leaveSent {
 		a.notify(ErrConnectionLost) // like the requests in flight when the connection closes
 		return
 	}
-	if a.renews() {
+	if a.isRenewal() {
 		mb.renewals.inflight++
 	}
-	a.held = mb.tick - a.m.renewed
+	a.heldTicks = mb.tick - a.m.renewedAt
 	mb.acks.send(a)
 }
 
 func (mb *member) release(m *Message) {
 	mb.sendAck(ackRequest{m: m, op: protocol.OpNack, release: true})
-	mb.end(m, false)
-	mb.hosting.startReturning()
+	mb.endDelivery(m, false)
+	mb.gateway.startReleasing()
 }
 
 func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	if mb.acks.inflight.Len() == 0 || mb.acks.inflight.Front().requestOp() != op {
 		return fmt.Errorf("client: unexpected response to %v: no such request is in flight", op)
 	}
-	for range max(mb.acks.inflight.Front().ranged, 1) {
+	for range max(mb.acks.inflight.Front().requestsInFrame, 1) {
 		a := mb.acks.inflight.Take()
-		mb.acks.settle(&a, refusal)
+		mb.acks.applyResponse(&a, refusal)
 		if a.flags&protocol.AckFlagResume != 0 {
 			mb.resume.onResponse(&a, refusal)
 		} else if a.m != nil && refusal != nil && refusal.Code == protocol.CodeUnknownDelivery {
 			mb.onExpired(&a)
 		}
-		if a.renews() {
+		if a.isRenewal() {
 			mb.renewals.inflight--
 			mb.sendRenewals()
 		}
@@ -90,28 +90,29 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	if mb.sub.closing && mb.acks.inflight.Len() == 0 {
 		mb.changed.Broadcast()
 	}
-	mb.credit.resume()
+	mb.credit.flushWithheld()
 	return nil
 }
 
-// errSomeUnknown is the outcome for every message of an ACK_RANGES of which any was not in flight.
-var errSomeUnknown = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
+// errUnknownInRange is the result for all messages of an ACK_RANGES if the broker did not have one of them in flight.
+var errUnknownInRange = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
-// gathers reports whether the ACK of m may join a range. The response to a range does not say which delivery had ended,
-// which leaseTerms.learn needs, so a message that was held for more than a tick gets its own ACK.
-func (mb *member) gathers(m *Message) bool {
-	return mb.acks.ranges && mb.tick-m.renewed <= 1 && !mb.resume.suspended()
+// canBufferAck reports whether the ACK of m may join a range. The response to a range does not say which delivery had
+// ended, which leaseTerms.shortenAfterExpiry needs, so a message that was held for more than a tick gets its own ACK.
+func (mb *member) canBufferAck(m *Message) bool {
+	return mb.acks.supportsRanges && mb.tick-m.renewedAt <= 1 && !mb.resume.awaitsConnection()
 }
 
 // ack acknowledges m with nobody waiting for the response.
 func (mb *member) ack(m *Message) {
-	if !mb.gathers(m) || mb.sub.leaveSent {
+	if !mb.canBufferAck(m) || mb.sub.leaveSent {
 		mb.sendAck(ackRequest{m: m, op: protocol.OpAck})
 		return
 	}
-	mb.acks.gather(m, m.count(), mb.tick-m.renewed, mb.credit.wide())
-	// Other ACKs leave with their credit. That of a partition's last message may be what an ordered group waits for.
-	if mb.credit.pace(m.part, m.count()) == paceMessage || m.more == 0 && m.part.head == m.part.tail {
+	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedAt, mb.credit.hasWideWindow())
+	// At a slower pace, ACKs are sent together with their credit. The ACK of a partition's only unfinished message is
+	// not delayed, because an ordered group may be waiting for it.
+	if mb.credit.choosePace(m.part, m.count()) == paceMessage || m.extraCount == 0 && m.part.head == m.part.tail {
 		mb.sub.out.RequestFill()
 	}
 }
@@ -123,7 +124,7 @@ func (mb *member) onRangesResponse(result []byte) error {
 		return err
 	}
 	if r.Unknown > 0 {
-		return mb.onAckResponse(protocol.OpAckRanges, errSomeUnknown)
+		return mb.onAckResponse(protocol.OpAckRanges, errUnknownInRange)
 	}
 	return mb.onAckResponse(protocol.OpAckRanges, nil)
 }

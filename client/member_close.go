@@ -9,17 +9,17 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaveTimeout bounds each step of leaving the group, and hastyLeaveTimeout does once the context of Close has ended.
+// leaveTimeout bounds each step of leaving the group, and shortLeaveTimeout does once the context of Close has ended.
 const (
 	leaveTimeout      = 2 * time.Second
-	hastyLeaveTimeout = 500 * time.Millisecond
+	shortLeaveTimeout = 500 * time.Millisecond
 )
 
 // leaveContext returns the context for one step of leaving the group. hasty reports that ctx has already ended.
 func leaveContext(ctx context.Context) (bounded context.Context, cancel context.CancelFunc, hasty bool) {
 	timeout := leaveTimeout
 	if hasty = ctx.Err() != nil; hasty {
-		ctx, timeout = context.WithoutCancel(ctx), hastyLeaveTimeout
+		ctx, timeout = context.WithoutCancel(ctx), shortLeaveTimeout
 	}
 	bounded, cancel = context.WithTimeout(ctx, timeout)
 	return bounded, cancel, hasty
@@ -34,7 +34,7 @@ func (mb *member) beginClose() {
 
 func (mb *member) stopLocked() {
 	mb.sub.closing, mb.callbacks.accepting = true, false
-	mb.stop.Store(true)
+	mb.stopping.Store(true)
 	mb.changed.Broadcast()
 }
 
@@ -43,19 +43,19 @@ func (mb *member) stopLocked() {
 func (mb *member) finishClose(ctx context.Context, early bool, err error) error {
 	if err == nil {
 		mb.mu.Lock()
-		mb.callbacks.revokeAll(mb.parts, !mb.sub.connected) // before others can have the partitions
-		mb.callbacks.await(ctx)
+		mb.callbacks.queueRevokeAll(mb.parts, !mb.sub.connected) // before others can have the partitions
+		mb.callbacks.awaitIdle(ctx)
 		mb.mu.Unlock()
 	}
 	bounded, cancel, hasty := leaveContext(ctx)
 	if hasty {
 		mb.failRunning()
-		mb.abandon()
+		mb.abandonHandlers()
 	}
 	mb.awaitAcks(bounded)
 	if err == nil {
-		mb.checkLost(bounded)
-		mb.awaitAcks(bounded) // those sent meanwhile
+		mb.pruneLostAcks(bounded)
+		mb.awaitAcks(bounded) // for the ACKs that were sent meanwhile
 	}
 	cancel()
 	// LEAVE gets its own timeout, because the broker accepts it even when it cannot commit ACKs.
@@ -70,7 +70,7 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	case <-ctx.Done():
 		select { // after Close the application may release what OnRevoke uses
 		case <-mb.callbacks.done:
-		case <-time.After(hastyLeaveTimeout):
+		case <-time.After(shortLeaveTimeout):
 			revoking = true
 		}
 	}
@@ -97,7 +97,7 @@ func (mb *member) failRunning() {
 	defer mb.mu.Unlock()
 	for _, part := range mb.parts {
 		for i := range part.lanes {
-			mb.failStarted(part.lanes[i].at.Load())
+			mb.failStarted(part.lanes[i].current.Load())
 			for _, m := range part.lanes[i].batch {
 				mb.failStarted(m)
 			}
@@ -111,27 +111,27 @@ func (mb *member) failStarted(m *Message) {
 		return
 	}
 	for i := range m.count() {
-		single := m.nth(i, new(Message))
+		single := m.copyDelivery(i, new(Message))
 		single.ended.Store(true) // it is not among the unfinished messages, so a refusal must not remove it from them
 		mb.sendAck(ackRequest{m: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
 	}
-	mb.end(m, false)
+	mb.endDelivery(m, false)
 }
 
 // awaitAcks waits for the responses to the last ACKs.
 func (mb *member) awaitAcks(ctx context.Context) {
-	defer wakeAtEnd(ctx, &mb.changed)()
+	defer wakeOnCancel(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.acks.flush()
-	for mb.sub.connected && mb.acks.pending() && ctx.Err() == nil {
+	for mb.sub.connected && mb.acks.hasPending() && ctx.Err() == nil {
 		mb.changed.Wait()
 	}
 }
 
-// checkLost forgets the lost ACKs that the broker did commit: a broken connection may have lost only the responses. It
-// asks for the group's ack floors, if there are lost ACKs and the member is connected again.
-func (mb *member) checkLost(ctx context.Context) {
+// pruneLostAcks forgets the lost ACKs that the broker did commit: a broken connection may have lost only the responses.
+// It asks for the group's ack floors, if there are lost ACKs and the member is connected again.
+func (mb *member) pruneLostAcks(ctx context.Context) {
 	mb.mu.Lock()
 	idle := !mb.sub.connected || len(mb.acks.lost) == 0 || mb.opts.Broadcast
 	mb.mu.Unlock()
@@ -155,7 +155,7 @@ func (mb *member) checkLost(ctx context.Context) {
 
 // leave sends LEAVE and reports unconfirmed ACKs. If LEAVE fails, the broker times the member out.
 func (mb *member) leave(ctx context.Context) error {
-	defer wakeAtEnd(ctx, &mb.changed)()
+	defer wakeOnCancel(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	for mb.sub.memberID != 0 && !mb.finished && ctx.Err() == nil {
@@ -167,5 +167,5 @@ func (mb *member) leave(ctx context.Context) error {
 	if mb.err != nil { // it has ended by itself
 		return nil
 	}
-	return mb.acks.unconfirmed()
+	return mb.acks.unconfirmedError()
 }

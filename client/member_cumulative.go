@@ -7,35 +7,36 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxUnsettled bounds what is remembered of a partition. Beyond it every message is acknowledged by itself.
+// maxUnsettled bounds unsettledSet.sequences. Beyond it, only the highest further sequence is kept.
 const maxUnsettled = 4096
 
-// unsettled tracks the messages of a partition that a cumulative ACK must not cover: those that were delivered, did not
-// succeed, and precede others that did. A cumulative ACK covers every delivery up to a sequence, so it would silently
-// acknowledge a message that awaits another attempt. While there is one, messages are acknowledged individually.
+// unsettledSet tracks the messages of a partition that a cumulative ACK must not cover: those that were delivered, did
+// not succeed, and precede others that did. A cumulative ACK covers every delivery up to a sequence, so it would
+// silently acknowledge a message that awaits another attempt. While there is one, messages are acknowledged
+// individually.
 //
 // The broker does not announce that a message will never be redelivered (its attempts ran out, retention or a reset
 // removed it, or only the response to its ACK was lost), so checkUnsettled asks for the group's ack floor.
-type unsettled struct {
-	highest   uint64 // the highest sequence delivered
-	sequences map[uint64]struct{}
-	overflow  uint64 // the highest sequence that did not fit into sequences; 0: none
-	// recheck: since the floor was last requested, a sequence was added or a cumulative ACK was prevented.
-	recheck bool
-	// trusted is the highest sequence to which the requested floor applies. Later additions may follow a reset.
-	trusted uint64
+type unsettledSet struct {
+	highest         uint64 // the highest sequence delivered
+	sequences       map[uint64]struct{}
+	highestOverflow uint64 // the highest sequence that did not fit into sequences; 0: none
+	// needsFloor is set if a sequence was added, or a cumulative ACK prevented, since the floor was last requested.
+	needsFloor bool
+	// floorValidUpTo is the highest sequence to which the requested floor applies. Later additions may follow a reset.
+	floorValidUpTo uint64
 }
 
-// arrived records deliveries. One that arrives out of order precedes others that may finish before it.
-func (u *unsettled) arrived(first, last uint64) {
+// onDelivered records deliveries. One that arrives out of order precedes others that may finish before it.
+func (u *unsettledSet) onDelivered(first, last uint64) {
 	for sequence := first; sequence <= min(last, u.highest); sequence++ {
 		u.add(sequence)
 	}
 	u.highest = max(u.highest, last)
 }
 
-// ended records the end of a delivery.
-func (u *unsettled) ended(sequence uint64, done bool) {
+// onDeliveryEnded records the end of a delivery.
+func (u *unsettledSet) onDeliveryEnded(sequence uint64, done bool) {
 	if !done {
 		u.add(sequence)
 		return
@@ -45,10 +46,10 @@ func (u *unsettled) ended(sequence uint64, done bool) {
 	}
 }
 
-func (u *unsettled) add(sequence uint64) {
-	u.recheck, u.trusted = true, min(u.trusted, sequence-1)
+func (u *unsettledSet) add(sequence uint64) {
+	u.needsFloor, u.floorValidUpTo = true, min(u.floorValidUpTo, sequence-1)
 	if len(u.sequences) >= maxUnsettled {
-		u.overflow = max(u.overflow, sequence)
+		u.highestOverflow = max(u.highestOverflow, sequence)
 		return
 	}
 	if u.sequences == nil {
@@ -57,27 +58,27 @@ func (u *unsettled) add(sequence uint64) {
 	u.sequences[sequence] = struct{}{}
 }
 
-func (u *unsettled) any() bool { return u.overflow != 0 || len(u.sequences) > 0 }
+func (u *unsettledSet) nonEmpty() bool { return u.highestOverflow != 0 || len(u.sequences) > 0 }
 
-// settle forgets the messages up to the group's ack floor.
-func (u *unsettled) settle(floor uint64) {
-	floor = min(floor, u.trusted)
+// applyAckFloor forgets the messages up to the group's ack floor.
+func (u *unsettledSet) applyAckFloor(floor uint64) {
+	floor = min(floor, u.floorValidUpTo)
 	maps.DeleteFunc(u.sequences, func(sequence uint64, _ struct{}) bool { return sequence <= floor })
-	if u.overflow <= floor {
-		u.overflow = 0
+	if u.highestOverflow <= floor {
+		u.highestOverflow = 0
 	}
 }
 
 // checkUnsettled runs every tick and requests the ack floors while cumulative ACKs are suspended on an active
 // partition. A broadcast group has no floors and no retries to wait for, and ACK_RANGES needs no floors.
 func (mb *member) checkUnsettled() {
-	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.ranges || mb.fetchingFloors || mb.sub.closing {
+	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.supportsRanges || mb.fetchingFloors || mb.sub.closing {
 		return
 	}
 	for _, part := range mb.parts {
 		u := &part.unsettled
-		mb.fetchingFloors = mb.fetchingFloors || part.owned && u.recheck && u.any()
-		u.recheck, u.trusted = false, math.MaxUint64
+		mb.fetchingFloors = mb.fetchingFloors || part.owned && u.needsFloor && u.nonEmpty()
+		u.needsFloor, u.floorValidUpTo = false, math.MaxUint64
 	}
 	if mb.fetchingFloors {
 		go mb.fetchFloors()
@@ -86,21 +87,21 @@ func (mb *member) checkUnsettled() {
 
 func (mb *member) fetchFloors() {
 	// After an error there are no floors, and the next message causes another request.
-	floors, _ := mb.client.ResetGroup(mb.abandoned, mb.topic.Name, mb.group, Earliest(), ResetOptions{DryRun: true})
+	floors, _ := mb.client.ResetGroup(mb.handlersCtx, mb.topic.Name, mb.group, Earliest(), ResetOptions{DryRun: true})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.fetchingFloors = false
 	for _, f := range floors {
 		if part := mb.parts[f.Partition]; part != nil {
-			part.unsettled.settle(f.From)
+			part.unsettled.applyAckFloor(f.From)
 		}
 	}
 }
 
-// ackTogether acknowledges consecutively handled messages of a partition, with one cumulative ACK if that means the
+// ackHandled acknowledges consecutively handled messages of a partition, with one cumulative ACK if that means the
 // same. It does not while a REJECT may have to be repeated: the rejected message would be acknowledged instead of
 // dead-lettered.
-func (mb *member) ackTogether(part *assigned, batch []*Message) {
+func (mb *member) ackHandled(part *assignedPartition, batch []*Message) {
 	if len(batch) == 0 {
 		return
 	}
@@ -113,13 +114,13 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 	for _, m := range batch {
 		if m.Active() {
 			last = m
-		} else if m.turn.Load() >= returned {
-			mb.acks.lost.addLate(m)
+		} else if m.stage.Load() >= stageHandled {
+			mb.acks.lost.addIfDisconnected(m)
 		}
 	}
-	singly := mb.dispatch.shared || part.unsettled.any() || part.rejects > 0 || mb.gathers(batch[0])
+	singly := mb.dispatch.shared || part.unsettled.nonEmpty() || part.pendingRejects > 0 || mb.canBufferAck(batch[0])
 	if singly {
-		part.unsettled.recheck = true
+		part.unsettled.needsFloor = true
 	} else if last != nil {
 		mb.sendAck(ackRequest{m: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
 	}
@@ -127,15 +128,16 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 		if singly && m.Active() {
 			mb.ack(m)
 		}
-		mb.end(m, true)
+		mb.endDelivery(m, true)
 	}
-	mb.settleRevoke(part)
+	mb.tryConfirmRevoke(part)
 }
 
-// ackBacklog acknowledges messages as one range, if they are that and more are waiting, and reports whether it did.
-func (mb *member) ackBacklog(part *assigned, batch []*Message) bool {
+// ackBacklog acknowledges batch as one range, if its messages are consecutive and more are queued. It reports whether
+// it did.
+func (mb *member) ackBacklog(part *assignedPartition, batch []*Message) bool {
 	first, cost := batch[0], 0
-	if !mb.credit.backlogged(part) || !mb.gathers(first) || mb.sub.leaveSent {
+	if !mb.credit.backlogged(part) || !mb.canBufferAck(first) || mb.sub.leaveSent {
 		return false
 	}
 	for i, m := range batch {
@@ -144,10 +146,10 @@ func (mb *member) ackBacklog(part *assigned, batch []*Message) bool {
 		}
 		cost += int(m.cost)
 	}
-	mb.acks.gather(first, len(batch), mb.tick-first.renewed, true)
+	mb.acks.bufferAck(first, len(batch), mb.tick-first.renewedAt, true)
 	for _, m := range batch {
-		mb.retire(m, true)
+		mb.endWithoutCredit(m, true)
 	}
-	mb.credit.add(len(batch), cost, mb.credit.pace(part, 1))
+	mb.credit.addOwed(len(batch), cost, mb.credit.choosePace(part, 1))
 	return true
 }

@@ -15,7 +15,7 @@ type delivery struct {
 
 // onMessage handles a MSG.
 func (mb *member) onMessage(m *protocol.Msg) error {
-	keep := mb.arena.bytes.keep
+	keep := mb.arena.bytes.copyBytes
 	return mb.deliver(&delivery{m.Partition, m.Attempt, m.DeliveryID, m.OwnershipEpoch}, &batch.Stored{
 		Message:  batch.Message{Key: keep(m.Key), Value: keep(m.Value), Size: len(m.Key) + len(m.Value)},
 		Sequence: m.Sequence, ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
@@ -26,13 +26,13 @@ func (mb *member) onMessage(m *protocol.Msg) error {
 // onBatch handles a MSG_BATCH. No message of a record is delivered unless its checksums match.
 func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
-	s := batch.Scanner{Keep: mb.arena.bytes.keep, Owner: from}
-	if mb.hosting != nil {
-		s.Keep = nil // it copies each message
+	s := batch.Scanner{Keep: mb.arena.bytes.copyBytes, Owner: from}
+	if mb.gateway != nil {
+		s.Keep = nil // gatewayState.newMessage copies each message
 	}
 	s.Reset(b.Records)
 	defer s.Close()
-	n, least := uint32(0), mb.expectRuns(&d)
+	n, least := uint32(0), mb.prepareForRuns(&d)
 	for n < b.Count {
 		run := mb.nextRun(&s, least)
 		var err error
@@ -63,127 +63,129 @@ func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 
 // deliver queues a message for the application, which keeps the memory that m refers to.
 func (mb *member) deliver(d *delivery, m *batch.Stored) error {
-	part, err := mb.receive(d, 1, m.Size)
+	part, err := mb.admitDelivery(d, 1, m.Size)
 	if part == nil {
 		return err
 	}
 	if d.attempt > 1 {
-		mb.supersede(part, m.Sequence)
+		mb.endOlderDelivery(part, m.Sequence)
 		if held, ok := part.expiredAfter[m.Sequence]; ok {
 			delete(part.expiredAfter, m.Sequence)
-			mb.lease.learn(held)
+			mb.lease.shortenAfterExpiry(held)
 		}
 	}
-	if mb.hosting != nil {
-		mb.enqueue(part, d, mb.hosting.newMessage(m), m.Size)
+	if mb.gateway != nil {
+		mb.enqueue(part, d, mb.gateway.newMessage(m), m.Size)
 		return nil
 	}
-	msg := carve(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
+	msg := allocFromBlock(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
 	mb.arena.setContent(msg, m)
 	mb.enqueue(part, d, msg, m.Size)
 	return nil
 }
 
-// receive charges count messages to the credit window. It returns their partition, or nil if they are not to be kept.
+// admitDelivery charges count messages to the credit window. It returns their partition, or nil if they are not to be
+// kept.
 //
 // A closing member keeps messages without handing them out: their leases must last until LEAVE, and returning their
 // credit would only bring more.
-func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
+func (mb *member) admitDelivery(d *delivery, count, cost int) (*assignedPartition, error) {
 	if err := mb.credit.spend(count, cost); err != nil {
 		return nil, err
 	}
-	part := mb.part(d.partition)
-	if !part.owned && d.ownershipEpoch > part.fenced {
+	part := mb.ensurePartition(d.partition)
+	if !part.owned && d.ownershipEpoch > part.revokedEpoch {
 		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
-		mb.callbacks.assign(part)
+		mb.callbacks.queueAssign(part)
 	}
-	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
-		// They were sent before the broker knew. It delivers them to the new owner.
-		mb.credit.add(count, cost, mb.credit.pace(part, count))
+	if !part.owned || d.ownershipEpoch < part.epoch || part.pendingRevoke != nil {
+		// The partition was revoked after these were sent. The broker delivers them to the new owner.
+		mb.credit.addOwed(count, cost, mb.credit.choosePace(part, count))
 		return nil, nil
 	}
 	return part, nil
 }
 
 // enqueue makes msg an unfinished message of part and offers it to the workers.
-func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
-	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.global, d.attempt
+func (mb *member) enqueue(part *assignedPartition, d *delivery, msg *Message, cost int) {
+	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.globalID, d.attempt
 	msg.part = part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
-	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
+	msg.cost, msg.startedAt, msg.renewedAt = uint32(cost), mb.tick, mb.tick
 	part.insert(nil, msg)
 	if mb.slotShare != nil {
-		mb.slotShare.arrived()
+		mb.slotShare.takeSlot()
 	}
-	l := mb.dispatch.lane(part, msg)
+	l := mb.dispatch.laneFor(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
-		part.unsettled.arrived(msg.Sequence, msg.last())
+		part.unsettled.onDelivered(msg.Sequence, msg.lastSequence())
 	}
 	mb.dispatch.offer(l)
 }
 
-// supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
-func (mb *member) supersede(part *assigned, sequence uint64) {
+// endOlderDelivery ends the older delivery of a redelivered message, whose lease has expired at the broker.
+func (mb *member) endOlderDelivery(part *assignedPartition, sequence uint64) {
 	if m := part.index.find(part.head, sequence); m != nil {
-		mb.lapse(m, sequence, false)
-		mb.lease.learn(mb.tick - m.renewed)
+		mb.expireSequence(m, sequence, false)
+		mb.lease.shortenAfterExpiry(mb.tick - m.renewedAt)
 	}
 }
 
-func (mb *member) part(id uint16) *assigned {
-	if mb.recent != nil && mb.recent.id == id { // messages of a partition come in runs
-		return mb.recent
+func (mb *member) ensurePartition(id uint16) *assignedPartition {
+	if mb.cachedPart != nil && mb.cachedPart.id == id { // messages of a partition come in runs
+		return mb.cachedPart
 	}
 	part := mb.parts[id]
 	if part == nil {
-		part = &assigned{member: mb, id: id, global: mb.share.first + id}
-		for range mb.dispatch.lanes {
+		part = &assignedPartition{member: mb, id: id, globalID: mb.share.firstPartition + id}
+		for range mb.dispatch.laneCount {
 			part.lanes = append(part.lanes, &lane{part: part})
 		}
 		mb.parts[id] = part
-		mb.grown.raise(id + 1)
+		mb.partitionCount.raise(id + 1)
 	}
-	mb.recent = part
+	mb.cachedPart = part
 	return part
 }
 
-// clear ends every delivery of a partition.
-func (mb *member) clear(part *assigned) {
+// endAllDeliveries ends every delivery of a partition.
+func (mb *member) endAllDeliveries(part *assignedPartition) {
 	for part.head != nil {
-		mb.end(part.head, false)
+		mb.endDelivery(part.head, false)
 	}
 	part.dropEnded()
 }
 
-// end ends the delivery of m and returns its credit. done says that it will not be redelivered. It is idempotent.
-func (mb *member) end(m *Message, done bool) {
+// endDelivery ends the delivery of m and returns its credit. done says that it will not be redelivered. It is
+// idempotent.
+func (mb *member) endDelivery(m *Message, done bool) {
 	if m.ended.Load() {
 		return
 	}
-	carried := mb.resume.carries(m)
-	mb.retire(m, done)
+	carried := mb.resume.isCarriedOver(m)
+	mb.endWithoutCredit(m, done)
 	if mb.sub.connected && !carried {
-		mb.credit.add(m.count(), int(m.cost), mb.credit.pace(m.part, m.count()))
+		mb.credit.addOwed(m.count(), int(m.cost), mb.credit.choosePace(m.part, m.count()))
 	}
 }
 
-// retire is end for an active message, without returning its credit.
-func (mb *member) retire(m *Message, done bool) {
+// endWithoutCredit ends the delivery of an active message. The caller returns its credit.
+func (mb *member) endWithoutCredit(m *Message, done bool) {
 	m.ended.Store(true)
-	if mb.opts.CumulativeAcks && (!done || m.part.unsettled.any()) {
+	if mb.opts.CumulativeAcks && (!done || m.part.unsettled.nonEmpty()) {
 		for i := range m.count() {
-			m.part.unsettled.ended(m.Sequence+uint64(i), done)
+			m.part.unsettled.onDeliveryEnded(m.Sequence+uint64(i), done)
 		}
 	}
 	m.part.remove(m)
 	if mb.slotShare != nil {
-		mb.slotShare.ended(m)
+		mb.slotShare.onDeliveryEnded(m)
 	}
-	mb.detachment.ended(m)
-	mb.hosting.ended(m)
-	if mb.resume.carries(m) {
-		if delete(mb.resume.carried, m); mb.sub.connected {
+	mb.detachment.onDeliveryEnded(m)
+	mb.gateway.onDeliveryEnded(m)
+	if mb.resume.isCarriedOver(m) {
+		if delete(mb.resume.carriedOver, m); mb.sub.connected {
 			mb.credit.flushSoon() // its slot joins the window
 		}
 	}

@@ -26,10 +26,10 @@ const detachedPoll = 100 * time.Millisecond
 // tells it the group's position until it finds a leader, across lost connections. The methods that the member calls
 // accept a nil receiver.
 type detachment struct {
-	mb       *member
-	route    *readRoute
-	checking atomic.Bool   // see refused
-	room     chan struct{} // a message has ended
+	mb                *member
+	route             *readRoute
+	checkingIsolation atomic.Bool   // see onRefusal
+	capacityFreed     chan struct{} // signals that a delivery has ended
 
 	// backlog is nil unless the member is detached. Only the session's goroutine uses it, and sets it under the lock.
 	backlog *detached.Backlog
@@ -50,12 +50,12 @@ func (c *Client) lookUpForConsumer(
 	return t, route, err
 }
 
-// newDetachment returns nil if route is.
+// newDetachment returns nil if route is nil.
 func newDetachment(mb *member, route *readRoute) *detachment {
 	if route == nil {
 		return nil
 	}
-	return &detachment{mb: mb, route: route, room: make(chan struct{}, 1)}
+	return &detachment{mb: mb, route: route, capacityFreed: make(chan struct{}, 1)}
 }
 
 func (d *detachment) active() bool { return d != nil && d.backlog != nil }
@@ -68,7 +68,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 	}
 	mb, at := d.mb, &readLink{Conn: l}
 	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
-		at, err = d.route.admit(l)
+		at, err = d.route.tryNode(l)
 	} else if d.active() {
 		err = l.CheckLeader()
 	}
@@ -78,7 +78,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 	case at.role == protocol.NodeLeading:
 		d.attach()
 		return false, nil
-	case !at.holds(&mb.topic, &mb.binding):
+	case !at.hasSameTopic(&mb.topic, &mb.binding):
 		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
 			l.Addr, mb.topic.Name)
 	}
@@ -104,7 +104,7 @@ func (d *detachment) detach(at *readLink) error {
 	mb := d.mb
 	m := mb.subRequest(nil)
 	if m == nil {
-		return errLeft
+		return errLeftGroup
 	}
 	m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
 	m.Flags |= protocol.SubFlagBatches | protocol.SubFlagFollower
@@ -120,15 +120,15 @@ func (d *detachment) detach(at *readLink) error {
 		"node", at.Addr)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for id := range max(mb.grown.of(mb.topic).Partitions, at.topic.Partitions) {
-		if part := mb.part(id); mb.sub.memberID == 0 {
+	for id := range max(mb.partitionCount.applyTo(mb.topic).Partitions, at.topic.Partitions) {
+		if part := mb.ensurePartition(id); mb.sub.memberID == 0 {
 			part.owned = true
-			mb.callbacks.assign(part)
+			mb.callbacks.queueAssign(part)
 		}
 	}
-	unowned := func(r protocol.UnsettledRange) bool { return !mb.part(r.Partition).owned }
+	unowned := func(r protocol.UnsettledRange) bool { return !mb.ensurePartition(r.Partition).owned }
 	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, unowned))
-	mb.acks.ranges, mb.sub.leaveSent = false, false
+	mb.acks.supportsRanges, mb.sub.leaveSent = false, false
 	return nil
 }
 
@@ -144,7 +144,7 @@ func (d *detachment) attach() {
 	d.backlog = nil
 	if mb.sub.memberID == 0 {
 		mb.dropMembership()
-		mb.cancelOrphans()
+		mb.cancelOrphanedHandlers()
 	}
 }
 
@@ -168,7 +168,7 @@ func (d *detachment) read(ctx context.Context, at *readLink) error {
 				break
 			}
 			select {
-			case <-d.room:
+			case <-d.capacityFreed:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
@@ -195,8 +195,8 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 			continue
 		}
 		d.count, d.bytes = d.count+1, d.bytes+m.Size
-		mb.credit.refill() // no broker keeps the other side of that account
-		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.part(partition).epoch}
+		mb.credit.refill() // no broker grants credit while the member is detached
+		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.ensurePartition(partition).epoch}
 		if err := mb.deliver(&next, m); err != nil {
 			return nil, err
 		}
@@ -204,40 +204,42 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 	return messages, nil
 }
 
-// ended frees a message's part of the window. It needs the member's lock.
-func (d *detachment) ended(m *Message) {
+// onDeliveryEnded frees a message's part of the window. It needs the member's lock.
+func (d *detachment) onDeliveryEnded(m *Message) {
 	if !d.active() {
 		return
 	}
 	d.count, d.bytes = d.count-1, d.bytes-int(m.cost)
 	select {
-	case d.room <- struct{}{}:
+	case d.capacityFreed <- struct{}{}:
 	default:
 	}
 }
 
-// takes responds to an ACK or NACK in the broker's place while the member is detached. It needs the member's lock.
-func (d *detachment) takes(a *ackRequest) bool {
+// interceptAck fails an ACK or NACK locally while the member is detached, and reports whether it did. It needs the
+// member's lock.
+func (d *detachment) interceptAck(a *ackRequest) bool {
 	if !d.active() {
 		return false
 	}
-	if a.final() {
+	if a.preventsRedelivery() {
 		d.mb.acks.lost.add(a.m, a.count())
 	}
 	a.notify(errDetached)
 	return true
 }
 
-// refused leaves a leader that refuses ACKs once it has become isolated. Leaving sooner would cost the messages in
-// flight an attempt at every short loss of the quorum. It does not block.
-func (d *detachment) refused(l *link.Conn, refusal *Error) {
+// onRefusal handles a refusal for lack of a quorum. It checks in the background whether the node is isolated, and
+// closes the connection if so. Closing sooner would cost the messages in flight an attempt at every short loss of the
+// quorum.
+func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
 	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) ||
-		d.checking.Swap(true) {
+		d.checkingIsolation.Swap(true) {
 		return
 	}
 	c := d.mb.client
 	c.link.Go(func() {
-		defer d.checking.Store(false)
+		defer d.checkingIsolation.Store(false)
 		if at, err := c.openReadLink(c.ctx, l.Addr, d.mb.topic.Name); err == nil {
 			if at.Close(); at.role == protocol.NodeIsolated {
 				l.Abort(refusal)

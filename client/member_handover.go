@@ -21,11 +21,11 @@ const cancelTicks = 2
 
 // handover is the timing of one REVOKE. It outlives a connection, because the broker's deadline does.
 type handover struct {
-	notice   uint64
-	since    time.Time
-	limit    time.Duration // the group's handover_ms; 0: not set, or not known yet
-	expired  bool
-	timedOut bool // messages were unfinished when it expired
+	noticeID  uint64
+	startedAt time.Time
+	limit     time.Duration // the group's handover_ms; 0: not set, or not known yet
+	expired   bool
+	timedOut  bool // messages were unfinished when it expired
 }
 
 // result tells the broker whether the handover timed out. The partition moves either way.
@@ -36,43 +36,44 @@ func (h *handover) result() protocol.ControlResult {
 	return protocol.ControlOK
 }
 
-// handovers enforces the deadlines of a member's handovers. The member's lock guards it.
-type handovers struct {
-	log      *slog.Logger
-	stats    ConsumerStats
-	fetching bool // fetchHandover is running
+// handoverTracker enforces the deadlines of a member's handovers. The member's lock guards it.
+type handoverTracker struct {
+	log           *slog.Logger
+	stats         ConsumerStats
+	fetchingLimit bool // fetchHandover is running
 }
 
-// check cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE now.
-func (hs *handovers) check(part *assigned, tick uint64) (late bool) {
+// enforceDeadline cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE
+// now.
+func (hs *handoverTracker) enforceDeadline(part *assignedPartition, tick uint64) (late bool) {
 	switch h := &part.handover; {
 	case h.expired:
-	case h.limit > 0 && time.Since(h.since) < h.limit:
+	case h.limit > 0 && time.Since(h.startedAt) < h.limit:
 		return false
 	case h.limit > 0:
-		part.revokeBy = tick + cancelTicks
+		part.revokeDeadline = tick + cancelTicks
 		hs.expire(part)
-	case tick >= part.revokeBy:
+	case tick >= part.revokeDeadline:
 		hs.expire(part)
 	}
-	return tick >= part.revokeBy
+	return tick >= part.revokeDeadline
 }
 
-func (hs *handovers) expire(part *assigned) {
+func (hs *handoverTracker) expire(part *assignedPartition) {
 	h := &part.handover
-	h.expired, h.timedOut = true, part.unfinished()
+	h.expired, h.timedOut = true, part.hasUnfinishedWork()
 	if !h.timedOut {
 		return
 	}
 	hs.stats.HandoverTimeouts++
 	cancelled := hs.cancelHandlers(part)
 	hs.log.Warn("partition handover timed out; unfinished messages will be redelivered. "+
-		"Raise the group's handover_ms to wait longer", "partition", part.global,
-		"waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
+		"Raise the group's handover_ms to wait longer", "partition", part.globalID,
+		"waited", time.Since(h.startedAt).Round(time.Millisecond), "handlers_cancelled", cancelled)
 }
 
 // cancelHandlers cancels the handlers that are running on the partition and returns their number.
-func (hs *handovers) cancelHandlers(part *assigned) (n uint64) {
+func (hs *handoverTracker) cancelHandlers(part *assignedPartition) (n uint64) {
 	part.dropEndedScopes()
 	if n = part.runningHandlers(); n == 0 || len(part.scopes) == 0 {
 		return 0
@@ -85,15 +86,15 @@ func (hs *handovers) cancelHandlers(part *assigned) (n uint64) {
 	return n
 }
 
-// beginHandover starts the clock for part.revoke. handover_ms can change at any time, so it is fetched whenever there
-// is work to wait for.
-func (mb *member) beginHandover(part *assigned) {
-	part.revokeBy = mb.tick + revokeTicks
-	if id := part.revoke.NoticeID; part.handover.notice != id {
-		part.handover = handover{notice: id, since: time.Now()}
+// beginHandover sets the deadline for part.pendingRevoke. handover_ms can change at any time, so it is fetched whenever
+// there is work to wait for.
+func (mb *member) beginHandover(part *assignedPartition) {
+	part.revokeDeadline = mb.tick + revokeTicks
+	if id := part.pendingRevoke.NoticeID; part.handover.noticeID != id {
+		part.handover = handover{noticeID: id, startedAt: time.Now()}
 	}
-	if part.unfinished() && part.handover.limit == 0 && !mb.handovers.fetching {
-		mb.handovers.fetching = true
+	if part.hasUnfinishedWork() && part.handover.limit == 0 && !mb.handovers.fetchingLimit {
+		mb.handovers.fetchingLimit = true
 		go mb.fetchHandover()
 	}
 }
@@ -101,10 +102,10 @@ func (mb *member) beginHandover(part *assigned) {
 // fetchHandover applies the group's handover_ms to the handovers in progress. Without a response they keep the default
 // timing, which is within the deadline of every broker.
 func (mb *member) fetchHandover() {
-	limit, err := mb.client.handoverLimit(mb.abandoned, mb.topic.Name, mb.group)
+	limit, err := mb.client.handoverLimit(mb.handlersCtx, mb.topic.Name, mb.group)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.handovers.fetching = false
+	mb.handovers.fetchingLimit = false
 	if err != nil {
 		if !mb.sub.closing && !errors.Is(err, ErrClosed) {
 			mb.log.Warn("cannot read the group's handover_ms; using the default",
@@ -113,7 +114,7 @@ func (mb *member) fetchHandover() {
 		return
 	}
 	for _, part := range mb.parts {
-		if part.revoke != nil && part.handover.limit == 0 {
+		if part.pendingRevoke != nil && part.handover.limit == 0 {
 			part.handover.limit = limit
 		}
 	}
@@ -149,32 +150,32 @@ func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte
 	return r.Settings, err
 }
 
-// cancelOrphans cancels the handlers of a member that is no longer in the group, because others already have its
-// partitions. In a broadcast group nobody takes over, so the handlers may finish.
-func (mb *member) cancelOrphans() {
+// cancelOrphanedHandlers cancels the handlers of a member that is no longer in the group, because others already have
+// its partitions. In a broadcast group nobody takes over, so the handlers may finish.
+func (mb *member) cancelOrphanedHandlers() {
 	if mb.sub.memberID != 0 || mb.opts.Broadcast {
 		return
 	}
 	for _, part := range mb.parts {
 		if n := mb.handovers.cancelHandlers(part); n > 0 {
 			mb.log.Warn("group membership lost; cancelling running handlers",
-				"partition", part.global, "handlers_cancelled", n)
+				"partition", part.globalID, "handlers_cancelled", n)
 		}
 	}
 }
 
 // handlerScope is the context that the handlers of one Run share on one partition, to avoid allocating one per message.
 type handlerScope struct {
-	run, ctx context.Context
-	cancel   context.CancelCauseFunc
+	parent, ctx context.Context
+	cancel      context.CancelCauseFunc
 }
 
 // handlerContext returns the context for a handler of the partition, derived from run.
-func (mb *member) handlerContext(run context.Context, part *assigned) context.Context {
+func (mb *member) handlerContext(run context.Context, part *assignedPartition) context.Context {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	for _, s := range part.scopes {
-		if s.run == run {
+		if s.parent == run {
 			return s.ctx
 		}
 	}
@@ -184,12 +185,13 @@ func (mb *member) handlerContext(run context.Context, part *assigned) context.Co
 	return ctx
 }
 
-func (part *assigned) dropEndedScopes() {
+func (part *assignedPartition) dropEndedScopes() {
 	part.scopes = slices.DeleteFunc(part.scopes, func(s handlerScope) bool { return s.ctx.Err() != nil })
 }
 
-// interrupted reports whether a handler failed after it was cancelled for a revocation, which is not the message's
-// fault. Any error but ErrReject counts, since drivers and child processes report cancellation in their own ways.
-func interrupted(ctx context.Context, err error) bool {
+// failedByRevocation reports whether a handler failed after it was cancelled for a revocation, which is not the
+// message's fault. Any error but ErrReject counts, since drivers and child processes report cancellation in their own
+// ways.
+func failedByRevocation(ctx context.Context, err error) bool {
 	return err != nil && !errors.Is(err, ErrReject) && errors.Is(context.Cause(ctx), ErrPartitionRevoked)
 }

@@ -7,17 +7,17 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
-// hung returns a message whose handler counts as hung, or nil. Its delivery ended long ago, but the whole partition
-// waits for the handler. A broadcast member never counts as hung: nobody could take over, and its position would be
-// lost.
-func (mb *member) hung() *Message {
+// detectHungHandler returns a message whose handler counts as hung, or nil. Its delivery ended long ago, but the whole
+// partition waits for the handler. A broadcast member never counts as hung: nobody could take over, and its position
+// would be lost.
+func (mb *member) detectHungHandler() *Message {
 	if mb.opts.Broadcast {
 		return nil
 	}
 	limit := mb.lease.length + 2*max(mb.lease.maxProcessing, 1)
 	for _, part := range mb.parts {
 		for i := range part.lanes {
-			if m := part.lanes[i].at.Load(); m != nil && mb.tick-m.startedAt >= limit {
+			if m := part.lanes[i].current.Load(); m != nil && mb.tick-m.startedAt >= limit {
 				mb.dispatch.inbox.noteHung(part.lanes[i], m)
 				return m
 			}
@@ -28,8 +28,8 @@ func (mb *member) hung() *Message {
 
 // suspendIfHung leaves the group if a handler of the Consumer hangs, so that other members get the partitions.
 func (mb *member) suspendIfHung() {
-	m := mb.hung()
-	if mb.sub.leaveSent || m == nil && !mb.dispatch.inbox.hangs() {
+	m := mb.detectHungHandler()
+	if mb.sub.leaveSent || m == nil && !mb.dispatch.inbox.hasHungHandler() {
 		return
 	}
 	if m != nil {
@@ -44,7 +44,7 @@ func (mb *member) suspendIfHung() {
 func (mb *member) awaitHandlers(ctx context.Context) {
 	for ctxtime.Sleep(ctx, mb.client.cfg.Tick) == nil {
 		mb.mu.Lock()
-		idle := !mb.sub.closing && !mb.dispatch.inbox.hangs()
+		idle := !mb.sub.closing && !mb.dispatch.inbox.hasHungHandler()
 		for _, part := range mb.parts {
 			idle = idle && part.runningHandlers() == 0
 		}

@@ -6,27 +6,27 @@ const maxScanSteps = 64 << 10
 // sequenceIndex finds a partition's unfinished messages by sequence. Redeliveries are usually rare, so it scans the
 // list, and keeps a map only while they come in bulk. The member resets it every tick.
 type sequenceIndex struct {
-	steps      int
+	scanSteps  int
 	bySequence map[uint64]*Message
 }
 
 // find returns the message or run that holds a lease on sequence in the list that begins with head, or nil.
 func (x *sequenceIndex) find(head *Message, sequence uint64) *Message {
-	if x.bySequence == nil && x.steps >= maxScanSteps {
+	if x.bySequence == nil && x.scanSteps >= maxScanSteps {
 		x.bySequence = map[uint64]*Message{}
 		for m := head; m != nil; m = m.next {
 			x.add(m)
 		}
 	}
 	if x.bySequence != nil {
-		if m := x.bySequence[sequence]; m != nil && m.holds(sequence) {
+		if m := x.bySequence[sequence]; m != nil && m.holdsLease(sequence) {
 			return m
 		}
 		return nil
 	}
 	for m := head; m != nil; m = m.next {
-		x.steps++
-		if m.holds(sequence) {
+		x.scanSteps++
+		if m.holdsLease(sequence) {
 			return m
 		}
 	}

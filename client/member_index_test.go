@@ -24,8 +24,8 @@ func TestRedeliveries_InBulkEndTheirOwnMessagesWithoutAScanEach(t *testing.T) {
 	mb := r.sole()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	part := mb.part(0)
-	mb.split(nil, part.index.find(part.head, run))
+	part := mb.ensurePartition(0)
+	mb.splitRun(nil, part.index.find(part.head, run))
 	attempts, unfinished := map[uint64]uint16{1: 1, 2: 1, run: 1, last: 3}, 0
 	for m := part.head; m != nil; m = m.next {
 		want, ok := attempts[m.Sequence]
@@ -36,7 +36,7 @@ func TestRedeliveries_InBulkEndTheirOwnMessagesWithoutAScanEach(t *testing.T) {
 			t.Fatalf("attempt %d of message %d is unfinished or cannot be found", m.Attempt, m.Sequence)
 		}
 	}
-	if unfinished != last+1 || part.index.steps > maxScanSteps+2*last {
-		t.Errorf("%d messages are unfinished after %d steps", unfinished, part.index.steps)
+	if unfinished != last+1 || part.index.scanSteps > maxScanSteps+2*last {
+		t.Errorf("%d messages are unfinished after %d steps", unfinished, part.index.scanSteps)
 	}
 }

@@ -14,16 +14,17 @@ const defaultLease = 30 * time.Second
 // leaseTerms is what a member knows of its group's lease.
 type leaseTerms struct {
 	log           *slog.Logger
-	reported      bool   // the broker reports the lease
+	brokerReports bool   // the broker reports the lease
 	maxProcessing uint64 // in ticks
 	// length and renewAfter are in ticks, and at least 3 and 1.
 	length, renewAfter uint64
-	// fast renews a lease that is too short for ticks. It is nil otherwise.
-	fast *time.Timer
+	// fastRenewTimer renews a lease that is too short for ticks. It is nil otherwise.
+	fastRenewTimer *time.Timer
 }
 
-// assume sets the lease, or the default with the most frequent renewals if it is 0 for unknown.
-func (t *leaseTerms) assume(lease time.Duration) {
+// setLength sets the lease and the renewal interval. A lease of 0 means unknown: defaultLease is then assumed, and
+// renewed every tick.
+func (t *leaseTerms) setLength(lease time.Duration) {
 	t.length = uint64(max(cmp.Or(lease, defaultLease), minLease) / time.Second)
 	t.renewAfter = t.length / 3
 	if lease == 0 {
@@ -36,11 +37,11 @@ func (t *leaseTerms) overdue(m *Message, tick uint64) bool {
 	return tick-m.startedAt >= t.maxProcessing
 }
 
-// learn shortens the assumed lease after one expired within held ticks. Otherwise every message that takes as long
-// would expire too. This is only for brokers that do not report the lease.
-func (t *leaseTerms) learn(held uint64) {
+// shortenAfterExpiry lowers the assumed lease after one expired within held ticks. Otherwise every message that takes
+// as long would expire too. It does nothing if the broker reports the lease.
+func (t *leaseTerms) shortenAfterExpiry(held uint64) {
 	shorter := max(held, uint64(minLease/time.Second))
-	if t.reported || shorter >= t.length {
+	if t.brokerReports || shorter >= t.length {
 		return
 	}
 	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
@@ -54,21 +55,21 @@ func (t *leaseTerms) learn(held uint64) {
 
 // onLease applies a LEASE. Unfinished messages have deadlines from the previous lease, so they are renewed at once.
 func (mb *member) onLease(lease time.Duration) {
-	mb.lease.assume(min(lease, cmp.Or(mb.opts.Lease, lease)))
+	mb.lease.setLength(min(lease, cmp.Or(mb.opts.Lease, lease)))
 	mb.renewAll()
-	mb.lease.fast = nil
+	mb.lease.fastRenewTimer = nil
 	if lease >= minLease {
 		return
 	}
 	interval := time.Duration(float64(mb.client.cfg.Tick) * lease.Seconds() / 4)
 	var timer *time.Timer
 	timer = lockedTimer(&mb.mu, func() {
-		if mb.lease.fast == timer {
+		if mb.lease.fastRenewTimer == timer {
 			mb.renewAll()
 			timer.Reset(interval)
 		}
 	})
-	mb.lease.fast = timer
+	mb.lease.fastRenewTimer = timer
 	timer.Reset(interval)
 }
 
@@ -76,8 +77,8 @@ func (mb *member) onLease(lease time.Duration) {
 func (mb *member) renewAll() {
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
-			if mb.dispatch.waits(m) || !mb.lease.overdue(m, mb.tick) {
-				mb.renew(m)
+			if mb.dispatch.isWaiting(m) || !mb.lease.overdue(m, mb.tick) {
+				mb.renewLease(m)
 			}
 		}
 	}
@@ -88,46 +89,47 @@ func (mb *member) renewAll() {
 // deliver decides when the message is redelivered, which never happens in a broadcast group.
 func (mb *member) onExpired(a *ackRequest) {
 	m, part, sequence := a.m, a.m.part, a.sequence()
-	if a.renews() && m.more > 0 && !(m.Active() && m.holds(sequence)) { // the message may have left its run since
+	// The message may have left its run since.
+	if a.isRenewal() && m.extraCount > 0 && !(m.Active() && m.holdsLease(sequence)) {
 		m = part.index.find(part.head, sequence)
 	}
 	if m != nil && m.leasedWith(a.m) {
-		mb.lapse(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
+		mb.expireSequence(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
 	}
-	if a.flags&protocol.AckFlagProgress != 0 && a.held >= mb.lease.length/3 || mb.opts.Broadcast && !a.retried {
-		mb.lease.learn(a.held)
+	if a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.length/3 || mb.opts.Broadcast && !a.retried {
+		mb.lease.shortenAfterExpiry(a.heldTicks)
 		return
 	}
 	if a.retried { // the earlier attempt may have been committed
 		return
 	}
-	if part.expiredAfter == nil || len(part.expiredAfter) >= maxExpired {
+	if part.expiredAfter == nil || len(part.expiredAfter) >= maxExpiredLeases {
 		part.expiredAfter = map[uint64]uint64{}
 	}
-	part.expiredAfter[sequence] = a.held
+	part.expiredAfter[sequence] = a.heldTicks
 }
 
-// maxExpired bounds assigned.expiredAfter.
-const maxExpired = 256
+// maxExpiredLeases bounds assignedPartition.expiredAfter.
+const maxExpiredLeases = 256
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.
-func (mb *member) renewLeases(part *assigned) {
+func (mb *member) renewLeases(part *assignedPartition) {
 	for m := part.head; m != nil; {
 		next := m.next
-		waits := mb.dispatch.waits(m)
+		waits := mb.dispatch.isWaiting(m)
 		if waits {
 			m.startedAt = mb.tick
 		}
-		switch idle := mb.tick - m.renewed; {
+		switch idle := mb.tick - m.renewedAt; {
 		case idle >= mb.lease.length:
 			if !waits {
 				mb.log.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
 					"partition", m.Partition, "sequence", m.Sequence,
 					"attempt", m.Attempt)
 			}
-			mb.end(m, mb.opts.Broadcast)
+			mb.endDelivery(m, mb.opts.Broadcast)
 		case idle >= mb.lease.renewAfter && (waits || !mb.lease.overdue(m, mb.tick)):
-			mb.renew(m)
+			mb.renewLease(m)
 		}
 		m = next
 	}
@@ -135,7 +137,7 @@ func (mb *member) renewLeases(part *assigned) {
 }
 
 // dropEnded removes ended messages from the front of the lanes, where they would pile up while the handlers are busy.
-func (part *assigned) dropEnded() {
+func (part *assignedPartition) dropEnded() {
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.Len() > 0 && !(*queue.Front()).Active(); {
 			queue.Take()

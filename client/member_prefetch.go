@@ -16,24 +16,24 @@ func (mb *member) onMessageRef(payload []byte) error {
 		mb.startPrefetching()
 	}
 	if m.Kind != protocol.RefDeliver {
-		mb.prefetch.onReferral(&m, mb.part(m.Partition))
+		mb.prefetch.onReferral(&m, mb.ensurePartition(m.Partition))
 		return nil
 	}
-	pieces, cost, err := mb.prefetch.take(&m)
+	pieces, cost, err := mb.prefetch.takeLeased(&m)
 	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
-	least := mb.expectRuns(&d)
-	mb.prefetch.owned.Store(least != minBorrowedRun)
+	least := mb.prepareForRuns(&d)
+	mb.prefetch.copyOnArrival.Store(least != minBorrowedRun)
 	for i := 0; err == nil && i < len(pieces); i++ {
 		count := pieces[i].count()
-		err = mb.deliverPiece(d, &pieces[i], cost, count >= least)
+		err = mb.deliverPrefetched(d, &pieces[i], cost, count >= least)
 		d.id += uint64(count)
 	}
 	clear(pieces)
 	return err
 }
 
-// deliverPiece queues prefetched messages, each at the cost that the leader has charged.
-func (mb *member) deliverPiece(d delivery, p *piece, cost int, whole bool) error {
+// deliverPrefetched queues prefetched messages, each at the cost that the leader has charged.
+func (mb *member) deliverPrefetched(d delivery, p *prefetchedRecord, cost int, whole bool) error {
 	switch {
 	case p.run == nil:
 		p.single.Size = cost
@@ -56,12 +56,12 @@ func (mb *member) startPrefetching() {
 	ctx, cancel := context.WithCancel(mb.client.ctx)
 	mb.prefetch = &prefetcher{mu: &mb.mu, sub: &mb.sub, wake: make(chan struct{}, 1), cancel: cancel}
 	mb.credit.prefetch = mb.prefetch
-	f := &followerFetcher{client: mb.client, log: mb.log, topic: mb.topic, binding: &mb.binding, leader: mb.conn.Addr,
-		backlogs: mb.prefetch}
+	f := &followerFetcher{client: mb.client, log: mb.log, topic: mb.topic, binding: &mb.binding, leaderAddr: mb.conn.Addr,
+		prefetcher: mb.prefetch}
 	mb.prefetch.done.Go(func() { f.run(ctx) })
 }
 
-// stopPrefetching follows the end of a connection. It must be called without the lock.
+// stopPrefetching stops the prefetcher after a connection has ended. It must be called without the lock.
 func (mb *member) stopPrefetching() {
 	if p := mb.prefetch; p != nil {
 		p.cancel()

@@ -11,29 +11,29 @@ const maxRenewalsInFlight = 32 << 10
 // renewalQueue yields lease renewals in the order in which they became due, as fast as the broker responds. The
 // protocol renews one message per request, so a run takes many. The member's lock guards it.
 type renewalQueue struct {
-	due      container.Deque[*Message]
-	next     uint64 // the first one's messages below this sequence are done
-	inflight int
+	due          container.Deque[*Message]
+	nextSequence uint64 // where to continue in the run at the front of due
+	inflight     int
 }
 
 // take returns the next renewal, if one may be sent now.
 func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 	for q.due.Len() > 0 && q.inflight < maxRenewalsInFlight {
 		m := *q.due.Front()
-		sequence := max(q.next, m.Sequence)
-		q.next = sequence + 1
-		if sequence > m.last() || !m.Active() {
+		sequence := max(q.nextSequence, m.Sequence)
+		q.nextSequence = sequence + 1
+		if sequence > m.lastSequence() || !m.Active() {
 			q.due.Take()
-			q.next, m.renewalDue, m.renewed = 0, false, tick
-		} else if m.holds(sequence) {
-			return ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
+			q.nextSequence, m.renewalDue, m.renewedAt = 0, false, tick
+		} else if m.holdsLease(sequence) {
+			return ackRequest{m: m, renewalSeq: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
 		}
 	}
 	return a, false
 }
 
-// renew renews the leases of m, now or when earlier renewals have their responses.
-func (mb *member) renew(m *Message) {
+// renewLease renews the leases of m, now or when earlier renewals have their responses.
+func (mb *member) renewLease(m *Message) {
 	if !m.renewalDue {
 		m.renewalDue = true
 		mb.renewals.due.Push(m)

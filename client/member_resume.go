@@ -11,53 +11,53 @@ import (
 // that long too, or for their lease if that is longer.
 const resumeTicks = 10
 
-// resumption carries the started deliveries of a shared group over to the next leader or the restarted broker, so that
-// no other member gets them, or later messages of their keys, while they are being processed. The member's lock guards
-// it.
-type resumption struct {
-	acks   *ackStream
-	credit *creditAccount
-	send   func(ackRequest)
-	end    func(m *Message, done bool)
+// leaseResumption carries the started deliveries of a shared group over to the next leader or the restarted broker, so
+// that no other member gets them, or later messages of their keys, while they are being processed. The member's lock
+// guards it.
+type leaseResumption struct {
+	acks        *ackStream
+	credit      *creditAccount
+	send        func(ackRequest)
+	endDelivery func(m *Message, done bool)
 
-	offered bool // the latest connection has protocol.FeatureResume
-	// carried are the unfinished messages from earlier connections. They take slots, but no credit.
-	carried map[*Message]struct{}
-	parked  []ackRequest // ACKs and NACKs that wait for a connection
-	expiry  *time.Timer  // nil unless deliveries wait for a connection
-	pending int          // requests to resume that have no response yet
+	supported bool // the latest connection has protocol.FeatureResume
+	// carriedOver are the unfinished messages from earlier connections. They take slots, but no credit.
+	carriedOver    map[*Message]struct{}
+	parkedAcks     []ackRequest // ACKs and NACKs that wait for a connection
+	expiry         *time.Timer  // nil unless deliveries wait for a connection
+	pendingResumes int          // requests to resume that have no response yet
 }
 
-// followsLeader reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has
-// used an attempt, so it keeps them only if the broker has sent it away. That holds while it closes too, since its
-// handlers may still run.
-func (mb *member) followsLeader(l *link.Conn, cause error) bool {
+// shouldResume reports whether to keep the started deliveries after l has ended with cause. Except at a gateway, a lost
+// connection has already used an attempt, so they are kept only after a redirect. That also applies while the member
+// closes, since its handlers may still run.
+func (mb *member) shouldResume(l *link.Conn, cause error) bool {
 	switch {
-	case !mb.resume.offered || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
+	case !mb.resume.supported || mb.slotShare == nil || mb.sub.memberID == 0 || mb.sub.leaveSent:
 		return false
-	case mb.hosting != nil: // the gateway of a standalone broker ends with it
+	case mb.gateway != nil: // the gateway of a standalone broker ends with it
 		return l.Broker.Features.Has(protocol.FeatureTransfer) && !mb.sub.closing
 	default:
 		return link.IsRedirect(cause)
 	}
 }
 
-// carryOver keeps the messages that the application has, and the ACKs without a response. A NACK in flight is not
-// repeated, because it could use a second attempt.
-func (mb *member) carryOver() {
+// carryOverDeliveries keeps the messages that the application has, and the ACKs without a response. A NACK in flight is
+// not repeated, because it could use a second attempt.
+func (mb *member) carryOverDeliveries() {
 	r := &mb.resume
-	r.carried = map[*Message]struct{}{}
+	r.carriedOver = map[*Message]struct{}{}
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
 			m.renewalDue = false
-			if !mb.dispatch.waits(m) {
-				r.carried[m] = struct{}{}
+			if !mb.dispatch.isWaiting(m) {
+				r.carriedOver[m] = struct{}{}
 			}
 		}
 	}
 	mb.acks.flush()
-	for i := range mb.acks.retry {
-		if a := &mb.acks.retry[i]; a.detachesLease() {
+	for i := range mb.acks.retryQueue {
+		if a := &mb.acks.retryQueue[i]; a.detachesLease() {
 			r.repeatLater(a)
 		}
 	}
@@ -66,7 +66,7 @@ func (mb *member) carryOver() {
 			r.repeatLater(a)
 		}
 	}
-	if len(r.carried)+len(r.parked) == 0 {
+	if len(r.carriedOver)+len(r.parkedAcks) == 0 {
 		return
 	}
 	var timer *time.Timer
@@ -87,94 +87,95 @@ func (mb *member) carryOver() {
 }
 
 // repeatLater takes over a request of the lost connection, with its waiter.
-func (r *resumption) repeatLater(a *ackRequest) {
-	r.parked = append(r.parked, ackRequest{
-		m: a.m, op: a.op, merged: a.merged, release: a.release, waiter: a.waiter, details: a.details,
+func (r *leaseResumption) repeatLater(a *ackRequest) {
+	r.parkedAcks = append(r.parkedAcks, ackRequest{
+		m: a.m, op: a.op, mergedCount: a.mergedCount, release: a.release, waiter: a.waiter, details: a.details,
 	})
 	a.waiter = nil
 }
 
-func (r *resumption) suspended() bool { return r.expiry != nil }
+func (r *leaseResumption) awaitsConnection() bool { return r.expiry != nil }
 
-func (r *resumption) carries(m *Message) bool {
-	if len(r.carried) == 0 {
+func (r *leaseResumption) isCarriedOver(m *Message) bool {
+	if len(r.carriedOver) == 0 {
 		return false
 	}
-	_, ok := r.carried[m]
+	_, ok := r.carriedOver[m]
 	return ok
 }
 
-// parks keeps a request for the next connection, if deliveries are waiting for one.
-func (r *resumption) parks(a *ackRequest) bool {
-	if !r.suspended() {
+// tryPark keeps a request for the next connection if deliveries are waiting for one, and reports whether they are.
+// Renewals are dropped meanwhile.
+func (r *leaseResumption) tryPark(a *ackRequest) bool {
+	if !r.awaitsConnection() {
 		return false
 	}
-	if a.final() {
+	if a.preventsRedelivery() {
 		r.acks.lost.add(a.m, a.count()) // until it is confirmed
 	}
 	if a.endsDelivery() {
-		r.parked = append(r.parked, *a)
+		r.parkedAcks = append(r.parkedAcks, *a)
 	}
 	return true
 }
 
 // abandon ends the deliveries that wait for a connection.
-func (r *resumption) abandon() {
-	if !r.suspended() {
+func (r *leaseResumption) abandon() {
+	if !r.awaitsConnection() {
 		return
 	}
 	r.expiry.Stop()
-	for m := range r.carried {
-		m.cut = true
-		r.end(m, false)
+	for m := range r.carriedOver {
+		m.connectionLost = true
+		r.endDelivery(m, false)
 	}
 	r.failWaiters()
-	r.expiry, r.parked = nil, nil
+	r.expiry, r.parkedAcks = nil, nil
 }
 
 // failWaiters ends the calls that wait for parked requests. The requests may still be sent.
-func (r *resumption) failWaiters() {
-	for i := range r.parked {
-		r.parked[i].notify(ErrConnectionLost)
-		r.parked[i].waiter = nil
+func (r *leaseResumption) failWaiters() {
+	for i := range r.parkedAcks {
+		r.parkedAcks[i].notify(ErrConnectionLost)
+		r.parkedAcks[i].waiter = nil
 	}
 }
 
-// resume asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that of any
-// renewal.
-func (r *resumption) resume(tick uint64) {
-	if !r.suspended() {
+// resumeLeases asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that
+// of any renewal.
+func (r *leaseResumption) resumeLeases(tick uint64) {
+	if !r.awaitsConnection() {
 		return
 	}
 	r.expiry.Stop()
-	parked := r.parked
-	r.expiry, r.parked = nil, nil
-	for m := range r.carried {
-		m.renewed = tick
-		r.request(m, m.Sequence)
+	parked := r.parkedAcks
+	r.expiry, r.parkedAcks = nil, nil
+	for m := range r.carriedOver {
+		m.renewedAt = tick
+		r.requestLease(m, m.Sequence)
 	}
 	for _, a := range parked {
 		for i := range a.count() {
-			r.request(a.m, a.m.Sequence+uint64(i))
+			r.requestLease(a.m, a.m.Sequence+uint64(i))
 		}
 		r.send(a)
 	}
 }
 
-func (r *resumption) request(m *Message, sequence uint64) {
+func (r *leaseResumption) requestLease(m *Message, sequence uint64) {
 	const flags = protocol.AckFlagProgress | protocol.AckFlagResume
-	r.pending++
-	r.send(ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: flags})
+	r.pendingResumes++
+	r.send(ackRequest{m: m, renewalSeq: sequence, op: protocol.OpAck, flags: flags})
 }
 
 // onResponse opens the credit window after the last response, which tells the leader that the member is back.
-func (r *resumption) onResponse(a *ackRequest, refusal *protocol.Error) {
+func (r *leaseResumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
-		r.end(a.m, false)
+		r.endDelivery(a.m, false)
 	}
-	r.pending--
-	if r.pending == 0 {
+	r.pendingResumes--
+	if r.pendingResumes == 0 {
 		r.credit.sendWindow()
-		r.credit.fit()
+		r.credit.fitWindowToSlots()
 	}
 }

@@ -16,49 +16,49 @@ import (
 // which give it to the application.
 const (
 	minBorrowedRun = 2
-	minOwnedRun    = takeBatch + 1
+	minOwnedRun    = claimBatchSize + 1
 )
 
 // count returns how many messages m stands for.
-func (m *Message) count() int { return 1 + int(m.more) }
+func (m *Message) count() int { return 1 + int(m.extraCount) }
 
-// last returns the sequence of m's last message.
-func (m *Message) last() uint64 { return m.Sequence + uint64(m.more) }
+// lastSequence returns the sequence of m's last message.
+func (m *Message) lastSequence() uint64 { return m.Sequence + uint64(m.extraCount) }
 
-// deliveryOf returns the delivery id of a message that was leased together with m.
-func (m *Message) deliveryOf(sequence uint64) uint64 { return m.deliveryID + sequence - m.Sequence }
+// deliveryIDOf returns the delivery id of a message that was leased together with m.
+func (m *Message) deliveryIDOf(sequence uint64) uint64 { return m.deliveryID + sequence - m.Sequence }
 
 // leasedWith reports whether the delivery ids of m and other are as far apart as their sequences.
 func (m *Message) leasedWith(other *Message) bool {
-	return m.deliveryID == other.deliveryOf(m.Sequence) && m.ownershipEpoch == other.ownershipEpoch
+	return m.deliveryID == other.deliveryIDOf(m.Sequence) && m.ownershipEpoch == other.ownershipEpoch
 }
 
-// holds reports whether sequence is one of m's messages and has not lapsed.
-func (m *Message) holds(sequence uint64) bool {
-	return m.Sequence <= sequence && sequence <= m.last() && !m.lapsed[sequence]
+// holdsLease reports whether sequence is one of m's messages and its lease has not expired.
+func (m *Message) holdsLease(sequence uint64) bool {
+	return m.Sequence <= sequence && sequence <= m.lastSequence() && !m.expiredSeqs[sequence]
 }
 
-// lapse is end for one message of m. The others of a run keep their leases. A worker may be reading the run, so the
-// message is only marked, and split ends it.
-func (mb *member) lapse(m *Message, sequence uint64, done bool) {
-	if m.more > 0 && m.Active() {
-		if m.lapsed == nil {
-			m.lapsed = map[uint64]bool{}
+// expireSequence ends the delivery of one message of m. The others of a run keep their leases. A worker may be reading
+// the run, so the message is only marked, and splitRun ends it.
+func (mb *member) expireSequence(m *Message, sequence uint64, done bool) {
+	if m.extraCount > 0 && m.Active() {
+		if m.expiredSeqs == nil {
+			m.expiredSeqs = map[uint64]bool{}
 		}
-		m.lapsed[sequence] = true
-		if len(m.lapsed) < m.count() {
+		m.expiredSeqs[sequence] = true
+		if len(m.expiredSeqs) < m.count() {
 			return
 		}
 	}
-	mb.end(m, done)
+	mb.endDelivery(m, done)
 }
 
 // splitFront splits a run that was taken from the front of a lane. If it can fill batch and remain a run, it does so.
 // Otherwise its messages replace it in the lane. The result is the number of messages in batch.
 func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 	m.run.Detach() // if it arrived for RunBatch
-	if m.lapsed != nil || m.count() < len(batch)+2 {
-		for _, single := range slices.Backward(mb.split(make([]*Message, 0, takeBatch+1), m)) {
+	if m.expiredSeqs != nil || m.count() < len(batch)+2 {
+		for _, single := range slices.Backward(mb.splitRun(make([]*Message, 0, claimBatchSize+1), m)) {
 			l.queue.PushFront(single)
 		}
 		return 0
@@ -67,22 +67,22 @@ func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 	return len(mb.splitOff(batch[:0], m, len(batch)))
 }
 
-// expectRuns returns the size of the smallest batch of a delivery that is kept whole, and widens the window for
+// prepareForRuns returns the size of the smallest batch of a delivery that is kept whole, and widens the window for
 // RunBatch. A shared group counts slots, and ParallelKeys chooses lanes, for each message.
-func (mb *member) expectRuns(d *delivery) (least int) {
+func (mb *member) prepareForRuns(d *delivery) (least int) {
 	switch in := mb.dispatch.inbox; {
-	case mb.dispatch.shared || mb.dispatch.lanes > 1 || d.attempt != 1 || mb.hosting != nil:
+	case mb.dispatch.shared || mb.dispatch.laneCount > 1 || d.attempt != 1 || mb.gateway != nil:
 		return math.MaxInt
-	case in.borrowers.Load() == 0:
+	case in.batchRunners.Load() == 0:
 		return minOwnedRun
-	case in.widens:
-		mb.credit.widen()
+	case in.mayWidenWindow:
+		mb.credit.widenWindow()
 	}
 	return minBorrowedRun
 }
 
-// nextRun returns the next record if it is a batch of at least least messages. For workers other than RunBatch, which
-// need the lock every few microseconds, it releases the lock while it verifies and copies the batch.
+// nextRun returns the next record as a run, or nil if it has fewer than least messages. For workers other than
+// RunBatch, which need the lock every few microseconds, it releases the lock while it verifies and copies the batch.
 func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 	if s.NextCount() < least {
 		return nil
@@ -101,27 +101,28 @@ func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
 
 // deliverRun is deliver for a run.
 func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
-	part, err := mb.receive(d, run.Count(), cost)
+	part, err := mb.admitDelivery(d, run.Count(), cost)
 	if part == nil {
 		run.Release()
 		return err
 	}
-	m := &Message{Sequence: run.Sequence(), run: run, more: uint16(run.Count() - 1)}
+	m := &Message{Sequence: run.Sequence(), run: run, extraCount: uint16(run.Count() - 1)}
 	mb.enqueue(part, d, m, cost)
 	return nil
 }
 
-// nth fills an empty message with the delivery of a run's message i, without its content, and returns it.
-func (m *Message) nth(i int, to *Message) *Message {
+// copyDelivery copies the delivery state of the run's message i, but not its content, into the empty message to, and
+// returns that.
+func (m *Message) copyDelivery(i int, to *Message) *Message {
 	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
 	to.part, to.deliveryID, to.ownershipEpoch = m.part, m.deliveryID+uint64(i), m.ownershipEpoch
-	to.startedAt, to.renewed, to.cut = m.startedAt, m.renewed, m.cut
+	to.startedAt, to.renewedAt, to.connectionLost = m.startedAt, m.renewedAt, m.connectionLost
 	return to
 }
 
-// split appends the messages of m to list. If m is a run they take over its buffer, which is then never reused.
-func (mb *member) split(list []*Message, m *Message) []*Message {
-	if m.more == 0 {
+// splitRun appends the messages of m to list. If m is a run they take over its buffer, which is then never reused.
+func (mb *member) splitRun(list []*Message, m *Message) []*Message {
+	if m.extraCount == 0 {
 		return append(list, m)
 	}
 	if m.run == nil { // it was malformed
@@ -134,16 +135,16 @@ func (mb *member) split(list []*Message, m *Message) []*Message {
 // cost and its place among the unfinished messages. m keeps the rest, if there is any.
 func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	s := m.run.Scanner()
-	first, cost, turn, active := len(list), m.cost, m.turn.Load(), m.Active()
+	first, cost, stage, active := len(list), m.cost, m.stage.Load(), m.Active()
 	for i := 0; i < n && s.Next(); i++ {
-		single := m.nth(i, carve(&mb.arena.messages))
+		single := m.copyDelivery(i, allocFromBlock(&mb.arena.messages))
 		mb.arena.setContent(single, &s.Stored)
 		single.cost = min(uint32(s.Size), cost)
-		if i == int(m.more) {
+		if i == int(m.extraCount) {
 			single.cost = cost // a referred run is charged by an average size
 		}
-		if turn != 0 || !active {
-			single.turn.Store(turn)
+		if stage != 0 || !active {
+			single.stage.Store(stage)
 			single.ended.Store(!active)
 		}
 		list, cost = append(list, single), cost-single.cost
@@ -162,17 +163,17 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	if n < m.count() {
 		m.run.Advance(&s)
 		m.Sequence, m.deliveryID = m.Sequence+uint64(n), m.deliveryID+uint64(n)
-		m.more, m.cost = m.more-uint16(n), cost
+		m.extraCount, m.cost = m.extraCount-uint16(n), cost
 	} else {
 		m.run = nil
 		m.ended.Store(true)
 		m.part.remove(m)
 	}
-	for sequence := range m.lapsed {
-		mb.end(singles[sequence-m.Sequence], mb.opts.Broadcast)
+	for sequence := range m.expiredSeqs {
+		mb.endDelivery(singles[sequence-m.Sequence], mb.opts.Broadcast)
 	}
 	for i := 0; m.renewalDue && i < len(singles); i++ {
-		mb.renew(singles[i])
+		mb.renewLease(singles[i])
 	}
 	return list
 }
@@ -180,12 +181,12 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 // dropMalformed ends a run whose checksums match but whose messages cannot be decoded. Their leases expire.
 func (mb *member) dropMalformed(m *Message, cause error) {
 	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
-	m.run, m.cut = nil, false
-	mb.end(m, false)
+	m.run, m.connectionLost = nil, false
+	mb.endDelivery(m, false)
 }
 
 // insert adds messages to the unfinished ones before next, or at the end if that is nil.
-func (part *assigned) insert(next *Message, messages ...*Message) {
+func (part *assignedPartition) insert(next *Message, messages ...*Message) {
 	back := &part.tail
 	if next != nil {
 		back = &next.prev
@@ -205,7 +206,7 @@ func (part *assigned) insert(next *Message, messages ...*Message) {
 }
 
 // remove takes m out of the unfinished messages.
-func (part *assigned) remove(m *Message) {
+func (part *assignedPartition) remove(m *Message) {
 	part.index.remove(m)
 	if m.prev == nil {
 		part.head = m.next
@@ -221,4 +222,4 @@ func (part *assigned) remove(m *Message) {
 }
 
 // idle reports whether the partition has no unfinished messages.
-func (part *assigned) idle() bool { return part.head == nil }
+func (part *assignedPartition) idle() bool { return part.head == nil }

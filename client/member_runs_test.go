@@ -50,7 +50,7 @@ func (r *batchRun) locked(f func(*member)) {
 }
 
 // stopCreditTimer keeps creditDelay from passing.
-func (r *batchRun) stopCreditTimer() { r.locked(func(mb *member) { mb.credit.armed = true }) }
+func (r *batchRun) stopCreditTimer() { r.locked(func(mb *member) { mb.credit.timerArmed = true }) }
 
 func (r *batchRun) requireCreditBytes(t *testing.T, want int) {
 	t.Helper()
@@ -71,7 +71,8 @@ func TestRuns_AreSplitOnDemandAndTheirValuesOutliveTheBuffers(t *testing.T) {
 	r := startReceiving(t, ConsumerOptions{CreditCount: maxCreditCount})
 	var kept []*Message
 	size := 0
-	for _, count := range []int{5000, 5000, 5000, takeBatch, takeBatch + 1, takeBatch + 2, 2*takeBatch + 1, 65} {
+	for _, count := range []int{5000, 5000, 5000, claimBatchSize, claimBatchSize + 1, claimBatchSize + 2,
+		2*claimBatchSize + 1, 65} {
 		first := uint64(len(kept) + 1)
 		frame := runFrame(first, count, 1)
 		h, _ := batch.ParseHeader(frame.Records[56:])
@@ -79,7 +80,7 @@ func TestRuns_AreSplitOnDemandAndTheirValuesOutliveTheBuffers(t *testing.T) {
 		r.deliver(frame)
 		kept = append(kept, r.take(t, first, 1)...)
 		r.locked(func(mb *member) {
-			if n := mb.part(0).lanes[0].queue.Len(); n > takeBatch {
+			if n := mb.ensurePartition(0).lanes[0].queue.Len(); n > claimBatchSize {
 				t.Errorf("%d messages were made ahead of time", n)
 			}
 		})
@@ -109,8 +110,8 @@ func TestBacklog_ReturnsCreditByTheSizeOfTheWindow(t *testing.T) {
 		}
 		r.locked(func(mb *member) {
 			for i, m := range messages {
-				if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck}); mb.credit.due != (i+1 == c.want) {
-					t.Fatalf("%s: after %d messages, credit is due: %t (%v)", name, i+1, mb.credit.due, err)
+				if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck}); mb.credit.flushDue != (i+1 == c.want) {
+					t.Fatalf("%s: after %d messages, credit is due: %t (%v)", name, i+1, mb.credit.flushDue, err)
 				}
 			}
 		})
@@ -155,7 +156,7 @@ func TestMergedAcks_SkipUnfinishedMessagesAndAreRepeatedOrReportedWhole(t *testi
 	r.deliver(runFrame(1, 100, 1))
 	r.ackAll(t, slices.Delete(r.take(t, 1, 50), 20, 21))
 	r.await(t, "two requests are refused", func(mb *member) bool {
-		return len(mb.acks.retry) == 2 && mb.acks.retrying == 49
+		return len(mb.acks.retryQueue) == 2 && mb.acks.retryingCount == 49
 	})
 	r.renewAndWait(t)
 	r.requireAcked(t, slices.Delete(sequences(1, 50), 20, 21), 49)
@@ -172,7 +173,7 @@ func TestMergedAcks_SkipUnfinishedMessagesAndAreRepeatedOrReportedWhole(t *testi
 
 func TestRenewals_ARefusalFindsItsMessageAfterTheRunWasSplit(t *testing.T) {
 	t.Parallel()
-	for _, expired := range []uint64{2, takeBatch + 2} {
+	for _, expired := range []uint64{2, claimBatchSize + 2} {
 		r := startReceiving(t, ConsumerOptions{})
 		r.broker.hook(refuseRenewal(expired))
 		r.deliver(runFrame(1, 100, 1))
@@ -180,9 +181,9 @@ func TestRenewals_ARefusalFindsItsMessageAfterTheRunWasSplit(t *testing.T) {
 		var messages []*Message
 		r.gate.during(t, r.broker, &r.sole().mu, &r.sole().sub.out, func() {
 			r.sole().onTick()
-			messages = r.take(t, 1, takeBatch)
+			messages = r.take(t, 1, claimBatchSize)
 		})
-		r.await(t, "the renewals have their responses", func(mb *member) bool { return !mb.acks.pending() })
+		r.await(t, "the renewals have their responses", func(mb *member) bool { return !mb.acks.hasPending() })
 		rest := make([]*Message, 100)
 		n, _ := r.Receive(testContext(t), rest)
 		r.ackAll(t, slices.DeleteFunc(append(messages, rest[:n]...), func(m *Message) bool { return !m.Active() }))

@@ -16,11 +16,11 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if progress, err := mb.detachment.serve(ctx, l); err != nil {
 		return progress, err
 	}
-	if err := mb.grown.bind(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
+	if err := mb.partitionCount.bindTopic(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
 		return false, err
 	}
 	if err := mb.subscribe(l); err != nil {
-		if errors.Is(err, errLeft) {
+		if errors.Is(err, errLeftGroup) {
 			<-ctx.Done() // Close ends it
 		}
 		return false, err
@@ -33,17 +33,17 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		if mb.onTick() {
 			mb.client.link.Waiting(l)
 		}
-		if query := mb.grown.query(l, mb.topic.ID, &mb.binding); query != nil {
+		if query := mb.partitionCount.pollFrame(l, mb.topic.ID, &mb.binding); query != nil {
 			mb.mu.Lock()
 			mb.sub.send(func(dst []byte) []byte { return append(dst, query...) })
 			mb.mu.Unlock()
 		}
 	})
-	err = mb.read(ctx, l)
+	err = mb.readFrames(ctx, l)
 	ticker.stop()
 	l.Close()
 	mb.stopPrefetching()
-	mb.disconnect(func() bool { return mb.followsLeader(l, err) })
+	mb.disconnect(func() bool { return mb.shouldResume(l, err) })
 	<-written
 	if errors.Is(err, link.ErrReconnect) {
 		mb.forgetMember()
@@ -61,7 +61,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 	for {
 		m := mb.subRequest(settings)
 		if m == nil {
-			return errLeft
+			return errLeftGroup
 		}
 		if batched {
 			m.Flags |= protocol.SubFlagBatches
@@ -75,13 +75,13 @@ func (mb *member) subscribe(l *link.Conn) error {
 		if !resumes {
 			m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
 		}
-		if leases && mb.hosting != nil && m.Flags&protocol.SubFlagShared == 0 {
-			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessage) // see hosting.window
+		if leases && mb.gateway != nil && m.Flags&protocol.SubFlagShared == 0 {
+			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessage) // see gatewayState.creditWindow
 		}
-		if batched && mb.hosting != nil {
+		if batched && mb.gateway != nil {
 			m.Flags |= protocol.SubFlagPlain // so that a frame's length gives the memory that it needs
 		} else if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) &&
-			mb.client.options.reads != ReadLeader {
+			mb.client.options.readPreference != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
 			if l.Broker.Features.Has(protocol.FeatureNackDetails) {
 				m.Flags |= protocol.SubFlagRefsSkipRedriven
@@ -92,7 +92,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		result, err := l.Await(protocol.OpSub)
 		if err != nil {
-			if mb.becomeShared(err) {
+			if mb.trySwitchToShared(err) {
 				continue
 			}
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
@@ -117,28 +117,28 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.acks.ranges, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
-		mb.acks.detaches = leases && l.Broker.Features.Has(protocol.FeatureSettle)
-		if mb.lease.reported && !leases { // as can happen during a rolling upgrade
-			mb.lease.assume(mb.opts.Lease)
+		mb.acks.supportsRanges, mb.acks.supportsDetails = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
+		mb.acks.supportsDetach = leases && l.Broker.Features.Has(protocol.FeatureSettle)
+		if mb.lease.brokerReports && !leases { // as can happen during a rolling upgrade
+			mb.lease.setLength(mb.opts.Lease)
 		}
-		mb.lease.reported = leases
-		mb.resume.offered = resumes
+		mb.lease.brokerReports = leases
+		mb.resume.supported = resumes
 		if !resumes {
 			mb.resume.abandon()
 		}
-		mb.sub.join(&r, leases)
+		mb.sub.onJoined(&r, leases)
 		mb.credit.reset()
-		if mb.hosting.onDemand() {
+		if mb.gateway.controlsWindow() {
 			mb.credit.startOnDemand(int(m.CreditCount), int(m.CreditBytes))
 		}
-		mb.resume.resume(mb.tick)
+		mb.resume.resumeLeases(mb.tick)
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
 			clear(mb.acks.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
 		}
 		if mb.dispatch.shared {
-			mb.credit.fit() // a shared group sends nothing until it has a window
+			mb.credit.fitWindowToSlots() // a shared group sends nothing until it has a window
 		}
 		mb.credit.pull() // after a rejoin there is something to pull at once
 		return nil
@@ -155,8 +155,8 @@ func (mb *member) hasJoined() bool {
 	}
 }
 
-// errLeft ends a connection on which a closing member would join the group only to leave it.
-var errLeft = errors.New("client: the consumer has left its group")
+// errLeftGroup ends a connection on which a closing member would join the group only to leave it.
+var errLeftGroup = errors.New("client: the consumer has left its group")
 
 // subRequest returns the SUB to join or rejoin, or nil if the member is closing and not in the group. settings are sent
 // only when joining, because only then can the group be new.
@@ -176,10 +176,10 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.share.consumerID != 0 {
 		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.share.consumerID
 	}
-	if mb.hosting != nil {
+	if mb.gateway != nil {
 		m.Flags, m.CreditCount = m.Flags|protocol.SubFlagHosted, uint16(mb.opts.CreditCount)
 	}
-	if mb.resume.suspended() {
+	if mb.resume.awaitsConnection() {
 		m.Flags |= protocol.SubFlagResume
 	}
 	if !mb.opts.Pull {
@@ -207,7 +207,7 @@ func (mb *member) forgetMember() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.dropMembership()
-	mb.cancelOrphans()
+	mb.cancelOrphanedHandlers()
 }
 
 // dropMembership marks every partition as lost.
@@ -217,7 +217,7 @@ func (mb *member) dropMembership() {
 	for _, part := range mb.parts {
 		part.owned = false
 	}
-	mb.callbacks.revokeAll(mb.parts, true)
+	mb.callbacks.queueRevokeAll(mb.parts, true)
 	mb.changed.Broadcast()
 }
 
@@ -228,45 +228,45 @@ func (mb *member) disconnect(resumable func() bool) {
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
 	mb.sub.out.Halt()
-	mb.resume.carried, mb.resume.pending = nil, 0
+	mb.resume.carriedOver, mb.resume.pendingResumes = nil, 0
 	if resumable() {
-		mb.carryOver()
+		mb.carryOverDeliveries()
 	}
-	if mb.hosting != nil {
-		mb.hosting.returning = false
+	if mb.gateway != nil {
+		mb.gateway.releasingQueued = false
 	}
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; {
 			next := m.next
-			if !mb.resume.carries(m) {
-				m.cut = true
-				mb.end(m, false)
+			if !mb.resume.isCarriedOver(m) {
+				m.connectionLost = true
+				mb.endDelivery(m, false)
 			}
 			m = next
 		}
 		part.dropEnded()
 		part.setRevoke(nil)
-		part.rejects, part.expiredAfter = 0, nil
+		part.pendingRejects, part.expiredAfter = 0, nil
 	}
-	if mb.share.sole {
-		mb.dispatch.inbox.emptyChannel()
+	if mb.share.onlyMember {
+		mb.dispatch.inbox.drainChannel()
 	}
-	mb.cancelOrphans()
+	mb.cancelOrphanedHandlers()
 	mb.acks.disconnect()
-	mb.renewals, mb.lease.fast = renewalQueue{}, nil
+	mb.renewals, mb.lease.fastRenewTimer = renewalQueue{}, nil
 	mb.changed.Broadcast()
 }
 
-// read handles frames until the connection breaks. The lock is taken once per batch of received frames.
-func (mb *member) read(ctx context.Context, l *link.Conn) error {
+// readFrames handles frames until the connection breaks. The lock is taken once per batch of received frames.
+func (mb *member) readFrames(ctx context.Context, l *link.Conn) error {
 	for {
-		reserved, err := mb.hosting.reserve(ctx, l)
+		reserved, err := mb.gateway.reserveMemory(ctx, l)
 		if err != nil {
 			return err
 		}
 		op, payload, err := l.Next()
 		if err != nil {
-			mb.hosting.unreserve(reserved)
+			mb.gateway.releaseMemory(reserved)
 			return err
 		}
 		mb.mu.Lock()
@@ -278,16 +278,16 @@ func (mb *member) read(ctx context.Context, l *link.Conn) error {
 				break
 			}
 		}
-		mb.hosting.advance()
+		mb.gateway.afterFrames()
 		mb.mu.Unlock()
-		mb.hosting.unreserve(reserved)
+		mb.gateway.releaseMemory(reserved)
 		if err != nil {
 			return err
 		}
 	}
 }
 
-// onFrame handles one frame from the broker, which lies in the buffer of from. An error ends the connection.
+// onFrame handles one frame from the broker. from owns the payload's buffer. An error ends the connection.
 func (mb *member) onFrame(op protocol.Op, payload []byte, from batch.Owner) error {
 	switch op {
 	case protocol.OpMsg:
@@ -326,7 +326,7 @@ func (mb *member) onFrame(op protocol.Op, payload []byte, from batch.Owner) erro
 		if ok.RequestOp == protocol.OpAckRanges {
 			return mb.onRangesResponse(ok.Result)
 		}
-		if mb.grown.takes(op, payload) {
+		if mb.partitionCount.consumeResponse(op, payload) {
 			return nil
 		}
 		return mb.onResponse(ok.RequestOp, nil)
@@ -359,7 +359,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 			}
 		}
 		mb.client.link.Refused(mb.conn, refusal.Code)
-		mb.detachment.refused(mb.conn, refusal)
+		mb.detachment.onRefusal(mb.conn, refusal)
 	}
 	switch op {
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
@@ -376,19 +376,19 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	case protocol.OpCredit:
 		mb.credit.onResponse(refusal)
 	case protocol.OpHeartbeat:
-		mb.sub.heartbeats--
-		if mb.sub.heartbeats == 0 && mb.sub.suspended { // no heartbeat follows LEAVE
+		mb.sub.pendingHeartbeats--
+		if mb.sub.pendingHeartbeats == 0 && mb.sub.suspended { // no heartbeat follows LEAVE
 			return link.ErrReconnect
 		}
 		leaveRefused := mb.sub.closing && mb.sub.leaveSent && refusal != nil
 		if leaveRefused && mb.client.link.ShouldLeave(refusal) {
 			return refusal // LEAVE is not committed, so it is sent again to the next leader
 		}
-		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.heartbeats <= 0 {
+		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.pendingHeartbeats <= 0 {
 			mb.sub.leaveSent = false // the broker has not seen it: the next tick sends it again
 			return nil
 		}
-		if mb.sub.closing && mb.sub.heartbeats <= 0 { // no heartbeat follows LEAVE
+		if mb.sub.closing && mb.sub.pendingHeartbeats <= 0 { // no heartbeat follows LEAVE
 			if mb.sub.leaveSent {
 				mb.sub.memberID = 0 // this was the response to LEAVE
 			}
@@ -432,7 +432,7 @@ func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group
 func (mb *member) Urgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return (mb.opts.Broadcast || mb.resume.suspended()) && mb.sub.memberID != 0
+	return (mb.opts.Broadcast || mb.resume.awaitsConnection()) && mb.sub.memberID != 0
 }
 
 // Ended implements link.Session.
@@ -441,19 +441,19 @@ func (mb *member) Ended(err error) {
 	if !errors.Is(err, ErrClosed) {
 		mb.err = err
 	}
-	if mb.share.sole {
-		mb.dispatch.inbox.end(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
+	if mb.share.onlyMember {
+		mb.dispatch.inbox.stopWithError(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
 	mb.stopLocked()
 	mb.resume.abandon()
-	mb.callbacks.revokeAll(mb.parts, true)
+	mb.callbacks.queueRevokeAll(mb.parts, true)
 	if mb.slotShare != nil {
 		mb.slotShare.close()
 	}
 	mb.finished = true
 	mb.callbacks.end()
 	mb.mu.Unlock()
-	mb.abandon()
+	mb.abandonHandlers()
 	mb.credit.timer.Stop()
 	mb.markJoined()
 }
@@ -470,25 +470,25 @@ func (mb *member) logUndeliverable(cause error) {
 // raiseCredit enlarges the window for a message that exceeds it.
 func (mb *member) raiseCredit(cause error) {
 	mb.log.Warn("raising the credit window for a large message", "cause", cause)
-	mb.credit.replace(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessage))
+	mb.credit.replaceWindow(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessage))
 }
 
-// becomeShared reports whether the refusal of a SUB says that the group is shared, and prepares to subscribe again. A
-// member that has joined before keeps its kind: its group was replaced by another.
-func (mb *member) becomeShared(refusal error) bool {
+// trySwitchToShared reports whether the refusal of a SUB says that the group is shared, and prepares to subscribe
+// again. A member that has joined before keeps its kind: its group was replaced by another.
+func (mb *member) trySwitchToShared(refusal error) bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if mb.dispatch.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	mb.dispatch.shared, mb.dispatch.lanes, mb.slotShare = true, 1, newSlotShare(mb)
+	mb.dispatch.shared, mb.dispatch.laneCount, mb.slotShare = true, 1, newSlotShare(mb)
 	mb.credit.slotShare = mb.slotShare
 	return true
 }
 
 // OutlastsDenial implements link.DenialTolerant.
 func (mb *member) OutlastsDenial(err error) bool {
-	return mb.share.foreign && mb.hasJoined() && deniesClient(err)
+	return mb.share.foreignDeadLetters && mb.hasJoined() && deniesClient(err)
 }
 
 func (mb *member) onPullResponse(refusal *protocol.Error) {
@@ -496,7 +496,7 @@ func (mb *member) onPullResponse(refusal *protocol.Error) {
 	switch {
 	case refusal == nil:
 		mb.credit.pull()
-	case refusal.Code == protocol.CodeNoCredit && mb.credit.sent.Len() > 0:
+	case refusal.Code == protocol.CodeNoCredit && mb.credit.inflight.Len() > 0:
 		mb.credit.pull() // credit was returned while this PULL was in flight, so nothing else would ask again
 	case refusal.Code == protocol.CodeMessageExceedsCredit:
 		mb.raiseCredit(refusal)

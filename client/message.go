@@ -31,24 +31,24 @@ type Message struct {
 	Redriven bool
 
 	// The small fields come first and share words, because allocating this struct is much of a delivery's cost.
-	renewalDue bool // it waits in the renewalQueue
-	cut        bool // its connection was lost, and it has not been acknowledged since
-	timeType   batch.TimeType
-	more       uint16 // further messages, if this is a run; see member_runs.go
-	charged    bool   // it counts against the MemoryLimit
-	cost       uint32
-	ended      atomic.Bool
+	renewalDue     bool // it waits in the renewalQueue
+	connectionLost bool // its connection was lost, and it has not been acknowledged since
+	timeType       batch.TimeType
+	extraCount     uint16 // further messages, if this is a run; see member_runs.go
+	memoryCharged  bool   // it counts against the MemoryLimit
+	cost           uint32
+	ended          atomic.Bool
 
 	properties     *rawProperties // nil if there are none
 	storedAtMs     int64
-	part           *assigned
+	part           *assignedPartition
 	deliveryID     uint64
 	ownershipEpoch uint64
 	run            *batch.Run      // the content of a run, until it is finished
-	lapsed         map[uint64]bool // the sequences in a run whose delivery the broker has ended
-	turn           atomic.Uint64   // how far the application has got with it; see begun
+	expiredSeqs    map[uint64]bool // the sequences in a run whose delivery the broker has ended
+	stage          atomic.Uint64   // the application's progress with it; see stageRunning
 	startedAt      uint64          // the tick at which the application got it; advances while it waits
-	renewed        uint64          // tick of the last PROGRESS, or of the delivery
+	renewedAt      uint64          // tick of the last PROGRESS, or of the delivery
 	prev, next     *Message        // in part's list of unfinished messages
 }
 
@@ -68,23 +68,23 @@ func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 // others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
 // redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.part.member.finish(ackRequest{m: m, op: protocol.OpAck})
+	return m.part.member.finishMessage(ackRequest{m: m, op: protocol.OpAck})
 }
 
 // AckSync acknowledges the message and waits until the broker has committed that. ErrUnknownDelivery means that the
 // broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
 func (m *Message) AckSync(ctx context.Context) error {
-	answer := make(chan error, 1)
-	return awaitAnswer(ctx, answer, m.part.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}))
+	response := make(chan error, 1)
+	return awaitResponse(ctx, response, m.part.member.finishMessage(ackRequest{m: m, op: protocol.OpAck, waiter: response}))
 }
 
-// awaitAnswer waits for the response to an ACK or NACK, unless sending it has failed with err.
-func awaitAnswer(ctx context.Context, answer <-chan error, err error) error {
+// awaitResponse waits for the response to an ACK or NACK, unless sending it has failed with err.
+func awaitResponse(ctx context.Context, response <-chan error, err error) error {
 	if err != nil {
 		return err
 	}
 	select {
-	case err := <-answer:
+	case err := <-response:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -110,7 +110,7 @@ func (m *Message) Progress() error {
 		return ErrDeliveryEnded
 	}
 	m.startedAt = mb.tick
-	mb.renew(m)
+	mb.renewLease(m)
 	return nil
 }
 
@@ -132,18 +132,19 @@ func (m *Message) Release() error {
 	switch {
 	case m.ended.Load() || mb.sub.leaveSent:
 		return ErrDeliveryEnded
-	case !mb.sub.leases:
+	case !mb.sub.supportsLeases:
 		return errNoRelease
 	}
 	mb.release(m)
-	mb.settleRevoke(m.part)
+	mb.tryConfirmRevoke(m.part)
 	return nil
 }
 
-// messageBlock and valueBlock are how many Message structs, and bytes of keys and values, are allocated at once.
+// messagesPerBlock and valueBlockBytes are how many Message structs, and bytes of keys and values, are allocated at
+// once.
 const (
-	messageBlock = 64
-	valueBlock   = 64 << 10
+	messagesPerBlock = 64
+	valueBlockBytes  = 64 << 10
 )
 
 // messageArena allocates messages in blocks, and holds the unused rest of each. Nothing is ever reused.
@@ -153,21 +154,21 @@ type messageArena struct {
 	bytes      blockCopier
 }
 
-// setContent copies to msg what was stored.
+// setContent sets msg's content and metadata from m, without copying the bytes.
 func (a *messageArena) setContent(msg *Message, m *batch.Stored) {
 	msg.Sequence, msg.Key, msg.Value = m.Sequence, nilIfEmpty(m.Key), nilIfEmpty(m.Value)
 	msg.ProducerID, msg.ProducerSeq = m.ProducerID, m.ProducerSeq
 	msg.Redriven, msg.storedAtMs, msg.timeType = m.Redriven, m.StoredAtMs, m.TimeType
-	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
-		msg.properties = carve(&a.properties)
+	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.anySet() {
+		msg.properties = allocFromBlock(&a.properties)
 		*msg.properties = raw
 	}
 }
 
-// carve returns a zeroed element of *block, and allocates a new block when that is used up.
-func carve[T any](block *[]T) *T {
+// allocFromBlock returns a zeroed element of *block, and allocates a new block when that is used up.
+func allocFromBlock[T any](block *[]T) *T {
 	if len(*block) == 0 {
-		*block = make([]T, messageBlock)
+		*block = make([]T, messagesPerBlock)
 	}
 	v := &(*block)[0]
 	*block = (*block)[1:]

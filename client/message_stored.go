@@ -6,13 +6,13 @@ import (
 )
 
 func init() {
-	clienthook.Stored = func(message any, to *batch.Stored) { message.(*Message).stored(to) }
-	clienthook.ReadAhead = func(consumer any, window int) { consumer.(*Consumer).slots.setFloor(window) }
+	clienthook.Stored = func(message any, to *batch.Stored) { message.(*Message).toStored(to) }
+	clienthook.ReadAhead = func(consumer any, window int) { consumer.(*Consumer).slots.setMinCapacity(window) }
 	clienthook.DropContents = func(messages any) { dropContents(messages.([]*Message)) }
 }
 
-// stored is the inverse of messageArena.setContent.
-func (m *Message) stored(to *batch.Stored) {
+// toStored is the inverse of messageArena.setContent.
+func (m *Message) toStored(to *batch.Stored) {
 	var p rawProperties
 	if m.properties != nil {
 		p = *m.properties

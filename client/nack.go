@@ -36,8 +36,8 @@ func (m *Message) NackWith(opts NackOptions) error { return m.part.member.nack(m
 // NackSync is NackWith, and waits until the broker has committed the failure and, after the last attempt, the dead
 // letter. ErrUnknownDelivery means that the broker had already ended the delivery.
 func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
-	answer := make(chan error, 1)
-	return awaitAnswer(ctx, answer, m.part.member.nack(m, opts, answer))
+	response := make(chan error, 1)
+	return awaitResponse(ctx, response, m.part.member.nack(m, opts, response))
 }
 
 // RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.
@@ -119,17 +119,17 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if opts.Delay > 0 && !mb.acks.details && !m.ended.Load() && !mb.detachment.active() {
+	if opts.Delay > 0 && !mb.acks.supportsDetails && !m.ended.Load() && !mb.detachment.active() {
 		return errNoNackDelay
 	}
 	if opts.Lost {
-		a.details.lost = mb.resume.offered
+		a.details.lost = mb.resume.supported
 	}
 	return mb.finishLocked(a)
 }
 
-// fail refuses a message whose handler has returned err.
-func (mb *member) fail(m *Message, err error) {
+// nackWithError sends the NACK that a handler's error asks for.
+func (mb *member) nackWithError(m *Message, err error) {
 	opts := NackOptions{Error: fmt.Sprint(err)} // unlike err.Error(), it survives a nil pointer
 	var after *retryAfter
 	switch {

@@ -176,7 +176,7 @@ func (call *onceCall) run(ctx context.Context, c *Client, topic string) (err err
 	if err := call.publish(ctx, c, topic, pending); err != nil {
 		return err
 	}
-	pending = slices.DeleteFunc(pending, func(i int) bool { return !outdatesTopic(call.results[i].Err) })
+	pending = slices.DeleteFunc(pending, func(i int) bool { return !isStaleTopicError(call.results[i].Err) })
 	if len(pending) == 0 {
 		return nil
 	}
@@ -200,7 +200,7 @@ func (call *onceCall) publish(ctx context.Context, c *Client, topic string, inde
 		if call.opts.Route != nil {
 			partition = call.opts.Route(r.Key, t.routeCount(r.Key))
 		}
-		if t, err = t.including(ctx, partition); err != nil {
+		if t, err = t.ensurePartition(ctx, partition); err != nil {
 			return err
 		}
 		byPartition[partition] = append(byPartition[partition], i)

@@ -25,7 +25,7 @@ type onceChunk struct {
 	ctx      context.Context
 	opts     *OnceOptions
 	messages []protocol.OnceMessage
-	size     int // of their batches
+	size     int // the total bytes of the messages' batches
 
 	done     chan struct{} // closed when outcomes or err is set
 	outcomes []protocol.OnceOutcome
@@ -111,16 +111,16 @@ type onceRequest struct {
 	chunks []*onceChunk // those without a result
 	count  int          // the messages in the latest attempt
 	sentAt time.Time    // of the attempt in flight, or zero
-	// unsureSince is when the first attempt was sent that may have stored the messages, or zero.
-	unsureSince time.Time
-	lastErr     error
+	// maybeStoredSince is when the first attempt was sent that may have stored the messages, or zero.
+	maybeStoredSince time.Time
+	lastErr          error
 }
 
 // send finishes all chunks.
 func (r *onceRequest) send() {
 	c := r.queue.share.client
 	var result protocol.PubOnceResult
-	payload, err := c.link.CallPooled(c.ctx, link.Request{Frame: r.frame, Retry: r.retry})
+	payload, err := c.link.CallPooled(c.ctx, link.Request{Frame: r.buildFrame, Retry: r.onAttemptFailed})
 	if err == nil {
 		err = result.Decode(payload)
 	}
@@ -137,8 +137,8 @@ func (r *onceRequest) send() {
 			result.Outcomes = result.Outcomes[len(chunk.messages):]
 		case len(r.chunks) > 1 && refusesPermanently(err):
 			// The cause may be another caller's message, such as one without a key for a compacted topic.
-			(&onceRequest{queue: r.queue, chunks: []*onceChunk{chunk}, unsureSince: r.unsureSince}).send()
-		case r.unsureSince.IsZero():
+			(&onceRequest{queue: r.queue, chunks: []*onceChunk{chunk}, maybeStoredSince: r.maybeStoredSince}).send()
+		case r.maybeStoredSince.IsZero():
 			chunk.finish(nil, err)
 		default:
 			chunk.finish(nil, fmt.Errorf("%w; the message may be stored", err))
@@ -151,7 +151,7 @@ func refusesPermanently(err error) bool {
 	return refused && !code.Retriable() && !link.IsRedirect(err)
 }
 
-func (r *onceRequest) frame(conn *link.Conn) ([]byte, error) {
+func (r *onceRequest) buildFrame(conn *link.Conn) ([]byte, error) {
 	share := r.queue.share
 	if err := share.checkConn(conn); err != nil {
 		return nil, err
@@ -168,10 +168,10 @@ func (r *onceRequest) frame(conn *link.Conn) ([]byte, error) {
 	return m.AppendFrame(nil), nil
 }
 
-func (r *onceRequest) retry(err error) bool {
+func (r *onceRequest) onAttemptFailed(err error) bool {
 	code, _ := protocol.CodeOf(err)
-	if r.unsureSince.IsZero() && !refusesAdmission(code) && !refusesPermanently(err) {
-		r.unsureSince = r.sentAt
+	if r.maybeStoredSince.IsZero() && !refusesAdmission(code) && !refusesPermanently(err) {
+		r.maybeStoredSince = r.sentAt
 	}
 	r.sentAt, r.lastErr = time.Time{}, link.MostInformative(r.lastErr, err)
 	r.queue.noteAttempt(r.lastErr)
@@ -182,11 +182,11 @@ func (r *onceRequest) retry(err error) bool {
 // dropEnded removes the chunks that must not be sent again. failure is that of the attempt that has just ended, if any.
 func (r *onceRequest) dropEnded(failure error) {
 	code, _ := protocol.CodeOf(failure)
-	unsure := !r.unsureSince.IsZero()
+	unsure := !r.maybeStoredSince.IsZero()
 	r.chunks = slices.DeleteFunc(r.chunks, func(c *onceChunk) bool {
 		switch {
 		case c.ctx.Err() != nil: // its caller no longer waits
-		case unsure && time.Since(r.unsureSince) >= resendPeriod(c.opts.Window):
+		case unsure && time.Since(r.maybeStoredSince) >= resendPeriod(c.opts.Window):
 			err := fmt.Errorf("%w: its window of %v is too short for another attempt", ErrDeliveryTimeout, c.opts.Window)
 			c.finish(nil, link.WithLastError(err, r.lastErr))
 		case !unsure && c.opts.FailFast && refusesAdmission(code):

@@ -17,29 +17,29 @@ import (
 
 // config is what the Options set.
 type config struct {
-	link    link.Config
-	reads   ReadPreference
-	gateway MemoryLimit // nil without WithGateway
+	link           link.Config
+	readPreference ReadPreference
+	gatewayMemory  MemoryLimit // nil without WithGateway
 
 	// openFiles turns these into sources for link.
 	tokenFile *string
 	tlsFiles  *TLSFiles
 }
 
-// problems collects everything that is wrong with some options.
-type problems []error
+// optionErrors collects everything that is wrong with some options.
+type optionErrors []error
 
-func (p *problems) add(format string, args ...any) { *p = append(*p, fmt.Errorf(format, args...)) }
+func (p *optionErrors) add(format string, args ...any) { *p = append(*p, fmt.Errorf(format, args...)) }
 
 // validate reports every problem at once.
 func (c *Client) validate() error {
 	cfg := c.cfg
-	var p problems
+	var p optionErrors
 	if len(cfg.Token) > 0xFFFF {
 		p.add("the token has %d bytes, the limit is 65535", len(cfg.Token))
 	}
-	if c.options.reads > ReadFollower {
-		p.add("unknown read preference %d", c.options.reads)
+	if c.options.readPreference > ReadFollower {
+		p.add("unknown read preference %d", c.options.readPreference)
 	}
 	if cfg.DialTimeout <= 0 {
 		p.add("the dial timeout %v is not positive", cfg.DialTimeout)
@@ -164,7 +164,7 @@ func (o *ProducerOptions) setDefaults() error {
 	if o.DeliveryTimeout == 0 {
 		o.DeliveryTimeout = 2 * time.Minute
 	}
-	var p problems
+	var p optionErrors
 	if o.Durability > protocol.DurabilityQuorum {
 		p.add("unknown durability %d", o.Durability)
 	}
@@ -265,13 +265,13 @@ type ConsumerOptions struct {
 }
 
 const (
-	maxCreditCount  = 65535
-	maxCreditBytes  = 64 << 20
-	largestMessage  = 17 << 20 // a value, a dead letter's envelope and a key, rounded up
-	maxConcurrency  = 1024
-	minLease        = 3 * time.Second // it is renewed every second then
-	defaultCredit   = 256
-	defaultCreditSz = 2 << 20
+	maxCreditCount     = 65535
+	maxCreditBytes     = 64 << 20
+	largestMessage     = 17 << 20 // a value, a dead letter's envelope and a key, rounded up
+	maxConcurrency     = 1024
+	minLease           = 3 * time.Second // a lease this short is renewed every second
+	defaultCredit      = 256
+	defaultCreditBytes = 2 << 20
 )
 
 func (o *ConsumerOptions) setDefaults() error {
@@ -280,7 +280,7 @@ func (o *ConsumerOptions) setDefaults() error {
 		o.CreditCount = defaultCredit
 	}
 	if o.CreditBytes == 0 {
-		o.CreditBytes = defaultCreditSz
+		o.CreditBytes = defaultCreditBytes
 	}
 	if o.Concurrency == 0 {
 		o.Concurrency = 1
@@ -288,7 +288,7 @@ func (o *ConsumerOptions) setDefaults() error {
 	if o.MaxProcessing == 0 {
 		o.MaxProcessing = 5 * time.Minute
 	}
-	var p problems
+	var p optionErrors
 	if o.Start > protocol.StartLatest {
 		p.add("unknown start policy %d", o.Start)
 	}

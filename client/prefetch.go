@@ -27,50 +27,50 @@ const (
 // as one connection to the leader. The leader refers only to data that was reported as fetched, so after any failure
 // here it simply sends the data itself.
 type prefetcher struct {
-	wake   chan struct{} // there may be more to fetch
-	cancel context.CancelFunc
-	done   sync.WaitGroup
-	owned  atomic.Bool // the application keeps the messages, so batches are best copied as they arrive
+	wake          chan struct{} // there may be more to fetch
+	cancel        context.CancelFunc
+	done          sync.WaitGroup
+	copyOnArrival atomic.Bool // the application keeps the messages, so their buffers cannot be borrowed
 
-	mu        *sync.Mutex // the member's; guards the rest
-	sub       *subscription
-	referrals []*referral
-	turn      int
-	memory    int
-	taken     []piece // reused
+	mu            *sync.Mutex // the member's; guards the rest
+	sub           *subscription
+	referrals     []*referral
+	roundRobin    int
+	bufferedBytes int
+	takeBuffer    []prefetchedRecord // reused by takeLeased
 }
 
-// referral is the backlog of one partition.
+// referral is the backlog of one partition that the leader has told the member to fetch from a follower.
 type referral struct {
-	part  *assigned
+	part  *assignedPartition
 	id    uint32
 	epoch uint64
 	runs  container.Deque[prefetchedRun]
-	final bool // nothing more is fetched, and the leader has been notified
+	ended bool // nothing more is fetched, and the leader has been notified
 
 	// These belong to the followerFetcher's goroutine.
-	next     uint64 // follows the reported messages
-	ask      uint64 // where the next FETCH starts; ahead of next while a response is being verified
-	pending  int    // fetches that are not reported yet
-	maxBytes int    // halved whenever a response decodes to too much
+	nextToReport   uint64 // the sequence after the messages that were reported to the leader
+	nextToFetch    uint64 // ahead of nextToReport while a response is being verified
+	pendingFetches int    // fetches that are not reported yet
+	maxBytes       int    // the size limit of a FETCH; halved when a response cannot be used whole
 }
 
 // prefetchedRun is what is left of the messages of one PREFETCHED.
 type prefetchedRun struct {
-	pieces []piece
-	first  uint64
-	count  int
-	cost   int // of each message
-	memory int
+	records     []prefetchedRecord
+	first       uint64
+	count       int
+	messageCost int // the credit cost of each message
+	memory      int
 }
 
-// piece is a batch or, if run is nil, a single message.
-type piece struct {
+// prefetchedRecord is a batch or, if run is nil, a single message.
+type prefetchedRecord struct {
 	run    *batch.Run
 	single batch.Stored
 }
 
-func (p *piece) count() int {
+func (p *prefetchedRecord) count() int {
 	if p.run == nil {
 		return 1
 	}
@@ -78,11 +78,11 @@ func (p *piece) count() int {
 }
 
 // onReferral begins or ends the referral of a partition.
-func (p *prefetcher) onReferral(m *protocol.MsgRef, part *assigned) {
-	p.drop(func(r *referral) bool { return r.part == part })
+func (p *prefetcher) onReferral(m *protocol.MsgRef, part *assignedPartition) {
+	p.dropReferrals(func(r *referral) bool { return r.part == part })
 	if m.Kind == protocol.RefBegin {
 		p.referrals = append(p.referrals, &referral{part: part, id: m.Referral, epoch: m.OwnershipEpoch,
-			next: m.Sequence, ask: m.Sequence, maxBytes: maxPrefetchBytes})
+			nextToReport: m.Sequence, nextToFetch: m.Sequence, maxBytes: maxPrefetchBytes})
 	}
 	p.signal()
 }
@@ -94,21 +94,22 @@ func (p *prefetcher) signal() {
 	}
 }
 
-func (p *prefetcher) drop(ended func(*referral) bool) {
+func (p *prefetcher) dropReferrals(ended func(*referral) bool) {
 	p.referrals = slices.DeleteFunc(p.referrals, func(r *referral) bool {
 		if !ended(r) {
 			return false
 		}
 		for r.runs.Len() > 0 {
-			p.memory -= r.runs.Take().memory
+			p.bufferedBytes -= r.runs.Take().memory
 		}
-		r.final = true
+		r.ended = true
 		return true
 	})
 }
 
-// take removes the messages that the leader has leased, and returns them with the cost of each. The slice is reused.
-func (p *prefetcher) take(m *protocol.MsgRef) (pieces []piece, cost int, err error) {
+// takeLeased removes the messages that the leader has leased, and returns them with the cost of each. The slice is
+// reused.
+func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, cost int, err error) {
 	i := slices.IndexFunc(p.referrals, func(r *referral) bool {
 		return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0 &&
 			r.runs.Front().first == m.Sequence && r.runs.Front().count >= int(m.Count)
@@ -118,68 +119,68 @@ func (p *prefetcher) take(m *protocol.MsgRef) (pieces []piece, cost int, err err
 			"prefetched", m.Count, m.Sequence, m.Partition)
 	}
 	run := p.referrals[i].runs.Front()
-	p.taken, cost = p.taken[:0], run.cost
+	p.takeBuffer, cost = p.takeBuffer[:0], run.messageCost
 	for left := int(m.Count); left > 0; {
-		next := run.pieces[0]
+		next := run.records[0]
 		if next.count() > left {
 			next.run = next.run.SplitFront(left)
 		} else {
-			run.pieces = run.pieces[1:]
+			run.records = run.records[1:]
 		}
-		p.taken, left = append(p.taken, next), left-next.count()
+		p.takeBuffer, left = append(p.takeBuffer, next), left-next.count()
 	}
 	run.first, run.count = run.first+uint64(m.Count), run.count-int(m.Count)
 	if run.count == 0 {
-		p.memory -= p.referrals[i].runs.Take().memory
+		p.bufferedBytes -= p.referrals[i].runs.Take().memory
 		p.signal()
 	}
-	return p.taken, cost, nil
+	return p.takeBuffer, cost, nil
 }
 
-// next returns a referral to fetch for and how much, or nil. It takes the lock.
-func (p *prefetcher) next(busy func(*assigned) bool) (r *referral, maxBytes int) {
+// nextFetch returns a referral to fetch for and how much, or nil. It takes the lock.
+func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *referral, maxBytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.drop(func(r *referral) bool { return r.part.fenced >= r.epoch || r.final && r.runs.Len() == 0 })
+	p.dropReferrals(func(r *referral) bool { return r.part.revokedEpoch >= r.epoch || r.ended && r.runs.Len() == 0 })
 	for range p.referrals {
-		p.turn++
-		switch r := p.referrals[p.turn%len(p.referrals)]; {
-		case r.final || r.runs.Len()+r.pending >= prefetchRuns || busy(r.part):
-		case p.memory < prefetchMemory:
-			r.pending++
+		p.roundRobin++
+		switch r := p.referrals[p.roundRobin%len(p.referrals)]; {
+		case r.ended || r.runs.Len()+r.pendingFetches >= prefetchRuns || busy(r.part):
+		case p.bufferedBytes < prefetchMemory:
+			r.pendingFetches++
 			return r, max(min(prefetchMemory/prefetchRuns/len(p.referrals), r.maxBytes), minPrefetchBytes)
-		case r.runs.Len()+r.pending == 0:
-			p.tell(r, 0, 0) // other partitions hold the memory, and this one must not wait for them
+		case r.runs.Len()+r.pendingFetches == 0:
+			p.sendPrefetched(r, 0, 0) // other partitions hold the memory, and this one must not wait for them
 		}
 	}
 	return nil, 0
 }
 
-// report offers the leader the result of a fetch. An empty or final one ends the referral. It takes the lock.
-func (p *prefetcher) report(r *referral, run prefetchedRun, final bool) {
+// reportFetch offers the leader the result of a fetch. An empty or final one ends the referral. It takes the lock.
+func (p *prefetcher) reportFetch(r *referral, run prefetchedRun, final bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.pending--
-	if r.final || run.first != r.next { // it has ended meanwhile, or the response before was cut short
+	r.pendingFetches--
+	if r.ended || run.first != r.nextToReport { // it has ended meanwhile, or the response before was cut short
 		return
 	}
 	if run.count > 0 {
 		r.runs.Push(run)
-		p.memory += run.memory
-		p.tell(r, run.count, run.cost)
+		p.bufferedBytes += run.memory
+		p.sendPrefetched(r, run.count, run.messageCost)
 	}
-	r.next += uint64(run.count)
-	if r.next != r.ask {
-		r.ask, r.maxBytes = r.next, r.maxBytes/2
+	r.nextToReport += uint64(run.count)
+	if r.nextToReport != r.nextToFetch {
+		r.nextToFetch, r.maxBytes = r.nextToReport, r.maxBytes/2
 	}
 	if run.count == 0 || final {
-		p.tell(r, 0, 0)
+		p.sendPrefetched(r, 0, 0)
 	}
 }
 
-// tell sends PREFETCHED.
-func (p *prefetcher) tell(r *referral, count, cost int) {
-	r.final = count == 0
+// sendPrefetched reports count fetched messages to the leader. A count of 0 ends the referral.
+func (p *prefetcher) sendPrefetched(r *referral, count, cost int) {
+	r.ended = count == 0
 	m := protocol.Prefetched{
 		SubscriptionID: p.sub.id, TopicID: uint32(p.sub.acks.topicID), Partition: r.part.id, Referral: r.id,
 		Count: uint16(count), MessageBytes: uint32(cost),

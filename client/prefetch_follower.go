@@ -16,37 +16,37 @@ import (
 // maxPrefetches is how many FETCH requests are in flight, which is as many reads as a follower's shard makes at once.
 const maxPrefetches = 4
 
-var errFollowerResting = errors.New("client: a follower has failed a moment ago")
+var errFollowerBackoff = errors.New("client: a follower has failed a moment ago")
 
 // followerFetcher is the goroutine that fills a prefetcher from a follower. A connection may have only one FETCH open
 // for each partition, so the next is sent as soon as the records arrive, before they are verified.
 type followerFetcher struct {
-	client   *Client
-	log      *slog.Logger
-	topic    Topic
-	binding  *topicBinding
-	leader   string
-	backlogs *prefetcher
+	client     *Client
+	log        *slog.Logger
+	topic      Topic
+	binding    *topicBinding
+	leaderAddr string
+	prefetcher *prefetcher
 
 	conn             *readLink
 	unwatch          func() bool
-	inflight         []prefetch // in the order sent
+	inflight         []pendingFetch // in the order sent
 	usedAt, failedAt time.Time
 }
 
-// prefetch is a FETCH without a response.
-type prefetch struct {
+// pendingFetch is a FETCH without a response.
+type pendingFetch struct {
 	referral *referral // nil once the records have arrived
 	from     uint64
 }
 
 // run fetches until ctx ends.
 func (f *followerFetcher) run(ctx context.Context) {
-	defer f.hangUp()
+	defer f.closeConn()
 	idle := time.NewTicker(f.client.cfg.Tick)
 	defer idle.Stop()
 	for ctx.Err() == nil {
-		err := f.request(ctx)
+		err := f.sendFetches(ctx)
 		for err == nil && len(f.inflight) > 0 {
 			err = f.receive(ctx)
 		}
@@ -55,35 +55,35 @@ func (f *followerFetcher) run(ctx context.Context) {
 			continue
 		}
 		if time.Since(f.usedAt) > link.IdleTimeout {
-			f.hangUp()
+			f.closeConn()
 		}
 		select {
-		case <-f.backlogs.wake:
+		case <-f.prefetcher.wake:
 		case <-idle.C:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// awaiting returns the index of the FETCH that waits for records of a partition, or -1.
-func (f *followerFetcher) awaiting(partition uint16) int {
-	return slices.IndexFunc(f.inflight, func(p prefetch) bool {
+// pendingIndex returns the index of the FETCH that waits for records of a partition, or -1.
+func (f *followerFetcher) pendingIndex(partition uint16) int {
+	return slices.IndexFunc(f.inflight, func(p pendingFetch) bool {
 		return p.referral != nil && p.referral.part.id == partition
 	})
 }
 
-// request sends as many fetches as the limits allow.
-func (f *followerFetcher) request(ctx context.Context) error {
+// sendFetches sends as many fetches as the limits allow.
+func (f *followerFetcher) sendFetches(ctx context.Context) error {
 	for len(f.inflight) < maxPrefetches {
-		r, maxBytes := f.backlogs.next(func(part *assigned) bool { return f.awaiting(part.id) >= 0 })
+		r, maxBytes := f.prefetcher.nextFetch(func(part *assignedPartition) bool { return f.pendingIndex(part.id) >= 0 })
 		if r == nil {
 			break
 		}
-		f.inflight, f.usedAt = append(f.inflight, prefetch{r, r.ask}), time.Now()
+		f.inflight, f.usedAt = append(f.inflight, pendingFetch{r, r.nextToFetch}), time.Now()
 		if err := f.connect(ctx); err != nil {
 			return err
 		}
-		if err := f.conn.sendFetch(r.part.id, r.ask, maxBytes); err != nil {
+		if err := f.conn.sendFetch(r.part.id, r.nextToFetch, maxBytes); err != nil {
 			return err
 		}
 	}
@@ -103,7 +103,7 @@ func (f *followerFetcher) receive(ctx context.Context) error {
 		return err
 	}
 	f.endOldest()
-	return f.request(ctx)
+	return f.sendFetches(ctx)
 }
 
 func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
@@ -111,7 +111,7 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
-	i := f.awaiting(m.Partition)
+	i := f.pendingIndex(m.Partition)
 	if i < 0 {
 		return fmt.Errorf("client: %s sent records of partition %d without a request", f.conn.Addr, m.Partition)
 	}
@@ -121,52 +121,52 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 	}
 	r, run, final := f.inflight[i].referral, prefetchedRun{first: f.inflight[i].from}, false
 	f.inflight[i].referral = nil
-	if run.first == r.next {
-		r.ask = next
-		if err = f.request(ctx); err == nil {
-			final, err = run.decode(m.Records, f.conn, f.backlogs.owned.Load())
+	if run.first == r.nextToReport {
+		r.nextToFetch = next
+		if err = f.sendFetches(ctx); err == nil {
+			final, err = run.decode(m.Records, f.conn, f.prefetcher.copyOnArrival.Load())
 		}
 	}
-	f.backlogs.report(r, run, final)
+	f.prefetcher.reportFetch(r, run, final)
 	return err
 }
 
 // endOldest removes the oldest FETCH. If that brought no records, its backlog returns to the leader.
 func (f *followerFetcher) endOldest() {
 	if p := f.inflight[0]; p.referral != nil {
-		f.backlogs.report(p.referral, prefetchedRun{first: p.from}, true)
+		f.prefetcher.reportFetch(p.referral, prefetchedRun{first: p.from}, true)
 	}
 	f.inflight = slices.Delete(f.inflight, 0, 1)
 }
 
 // fail ends the connection and its fetches.
 func (f *followerFetcher) fail(ctx context.Context, err error) {
-	for f.hangUp(); len(f.inflight) > 0; {
+	for f.closeConn(); len(f.inflight) > 0; {
 		f.endOldest()
 	}
-	if ctx.Err() == nil && !errors.Is(err, errFollowerResting) {
+	if ctx.Err() == nil && !errors.Is(err, errFollowerBackoff) {
 		f.failedAt = time.Now()
 		f.log.Info("no follower serves the backlog; reading it from the leader", "error", err)
 	}
 }
 
-// connect opens a connection to a follower if there is none. The session's own is busy, so it asks the leader on
-// another.
+// connect opens a connection to a follower if there is none. It gets their addresses over a new connection to the
+// leader, because the session's own is busy.
 func (f *followerFetcher) connect(ctx context.Context) error {
 	if f.conn != nil {
 		return nil
 	}
-	if time.Since(f.failedAt) < followerRest {
-		return errFollowerResting
+	if time.Since(f.failedAt) < followerRetryDelay {
+		return errFollowerBackoff
 	}
 	c := f.client
-	at, err := c.openReadLink(ctx, f.leader, f.topic.Name)
+	at, err := c.openReadLink(ctx, f.leaderAddr, f.topic.Name)
 	if err != nil {
 		return err
 	}
-	if !at.holds(&f.topic, f.binding) {
+	if !at.hasSameTopic(&f.topic, f.binding) {
 		at.Close()
-		return errOtherTopic
+		return errTopicReplaced
 	}
 	if at.role != protocol.NodeFollowing { // a load balancer may have picked one
 		defer at.Close()
@@ -179,7 +179,7 @@ func (f *followerFetcher) connect(ctx context.Context) error {
 	return nil
 }
 
-func (f *followerFetcher) hangUp() {
+func (f *followerFetcher) closeConn() {
 	if f.conn != nil {
 		f.unwatch()
 		f.conn.Close()
@@ -191,11 +191,11 @@ func (f *followerFetcher) hangUp() {
 // leader has to send the next message. After an error, those that were added are still valid.
 func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
 	var blocks blockCopier
-	s := batch.Scanner{Keep: blocks.keep, Owner: from}
+	s := batch.Scanner{Keep: blocks.copyBytes, Owner: from}
 	defer s.Close()
 	total := 0
 	for s.Reset(records); r.memory < maxDecodedBytes; {
-		p := piece{run: s.NextRun()}
+		p := prefetchedRecord{run: s.NextRun()}
 		if p.run == nil && !s.Next() || r.count+p.count() > protocol.MaxBatchCount {
 			break
 		}
@@ -215,8 +215,8 @@ func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (fi
 		} else if total += p.run.Size(); owned {
 			p.run.Detach()
 		}
-		r.pieces, r.count = append(r.pieces, p), r.count+p.count()
-		r.cost, r.memory = (total+r.count-1)/r.count, total+len(r.pieces)*decodedOverhead
+		r.records, r.count = append(r.records, p), r.count+p.count()
+		r.messageCost, r.memory = (total+r.count-1)/r.count, total+len(r.records)*decodedOverhead
 	}
 	return s.Err() != nil, s.Err()
 }

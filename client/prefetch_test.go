@@ -88,7 +88,7 @@ func TestPrefetch_PipelinesFetchesUpToItsLimit(t *testing.T) {
 		r.respond(1+10*i, recordsFrame(storedRun(1+10*i, 10)), fetchDone)
 	}
 	r.requireReports(10, 10, 10, 10)
-	if next, _ := r.sole().prefetch.next(func(*assigned) bool { return false }); next != nil {
+	if next, _ := r.sole().prefetch.nextFetch(func(*assignedPartition) bool { return false }); next != nil {
 		t.Error("more may be fetched before anything is leased")
 	}
 	r.lease(1, 10)
@@ -110,9 +110,9 @@ func TestPrefetch_LeasesMayEndAnywhereInABatch(t *testing.T) {
 	r.requireAcked(t, sequences(6, 195), 195)
 	r.requireCreditBytes(t, 195*int(r.reports[0].MessageBytes))
 	r.locked(func(mb *member) {
-		_, _, err := mb.prefetch.take(&protocol.MsgRef{Sequence: next, Count: 1})
-		if err == nil || mb.prefetch.memory != 0 {
-			t.Errorf("a lease beyond the reports: %v, with %d bytes held", err, mb.prefetch.memory)
+		_, _, err := mb.prefetch.takeLeased(&protocol.MsgRef{Sequence: next, Count: 1})
+		if err == nil || mb.prefetch.bufferedBytes != 0 {
+			t.Errorf("a lease beyond the reports: %v, with %d bytes held", err, mb.prefetch.bufferedBytes)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestPrefetch_KeepsBatchesWholeAndWidensTheWindowForRunBatch(t *testing.T) {
 	r.lease(1, 60)
 	r.next(t, 1, 60)
 	r.await(t, "one run is unfinished in a wide window", func(mb *member) bool {
-		return mb.part(0).head.count() == 60 && mb.credit.windowCount == batchCredit
+		return mb.ensurePartition(0).head.count() == 60 && mb.credit.windowCount == batchCredit
 	})
 	r.results <- nil
 	r.lease(61, 40)

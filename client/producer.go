@@ -16,8 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPublishes is how many messages of all partitions together may be unanswered. The broker refuses those of a connection that has
-// 65 536 of them, and closes it at twice as many: with more than 64 partitions their windows alone would not prevent that.
+// maxPublishes limits the messages that await a response, over all partitions of a session. The broker refuses
+// publishes once a connection has 65,536, and closes it at twice as many. With more than 64 partitions, their windows
+// alone would not prevent that.
 const maxPublishes = 32 << 10
 
 // Producer publishes to one topic over its own connection. It is safe for concurrent use. The messages that one
@@ -31,38 +32,38 @@ const maxPublishes = 32 << 10
 // another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
 // separately. A Producer continues when its plain topic is adopted as a spread topic.
 type Producer struct {
-	opts   ProducerOptions
-	topic  Topic
-	flags  uint16
-	grown  partitionCount // of a plain topic
-	usable partitionCount // follows grown, once messages are routed to the added partitions
+	opts           ProducerOptions
+	topic          Topic
+	flags          uint16
+	partitionCount partitionCount // the latest known count of a plain topic
+	routableCount  partitionCount // reaches partitionCount once the added partitions are in use
 	// newestRoute is nil on a plain topic.
 	newestRoute atomic.Pointer[Route]
 
-	mu       sync.Mutex
-	spread   *spreadProducer // nil on a plain topic
-	closed   bool            // no more Sends
-	err      error           // why, if not because of Close
-	sessions []*producerSession
-	parts    []*partition // of all sessions
-	count    int          // all messages without a response
-	waiting  int          // goroutines that wait for capacity (or in Flush)
-	room     chan struct{}
-	finished []completion // delivered by unlock
-	unheard  *unheard     // since the last Flush
-	batches  uint64       // numbers the calls of SendBatch; see partition.routed
+	mu           sync.Mutex
+	spread       *spreadProducer // nil on a plain topic
+	closed       bool            // new messages are refused
+	err          error           // why the Producer ended; nil after Close
+	sessions     []*producerSession
+	parts        []*partition // of all sessions
+	pendingCount int          // all messages without a response
+	waiting      int          // goroutines that wait for capacity (or in Flush)
+	wakeup       chan struct{}
+	completions  []completion        // delivered by unlockAndDeliver
+	unreported   *unreportedFailures // since the last Flush
+	batchCounter uint64              // numbers the calls of SendBatch; see partition.lastRoutedBatch
 
-	// State of the result callbacks; see unlock.
-	calling int                      // results that are being reported now
-	idle    sync.Cond                // calling has dropped to 0
-	untold  bool                     // finished has a failure
-	failing bool                     // nothing is sent until the failures have been reported
-	delayed container.Deque[delayed] // accepted meanwhile
-	calls   int                      // numbers those times
-	places  int                      // how many messages beyond the limits are accepted meanwhile
-	watched bool                     // a timer checks for callbacks that block on a waiting sender
-	stall   *time.Timer              // that one
-	widened int                      // stalls found; each widens the limits until the callbacks return
+	// State of the result callbacks; see unlockAndDeliver.
+	runningCallbacks int                              // results that are being reported now
+	callbacksIdle    sync.Cond                        // runningCallbacks has dropped to 0
+	failureQueued    bool                             // completions includes a failure
+	reportingFailure bool                             // nothing is sent until the failures have been reported
+	deferred         container.Deque[deferredMessage] // accepted while reportingFailure is set
+	callbackRound    int                              // counts the rounds of callbacks
+	extraSlots       int                              // messages that may exceed the limits during this round
+	stallTimerSet    bool                             // stallTimer is running
+	stallTimer       *time.Timer                      // detects callbacks that are blocked by a waiting sender
+	stallCount       int                              // each stall raises the limits until the callbacks return
 }
 
 // NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
@@ -71,9 +72,10 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
 	}
-	p := &Producer{opts: opts, flags: uint16(opts.Durability), room: make(chan struct{}), unheard: new(unheard)}
-	p.idle.L = &p.mu
-	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	p := &Producer{opts: opts, flags: uint16(opts.Durability), wakeup: make(chan struct{}),
+		unreported: new(unreportedFailures)}
+	p.callbacksIdle.L = &p.mu
+	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		p.topic, err = c.lookUpLocal(ctx, topic)
 		return err
 	})
@@ -115,21 +117,21 @@ func (p *Producer) Topic() Topic {
 	if r := p.newestRoute.Load(); r != nil {
 		return spreadTopic(r)
 	}
-	return p.usable.of(p.topic)
+	return p.routableCount.applyTo(p.topic)
 }
 
-// waiters are the futures of Send, reused because nobody else sees them.
-var waiters = sync.Pool{New: func() any { return &waiter{ch: make(chan struct{}, 1)} }}
+// sendWaiterPool has the waiters of Send. They can be reused because the application never sees them.
+var sendWaiterPool = sync.Pool{New: func() any { return &sendWaiter{ch: make(chan struct{}, 1)} }}
 
-type waiter struct {
+type sendWaiter struct {
 	ch     chan struct{}
 	result Result
 	err    error
 	wake   func(Result, error)
 }
 
-func getWaiter() *waiter {
-	w := waiters.Get().(*waiter)
+func getWaiter() *sendWaiter {
+	w := sendWaiterPool.Get().(*sendWaiter)
 	if w.wake == nil {
 		w.wake = func(r Result, err error) {
 			w.result, w.err = r, err
@@ -143,25 +145,25 @@ func getWaiter() *waiter {
 func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 	w := getWaiter()
 	if err := p.enqueue(ctx, &m, nil, w.wake); err != nil {
-		waiters.Put(w)
+		sendWaiterPool.Put(w)
 		return Result{}, err
 	}
 	answered := func() (Result, error) {
 		r, err := w.result, w.err
-		waiters.Put(w)
+		sendWaiterPool.Put(w)
 		return r, err
 	}
 	select {
 	case <-w.ch:
 		return answered()
 	case <-ctx.Done():
-		select { // both may be true
+		select { // prefer a result that has also arrived
 		case <-w.ch:
 			return answered()
 		default: // the outstanding response still needs w
 		}
 		p.mu.Lock()
-		cause := p.trouble()
+		cause := p.oldestFailure()
 		p.mu.Unlock()
 		return Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, link.WithLastError(ctx.Err(), cause))
 	}
@@ -174,7 +176,7 @@ func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 	f := new(Future)
 	if err := p.enqueue(ctx, &m, f, nil); err != nil {
 		p.mu.Lock()
-		p.unheard.fails(f, err)
+		p.unreported.add(f, err)
 		p.mu.Unlock()
 		f.finish(Result{Tag: m.Tag}, err)
 	}
@@ -197,21 +199,21 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 // enqueue checks a message and queues it after the others.
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
 	var headers *[]byte
-	if m.Properties.any() {
+	if m.Properties.anySet() {
 		headers = headerBuffers.Get().(*[]byte)
 		defer headerBuffers.Put(headers)
 	}
-	var out outgoing
-	if err := p.prepare(m, &out, headers); err != nil {
+	var out outgoingMessage
+	if err := p.prepareMessage(m, &out, headers); err != nil {
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
 	}
-	out.future, out.f, out.tag = future, f, m.Tag
+	out.future, out.callback, out.tag = future, f, m.Tag
 	return p.admit(ctx, m.Key, &out)
 }
 
-// prepare checks m and fills in out, which is zero, except for who gets the result. headers is the buffer for m's
-// properties, and may be nil if it has none.
-func (p *Producer) prepare(m *Record, out *outgoing, headers *[]byte) error {
+// prepareMessage validates m and fills in out, which must be zero. The caller then sets the future or callback. headers
+// is the buffer for m's properties, and may be nil if it has none.
+func (p *Producer) prepareMessage(m *Record, out *outgoingMessage, headers *[]byte) error {
 	if err := m.checkSizes(); err != nil {
 		return err
 	}
@@ -232,162 +234,165 @@ func (p *Producer) prepare(m *Record, out *outgoing, headers *[]byte) error {
 			out.delayMs, out.dueMs = delay, m.dueMs()
 		}
 	}
-	if headers != nil && m.Properties.any() {
+	if headers != nil && m.Properties.anySet() {
 		if err := m.Properties.encode(&out.Message, headers); err != nil {
 			return err
 		}
 		out.needsBatch = true
-		out.alone = m.Redriven && len(out.Headers.Get(batch.GroupHeader)) > 0
+		out.needsOwnBatch = m.Redriven && len(out.Headers.Get(batch.GroupHeader)) > 0
 		out.size += int32(len(out.Headers))
 	}
 	return nil
 }
 
 // admit routes a message by key and accepts it once there is capacity.
-func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
+func (p *Producer) admit(ctx context.Context, key []byte, m *outgoingMessage) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	part, err := p.route(key, int(m.size))
 	if err != nil {
 		return err
 	}
-	if p.full(part, int(m.size)) {
+	if p.atCapacity(part, int(m.size)) {
 		var move func(*Producer, int) *partition
-		if p.balances(key) {
-			move = (*Producer).balance
+		if p.canBalance(key) {
+			move = (*Producer).balancedPartition
 		}
-		if part, err = p.awaitRoom(ctx, part, int(m.size), move); err != nil {
+		if part, err = p.awaitCapacity(ctx, part, int(m.size), move); err != nil {
 			return err
 		}
 	}
-	if err := p.refusal(ctx, part, m.needsBatch); err != nil {
+	if err := p.admissionError(ctx, part, m.needsBatch); err != nil {
 		return err
 	}
-	p.queue(ctx, part, m)
+	p.acceptOrDefer(ctx, part, m)
 	return nil
 }
 
-// refusal returns why a message for part cannot be accepted, or nil. It follows any wait for capacity, during which a
-// failure may have ended ctx.
-func (p *Producer) refusal(ctx context.Context, part *partition, needsBatch bool) error {
+// admissionError returns why a message for part cannot be accepted, or nil. It follows any wait for capacity, during
+// which a failure may have ended ctx.
+func (p *Producer) admissionError(ctx context.Context, part *partition, needsBatch bool) error {
 	switch s, err := part.session, ctx.Err(); {
 	case err != nil:
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
 	case p.closed:
 		return p.closedError()
 	case s.endErr != nil:
-		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.share.name(s.endErr))
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.share.wrapError(s.endErr))
 	case needsBatch && s.batcher.framing == singlesOnly:
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
 	return nil
 }
 
-// queue accepts a message.
-func (p *Producer) queue(ctx context.Context, part *partition, m *outgoing) {
-	part.session.charge(part, int(m.size))
-	if !p.failing {
+// acceptOrDefer counts a message toward the limits and passes it to its session, or defers that while a failure is
+// being reported.
+func (p *Producer) acceptOrDefer(ctx context.Context, part *partition, m *outgoingMessage) {
+	part.session.addPending(part, int(m.size))
+	if !p.reportingFailure {
 		part.session.accept(part, m)
 		return
 	}
 	if m.future != nil {
 		ctx = context.WithoutCancel(ctx) // the caller may end it now
 	}
-	p.delayed.Push(delayed{m.clone(), part, ctx})
+	p.deferred.Push(deferredMessage{m.clone(), part, ctx})
 }
 
-// stallLimit is how long senders wait for capacity while SendFunc callbacks run, before more messages are accepted. The
-// wait doubles each time, up to maxStall.
+// callbackStallTimeout is how long senders wait for capacity while SendFunc callbacks run, before more messages are
+// accepted. The wait doubles each time, up to maxStallTimeout.
 const (
-	stallLimit = 10 * time.Millisecond
-	maxStall   = time.Minute
+	callbackStallTimeout = 10 * time.Millisecond
+	maxStallTimeout      = time.Minute
 )
 
-// awaitRoom waits until a message of size bytes may be accepted, or the Producer is closed. No response is read while
-// SendFunc callbacks run, so no capacity may be freed before they return, and other senders may have taken what the
-// responses freed. During the callbacks, one message beyond the limits is therefore accepted for each completed one. A
-// callback may also be blocked by a sender that waits here, because the sender holds a lock that it needs or is the
-// callback itself. So all waiting senders proceed after a timeout, and the limits stay wider until the callbacks
-// return. That accepts more messages, but does not send more.
+// awaitCapacity waits until a message of size bytes may be accepted, or the Producer is closed. It returns the
+// message's partition: part, unless move is set and has chosen another after a wait.
 //
-// It returns the partition that takes the message: part, or what move, unless that is nil, has chosen after a wait.
-func (p *Producer) awaitRoom(
+// No response is read while SendFunc callbacks run, so no capacity may be freed before they return, and other senders
+// may have taken what the responses freed. During the callbacks, one message beyond the limits is therefore accepted
+// for each completed one.
+//
+// A callback may also be blocked by a sender that waits here, because the sender holds a lock that it needs or is the
+// callback itself. So all waiting senders proceed after a timeout, and the limits stay raised until the callbacks
+// return. That accepts more messages, but does not send more.
+func (p *Producer) awaitCapacity(
 	ctx context.Context, part *partition, size int, move func(*Producer, int) *partition,
 ) (*partition, error) {
-	if p.places > 0 && part.session.bytes+size <= 2*p.opts.MaxBufferedBytes && p.full(part, size) {
-		p.places--
+	if p.extraSlots > 0 && part.session.bytes+size <= 2*p.opts.MaxBufferedBytes && p.atCapacity(part, size) {
+		p.extraSlots--
 		return part, nil
 	}
-	for widened := p.widened; !p.closed && p.full(part, size) && p.widened <= widened; {
-		if p.calling > 0 && !p.watched {
+	for stalls := p.stallCount; !p.closed && p.atCapacity(part, size) && p.stallCount <= stalls; {
+		if p.runningCallbacks > 0 && !p.stallTimerSet {
 			p.watchStall()
 		}
 		if err := p.wait(ctx); err != nil {
-			err = link.WithLastError(err, p.trouble())
+			err = link.WithLastError(err, p.oldestFailure())
 			return nil, fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, err)
 		}
 		if move != nil {
 			part = move(p, size)
 		}
-		widened = min(widened, p.widened)
+		stalls = min(stalls, p.stallCount)
 	}
 	return part, nil
 }
 
 // watchStall starts a timer that releases the waiting senders if the current callbacks are still running by then.
 func (p *Producer) watchStall() {
-	p.watched = true
-	calls := p.calls
-	p.stall = time.AfterFunc(min(stallLimit<<min(p.widened, 16), maxStall), func() {
+	p.stallTimerSet = true
+	calls := p.callbackRound
+	p.stallTimer = time.AfterFunc(min(callbackStallTimeout<<min(p.stallCount, 16), maxStallTimeout), func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.watched = false
+		p.stallTimerSet = false
 		switch {
-		case p.calling == 0 || p.waiting == 0: // the next sender that waits restarts the timer
-		case calls == p.calls:
-			p.widened++
-			p.broadcast()
+		case p.runningCallbacks == 0 || p.waiting == 0: // the next sender that waits restarts the timer
+		case calls == p.callbackRound:
+			p.stallCount++
+			p.wakeWaiters()
 		default:
 			p.watchStall()
 		}
 	})
 }
 
-// told restores the normal limits once the callbacks have returned.
-func (p *Producer) told() {
-	p.calling, p.places = 0, 0
-	p.idle.Broadcast()
-	if p.widened > 0 {
-		p.widened = 0
-		if p.watched && p.stall.Stop() {
-			p.watchStall() // the next ones need not wait as long as these
+// onCallbacksDone restores the normal limits once the callbacks have returned.
+func (p *Producer) onCallbacksDone() {
+	p.runningCallbacks, p.extraSlots = 0, 0
+	p.callbacksIdle.Broadcast()
+	if p.stallCount > 0 {
+		p.stallCount = 0
+		if p.stallTimerSet && p.stallTimer.Stop() {
+			p.watchStall() // restart with the initial timeout
 		}
 	}
 }
 
-// full reports whether a message of size bytes has to wait for responses to earlier ones.
-func (p *Producer) full(part *partition, size int) bool {
-	s, times := part.session, 1<<min(p.widened, 16)
-	return s.batcher.full(part, times) || s.backlog >= times*maxPublishes ||
-		(s.backlog > 0 && s.bytes+size > (1+p.widened)*p.opts.MaxBufferedBytes)
+// atCapacity reports whether a message of size bytes has to wait for responses to earlier ones.
+func (p *Producer) atCapacity(part *partition, size int) bool {
+	s, times := part.session, 1<<min(p.stallCount, 16)
+	return s.batcher.windowFull(part, times) || s.backlog >= times*maxPublishes ||
+		(s.backlog > 0 && s.bytes+size > (1+p.stallCount)*p.opts.MaxBufferedBytes)
 }
 
-// trouble returns why messages are not taken, nil if they are: what the partition says that has failed for longest.
-func (p *Producer) trouble() error {
+// oldestFailure returns the latest error of the partition that has been failing for longest, or nil if none is failing.
+func (p *Producer) oldestFailure() error {
 	var worst *partition
 	for _, part := range p.parts {
-		if part.last != nil && (worst == nil || part.since.Before(worst.since)) {
+		if part.lastErr != nil && (worst == nil || part.failingSince.Before(worst.failingSince)) {
 			worst = part
 		}
 	}
 	if worst == nil {
 		return nil
 	}
-	return worst.session.share.name(worst.last)
+	return worst.session.share.wrapError(worst.lastErr)
 }
 
-// balances reports whether a message with this key may go to any replica group.
-func (p *Producer) balances(key []byte) bool {
+// canBalance reports whether a message with this key may go to any replica group.
+func (p *Producer) canBalance(key []byte) bool {
 	return p.spread != nil && len(key) == 0 && p.opts.Route == nil
 }
 
@@ -411,46 +416,48 @@ func (p *Producer) route(key []byte, size int) (*partition, error) {
 		return p.parts[protocol.Route(key, partitions)], nil
 	}
 	if p.spread != nil {
-		return p.balance(size), nil
+		return p.balancedPartition(size), nil
 	}
 	return p.sessions[0].nextPartition(), nil
 }
 
-// sendDelayed sends, in order, the messages that were accepted while failures were being reported. Those whose context
+// sendDeferred sends, in order, the messages that were accepted while failures were being reported. Those whose context
 // has ended fail too. Nothing waits for these new failures to be reported, or a steady stream of them would block all
 // sending.
-func (p *Producer) sendDelayed() {
-	for n := p.delayed.Len(); n > 0; n-- {
-		d := p.delayed.Take()
+func (p *Producer) sendDeferred() {
+	for n := p.deferred.Len(); n > 0; n-- {
+		d := p.deferred.Take()
 		if err := cmp.Or(d.ctx.Err(), d.part.session.endErr); err != nil {
-			d.part.session.complete(d.part, &d.sender, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
+			d.part.session.complete(d.part, &d.resultTarget, Result{},
+				fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
 			continue
 		}
-		p.delayed.Push(d)
+		p.deferred.Push(d)
 	}
-	p.failing = false
-	for p.delayed.Len() > 0 {
-		d := p.delayed.Take()
-		d.part.session.accept(d.part, &d.outgoing)
+	p.reportingFailure = false
+	for p.deferred.Len() > 0 {
+		d := p.deferred.Take()
+		d.part.session.accept(d.part, &d.outgoingMessage)
 	}
 }
 
-// unlock unlocks and delivers what finished, and what fails because of that. Sessions take turns at this, so that no two functions given to
-// SendFunc run at once. spare is memory to use for the next completions; it returns memory for the same purpose.
-func (p *Producer) unlock(spare []completion) []completion {
-	if len(p.finished) > 0 {
-		for p.calling > 0 {
-			p.idle.Wait()
+// unlockAndDeliver releases the lock and delivers the queued completions, including those that are added meanwhile. One
+// session at a time delivers, so that no two SendFunc callbacks run at once. spare is a buffer for the next
+// completions, and the result is one for the next call.
+func (p *Producer) unlockAndDeliver(spare []completion) []completion {
+	if len(p.completions) > 0 {
+		for p.runningCallbacks > 0 {
+			p.callbacksIdle.Wait()
 		}
 	}
-	for len(p.finished) > 0 {
-		done := p.finished
-		p.finished, p.untold = spare[:0], false
+	for len(p.completions) > 0 {
+		done := p.completions
+		p.completions, p.failureQueued = spare[:0], false
 		for i := range done {
-			p.calling += done[i].count()
+			p.runningCallbacks += done[i].count()
 		}
-		p.places = p.calling
-		p.calls++
+		p.extraSlots = p.runningCallbacks
+		p.callbackRound++
 		p.mu.Unlock()
 		for i := range done {
 			done[i].deliver()
@@ -458,13 +465,13 @@ func (p *Producer) unlock(spare []completion) []completion {
 		clear(done)
 		spare = done
 		p.mu.Lock()
-		p.told()
-		failed := p.failing && !p.untold // another session may have added a failure meanwhile
+		p.onCallbacksDone()
+		failed := p.reportingFailure && !p.failureQueued // another session may have added a failure
 		if failed {
-			p.sendDelayed()
+			p.sendDeferred()
 		}
-		if p.count == 0 || failed { // for Flush, or for all; senders that only need capacity were woken earlier
-			p.broadcast()
+		if p.pendingCount == 0 || failed { // senders that only need capacity were woken earlier
+			p.wakeWaiters()
 		}
 	}
 	p.mu.Unlock()
@@ -473,7 +480,7 @@ func (p *Producer) unlock(spare []completion) []completion {
 
 // wait releases the lock until a response arrives or the session ends.
 func (p *Producer) wait(ctx context.Context) error {
-	ch := p.room
+	ch := p.wakeup
 	p.waiting++
 	p.mu.Unlock()
 	var err error
@@ -487,11 +494,11 @@ func (p *Producer) wait(ctx context.Context) error {
 	return err
 }
 
-// broadcast wakes everybody in wait.
-func (p *Producer) broadcast() {
+// wakeWaiters wakes all goroutines that are blocked in wait.
+func (p *Producer) wakeWaiters() {
 	if p.waiting > 0 {
-		close(p.room)
-		p.room = make(chan struct{})
+		close(p.wakeup)
+		p.wakeup = make(chan struct{})
 	}
 }
 
@@ -510,14 +517,15 @@ func (p *Producer) closedError() error {
 func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before := p.unheard // another Flush may return first and replace p.unheard
-	for p.count+p.calling > 0 {
+	before := p.unreported // another Flush may return first and replace p.unreported
+	for p.pendingCount+p.runningCallbacks > 0 {
 		if err := p.wait(ctx); err != nil {
-			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name, p.count+p.calling, link.WithLastError(err, p.trouble()))
+			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name,
+				p.pendingCount+p.runningCallbacks, link.WithLastError(err, p.oldestFailure()))
 		}
 	}
-	now := p.unheard
-	p.unheard = new(unheard)
+	now := p.unreported
+	p.unreported = new(unreportedFailures)
 	if err := cmp.Or(before.err(), now.err()); err != nil {
 		return fmt.Errorf("flush %q: %w", p.topic.Name, err)
 	}
@@ -529,7 +537,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	p.closed = true
-	p.broadcast()
+	p.wakeWaiters()
 	p.mu.Unlock()
 	err := p.Flush(ctx)
 	p.mu.Lock()
@@ -550,5 +558,5 @@ func (p *Producer) stop(err error) {
 	for _, s := range p.sessions {
 		s.cancel()
 	}
-	p.broadcast()
+	p.wakeWaiters()
 }

@@ -7,12 +7,14 @@ import (
 )
 
 const (
-	// maxRun is normally the longest that consecutive keyless messages go to one replica group. It bounds what a group that has just stopped can take.
-	maxRun = 10 * time.Millisecond
-	// A run to a group with bulkBacklog messages in flight lasts maxBulkRun instead, because larger commits cost the broker less per message.
-	bulkBacklog = 256
-	maxBulkRun  = 40 * time.Millisecond
-	// slowFactor is how many times a group must cost as much as another to lose its turn.
+	// maxTurnTime is normally the longest that consecutive keyless messages go to one replica group. It bounds what a
+	// group that has just stopped can take.
+	maxTurnTime = 10 * time.Millisecond
+	// The turn of a group with bulkBacklog messages in flight lasts maxBulkTurnTime instead, because larger commits
+	// cost the broker less per message.
+	bulkBacklog     = 256
+	maxBulkTurnTime = 40 * time.Millisecond
+	// A group loses its turn if its cost exceeds slowFactor times that of another.
 	slowFactor = 2
 	// latencyFloor and backlogFloor keep the noise in small values out of a group's cost.
 	latencyFloor = 5 * time.Millisecond
@@ -37,44 +39,44 @@ func balanceClock() time.Duration { return time.Since(balanceEpoch) }
 // stored. The messages that still await a response are retried anyway and serve as probes; a new one is risked only
 // when there are none.
 type groupHealth struct {
-	connected bool
-	refusing  bool
-	openedAt  time.Duration // when the breaker last opened
-	probeAt   time.Duration // when a refusing group may get a probe
-	probeWait time.Duration
-	storedAt  time.Duration
+	connected       bool
+	refusing        bool
+	breakerOpenedAt time.Duration // when the breaker last opened
+	probeAt         time.Duration // when a refusing group may get a probe
+	probeWait       time.Duration
+	storedAt        time.Duration
 
 	// One message at a time is timed, from its acceptance to its result.
-	ahead     int // results until that of the timed message; 0 if there is none
-	timedFrom time.Duration
-	latency   time.Duration // moving average
-	sampledAt time.Duration
-	samples   uint64
+	resultsUntilSample int // results until that of the timed message; 0 if there is none
+	sampleStart        time.Duration
+	latency            time.Duration // moving average
+	sampledAt          time.Duration
+	samples            uint64
 
-	credit int // for the balancer's weighted round robin
+	currentWeight int // for the balancer's weighted round robin
 }
 
-func (h *groupHealth) closed() bool { return h.connected && !h.refusing }
+func (h *groupHealth) breakerClosed() bool { return h.connected && !h.refusing }
 
-func (h *groupHealth) connect() {
+func (h *groupHealth) onConnect() {
 	h.connected, h.refusing, h.storedAt = true, false, balanceClock()
 }
 
-func (h *groupHealth) disconnect() {
-	if h.closed() {
-		h.openedAt = h.downSince(balanceClock())
+func (h *groupHealth) onDisconnect() {
+	if h.breakerClosed() {
+		h.breakerOpenedAt = h.downSince(balanceClock())
 	}
 	h.connected = false
 }
 
-func (h *groupHealth) stored() { h.refusing, h.storedAt = false, balanceClock() }
+func (h *groupHealth) onStored() { h.refusing, h.storedAt = false, balanceClock() }
 
-// refused reports whether the refusal has opened the breaker.
-func (h *groupHealth) refused() (opened bool) {
+// onRefused records a refused publish, and reports whether the group had been accepting them until now.
+func (h *groupHealth) onRefused() (opened bool) {
 	now := balanceClock()
 	switch opened = !h.refusing; {
 	case opened:
-		h.refusing, h.openedAt, h.probeWait = true, now, probeAfter
+		h.refusing, h.breakerOpenedAt, h.probeWait = true, now, probeAfter
 	case now >= h.probeAt:
 		h.probeWait = min(2*h.probeWait, maxProbeAfter)
 	}
@@ -82,24 +84,24 @@ func (h *groupHealth) refused() (opened bool) {
 	return opened
 }
 
-// accepted is called for each new message, with the backlog that includes it.
-func (h *groupHealth) accepted(backlog int) {
-	if h.ahead == 0 {
-		h.ahead, h.timedFrom = backlog, balanceClock()
+// onAccepted is called for each new message, with the backlog that includes it.
+func (h *groupHealth) onAccepted(backlog int) {
+	if h.resultsUntilSample == 0 {
+		h.resultsUntilSample, h.sampleStart = backlog, balanceClock()
 	}
 }
 
-// completed is called for the results of n messages.
-func (h *groupHealth) completed(n int) {
-	if h.ahead == 0 {
+// onCompleted is called for the results of n messages.
+func (h *groupHealth) onCompleted(n int) {
+	if h.resultsUntilSample == 0 {
 		return
 	}
-	h.ahead = max(h.ahead-n, 0)
-	if h.ahead > 0 {
+	h.resultsUntilSample = max(h.resultsUntilSample-n, 0)
+	if h.resultsUntilSample > 0 {
 		return
 	}
 	now := balanceClock()
-	if sample := now - h.timedFrom; h.samples == 0 || h.timedFrom-h.sampledAt >= probeAfter {
+	if sample := now - h.sampleStart; h.samples == 0 || h.sampleStart-h.sampledAt >= probeAfter {
 		h.latency = sample // the average is out of date
 	} else {
 		h.latency += (sample - h.latency) / 4
@@ -108,20 +110,20 @@ func (h *groupHealth) completed(n int) {
 	h.samples++
 }
 
-// works reports whether the breaker is closed and the group has not stalled.
-func (h *groupHealth) works(now time.Duration) bool {
-	return h.closed() && (h.ahead == 0 || now-max(h.timedFrom, h.storedAt) <= stallAfter)
+// isHealthy reports whether the breaker is closed and the group has not stalled.
+func (h *groupHealth) isHealthy(now time.Duration) bool {
+	return h.breakerClosed() && (h.resultsUntilSample == 0 || now-max(h.sampleStart, h.storedAt) <= stallAfter)
 }
 
 // downSince returns when the group stopped working, or now if it works.
 func (h *groupHealth) downSince(now time.Duration) time.Duration {
 	switch {
-	case h.works(now):
+	case h.isHealthy(now):
 		return now
-	case h.closed():
-		return max(h.timedFrom, h.storedAt)
+	case h.breakerClosed():
+		return max(h.sampleStart, h.storedAt)
 	default:
-		return h.openedAt
+		return h.breakerOpenedAt
 	}
 }
 
@@ -133,11 +135,11 @@ func (h *groupHealth) needsProbe(now time.Duration, backlog int) bool {
 	return h.connected && backlog == 0 && now-h.sampledAt >= probeAfter
 }
 
-// cost grows with the time that the next message can expect to wait.
+// cost returns a score that grows with the time that the next message can expect to wait.
 func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 	latency := max(h.latency, latencyFloor)
-	if h.ahead > 0 {
-		latency = max(latency, now-h.timedFrom)
+	if h.resultsUntilSample > 0 {
+		latency = max(latency, now-h.sampleStart)
 	}
 	return float64(latency) * float64(backlog+backlogFloor)
 }
@@ -148,73 +150,74 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 // is clearly slower. A turn is a run of messages that lasts one round trip: about what a single group would commit together. So batches stay
 // large, while a sender that waits for each result still reaches another group each time.
 type balancer struct {
-	current *producerSession // has the turn; nil if nobody does
-	samples uint64           // of current when the run began
-	began   time.Duration
-	ready   []*producerSession // scratch
+	current        *producerSession // the session whose turn it is, or nil
+	samplesAtStart uint64           // its count of latency samples when the turn began
+	turnStart      time.Duration
+	candidates     []*producerSession // scratch space for pick
 }
 
 // pick returns the session for a message of size bytes. It is full only if no working group has capacity.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
-	if s := b.current; s != nil && b.runLasts(now) && s.share.health.closed() && s.hasRoom(size) {
+	if s := b.current; s != nil && b.turnContinues(now) && s.share.health.breakerClosed() && s.hasCapacity(size) {
 		return s
 	}
-	b.current, b.ready = nil, b.ready[:0]
+	b.current, b.candidates = nil, b.candidates[:0]
 	for _, s := range sessions {
-		if h := &s.share.health; s.hasRoom(size) && (h.works(now) || h.needsProbe(now, s.backlog)) {
-			b.ready = append(b.ready, s)
+		if h := &s.share.health; s.hasCapacity(size) && (h.isHealthy(now) || h.needsProbe(now, s.backlog)) {
+			b.candidates = append(b.candidates, s)
 		}
 	}
-	if len(b.ready) == 0 {
-		return leastBad(sessions, now)
+	if len(b.candidates) == 0 {
+		return fallbackSession(sessions, now)
 	}
 	turn := b.takeTurn()
-	s := b.ready[turn]
-	if others := len(b.ready) - 1; others > 0 {
-		rival := b.ready[(turn+1+rand.IntN(others))%len(b.ready)]
-		if rival.share.health.closed() && s.cost(now) > slowFactor*rival.cost(now) {
+	s := b.candidates[turn]
+	if others := len(b.candidates) - 1; others > 0 {
+		rival := b.candidates[(turn+1+rand.IntN(others))%len(b.candidates)]
+		if rival.share.health.breakerClosed() && s.cost(now) > slowFactor*rival.cost(now) {
 			if s.share.health.needsProbe(now, s.backlog) {
 				return s // for this message only
 			}
 			s = rival
 		}
 	}
-	b.current, b.samples, b.began = s, s.share.health.samples, now
+	b.current, b.samplesAtStart, b.turnStart = s, s.share.health.samples, now
 	return s
 }
 
-// runLasts reports whether the current run may go on.
-func (b *balancer) runLasts(now time.Duration) bool {
+// turnContinues reports whether the current session keeps its turn.
+func (b *balancer) turnContinues(now time.Duration) bool {
 	if b.current.backlog >= bulkBacklog {
-		return now-b.began < maxBulkRun
+		return now-b.turnStart < maxBulkTurnTime
 	}
-	return now-b.began < maxRun && b.current.share.health.samples == b.samples
+	return now-b.turnStart < maxTurnTime && b.current.share.health.samples == b.samplesAtStart
 }
 
-// takeTurn returns an index in ready, by smooth weighted round robin over the groups with the shortest backlogs: a fixed number of senders would
+// takeTurn returns an index in candidates, by smooth weighted round robin over the groups with the shortest backlogs: a fixed number of senders would
 // otherwise queue at one group while another is idle. Ties fall at random, so that producers do not all begin at one group.
 func (b *balancer) takeTurn() int {
-	start := rand.IntN(len(b.ready))
-	shortest := slices.MinFunc(b.ready, func(x, y *producerSession) int { return x.backlog - y.backlog }).backlog
+	start := rand.IntN(len(b.candidates))
+	shortest := slices.MinFunc(b.candidates, func(x, y *producerSession) int { return x.backlog - y.backlog }).backlog
 	best, total := -1, 0
-	for n := range b.ready {
-		i := (start + n) % len(b.ready)
-		s := b.ready[i]
+	for n := range b.candidates {
+		i := (start + n) % len(b.candidates)
+		s := b.candidates[i]
 		if s.backlog > shortest+turnSlack {
 			continue
 		}
-		total += len(s.owned)
-		s.share.health.credit += len(s.owned)
-		if best < 0 || s.share.health.credit > b.ready[best].share.health.credit {
+		total += len(s.ownParts)
+		s.share.health.currentWeight += len(s.ownParts)
+		if best < 0 || s.share.health.currentWeight > b.candidates[best].share.health.currentWeight {
 			best = i
 		}
 	}
-	b.ready[best].share.health.credit -= total
+	b.candidates[best].share.health.currentWeight -= total
 	return best
 }
 
-// leastBad returns the cheapest working session or, if all are down, the one that worked last: it is the likeliest to be in a mere failover.
-func leastBad(sessions []*producerSession, now time.Duration) *producerSession {
+// fallbackSession returns the healthy session with the lowest cost. If all are down, it returns the one that failed
+// last, which is the likeliest to be in a short failover.
+func fallbackSession(sessions []*producerSession, now time.Duration) *producerSession {
 	best := sessions[0]
 	for _, s := range sessions[1:] {
 		since, bestSince := s.share.health.downSince(now), best.share.health.downSince(now)
@@ -227,9 +230,9 @@ func leastBad(sessions []*producerSession, now time.Duration) *producerSession {
 
 func (s *producerSession) cost(now time.Duration) float64 { return s.share.health.cost(now, s.backlog) }
 
-// hasRoom reports whether some partition of the session is within the limits for a message of size bytes.
-func (s *producerSession) hasRoom(size int) bool {
-	n := len(s.owned)
-	return s.backlog == 0 || s.backlog < maxPublishes && !s.batcher.fills(s.backlog, s.bytes, n) &&
+// hasCapacity reports whether some partition of the session is within the limits for a message of size bytes.
+func (s *producerSession) hasCapacity(size int) bool {
+	n := len(s.ownParts)
+	return s.backlog == 0 || s.backlog < maxPublishes && !s.batcher.fillsWindows(s.backlog, s.bytes, n) &&
 		s.bytes+size <= s.opts.MaxBufferedBytes
 }

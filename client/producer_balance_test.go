@@ -13,8 +13,9 @@ const balanceNow = time.Hour
 func idleSessions(partitions ...int) (sessions []*producerSession) {
 	p := &Producer{opts: ProducerOptions{MaxBufferedBytes: 1 << 20}}
 	for _, n := range partitions {
-		sessions = append(sessions, &producerSession{Producer: p, owned: make([]*partition, n), batcher: batcher{window: 1024},
-			share: &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, storedAt: balanceNow}}})
+		sessions = append(sessions, &producerSession{Producer: p, ownParts: make([]*partition, n),
+			batcher: batcher{window: 1024},
+			share:   &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, storedAt: balanceNow}}})
 	}
 	return sessions
 }
@@ -25,12 +26,14 @@ func TestBalancer_SharesTurns(t *testing.T) {
 		second func(*producerSession, *groupHealth)
 		want   []int
 	}{
-		"by partitions":    {func(*producerSession, *groupHealth) {}, []int{10, 30}},
-		"slightly slower":  {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
-		"slow":             {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
-		"backlog":          {func(s *producerSession, _ *groupHealth) { s.backlog = turnSlack + 1 }, []int{40, 0}},
-		"full":             {func(s *producerSession, _ *groupHealth) { s.backlog, s.bytes = 1, 1<<20 }, []int{40, 0}},
-		"overdue":          {func(_ *producerSession, h *groupHealth) { h.ahead, h.timedFrom = 1, balanceNow-50*time.Millisecond }, []int{40, 0}},
+		"by partitions":   {func(*producerSession, *groupHealth) {}, []int{10, 30}},
+		"slightly slower": {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
+		"slow":            {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
+		"backlog":         {func(s *producerSession, _ *groupHealth) { s.backlog = turnSlack + 1 }, []int{40, 0}},
+		"full":            {func(s *producerSession, _ *groupHealth) { s.backlog, s.bytes = 1, 1<<20 }, []int{40, 0}},
+		"overdue": {func(_ *producerSession, h *groupHealth) {
+			h.resultsUntilSample, h.sampleStart = 1, balanceNow-50*time.Millisecond
+		}, []int{40, 0}},
 		"disconnected":     {func(_ *producerSession, h *groupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
 		"refusing":         {func(_ *producerSession, h *groupHealth) { h.refusing, h.probeAt = true, balanceNow+1 }, []int{40, 0}},
 		"retrying its own": {func(s *producerSession, h *groupHealth) { h.refusing, h.probeAt, s.backlog = true, long, 1 }, []int{40, 0}},
@@ -71,7 +74,7 @@ func TestBalancer_ProbesWithOneMessage(t *testing.T) {
 }
 
 func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
-	for backlog, length := range map[int]time.Duration{bulkBacklog - 1: maxRun, bulkBacklog: maxBulkRun} {
+	for backlog, length := range map[int]time.Duration{bulkBacklog - 1: maxTurnTime, bulkBacklog: maxBulkTurnTime} {
 		sessions := idleSessions(1, 1, 1, 1)
 		var b balancer
 		first := b.pick(sessions, 100, balanceNow)
@@ -89,7 +92,8 @@ func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
 
 func TestBalancer_WaitsForAFullGroupRatherThanUseAStalledOne(t *testing.T) {
 	sessions := idleSessions(1, 1)
-	sessions[0].backlog, sessions[0].share.health = 1, groupHealth{connected: true, ahead: 1, timedFrom: balanceNow - 2*stallAfter}
+	sessions[0].backlog, sessions[0].share.health = 1,
+		groupHealth{connected: true, resultsUntilSample: 1, sampleStart: balanceNow - 2*stallAfter}
 	sessions[1].backlog = 1024
 	if new(balancer).pick(sessions, 100, balanceNow) != sessions[1] {
 		t.Error("the stalled group was chosen")

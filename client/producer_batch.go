@@ -11,16 +11,16 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// framing is how the current connection takes messages.
+// framing says which publish frames the current connection supports.
 type framing uint8
 
 const (
-	disconnected framing = iota
+	noConnection framing = iota
 	singlesOnly          // protocol version 1
 	// singlesByDefault is version 2 without FeaturePublishBatch. A message that needs a batch is sent as one all the same, because the
 	// feature level may have risen since the handshake.
 	singlesByDefault
-	batches
+	batchFraming
 )
 
 // errNeedsBatches fails a message that protocol version 1 cannot carry.
@@ -30,32 +30,34 @@ var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 // batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in drafts only until the
 // connection's writer is free.
 type batcher struct {
-	framing  framing
-	dueTimes bool                        // every node accepts PubFlagDue
-	window   int                         // messages in flight per partition
-	byBytes  bool                        // windowBytes applies as well
-	ready    container.Deque[*partition] // those with a draft for the writer
+	framing          framing
+	supportsDueTimes bool                        // every node accepts PubFlagDue
+	window           int                         // messages in flight per partition
+	limitsBytes      bool                        // windowBytes applies as well
+	readyParts       container.Deque[*partition] // the partitions with a draft that can be sent
 }
 
 // windowBytes is a partition's default window where that is more than protocol.ProducerWindow messages. It holds two
 // of the broker's journal writes, so that one can fill while the other is flushed.
 const windowBytes = 2 << 20
 
-// fills reports whether count messages of size bytes in all fill n windows.
-func (b *batcher) fills(count, size, n int) bool {
-	return count >= n*b.window || b.byBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes
+// fillsWindows reports whether count messages with a total of size bytes fill n windows.
+func (b *batcher) fillsWindows(count, size, n int) bool {
+	return count >= n*b.window || b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes
 }
 
-// full reports whether part's unanswered messages fill n windows.
-func (b *batcher) full(part *partition, n int) bool { return b.fills(part.unanswered, part.bytes, n) }
+// windowFull reports whether part's pending messages fill n windows.
+func (b *batcher) windowFull(part *partition, n int) bool {
+	return b.fillsWindows(part.pendingCount, part.pendingBytes, n)
+}
 
-// adopt sets the framing for a new connection.
-func (s *producerSession) adopt(l *link.Conn) {
-	s.batcher.dueTimes = feature.Level(l.Broker.FeatureLevel) >= feature.DueTimes.Level
-	s.batcher.byBytes = false
+// selectFraming sets the framing for a new connection.
+func (s *producerSession) selectFraming(l *link.Conn) {
+	s.batcher.supportsDueTimes = feature.Level(l.Broker.FeatureLevel) >= feature.DueTimes.Level
+	s.batcher.limitsBytes = false
 	switch b := &s.batcher; {
 	case l.Broker.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.window, b.byBytes = batches, cmp.Or(s.opts.BatchWindow, maxPublishes), s.opts.BatchWindow == 0
+		b.framing, b.window, b.limitsBytes = batchFraming, cmp.Or(s.opts.BatchWindow, maxPublishes), s.opts.BatchWindow == 0
 	case l.V2:
 		b.framing, b.window = singlesByDefault, s.opts.MaxInFlight
 	default:
@@ -64,36 +66,37 @@ func (s *producerSession) adopt(l *link.Conn) {
 	}
 }
 
-// asSingles reports whether count messages that need no batch are sent as a PUB each. A lone one is, unless that would
-// narrow a wide window that is in use or was asked for; see admits.
-func (b *batcher) asSingles(part *partition, count int) bool {
-	return b.framing != batches ||
-		count == 1 && (b.window <= protocol.ProducerWindow || b.byBytes && part.inflight < protocol.ProducerWindow)
+// sendsSingly reports whether count messages that need no batch are sent as one PUB each. On a connection with batches,
+// only a single message is. Even that is batched if a window above protocol.ProducerWindow is configured or in use,
+// because a PUB would shrink it; see canSend.
+func (b *batcher) sendsSingly(part *partition, count int) bool {
+	return b.framing != batchFraming ||
+		count == 1 && (b.window <= protocol.ProducerWindow || b.limitsBytes && part.inflight < protocol.ProducerWindow)
 }
 
-// admits reports whether count more messages of part may be sent now, so that the broker would still recognize any resend.
-// Its deduplication window counts frames for a PUB_BATCH, but messages for a PUB.
-func (b *batcher) admits(part *partition, count int) bool {
+// canSend reports whether count more messages of part may be sent now, so that the broker would still recognize any
+// resend. Its deduplication window counts frames for a PUB_BATCH, but messages for a PUB.
+func (b *batcher) canSend(part *partition, count int) bool {
 	window := b.window
-	if part.singles > 0 {
+	if part.inflightSingles > 0 {
 		window = min(window, protocol.ProducerWindow)
 	}
-	return b.framing != disconnected && !part.holding &&
-		(part.inflight == 0 || part.inflight+count <= window && part.frames < protocol.ProducerWindow)
+	return b.framing != noConnection && !part.retrying &&
+		(part.inflight == 0 || part.inflight+count <= window && part.inflightFrames < protocol.ProducerWindow)
 }
 
 // accept queues m after the other messages of its partition.
-func (s *producerSession) accept(part *partition, m *outgoing) {
+func (s *producerSession) accept(part *partition, m *outgoingMessage) {
 	b := &s.batcher
-	if part.fresh.Len() > 0 {
-		d := *part.fresh.Back()
-		if s.joins(d, m) && d.add(m) {
+	if part.drafts.Len() > 0 {
+		d := *part.drafts.Back()
+		if s.canJoinDraft(d, m) && d.add(m) {
 			return
 		}
 		s.compressor.start(part, d)
-	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch &&
-		b.asSingles(part, 1) && b.admits(part, 1) && s.inflight.Len() < maxPublishes {
-		s.sendSingle(part, &m.Message, m.pubOptions, m.sender) // saves the copy into a draft
+	} else if alone := b.framing != batchFraming || m.size > maxDraftLen/2; alone && !m.needsBatch &&
+		b.sendsSingly(part, 1) && b.canSend(part, 1) && s.inflight.Len() < maxPublishes {
+		s.sendSingle(part, &m.Message, m.pubOptions, m.resultTarget) // saves the copy into a draft
 		s.out.Wake()
 		return
 	}
@@ -101,29 +104,29 @@ func (s *producerSession) accept(part *partition, m *outgoing) {
 	if !d.add(m) {
 		panic("client: a checked message does not fit in an empty batch")
 	}
-	part.fresh.Push(d)
-	s.schedule(part)
+	part.drafts.Push(d)
+	s.scheduleDrafts(part)
 }
 
-// extendRun is charge and accept for a plain record that follows another of the same SendBatch in a draft, where the
-// two share a sender. It returns false, doing nothing, in any other case.
+// extendRun is the fast path of SendBatch for a record with only a key and a value. If part's last draft ends with such
+// a record of the same call and has space, it appends m under the same resultTarget. It reports whether it did.
 func (s *producerSession) extendRun(part *partition, call *batchCall, m *Record) bool {
-	if part.fresh.Len() == 0 {
+	if part.drafts.Len() == 0 {
 		return false
 	}
-	d, size := *part.fresh.Back(), protocol.PubFrameLen(len(m.Key), len(m.Value))
-	if d.extendedBy != call || !s.fits(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
+	d, size := *part.drafts.Back(), protocol.PubFrameLen(len(m.Key), len(m.Value))
+	if d.extendedBy != call || !s.fitsDraft(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
 		return false
 	}
-	run := &(*d.senders)[len(*d.senders)-1]
+	run := &(*d.targets)[len(*d.targets)-1]
 	run.count++
 	run.size += int32(size)
-	s.charge(part, size)
+	s.addPending(part, size)
 	return true
 }
 
-// fits reports whether d has space for a message of size bytes.
-func (s *producerSession) fits(d *draft, size int) bool {
+// fitsDraft reports whether d has space for a message of size bytes.
+func (s *producerSession) fitsDraft(d *draftBatch, size int) bool {
 	limit := maxDraftLen
 	if s.opts.Compression != CompressionNone {
 		limit = maxCompressedDraftLen
@@ -131,33 +134,34 @@ func (s *producerSession) fits(d *draft, size int) bool {
 	return d.builder.Count() < min(maxDraftCount, s.batcher.window) && d.builder.Len()+size <= limit
 }
 
-// joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
-// producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
-func (s *producerSession) joins(d *draft, m *outgoing) bool {
-	return !d.sealed && !m.alone && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
-		(d.needsBatch == m.needsBatch || s.batcher.framing == batches) && s.fits(d, int(m.size))
+// canJoinDraft reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages
+// with and without a producer time stay apart, so that the Kafka listener can fill in the broker's time without
+// decoding the batch.
+func (s *producerSession) canJoinDraft(d *draftBatch, m *outgoingMessage) bool {
+	return !d.sealed && !m.needsOwnBatch && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
+		(d.needsBatch == m.needsBatch || s.batcher.framing == batchFraming) && s.fitsDraft(d, int(m.size))
 }
 
-// sendable returns part's first draft if it may be sent now.
-func (b *batcher) sendable(part *partition) *draft {
-	if part.fresh.Len() == 0 {
+// sendableDraft returns part's first draft if it may be sent now.
+func (b *batcher) sendableDraft(part *partition) *draftBatch {
+	if part.drafts.Len() == 0 {
 		return nil
 	}
-	d := *part.fresh.Front()
-	if d.compressing || !b.admits(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
+	d := *part.drafts.Front()
+	if d.compressing || !b.canSend(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
 		return nil
 	}
 	return d
 }
 
-// schedule has the writer send part's drafts, if it may.
-func (s *producerSession) schedule(part *partition) {
-	if s.batcher.sendable(part) == nil {
+// scheduleDrafts queues part for the writer, if its first draft can be sent.
+func (s *producerSession) scheduleDrafts(part *partition) {
+	if s.batcher.sendableDraft(part) == nil {
 		return
 	}
 	if !part.scheduled {
 		part.scheduled = true
-		s.batcher.ready.Push(part)
+		s.batcher.readyParts.Push(part)
 	}
 	s.out.RequestFill()
 }
@@ -165,30 +169,30 @@ func (s *producerSession) schedule(part *partition) {
 // sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
-	for compressed := false; b.ready.Len() > 0 && !compressed && s.inflight.Len() < maxPublishes; {
-		part := b.ready.Take()
+	for compressed := false; b.readyParts.Len() > 0 && !compressed && s.inflight.Len() < maxPublishes; {
+		part := b.readyParts.Take()
 		part.scheduled = false
-		d := b.sendable(part)
+		d := b.sendableDraft(part)
 		if compressed = d != nil && !d.sealed && s.opts.Compression != CompressionNone; compressed {
 			s.compressor.compress(d)
 		}
-		if d != nil && d == b.sendable(part) { // a refusal may have arrived while the lock was released
-			s.sendRun(part)
+		if d != nil && d == b.sendableDraft(part) { // a refusal may have arrived while the lock was released
+			s.sendPartitionDrafts(part)
 		}
-		s.schedule(part)
+		s.scheduleDrafts(part)
 	}
 	s.resumeDrafts()
 }
 
-// sendRun sends part's first draft, and without compression those after it up to stickyLimit. Taking turns by draft
-// would split each of the broker's journal writes among all partitions.
-func (s *producerSession) sendRun(part *partition) {
+// sendPartitionDrafts sends part's first draft, and without compression those after it up to stickyLimit. Taking turns
+// by draft would split each of the broker's journal writes among all partitions.
+func (s *producerSession) sendPartitionDrafts(part *partition) {
 	for sent := 0; ; {
-		d := part.fresh.Take()
+		d := part.drafts.Take()
 		sent += d.builder.Len()
 		s.sendDraft(part, d)
 		if sent >= stickyLimit || s.opts.Compression != CompressionNone || s.inflight.Len() >= maxPublishes ||
-			s.batcher.sendable(part) == nil {
+			s.batcher.sendableDraft(part) == nil {
 			return
 		}
 	}
@@ -196,69 +200,72 @@ func (s *producerSession) sendRun(part *partition) {
 
 // resumeDrafts has the writer continue with the scheduled drafts, unless too many frames are in flight.
 func (s *producerSession) resumeDrafts() {
-	if s.batcher.ready.Len() > 0 && s.inflight.Len() < maxPublishes {
+	if s.batcher.readyParts.Len() > 0 && s.inflight.Len() < maxPublishes {
 		s.out.RequestFill()
 	}
 }
 
-// sendDraft fixes the framing of d's messages. Every resend repeats it.
-func (s *producerSession) sendDraft(part *partition, d *draft) {
+// sendDraft sends d as one PUB_BATCH, or as one PUB per message. Resends use the same frames.
+func (s *producerSession) sendDraft(part *partition, d *draftBatch) {
 	defer d.recycle()
-	if !d.needsBatch && s.batcher.asSingles(part, d.builder.Count()) {
-		senders := *d.senders
+	if !d.needsBatch && s.batcher.sendsSingly(part, d.builder.Count()) {
+		targets := *d.targets
 		for _, m := range d.builder.Messages() {
-			from := senders[0]
-			if rest := &senders[0]; rest.count == 1 {
-				senders = senders[1:]
+			from := targets[0]
+			if rest := &targets[0]; rest.count == 1 {
+				targets = targets[1:]
 			} else { // a run of plain records
 				from.count, from.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
 				rest.tag, rest.count, rest.size = rest.tag+1, rest.count-1, rest.size-from.size
 			}
 			s.sendSingle(part, &m, d.pubOptions, from)
 		}
-		recycleSenders(d.senders)
+		recycleTargets(d.targets)
 		return
 	}
 	size := d.builder.Len()
 	if d.sealed {
 		size = len(d.compressed)
 	}
-	flags, extra := d.withDue(s.batcher.dueTimes)
-	pub := protocol.PubBatch{TopicID: uint32(s.local.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
+	flags, extra := d.flagsWithDueTime(s.batcher.supportsDueTimes)
+	pub := protocol.PubBatch{TopicID: uint32(s.localTopic.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
-	e := entry{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(), batch: d.senders}
+	e := pendingFrame{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(),
+		batchTargets: d.targets}
 	e.chunk, e.off = s.out.Reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.Buf, size); d.sealed {
 		e.chunk.Buf = append(head, d.compressed...)
 	} else {
 		e.chunk.Buf = d.builder.Finish(head, batch.None)
 	}
-	e.number()
+	e.assignSequence()
 	s.pushInflight(e)
 }
 
-func (s *producerSession) sendSingle(part *partition, m *batch.Message, options pubOptions, from sender) {
-	flags, extra := options.withDue(s.batcher.dueTimes)
+func (s *producerSession) sendSingle(part *partition, m *batch.Message, options pubOptions, from resultTarget) {
+	flags, extra := options.flagsWithDueTime(s.batcher.supportsDueTimes)
 	pub := protocol.Pub{
-		TopicID: s.local.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs, Key: m.Key, Value: m.Value,
+		TopicID: s.localTopic.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs,
+		Key: m.Key, Value: m.Value,
 	}
-	e := entry{part: part, size: int(from.size) + extra, count: 1, single: from}
+	e := pendingFrame{part: part, size: int(from.size) + extra, count: 1, singleTarget: from}
 	e.chunk, e.off = s.out.Reserve(e.size)
 	e.chunk.Buf = pub.AppendFrame(e.chunk.Buf)
-	e.number()
+	e.assignSequence()
 	s.pushInflight(e)
 }
 
 // failDraft fails part's first draft. That is not recycled, because it may be being compressed.
 func (s *producerSession) failDraft(part *partition, err error) {
-	for _, from := range *part.fresh.Take().senders {
+	for _, from := range *part.drafts.Take().targets {
 		s.complete(part, &from, Result{}, err)
 	}
 }
 
 // failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their results.
 func (s *producerSession) failUnsendable(part *partition) {
-	for s.batcher.framing == singlesOnly && part.inflight+part.held.Len() == 0 && part.fresh.Len() > 0 && (*part.fresh.Front()).needsBatch {
+	for s.batcher.framing == singlesOnly && part.inflight+part.retryQueue.Len() == 0 && part.drafts.Len() > 0 &&
+		(*part.drafts.Front()).needsBatch {
 		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}
 }
@@ -267,19 +274,19 @@ func (s *producerSession) failUnsendable(part *partition) {
 func (s *producerSession) failSentBatches(addr string) {
 	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
 		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})
-	for _, part := range s.owned {
-		for n := part.held.Len(); n > 0; n-- {
-			if e := part.held.Take(); e.batch != nil {
-				s.finish(&e, Result{}, err)
+	for _, part := range s.ownParts {
+		for n := part.retryQueue.Len(); n > 0; n-- {
+			if e := part.retryQueue.Take(); e.batchTargets != nil {
+				s.finishFrame(&e, Result{}, err)
 			} else {
-				part.held.Push(e)
+				part.retryQueue.Push(e)
 			}
 		}
 	}
 	for n := s.inflight.Len(); n > 0; n-- {
-		if e := s.popInflight(); e.batch != nil {
+		if e := s.popInflight(); e.batchTargets != nil {
 			e.part.probing = false
-			s.finish(&e, Result{}, err)
+			s.finishFrame(&e, Result{}, err)
 		} else {
 			s.pushInflight(e)
 		}

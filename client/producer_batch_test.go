@@ -122,7 +122,7 @@ func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
 		b, rng := newBatchBroker(t), rand.New(rand.NewPCG(1, 2))
 		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 			switch fault := rng.IntN(40); {
-			case !publishes(op) || fault > 1:
+			case !isPublishOp(op) || fault > 1:
 				return nil, false, false
 			case fault == 0:
 				return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
@@ -183,7 +183,7 @@ func TestProperties_FailOnVersion1AndLeaveOtherMessagesAlone(t *testing.T) {
 	eventually(t, b, "the producer is disconnected", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.sessions[0].batcher.framing == disconnected
+		return p.sessions[0].batcher.framing == noConnection
 	})
 	records := numberedRecords(4)
 	records[2].Properties.Tag = "paid"

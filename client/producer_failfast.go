@@ -11,17 +11,18 @@ import (
 // wraps the broker's refusal.
 var ErrNotStored = errors.New("not stored")
 
-// refusesAdmission reports whether code turns a publish away before anything is written, for a cause that may last.
+// refusesAdmission reports whether code means that a quota, a rate limit or a full disk refused a publish before
+// anything was written.
 func refusesAdmission(code protocol.ErrorCode) bool {
 	return code == protocol.CodeQuotaExceeded || code == protocol.CodeRateLimited ||
 		code == protocol.CodeStorageHighWatermark
 }
 
-// failRefused fails all that a partition holds. The first message was refused the only time that it was sent, and the
-// broker stores nothing after such a gap.
+// failRefused fails all queued messages of a partition with ErrNotStored. The first was refused the only time that it
+// was sent, and the broker stores nothing after such a gap.
 func (s *producerSession) failRefused(part *partition) {
-	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.refusal))
-	part.refusal, part.renew = nil, true
+	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.failFastErr))
+	part.failFastErr, part.needsNewID = nil, true
 	s.resend(part)
 	s.clearFailures(part)
 }

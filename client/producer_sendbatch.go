@@ -46,7 +46,7 @@ func (p *Producer) SendBatch(ctx context.Context, records []Record) (BatchResult
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return BatchResult{}, fmt.Errorf("publish to %q: %w; the messages may be stored",
-		p.topic.Name, link.WithLastError(ctx.Err(), p.trouble()))
+		p.topic.Name, link.WithLastError(ctx.Err(), p.oldestFailure()))
 }
 
 // SendBatchFunc is SendBatch without waiting for the results, so that one goroutine can keep many batches in flight.
@@ -63,7 +63,7 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 		done(BatchResult{}, nil)
 		return nil
 	}
-	b := batchAdmission{p: p, records: records, call: &batchCall{left: len(records), done: done}}
+	b := batchAdmission{p: p, records: records, call: &batchCall{remaining: len(records), done: done}}
 	if err := b.check(); err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done fun
 	if err := b.route(); err != nil {
 		return err
 	}
-	if err := b.awaitRoom(ctx); err != nil {
+	if err := b.awaitCapacity(ctx); err != nil {
 		return err
 	}
 	b.accept(ctx)
@@ -85,21 +85,21 @@ type batchAdmission struct {
 	records []Record
 	call    *batchCall
 
-	special     []outgoing // the records that are not plain, in order
-	size        int
-	keyless     int // the size of the records that go to the sticky partition
-	needsBatch  bool
-	partitions  []*partition // those that get records
-	keylessPart *partition
+	prepared     []outgoingMessage // the records with more than a key and a value, in order
+	size         int
+	keylessBytes int // the size of the records that go to the sticky partition
+	needsBatch   bool
+	partitions   []*partition // the partitions that get records
+	keylessPart  *partition
 }
 
-// plain reports whether m has only a key and a value.
-func (m *Record) plain() bool {
-	return m.Delay == 0 && !m.Redriven && m.DeliverAt.IsZero() && !m.Properties.any()
+// isKeyValueOnly reports whether m has only a key and a value.
+func (m *Record) isKeyValueOnly() bool {
+	return m.Delay == 0 && !m.Redriven && m.DeliverAt.IsZero() && !m.Properties.anySet()
 }
 
-// sticks reports whether m goes to the sticky partition.
-func (b *batchAdmission) sticks(m *Record) bool { return len(m.Key) == 0 && b.p.opts.Route == nil }
+// usesSticky reports whether m goes to the sticky partition.
+func (b *batchAdmission) usesSticky(m *Record) bool { return len(m.Key) == 0 && b.p.opts.Route == nil }
 
 // check validates and measures the records.
 func (b *batchAdmission) check() error {
@@ -108,17 +108,17 @@ func (b *batchAdmission) check() error {
 	for i := range b.records {
 		m := &b.records[i]
 		size := protocol.PubFrameLen(len(m.Key), len(m.Value))
-		if len(m.Key) > protocol.MaxKeyLen || len(m.Value) > protocol.MaxValueLen || !m.plain() {
-			var out outgoing
-			if err := b.p.prepare(m, &out, new([]byte)); err != nil {
+		if len(m.Key) > protocol.MaxKeyLen || len(m.Value) > protocol.MaxValueLen || !m.isKeyValueOnly() {
+			var out outgoingMessage
+			if err := b.p.prepareMessage(m, &out, new([]byte)); err != nil {
 				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.p.topic.Name, i, err)
 			}
-			b.special = append(b.special, out)
+			b.prepared = append(b.prepared, out)
 			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
 		}
 		b.size += size
-		if b.sticks(m) {
-			b.keyless += size
+		if b.usesSticky(m) {
+			b.keylessBytes += size
 		}
 		if m.Tag != 0 {
 			if result.tags == nil {
@@ -132,48 +132,48 @@ func (b *batchAdmission) check() error {
 
 // route chooses the partitions of the records that do not go to the sticky one.
 func (b *batchAdmission) route() error {
-	if b.keyless == b.size {
+	if b.keylessBytes == b.size {
 		return nil
 	}
-	places := make([]place, len(b.records))
-	b.call.result.places = places
+	positions := make([]recordPosition, len(b.records))
+	b.call.result.positions = positions
 	b.partitions = make([]*partition, 0, min(len(b.records), len(b.p.parts))+1)
-	b.p.batches++
+	b.p.batchCounter++
 	for i := range b.records {
 		m := &b.records[i]
-		if b.sticks(m) {
+		if b.usesSticky(m) {
 			continue
 		}
 		part, err := b.p.route(m.Key, 0)
 		if err != nil {
 			return err
 		}
-		if places[i] = firstPlace(part); part.routed != b.p.batches {
-			part.routed = b.p.batches
+		if positions[i] = firstPosition(part); part.lastRoutedBatch != b.p.batchCounter {
+			part.lastRoutedBatch = b.p.batchCounter
 			b.partitions = append(b.partitions, part)
 		}
 	}
 	return nil
 }
 
-// awaitRoom waits for each partition in turn, because busy ones may never all have space at the same moment. So a
-// batch can exceed the windows of messages. The excess waits in drafts: more is accepted, not more sent.
-func (b *batchAdmission) awaitRoom(ctx context.Context) (err error) {
+// awaitCapacity waits for each partition in turn, because busy ones may never all have space at the same moment. So a
+// batch can exceed the windows. The excess waits in drafts until it may be sent.
+func (b *batchAdmission) awaitCapacity(ctx context.Context) (err error) {
 	p := b.p
 	for _, part := range b.partitions {
-		if _, err = p.awaitRoom(ctx, part, b.size, nil); err != nil {
+		if _, err = p.awaitCapacity(ctx, part, b.size, nil); err != nil {
 			return err
 		}
 	}
-	if b.keyless > 0 {
-		b.keylessPart, err = p.awaitRoom(ctx, p.stickyPartition(b.size), b.size, (*Producer).stickyPartition)
+	if b.keylessBytes > 0 {
+		b.keylessPart, err = p.awaitCapacity(ctx, p.stickyPartition(b.size), b.size, (*Producer).stickyPartition)
 		if err != nil {
 			return err
 		}
 		b.partitions = append(b.partitions, b.keylessPart)
 	}
 	for _, part := range b.partitions {
-		if err := p.refusal(ctx, part, b.needsBatch); err != nil {
+		if err := p.admissionError(ctx, part, b.needsBatch); err != nil {
 			return err
 		}
 	}
@@ -184,40 +184,40 @@ func (b *batchAdmission) awaitRoom(ctx context.Context) (err error) {
 func (b *batchAdmission) accept(ctx context.Context) {
 	p, result := b.p, &b.call.result
 	for _, part := range b.partitions {
-		part.nextPlace = firstPlace(part)
+		part.nextPosition = firstPosition(part)
 	}
 	result.runs = &resultRuns{list: make([]resultRun, 0, len(b.partitions)+b.size/maxDraftLen+1)}
 	if b.keylessPart != nil {
-		b.keylessPart.session.stickyBytes += b.keyless
-		result.first = firstPlace(b.keylessPart)
+		b.keylessPart.session.stickyBytes += b.keylessBytes
+		result.first = firstPosition(b.keylessPart)
 	}
 	for i := range b.records {
 		m, part := &b.records[i], b.keylessPart
-		if result.places != nil {
-			if !b.sticks(m) {
-				part = p.parts[result.places[i].partition()]
+		if result.positions != nil {
+			if !b.usesSticky(m) {
+				part = p.parts[result.positions[i].partition()]
 			}
-			result.places[i] = part.nextPlace
+			result.positions[i] = part.nextPosition
 		}
-		if plain := len(b.special) == 0 || m.plain(); !plain || !part.session.extendRun(part, b.call, m) {
+		if plain := len(b.prepared) == 0 || m.isKeyValueOnly(); !plain || !part.session.extendRun(part, b.call, m) {
 			b.startRun(ctx, part, m, plain)
 		}
-		part.nextPlace++
+		part.nextPosition++
 	}
 }
 
-// startRun queues a record in the general way. If it is plain, extendRun can add those after it.
+// startRun queues a record with its own resultTarget. If plain is set, extendRun can append the following records.
 func (b *batchAdmission) startRun(ctx context.Context, part *partition, m *Record, plain bool) {
-	var out outgoing
+	var out outgoingMessage
 	if plain {
-		_ = b.p.prepare(m, &out, nil) // check has seen it
+		_ = b.p.prepareMessage(m, &out, nil) // check has validated it
 	} else {
-		out, b.special = b.special[0], b.special[1:]
+		out, b.prepared = b.prepared[0], b.prepared[1:]
 	}
-	out.call, out.tag = b.call, uint64(part.nextPlace)
-	b.p.queue(ctx, part, &out)
-	if plain && !b.p.failing && part.fresh.Len() > 0 {
-		(*part.fresh.Back()).extendedBy = b.call
+	out.call, out.tag = b.call, uint64(part.nextPosition)
+	b.p.acceptOrDefer(ctx, part, &out)
+	if plain && !b.p.reportingFailure && part.drafts.Len() > 0 {
+		(*part.drafts.Back()).extendedBy = b.call
 	}
 }
 
@@ -227,7 +227,7 @@ func (p *Producer) stickyPartition(size int) *partition {
 	if p.spread != nil {
 		s = p.spread.balancer.pick(p.sessions, size, balanceClock())
 	}
-	if part := s.sticky; part == nil || s.stickyBytes >= stickyLimit || part.avoided() || s.batcher.full(part, 1) {
+	if part := s.sticky; part == nil || s.stickyBytes >= stickyLimit || part.shouldAvoid() || s.batcher.windowFull(part, 1) {
 		s.sticky, s.stickyBytes = s.nextPartition(), 0
 	}
 	return s.sticky

@@ -26,7 +26,7 @@ func producerWith(t *testing.T, b *fakeBroker, partitions int, opts ProducerOpti
 
 // silence makes the broker ignore publishes.
 func silence(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-	return nil, publishes(op), false
+	return nil, isPublishOp(op), false
 }
 
 func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T) {
@@ -44,7 +44,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			b, faults := c.broker(t), rand.New(rand.NewPCG(1, 2))
 			b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 				switch fault := faults.IntN(100); {
-				case !publishes(op) || fault > 1:
+				case !isPublishOp(op) || fault > 1:
 					return nil, false, false
 				case fault == 0:
 					return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
@@ -87,7 +87,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			for i := range want {
 				requireStored(t, b, topic, i, want[i])
 			}
-			if s := p.sessions[0]; s.bytes != 0 || s.owned[0].bytes != 0 || s.owned[0].singles != 0 {
+			if s := p.sessions[0]; s.bytes != 0 || s.ownParts[0].pendingBytes != 0 || s.ownParts[0].inflightSingles != 0 {
 				t.Errorf("%d bytes are still counted", s.bytes)
 			}
 		})
@@ -262,7 +262,7 @@ func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *te
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sessions[0]; s.batcher.sendable(s.owned[0]) != nil || s.owned[0].inflight != 1 {
-		t.Errorf("%d messages are in flight, and more may follow", s.owned[0].inflight)
+	if s := p.sessions[0]; s.batcher.sendableDraft(s.ownParts[0]) != nil || s.ownParts[0].inflight != 1 {
+		t.Errorf("%d messages are in flight, and more may follow", s.ownParts[0].inflight)
 	}
 }

@@ -16,14 +16,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxRenewals is how many times in a row a partition's producer id is replaced because the broker sees a gap, before the
-// publish fails: a broker that sees a gap before sequence 1 is not going to change its mind.
-const maxRenewals = 3
+// maxProducerIDResets is how many times in a row a partition's producer id is replaced after a sequence gap, before the
+// publish fails. A new id starts at sequence 1, so further attempts would not help.
+const maxProducerIDResets = 3
 
 // The offset of producer_id, which producer_seq follows, in a PUB and in a PUB_BATCH frame.
 const (
-	pubProducerID      = protocol.HeaderSize + 2 + 2
-	pubBatchProducerID = protocol.HeaderSize + 4 + 8 + 2
+	pubProducerIDOffset   = protocol.HeaderSize + 2 + 2
+	batchProducerIDOffset = protocol.HeaderSize + 4 + 8 + 2
 )
 
 // producerSession is a Producer's connection to one replica group, and the partitions that it publishes to there. A plain topic has one session,
@@ -33,43 +33,45 @@ type producerSession struct {
 	client *Client
 	share  *producerShare // nil on a plain topic
 
-	cancel  context.CancelFunc
-	done    chan struct{} // the session has ended
-	conn    *link.Conn    // belongs to the session's goroutine, like served: there was a connection before
-	served  bool
-	local   Topic        // as the group knows it; changes only while there is no writer
-	binding topicBinding // likewise
+	cancel        context.CancelFunc
+	done          chan struct{} // closed when the session has ended
+	conn          *link.Conn    // owned by the session's goroutine, like everConnected
+	everConnected bool
+	localTopic    Topic        // the topic in this replica group; changes only while no writer runs
+	binding       topicBinding // changes only while no writer runs
 
 	// Guarded by the Producer's lock.
-	owned    []*partition
-	turn     int // the index in owned that the next message without key goes to
-	inflight container.Deque[entry]
-	backlog  int  // unanswered messages
-	bytes    int  // of those
-	stuck    bool // it was logged that messages are not taken
-	out      link.Outbox
-	batcher  batcher
-	endErr   error // why the session ended
+	ownParts      []*partition
+	roundRobin    int // the index in ownParts for the next message without a key
+	inflight      container.Deque[pendingFrame]
+	backlog       int  // accepted messages without a result
+	bytes         int  // the size of the backlog
+	failureLogged bool // the warning that publishes are failing has been logged
+	out           link.Outbox
+	batcher       batcher
+	endErr        error // why the session ended
 
 	compressor  compressor
 	sticky      *partition // see stickyPartition
-	stickyBytes int        // what it has had in this turn
+	stickyBytes int        // bytes routed to sticky since it was chosen
 }
 
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
 func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
-	s := &producerSession{Producer: p, client: c, share: share, local: local, owned: make([]*partition, local.Partitions)}
+	s := &producerSession{Producer: p, client: c, share: share, localTopic: local,
+		ownParts: make([]*partition, local.Partitions)}
 	s.out.Init(&p.mu, s.sendDrafts)
 	s.batcher.window = p.opts.MaxInFlight
-	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), finished: s.schedule}
-	s.turn = rand.IntN(len(s.owned)) // many short-lived producers spread as well as one that lives long
+	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), onFinished: s.scheduleDrafts}
+	s.roundRobin = rand.IntN(len(s.ownParts)) // a random start balances short-lived producers
 	id := p.newProducerID()
-	for i := range s.owned {
-		s.owned[i] = &partition{session: s, id: uint16(i), global: uint16(len(p.parts) + i), producerID: id, next: 1}
+	for i := range s.ownParts {
+		s.ownParts[i] = &partition{session: s, id: uint16(i), globalID: uint16(len(p.parts) + i), producerID: id,
+			nextSeq: 1}
 	}
 	s.cancel, s.done, err = c.link.Start(s)
 	if err == nil {
-		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.owned...)
+		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.ownParts...)
 	}
 	return err
 }
@@ -83,14 +85,15 @@ func (s *producerSession) Urgent() bool { return false }
 // avoidPartitionFor is how long messages without a key avoid a partition after it reported an internal error.
 const avoidPartitionFor = 10 * time.Second
 
-// nextPartition picks the partition of a message without key. They go round by turns, past those that take none for the moment.
+// nextPartition picks the partition for a message without a key, by round robin. It skips failing and full partitions
+// if it can.
 func (s *producerSession) nextPartition() *partition {
 	first := s.takeTurn()
-	var full *partition // the first that takes messages, though not now
-	for part, n := first, 1; n <= len(s.owned); part, n = s.takeTurn(), n+1 {
+	var full *partition // the first healthy partition whose window is full
+	for part, n := first, 1; n <= len(s.ownParts); part, n = s.takeTurn(), n+1 {
 		switch {
-		case part.avoided():
-		case !s.batcher.full(part, 1):
+		case part.shouldAvoid():
+		case !s.batcher.windowFull(part, 1):
 			return part
 		case full == nil:
 			full = part
@@ -99,113 +102,113 @@ func (s *producerSession) nextPartition() *partition {
 	return cmp.Or(full, first)
 }
 
-// avoided reports whether messages without a key should go to another partition.
-func (part *partition) avoided() bool {
-	return part.holding || !part.internalAt.IsZero() && time.Since(part.internalAt) <= avoidPartitionFor
+// shouldAvoid reports whether messages without a key should go to another partition.
+func (part *partition) shouldAvoid() bool {
+	return part.retrying || !part.internalErrorAt.IsZero() && time.Since(part.internalErrorAt) <= avoidPartitionFor
 }
 
 // takeTurn returns the partition whose turn it is.
 func (s *producerSession) takeTurn() *partition {
-	part := s.owned[s.turn]
-	s.turn++
-	if s.turn == len(s.owned) {
-		s.turn = 0
+	part := s.ownParts[s.roundRobin]
+	s.roundRobin++
+	if s.roundRobin == len(s.ownParts) {
+		s.roundRobin = 0
 	}
 	return part
 }
 
-// partition is a producer's side of a partition.
+// partition is a producer's state for one partition.
 //
-// Normally it is open, and messages wait in fresh only for the writer. When a message is refused with a retriable
-// error, or fails permanently and leaves a gap in the sequence, the partition is holding. The later messages in flight,
-// which the broker refuses too, then collect in held, and new ones in fresh. Once nothing is in flight and the pause is
-// over, both queues are sent in order and the partition is open again.
+// Normally, messages wait in drafts only for the writer. When a message is refused with a retriable error, or fails
+// permanently and leaves a gap in the sequence, retrying is set. The later messages in flight, which the broker refuses
+// too, then collect in retryQueue, and new ones in drafts. Once nothing is in flight and the backoff is over, both
+// queues are sent in order and retrying is cleared.
 type partition struct {
-	session    *producerSession
-	id         uint16 // in its replica group
-	global     uint16 // in the topic
-	producerID uint64
-	next       uint64 // the next message's sequence
-	unanswered int    // in flight, held and fresh
-	bytes      int    // of those
-	inflight   int    // messages
-	frames     int    // that carry them
-	singles    int    // those of the frames that are PUBs
-	routed     uint64 // the last SendBatch that has routed a record here
-	nextPlace  place  // of the SendBatch that is being accepted
-	held       container.Deque[entry]
-	fresh      container.Deque[*draft]
-	scheduled  bool // in batcher.ready
-	holding    bool
-	renew      bool // renumber the held messages under a new producer id
-	pause      bool // wait before it is sent again
-	probing    bool // only the first of what is held was sent again: the rest follows when that is taken
-	resending  bool // the timer for it runs
-	renewals   int
-	failures   int
-	since      time.Time // of the first failure since the last final response
-	internalAt time.Time // when the broker last refused a message with CodeInternal
-	last       error
-	refusal    error // with FailFast: why what is held fails once nothing is in flight
+	session         *producerSession
+	id              uint16 // its number in its replica group
+	globalID        uint16 // its number in the topic
+	producerID      uint64
+	nextSeq         uint64         // the next message's sequence
+	pendingCount    int            // messages in flight, in retryQueue and in drafts
+	pendingBytes    int            // the size of those messages
+	inflight        int            // messages in flight
+	inflightFrames  int            // PUB and PUB_BATCH frames in flight
+	inflightSingles int            // PUB frames in flight
+	lastRoutedBatch uint64         // the last SendBatch that has routed a record here
+	nextPosition    recordPosition // for the next record of the SendBatch that is being accepted
+	retryQueue      container.Deque[pendingFrame]
+	drafts          container.Deque[*draftBatch]
+	scheduled       bool // in batcher.readyParts
+	retrying        bool
+	needsNewID      bool // renumber retryQueue under a new producer id
+	needsBackoff    bool // wait before resending
+	probing         bool // only the first frame of retryQueue was resent; the rest await its result
+	retryTimerSet   bool // the backoff timer is running
+	idResets        int
+	failures        int
+	failingSince    time.Time // the time of the first failure since the last final response
+	internalErrorAt time.Time // when the broker last refused a message with CodeInternal
+	lastErr         error
+	failFastErr     error // with FailFast: fails the queued messages once nothing is in flight
 }
 
-// entry is an unanswered PUB or PUB_BATCH.
-type entry struct {
-	part   *partition
-	chunk  *link.Chunk // holds its frame at off
-	off    int
-	size   int
-	seq    uint64    // of its first message
-	count  int       // messages
-	single sender    // of a PUB
-	batch  *[]sender // of a PUB_BATCH; nil for a PUB
-	again  bool      // it was sent before: the broker may have it
+// pendingFrame is a PUB or PUB_BATCH that has no final response yet.
+type pendingFrame struct {
+	part         *partition
+	chunk        *link.Chunk // holds its frame at off
+	off          int
+	size         int
+	seq          uint64          // the producer sequence of its first message
+	count        int             // messages
+	singleTarget resultTarget    // of a PUB
+	batchTargets *[]resultTarget // of a PUB_BATCH; nil for a PUB
+	sentBefore   bool            // the broker may have stored an earlier attempt
 }
 
-// delayed is a message that was accepted while a failure was being reported. It has no sequence yet.
-type delayed struct {
-	outgoing
+// deferredMessage is a message that was accepted while a failure was being reported. It has no sequence yet.
+type deferredMessage struct {
+	outgoingMessage
 	part *partition
 	ctx  context.Context
 }
 
-func (e *entry) frame() []byte { return e.chunk.Buf[e.off : e.off+e.size] }
+func (e *pendingFrame) frame() []byte { return e.chunk.Buf[e.off : e.off+e.size] }
 
-func (s *producerSession) pushInflight(e entry) {
+func (s *producerSession) pushInflight(e pendingFrame) {
 	s.inflight.Push(e)
 	e.part.inflight += e.count
-	e.part.frames++
-	if e.batch == nil {
-		e.part.singles++
+	e.part.inflightFrames++
+	if e.batchTargets == nil {
+		e.part.inflightSingles++
 	}
 }
 
-func (s *producerSession) popInflight() entry {
+func (s *producerSession) popInflight() pendingFrame {
 	e := s.inflight.Take()
 	e.part.inflight -= e.count
-	e.part.frames--
-	if e.batch == nil {
-		e.part.singles--
+	e.part.inflightFrames--
+	if e.batchTargets == nil {
+		e.part.inflightSingles--
 	}
 	return e
 }
 
-// hold puts e into its partition's queue. It copies the frame, because its chunk is shared with messages that will
-// complete much sooner.
-func (s *producerSession) hold(e entry) {
+// holdForRetry puts e in its partition's retry queue. It copies the frame, because its chunk is shared with messages
+// that will complete much sooner.
+func (s *producerSession) holdForRetry(e pendingFrame) {
 	own := link.NewChunk(e.frame())
 	s.out.Release(e.chunk)
 	e.chunk, e.off = own, 0
-	e.again = true
-	if held := &e.part.held; held.Len() > 0 && e.seq < held.Front().seq {
-		held.PushFront(e) // it was sent alone
+	e.sentBefore = true
+	if held := &e.part.retryQueue; held.Len() > 0 && e.seq < held.Front().seq {
+		held.PushFront(e) // it was sent as a probe
 	} else {
 		held.Push(e)
 	}
 }
 
 // transmit appends e's frame to the stream.
-func (s *producerSession) transmit(e entry) {
+func (s *producerSession) transmit(e pendingFrame) {
 	old, frame := e.chunk, e.frame()
 	e.chunk, e.off = s.out.Reserve(e.size)
 	e.chunk.Buf = append(e.chunk.Buf, frame...)
@@ -213,220 +216,223 @@ func (s *producerSession) transmit(e entry) {
 	s.pushInflight(e)
 }
 
-// resend sends what a partition holds. A broker that has refused it twice is asked with the first message alone: it may take none for hours.
+// resend sends a partition's retry queue. After two failures it sends only the first frame, as a probe, because the
+// broker may keep refusing for hours.
 func (s *producerSession) resend(part *partition) {
-	part.probing = part.failures > 1 && part.held.Len() > 1 && !part.renew
+	part.probing = part.failures > 1 && part.retryQueue.Len() > 1 && !part.needsNewID
 	if part.probing {
-		part.pause = false
-		s.transmit(part.held.Take())
+		part.needsBackoff = false
+		s.transmit(part.retryQueue.Take())
 		s.out.Wake()
 		return
 	}
-	if part.renew {
+	if part.needsNewID {
 		part.producerID = s.newProducerID()
-		part.next = 1
-		s.renumber(&part.held)
+		part.nextSeq = 1
+		s.renumber(&part.retryQueue)
 	}
-	part.renew, part.pause, part.holding = false, false, false
-	for part.held.Len() > 0 {
-		s.transmit(part.held.Take())
+	part.needsNewID, part.needsBackoff, part.retrying = false, false, false
+	for part.retryQueue.Len() > 0 {
+		s.transmit(part.retryQueue.Take())
 	}
-	s.schedule(part)
+	s.scheduleDrafts(part)
 	s.out.Wake()
 }
 
-// renumber gives what is in queue new sequences.
-func (s *producerSession) renumber(queue *container.Deque[entry]) {
+// renumber gives the frames in queue the current producer id and new sequences.
+func (s *producerSession) renumber(queue *container.Deque[pendingFrame]) {
 	for i := range queue.Len() {
 		e := queue.At(i)
-		e.again = false
-		e.number()
+		e.sentBefore = false
+		e.assignSequence()
 	}
 }
 
-// number writes the partition's producer id and the next sequence into e's frame.
-func (e *entry) number() {
+// assignSequence writes the partition's producer id and the next sequence into e's frame.
+func (e *pendingFrame) assignSequence() {
 	part := e.part
-	e.seq = part.next
-	part.next += uint64(e.count)
+	e.seq = part.nextSeq
+	part.nextSeq += uint64(e.count)
 	if part.producerID == 0 {
 		return
 	}
-	at := pubProducerID
-	if e.batch != nil {
-		at = pubBatchProducerID
+	at := pubProducerIDOffset
+	if e.batchTargets != nil {
+		at = batchProducerIDOffset
 	}
 	binary.BigEndian.PutUint64(e.frame()[at:], part.producerID)
 	binary.BigEndian.PutUint64(e.frame()[at+8:], e.seq)
 }
 
-// settle resends a holding partition's messages once nothing is in flight, after a pause if the broker's error called
-// for one.
-func (s *producerSession) settle(part *partition) {
+// advancePartition schedules a partition's drafts. If the partition is retrying and has nothing in flight, it resends
+// the retry queue, starts the backoff for that, or fails the messages.
+func (s *producerSession) advancePartition(part *partition) {
 	s.failUnsendable(part)
-	s.schedule(part)
-	if !part.holding || part.inflight > 0 || part.resending {
+	s.scheduleDrafts(part)
+	if !part.retrying || part.inflight > 0 || part.retryTimerSet {
 		return
 	}
-	if part.refusal != nil {
+	if part.failFastErr != nil {
 		s.failRefused(part)
 		return
 	}
-	if !part.pause {
+	if !part.needsBackoff {
 		s.resend(part)
 		return
 	}
-	if time.Since(part.since) > s.opts.DeliveryTimeout {
-		s.giveUp(part, part.last)
+	if time.Since(part.failingSince) > s.opts.DeliveryTimeout {
+		s.timeOutPartition(part, part.lastErr)
 		return
 	}
-	part.resending = true
-	code, _ := protocol.CodeOf(part.last)
+	part.retryTimerSet = true
+	code, _ := protocol.CodeOf(part.lastErr)
 	pause := s.client.cfg.RefusalBackoff(code, part.failures)
 	part.failures++
 	time.AfterFunc(pause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		part.resending = false
-		if part.holding && part.inflight == 0 {
+		part.retryTimerSet = false
+		if part.retrying && part.inflight == 0 {
 			s.resend(part)
 		}
 	})
 }
 
-// giveUp fails all that a partition holds. The broker may have some of it, so the rest starts under a new producer id.
-func (s *producerSession) giveUp(part *partition, cause error) {
-	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.global, ErrDeliveryTimeout, cause))
-	part.renew = !s.opts.Plain
-	part.failures, part.since, part.last, part.refusal = 0, time.Time{}, nil, nil
-	s.stuck = false // whoever has sent them knows
+// timeOutPartition fails a partition's queued messages with ErrDeliveryTimeout. The broker may have stored some, so
+// later messages get a new producer id.
+func (s *producerSession) timeOutPartition(part *partition, cause error) {
+	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.globalID, ErrDeliveryTimeout,
+		cause))
+	part.needsNewID = !s.opts.Plain
+	part.failures, part.failingSince, part.lastErr, part.failFastErr = 0, time.Time{}, nil, nil
+	s.failureLogged = false // the senders get the errors
 	s.resend(part)
 }
 
-// failAll fails what a partition holds.
+// failAll fails the messages in a partition's retry queue and drafts.
 func (s *producerSession) failAll(part *partition, err error) {
-	for part.held.Len() > 0 {
-		e := part.held.Take()
-		s.finish(&e, Result{}, err)
+	for part.retryQueue.Len() > 0 {
+		e := part.retryQueue.Take()
+		s.finishFrame(&e, Result{}, err)
 	}
-	for part.fresh.Len() > 0 {
+	for part.drafts.Len() > 0 {
 		s.failDraft(part, err)
 	}
 }
 
-// finish ends the messages of e. r is the result of the first.
-func (s *producerSession) finish(e *entry, r Result, err error) {
+// finishFrame ends the messages of e. r is the result of the first.
+func (s *producerSession) finishFrame(e *pendingFrame, r Result, err error) {
 	s.out.Release(e.chunk)
-	if e.batch == nil {
-		s.complete(e.part, &e.single, r, err)
+	if e.batchTargets == nil {
+		s.complete(e.part, &e.singleTarget, r, err)
 		return
 	}
 	if err == nil && s.completeTogether(e, r) {
 		return
 	}
-	for i := range *e.batch {
-		from := &(*e.batch)[i]
+	for i := range *e.batchTargets {
+		from := &(*e.batchTargets)[i]
 		s.complete(e.part, from, r, err)
 		if r.Sequence != 0 {
 			r.Sequence += uint64(from.count)
 		}
 	}
-	recycleSenders(e.batch)
+	recycleTargets(e.batchTargets)
 }
 
 // completeTogether ends the stored messages of a batch with one completion, unless any is from a SendBatch.
-func (s *producerSession) completeTogether(e *entry, r Result) bool {
+func (s *producerSession) completeTogether(e *pendingFrame, r Result) bool {
 	size := 0
-	for i := range *e.batch {
-		from := &(*e.batch)[i]
+	for i := range *e.batchTargets {
+		from := &(*e.batchTargets)[i]
 		if from.call != nil {
 			return false
 		}
 		size += int(from.size)
 	}
-	s.discharge(e.part, e.count, size)
-	r.Partition = e.part.global
-	s.finished = append(s.finished, completion{senders: e.batch, result: r})
+	s.removePending(e.part, e.count, size)
+	r.Partition = e.part.globalID
+	s.completions = append(s.completions, completion{targets: e.batchTargets, result: r})
 	return true
 }
 
-// charge counts an accepted message of size bytes toward the limits.
-func (s *producerSession) charge(part *partition, size int) {
-	part.unanswered++
-	part.bytes += size
-	s.count++
+// addPending counts an accepted message of size bytes toward the limits.
+func (s *producerSession) addPending(part *partition, size int) {
+	part.pendingCount++
+	part.pendingBytes += size
+	s.pendingCount++
 	s.backlog++
 	s.bytes += size
 	if s.share != nil {
-		s.share.health.accepted(s.backlog)
+		s.share.health.onAccepted(s.backlog)
 	}
 }
 
-// discharge undoes charge for count messages of size bytes in all.
-func (s *producerSession) discharge(part *partition, count, size int) {
-	part.unanswered -= count
-	part.bytes -= size
-	s.count -= count
+// removePending undoes addPending for count messages with a total of size bytes.
+func (s *producerSession) removePending(part *partition, count, size int) {
+	part.pendingCount -= count
+	part.pendingBytes -= size
+	s.pendingCount -= count
 	s.backlog -= count
 	s.bytes -= size
 	if s.share != nil {
-		s.share.health.completed(count)
+		s.share.health.onCompleted(count)
 	}
 }
 
-// complete ends a sender's messages; the completion is delivered by whoever unlocks.
-func (s *producerSession) complete(part *partition, from *sender, r Result, err error) {
-	r.Partition, r.Tag = part.global, from.tag
-	s.discharge(part, int(from.count), int(from.size))
-	f, failed := from.f, err != nil
+// complete records the result of from's messages. The next unlockAndDeliver delivers it.
+func (s *producerSession) complete(part *partition, from *resultTarget, r Result, err error) {
+	r.Partition, r.Tag = part.globalID, from.tag
+	s.removePending(part, int(from.count), int(from.size))
+	f, failed := from.callback, err != nil
 	if failed {
-		err = s.share.name(err)
+		err = s.share.wrapError(err)
 	}
 	if call := from.call; call != nil {
-		if !call.add(place(from.tag), int(from.count), r, err) {
+		if !call.addResults(recordPosition(from.tag), int(from.count), r, err) {
 			return
 		}
 		f, failed = call.finish, call.failed > 0
 	}
 	if failed {
-		s.failing, s.untold = true, true
+		s.reportingFailure, s.failureQueued = true, true
 		if from.future != nil {
-			s.unheard.fails(from.future, err)
+			s.unreported.add(from.future, err)
 		}
 	}
-	s.finished = append(s.finished, completion{future: from.future, f: f, result: r, err: err})
+	s.completions = append(s.completions, completion{future: from.future, callback: f, result: r, err: err})
 }
 
 // Serve runs one connection: it resends every message that has no response, and then reads responses.
 func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool, err error) {
-	if err := s.bind(l); err != nil {
+	if err := s.bindTopic(l); err != nil {
 		return false, err
 	}
-	if s.served || s.share != nil {
+	if s.everConnected || s.share != nil {
 		l.Ready()
 	}
-	s.served = true
+	s.everConnected = true
 	s.mu.Lock()
 	for i := range s.inflight.Len() {
-		if e := s.inflight.At(i); e.chunk.Written(e.off) { // what was accepted since has not been sent
-			e.again = true
+		if e := s.inflight.At(i); e.chunk.Written(e.off) { // otherwise it was never sent
+			e.sentBefore = true
 		}
 	}
 	s.out.Reset()
 	s.addPartitions()
-	s.adopt(l)
+	s.selectFraming(l)
 	if s.share != nil {
-		s.share.health.connect()
+		s.share.health.onConnect()
 	}
-	s.repeat()
+	s.resendPending()
 	s.resumeDrafts()
-	s.broadcast()
-	s.unlock(nil)
+	s.wakeWaiters()
+	s.unlockAndDeliver(nil)
 
 	s.conn = l // only read by this goroutine
 	written := s.out.Start(l)
 	var before uint64
-	keepalive := newTicker(s.client.cfg.Keepalive/2, func() { // a PING keeps the next time from sending one
+	keepalive := newTicker(s.client.cfg.Keepalive/2, func() { // a PING counts as a write, so pings are Keepalive apart
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.out.Stats().Writes == before {
@@ -436,50 +442,50 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 	})
 	var oldest oldestInFlight
 	watch := newTicker(s.client.cfg.Tick, func() {
-		if s.waits() {
+		if s.awaitsResponse() {
 			s.client.link.Waiting(l)
 		}
 		if s.share != nil {
 			s.wakeSenders()
-		} else if query := s.grown.query(l, s.local.ID, &s.binding); query != nil {
+		} else if query := s.partitionCount.pollFrame(l, s.localTopic.ID, &s.binding); query != nil {
 			s.mu.Lock()
 			s.out.Send(query)
 			s.mu.Unlock()
 		}
-		if err := s.outwaited(&oldest, l.Addr); err != nil {
+		if err := s.checkResponseTimeout(&oldest, l.Addr); err != nil {
 			l.Abort(err)
 		}
 	})
-	progress, err = s.read(l)
+	progress, err = s.readResponses(l)
 	watch.stop()
 	keepalive.stop()
 	l.Close()
 	s.mu.Lock()
 	s.out.Halt()
-	s.batcher.framing = disconnected
+	s.batcher.framing = noConnection
 	if s.share != nil {
-		s.share.health.disconnect()
-		s.broadcast()
+		s.share.health.onDisconnect()
+		s.wakeWaiters()
 	}
 	s.mu.Unlock()
 	<-written
 	return progress, err
 }
 
-// bind checks that l reaches the session's topic.
-func (s *producerSession) bind(l *link.Conn) error {
+// bindTopic checks that l reaches the session's topic.
+func (s *producerSession) bindTopic(l *link.Conn) error {
 	if s.share != nil {
 		return s.bindShare(l)
 	}
 	// Quarantined metadata may be restored: until then each publish is refused.
-	if err := s.grown.bind(s.client, l, s.local, &s.binding, !s.served); !errors.Is(err, protocol.CodeMetadataQuarantined) {
+	if err := s.partitionCount.bindTopic(s.client, l, s.localTopic, &s.binding, !s.everConnected); !errors.Is(err, protocol.CodeMetadataQuarantined) {
 		return err
 	}
 	return nil
 }
 
-// waits reports whether a response is outstanding.
-func (s *producerSession) waits() bool {
+// awaitsResponse reports whether a response is outstanding.
+func (s *producerSession) awaitsResponse() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.inflight.Len() > 0
@@ -492,10 +498,10 @@ type oldestInFlight struct {
 	since time.Time
 }
 
-// outwaited is called once a second during a connection. It returns an error if the oldest message has had no response
-// for longer than DeliveryTimeout. That counts as a failure of all waiting messages, which are given up when the
-// connection is closed.
-func (s *producerSession) outwaited(oldest *oldestInFlight, addr string) error {
+// checkResponseTimeout is called once a second during a connection. It returns an error if the oldest message has had
+// no response for longer than DeliveryTimeout. That counts as a failure of all waiting messages, which are given up
+// when the connection is closed.
+func (s *producerSession) checkResponseTimeout(oldest *oldestInFlight, addr string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inflight.Len() == 0 {
@@ -512,27 +518,27 @@ func (s *producerSession) outwaited(oldest *oldestInFlight, addr string) error {
 	}
 	err := fmt.Errorf("%s has not answered a publish for %v", addr, waited.Round(time.Millisecond))
 	for i := range s.inflight.Len() {
-		if part := s.inflight.At(i).part; part.since.IsZero() || part.since.After(oldest.since) {
-			part.since, part.last = oldest.since, err
+		if part := s.inflight.At(i).part; part.failingSince.IsZero() || part.failingSince.After(oldest.since) {
+			part.failingSince, part.lastErr = oldest.since, err
 		}
 	}
 	return err
 }
 
-// repeat puts everything unanswered into the new stream: first what was in flight, then what was held, which for each
-// partition is the order of its sequences.
-func (s *producerSession) repeat() {
+// resendPending writes the frames without a response to a new connection. Those of a retrying partition go through its
+// retry queue, to keep their order.
+func (s *producerSession) resendPending() {
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
 		e.part.probing = false
-		if e.part.holding { // it must not overtake an earlier, refused message
-			s.hold(e)
+		if e.part.retrying { // it must not overtake an earlier, refused message
+			s.holdForRetry(e)
 			continue
 		}
 		s.transmit(e)
 	}
-	for _, part := range s.owned {
-		s.settle(part)
+	for _, part := range s.ownParts {
+		s.advancePartition(part)
 	}
 }
 
@@ -542,8 +548,8 @@ func (s *producerSession) ping() {
 	s.out.Commit(c)
 }
 
-// read handles responses until the connection breaks. The lock is taken per batch of received frames.
-func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
+// readResponses handles responses until the connection breaks. The lock is taken per batch of received frames.
+func (s *producerSession) readResponses(l *link.Conn) (progress bool, err error) {
 	var done []completion
 	for {
 		op, payload, err := l.Next()
@@ -553,7 +559,7 @@ func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 		s.mu.Lock()
 		for {
 			var ok bool
-			if ok, err = s.answer(op, payload); ok {
+			if ok, err = s.onFrame(op, payload); ok {
 				progress = true
 			}
 			if err != nil || !l.Buffered() {
@@ -564,8 +570,8 @@ func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 			}
 		}
 		s.resumeDrafts()
-		s.broadcast()
-		done = s.unlock(done)
+		s.wakeWaiters()
+		done = s.unlockAndDeliver(done)
 		if progress {
 			l.Ready()
 		}
@@ -575,47 +581,49 @@ func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 	}
 }
 
-// warn has unlock log something, like a completion: the logger may publish with this Producer.
-func (s *producerSession) warn(text string, args ...any) {
-	s.finished = append(s.finished, completion{f: func(Result, error) { s.client.cfg.Logger.Warn(text, args...) }})
+// queueWarning queues a log line as a completion. It must be written without the lock, because the logger may publish
+// with this Producer.
+func (s *producerSession) queueWarning(text string, args ...any) {
+	s.completions = append(s.completions,
+		completion{callback: func(Result, error) { s.client.cfg.Logger.Warn(text, args...) }})
 }
 
-// answer handles one frame from the broker. stored says that a message was stored. An error means that the connection
+// onFrame handles one frame from the broker. stored says that a message was stored. An error means that the connection
 // is of no further use.
-func (s *producerSession) answer(op protocol.Op, payload []byte) (stored bool, err error) {
+func (s *producerSession) onFrame(op protocol.Op, payload []byte) (stored bool, err error) {
 	switch op {
 	case protocol.OpOK:
 		var ok protocol.OKFrame
 		if err := ok.Decode(payload); err != nil {
 			return false, err
 		}
-		if !publishes(ok.RequestOp) {
-			if s.share == nil && s.grown.takes(op, payload) {
+		if !isPublishOp(ok.RequestOp) {
+			if s.share == nil && s.partitionCount.consumeResponse(op, payload) {
 				s.addPartitions()
 			}
 			return false, nil
 		}
-		return true, s.stored(ok.Result)
+		return true, s.onStored(ok.Result)
 	case protocol.OpErr:
 		var refusal protocol.ErrFrame
 		if err := refusal.Decode(payload); err != nil {
 			return false, err
 		}
-		return false, s.refused(refusal.Err())
+		return false, s.onRefused(refusal.Err())
 	default:
 		return false, nil // not for a producer
 	}
 }
 
-func publishes(op protocol.Op) bool { return op == protocol.OpPub || op == protocol.OpPubBatch }
+func isPublishOp(op protocol.Op) bool { return op == protocol.OpPub || op == protocol.OpPubBatch }
 
-func (s *producerSession) unexpected(op protocol.Op) error {
+func (s *producerSession) unexpectedResponse(op protocol.Op) error {
 	return fmt.Errorf("client: unexpected %v for a PUB: none is in flight", op)
 }
 
-func (s *producerSession) stored(result []byte) error {
+func (s *producerSession) onStored(result []byte) error {
 	if s.inflight.Len() == 0 {
-		return s.unexpected(protocol.OpOK)
+		return s.unexpectedResponse(protocol.OpOK)
 	}
 	var r protocol.PubResult
 	if err := r.Decode(result); err != nil {
@@ -624,37 +632,37 @@ func (s *producerSession) stored(result []byte) error {
 	e := s.popInflight()
 	part := e.part
 	if s.share != nil {
-		s.share.health.stored()
+		s.share.health.onStored()
 	}
-	if part.failures != 0 || part.renewals != 0 || part.last != nil {
+	if part.failures != 0 || part.idResets != 0 || part.lastErr != nil {
 		s.clearFailures(part)
-		part.renewals = 0
+		part.idResets = 0
 	}
-	s.finish(&e, Result{
+	s.finishFrame(&e, Result{
 		Sequence: r.Sequence, Durability: r.Durability, LeaderEpoch: r.LeaderEpoch, CommitSeq: r.CommitSeq,
 		Deduplicated: r.Flags&protocol.ResultFlagDeduplicated != 0,
 	}, nil)
-	s.settle(part)
+	s.advancePartition(part)
 	return nil
 }
 
-// refused handles an ERR.
-func (s *producerSession) refused(refusal *protocol.Error) error {
+// onRefused handles an ERR.
+func (s *producerSession) onRefused(refusal *protocol.Error) error {
 	code := refusal.Code
 	if link.IsRedirect(refusal) {
-		return refusal // everything unanswered goes to the leader
+		return refusal // all pending messages are resent to the leader
 	}
 	s.client.link.Refused(s.conn, code)
-	if !publishes(refusal.RequestOp) {
+	if !isPublishOp(refusal.RequestOp) {
 		if code.Closes() {
 			return refusal
 		}
 		return nil
 	}
 	if s.inflight.Len() == 0 {
-		return s.unexpected(protocol.OpErr)
+		return s.unexpectedResponse(protocol.OpErr)
 	}
-	if s.client.reportsAdoption(refusal) {
+	if s.client.isAdoptionError(refusal) {
 		return refusal // everything in flight is resent after Relocate
 	}
 	if code.Closes() && code != protocol.CodeMalformedPayload {
@@ -662,149 +670,154 @@ func (s *producerSession) refused(refusal *protocol.Error) error {
 	}
 	e := s.popInflight()
 	part := e.part
-	behind := part.holding && !part.probing // another one was refused before it
+	behind := part.retrying && !part.probing // an earlier frame was refused
 	part.probing = false
-	if s.share != nil && s.share.health.refused() {
+	if s.share != nil && s.share.health.onRefused() {
 		s.spread.client.refreshRoute(s.topic.Name)
 	}
 	switch {
 	case code.Retriable():
-		if s.opts.FailFast && !s.opts.Plain && refusesAdmission(code) && !e.again && part.held.Len() == 0 {
-			part.refusal = refusal
+		if s.opts.FailFast && !s.opts.Plain && refusesAdmission(code) && !e.sentBefore && part.retryQueue.Len() == 0 {
+			part.failFastErr = refusal
 		}
-		s.fail(part, refusal)
-		part.holding, part.pause = true, true
-		s.hold(e)
+		s.recordFailure(part, refusal)
+		part.retrying, part.needsBackoff = true, true
+		s.holdForRetry(e)
 	case code == protocol.CodeSeqGap && behind:
-		s.hold(e) // because of the refused one before it
-	case code == protocol.CodeSeqExpired && e.again:
+		s.holdForRetry(e) // because of the refused one before it
+	case code == protocol.CodeSeqExpired && e.sentBefore:
 		s.clearFailures(part)
-		s.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
+		s.finishFrame(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
 	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
 		s.clearFailures(part)
-		s.finish(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
-	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !s.opts.Plain:
+		s.finishFrame(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
+	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.idResets < maxProducerIDResets &&
+		!s.opts.Plain:
 		// All earlier messages have their responses, so the broker has forgotten this producer.
-		s.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", s.topic.Name, "partition", part.global, "cause", refusal)
-		part.renewals++
-		part.holding, part.renew = true, true
-		s.hold(e)
+		s.queueWarning("the broker has no deduplication state for this producer; switching to a new producer id",
+			"topic", s.topic.Name, "partition", part.globalID, "cause", refusal)
+		part.idResets++
+		part.retrying, part.needsNewID = true, true
+		s.holdForRetry(e)
 	default:
 		// It is unknown whether this sequence was used, so the later messages are renumbered.
 		s.clearFailures(part)
 		if code == protocol.CodeInternal {
-			part.internalAt = time.Now()
+			part.internalErrorAt = time.Now()
 		}
 		err := fmt.Errorf("publish to %q: %w", s.topic.Name, refusal)
-		if e.again {
+		if e.sentBefore {
 			err = fmt.Errorf("%w; it was sent before over a connection that broke, and may be stored", err)
 		}
-		s.finish(&e, Result{}, err)
+		s.finishFrame(&e, Result{}, err)
 		if !s.opts.Plain {
-			part.holding, part.renew = true, true
+			part.retrying, part.needsNewID = true, true
 		}
 	}
-	s.settle(part)
+	s.advancePartition(part)
 	if code.Closes() {
 		return refusal
 	}
 	return nil
 }
 
-func (s *producerSession) fail(part *partition, cause error) {
-	if part.since.IsZero() {
-		part.since = time.Now()
+func (s *producerSession) recordFailure(part *partition, cause error) {
+	if part.failingSince.IsZero() {
+		part.failingSince = time.Now()
 	}
-	part.last = cause
-	if !s.stuck && time.Since(part.since) > link.LogAfter {
-		s.stuck = true
-		s.warn("publishes are failing, retrying", "topic", s.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
+	part.lastErr = cause
+	if !s.failureLogged && time.Since(part.failingSince) > link.LogAfter {
+		s.failureLogged = true
+		s.queueWarning("publishes are failing, retrying", "topic", s.topic.Name, "for",
+			time.Since(part.failingSince).Round(time.Second), "cause", cause)
 	}
 }
 
 // clearFailures resets a partition's failure state after a final response, so that DeliveryTimeout restarts with the
-// next failure. While held messages wait for a retry, their timeout keeps running.
+// next failure. While messages wait for a backoff, their timeout keeps running.
 func (s *producerSession) clearFailures(part *partition) {
-	if part.holding && part.pause {
+	if part.retrying && part.needsBackoff {
 		return
 	}
-	if s.stuck && part.last != nil {
-		s.stuck = false
-		s.warn("publishes are succeeding again", "topic", s.topic.Name)
+	if s.failureLogged && part.lastErr != nil {
+		s.failureLogged = false
+		s.queueWarning("publishes are succeeding again", "topic", s.topic.Name)
 	}
-	part.failures, part.since, part.last = 0, time.Time{}, nil
+	part.failures, part.failingSince, part.lastErr = 0, time.Time{}, nil
 }
 
-// Down is called while there is no connection. Partitions that fail for too long give up.
+// Down implements link.Session. It fails the messages of partitions that have exceeded DeliveryTimeout.
 func (s *producerSession) Down(cause error) error {
 	if cause == nil {
 		cause = ErrConnectionLost
 	}
-	if errors.Is(cause, errOtherTopic) {
+	if errors.Is(cause, errTopicReplaced) {
 		return cause
 	}
 	s.mu.Lock()
 	if s.share != nil {
-		s.shareDown(cause)
+		s.onShareDown(cause)
 	}
 	if s.backlog > 0 {
 		stuck := false
-		for _, part := range s.owned {
-			if part.unanswered == 0 {
+		for _, part := range s.ownParts {
+			if part.pendingCount == 0 {
 				continue
 			}
-			s.fail(part, cause)
-			stuck = stuck || time.Since(part.since) > s.opts.DeliveryTimeout
+			s.recordFailure(part, cause)
+			stuck = stuck || time.Since(part.failingSince) > s.opts.DeliveryTimeout
 		}
 		if stuck {
-			s.abandon(cause)
+			s.failTimedOut(cause)
 		}
 	}
-	s.unlock(nil)
+	s.unlockAndDeliver(nil)
 	return nil
 }
 
-// abandon gives up the unanswered messages of the partitions whose time is over; there is no connection.
-func (s *producerSession) abandon(cause error) {
+// failTimedOut fails the pending messages of partitions that have exceeded DeliveryTimeout. There must be no
+// connection.
+func (s *producerSession) failTimedOut(cause error) {
 	s.out.Reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
-		if now.Sub(e.part.since) <= s.opts.DeliveryTimeout {
+		if now.Sub(e.part.failingSince) <= s.opts.DeliveryTimeout {
 			s.pushInflight(e)
 			continue
 		}
-		s.hold(e)
+		s.holdForRetry(e)
 	}
-	for _, part := range s.owned {
-		if part.unanswered > 0 && now.Sub(part.since) > s.opts.DeliveryTimeout {
-			s.giveUp(part, cause)
+	for _, part := range s.ownParts {
+		if part.pendingCount > 0 && now.Sub(part.failingSince) > s.opts.DeliveryTimeout {
+			s.timeOutPartition(part, cause)
 		}
 	}
-	s.broadcast()
+	s.wakeWaiters()
 }
 
-// Ended fails all that is unanswered. The Producer ends with its last session.
+// Ended implements link.Session. It fails all pending messages. The Producer ends with its last session.
 func (s *producerSession) Ended(err error) {
 	s.mu.Lock()
 	err = cmp.Or(s.err, err)
 	s.endErr = err
 	switch last := !slices.ContainsFunc(s.sessions, func(o *producerSession) bool { return o.endErr == nil }); {
 	case last && !errors.Is(err, ErrClosed):
-		s.stop(cmp.Or(s.err, s.share.name(err)))
+		s.stop(cmp.Or(s.err, s.share.wrapError(err)))
 	case last:
 		s.stop(nil)
 	case s.err == nil && !errors.Is(err, ErrClosed):
-		s.warn("publishing to this replica group has ended; the others continue", "topic", s.topic.Name, "cause", err)
+		s.queueWarning("publishing to this replica group has ended; the others continue", "topic", s.topic.Name,
+			"cause", err)
 	}
 	err = fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, err)
 	for s.inflight.Len() > 0 {
 		e := s.popInflight()
-		s.hold(e) // after its partition's held messages, so that failures are reported in order
+		s.holdForRetry(e) // through the retry queue, so that failures are reported in order
 	}
-	for _, part := range s.owned {
+	for _, part := range s.ownParts {
 		s.failAll(part, err)
 	}
-	s.broadcast()
-	s.unlock(nil)
+	s.wakeWaiters()
+	s.unlockAndDeliver(nil)
 }

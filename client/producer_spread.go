@@ -14,7 +14,7 @@ import (
 
 // spreadProducer is the state that a Producer needs only on a spread topic.
 type spreadProducer struct {
-	client        *Client // the one that follows routes
+	client        *Client // the application's Client, which follows routes
 	keyPartitions uint16
 	stopFollowing func()
 	balancer      balancer // guarded by the Producer's lock
@@ -28,8 +28,8 @@ type producerShare struct {
 	health  groupHealth
 }
 
-// name adds the replica group to err. It accepts a nil receiver.
-func (s *producerShare) name(err error) error {
+// wrapError adds the replica group to err. It accepts a nil receiver.
+func (s *producerShare) wrapError(err error) error {
 	if s == nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 	p.topic = Topic{Name: r.Topic}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	err := p.follow(c, r)
+	err := p.followRoute(c, r)
 	if err == nil {
 		err = p.awaitShares(ctx)
 	}
@@ -52,24 +52,24 @@ func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
 	return nil
 }
 
-// follow keeps a session for each share of r and of its later epochs. The caller holds the lock.
-func (p *Producer) follow(c *Client, r *Route) error {
+// followRoute keeps a session for each share of r and of its later epochs. The caller holds the lock.
+func (p *Producer) followRoute(c *Client, r *Route) error {
 	p.spread = &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
 	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if err == nil {
-			err = p.grow(r)
+			err = p.addNewShares(r)
 		}
 		if err != nil {
 			p.stop(err)
 		}
 	})
-	return p.grow(r)
+	return p.addNewShares(r)
 }
 
-// grow starts sessions for the new shares of r, unless the Producer is closing.
-func (p *Producer) grow(r *Route) error {
+// addNewShares starts sessions for the new shares of r, unless the Producer is closing.
+func (p *Producer) addNewShares(r *Route) error {
 	p.newestRoute.Store(r)
 	for i := len(p.sessions); i < len(r.Shares) && !p.closed; i++ {
 		share := r.Shares[i]
@@ -96,7 +96,7 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 			var causes []error
 			for _, s := range p.sessions {
 				if s.share.lastErr != nil {
-					causes = append(causes, s.share.name(s.share.lastErr))
+					causes = append(causes, s.share.wrapError(s.share.lastErr))
 				}
 			}
 			return fmt.Errorf("no replica group is available: %w", link.WithLastError(err, errors.Join(causes...)))
@@ -113,8 +113,8 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 	return nil
 }
 
-// balance picks the partition of a message without key.
-func (p *Producer) balance(size int) *partition {
+// balancedPartition picks the partition of a message without key.
+func (p *Producer) balancedPartition(size int) *partition {
 	return p.spread.balancer.pick(p.sessions, size, balanceClock()).nextPartition()
 }
 
@@ -129,17 +129,17 @@ func (s *producerSession) bindShare(l *link.Conn) error {
 	if err := s.checkRoute(l); err != nil {
 		return err
 	}
-	if s.served {
-		return s.client.bindTopic(l, &s.local, &s.binding, false)
+	if s.everConnected {
+		return s.client.bindTopic(l, &s.localTopic, &s.binding, false)
 	}
 	var found protocol.DeclareResult
-	result, err := s.client.lookUpOn(l, &s.local, protocol.DeclareFlagLookup)
+	result, err := s.client.lookUpOnConn(l, &s.localTopic, protocol.DeclareFlagLookup)
 	if err == nil {
 		err = found.Decode(result)
 	}
 	if err == nil {
-		s.local.ID, s.binding = found.TopicID, topicBinding{}
-		err = s.client.bindTopic(l, &s.local, &s.binding, false)
+		s.localTopic.ID, s.binding = found.TopicID, topicBinding{}
+		err = s.client.bindTopic(l, &s.localTopic, &s.binding, false)
 	}
 	if err != nil {
 		return err
@@ -168,16 +168,16 @@ func (s *producerSession) checkRoute(l *link.Conn) error {
 	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.Addr, s.topic.Name)}
 }
 
-// shareDown notes why the session has no connection. The group may have moved, or the topic may be gone.
-func (s *producerSession) shareDown(cause error) {
+// onShareDown notes why the session has no connection. The group may have moved, or the topic may be gone.
+func (s *producerSession) onShareDown(cause error) {
 	s.share.lastErr = cause
 	s.spread.client.refreshRoute(s.topic.Name)
-	s.broadcast()
+	s.wakeWaiters()
 }
 
 // wakeSenders has blocked senders choose again, because the availability of a group also changes with time.
 func (p *Producer) wakeSenders() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.broadcast()
+	p.wakeWaiters()
 }

@@ -37,7 +37,7 @@ func awaitBreaker(t *testing.T, p *Producer, share int, closed bool) {
 	await.True(t, fmt.Sprintf("the breaker of share %d has closed=%t", share, closed), func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return share < len(p.sessions) && p.sessions[share].share.health.closed() == closed
+		return share < len(p.sessions) && p.sessions[share].share.health.breakerClosed() == closed
 	})
 }
 

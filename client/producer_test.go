@@ -797,7 +797,7 @@ func TestProducer_FunctionsPublishWhileOthersUseTheRoom(t *testing.T) {
 			if err == nil && left > 1 {
 				err = next(left - 1)
 				p.mu.Lock()
-				if p.widened > 0 {
+				if p.stallCount > 0 {
 					stalls++
 				}
 				p.mu.Unlock()

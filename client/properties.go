@@ -51,7 +51,7 @@ func (p Properties) Header(name string) (value []byte, ok bool) {
 	return value, ok
 }
 
-func (p *Properties) any() bool {
+func (p *Properties) anySet() bool {
 	return len(p.Headers) > 0 || p.Tag != "" || p.ID != "" || !p.Time.IsZero() || p.NullValue || p.EmptyKey
 }
 
@@ -110,7 +110,7 @@ func rawPropertiesOf(m *batch.Message) rawProperties {
 	return rawProperties{m.Headers, m.TimeMs, m.Value == nil, m.Key != nil && len(m.Key) == 0}
 }
 
-func (r *rawProperties) any() bool {
+func (r *rawProperties) anySet() bool {
 	return len(r.headers) > 0 || r.timeMs != 0 || r.nullValue || r.emptyKey
 }
 

@@ -13,7 +13,8 @@ func init() {
 	}
 }
 
-// publishDenial publishes to a partition that no topic has. The broker checks the grant first, and stores nothing.
+// publishDenial returns the broker's refusal if c may not publish to the topic, and otherwise nil. It publishes to a
+// partition that no topic has: the broker checks the grant first, and stores nothing.
 func publishDenial(ctx context.Context, c *Client, topic string) error {
 	t, err := c.lookUpLocal(ctx, topic)
 	if err == nil {

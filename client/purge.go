@@ -29,7 +29,7 @@ type PurgeResult struct {
 // On a spread topic it returns the total of the replica groups that succeeded, and a *ShareError for each of the others.
 func (c *Client) PurgeTopic(ctx context.Context, topic string, opts PurgeOptions) (PurgeResult, error) {
 	var result PurgeResult
-	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	r, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		result, err = c.purgeLocal(ctx, topic, opts)
 		return err
 	})

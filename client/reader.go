@@ -69,19 +69,19 @@ type StoredMessage struct {
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
-	name     string
-	fetchers sessionSet[fetcher]
-	ranges   []PartitionRange
-	stale    bool
-	pages    <-chan page
-	added    <-chan page     // from the shares that a plain topic gains after its adoption
-	done     <-chan struct{} // closed when no more pages come
-	cause    func() error    // why, after that
+	topicName       string
+	fetchers        sessionSet[fetcher]
+	ranges          []PartitionRange
+	stale           bool
+	pages           <-chan page
+	addedSharePages <-chan page     // from the shares that a plain topic gains after its adoption
+	done            <-chan struct{} // closed when no more pages come
+	endCause        func() error    // returns why done was closed
 
-	page    page // what is left of the response being read
-	scanner batch.Scanner
-	open    int // partitions that may still have messages
-	err     error
+	page           page // what is left of the response being read
+	scanner        batch.Scanner
+	openPartitions int // partitions that may still have messages
+	err            error
 }
 
 // NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader
@@ -119,10 +119,10 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 
 func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions) (*Reader, error) {
 	f := newFetcher(c, t, opts)
-	set := &adoptableSet[fetcher]{sole: newSoleSession(t, &f.grown, f)}
-	spread := &spreadReader{opts: opts, pages: make(chan page), direct: f}
+	set := &adoptableSet[fetcher]{sole: newSoleSession(t, &f.partitionCount, f)}
+	spread := &spreadReader{opts: opts, pages: make(chan page), originalFetcher: f}
 	f.onAdoption = func(route *Route) {
-		spread.shares = newShareSessions(c, route, spread.open, spread.forward)
+		spread.shares = newShareSessions(c, route, spread.openFetcher, spread.forwardPages)
 		set.adopt(spread.shares, !opts.StopAtEnd)
 		context.AfterFunc(spread.shares.ctx, spread.close)
 	}
@@ -135,20 +135,20 @@ func (c *Client) newPlainReader(ctx context.Context, t Topic, reads *readRoute, 
 		}
 		return f.err
 	})
-	r.added = spread.pages
+	r.addedSharePages = spread.pages
 	return r, nil
 }
 
 // readerOf returns a Reader of the open fetchers, whose responses arrive on pages.
 func readerOf(fetchers sessionSet[fetcher], pages <-chan page, done <-chan struct{}, cause func() error) *Reader {
-	r := &Reader{name: fetchers.topic().Name, fetchers: fetchers, pages: pages, done: done, cause: cause}
+	r := &Reader{topicName: fetchers.topic().Name, fetchers: fetchers, pages: pages, done: done, endCause: cause}
 	for _, f := range fetchers.sessions() {
 		r.stale = r.stale || f.stale
 		for _, p := range f.ranges {
-			if p.Start < f.end(p) {
-				r.open++
+			if p.Start < f.endSequence(p) {
+				r.openPartitions++
 			}
-			p.Partition += f.first
+			p.Partition += f.firstPartition
 			r.ranges = append(r.ranges, p)
 		}
 	}
@@ -169,7 +169,7 @@ func (r *Reader) Stale() bool { return r.stale }
 // is the clock of the first replica group that is read.
 func (r *Reader) BrokerTime() time.Time {
 	if fetchers := r.fetchers.sessions(); len(fetchers) > 0 {
-		return time.Now().Add(time.Duration(fetchers[0].skew.Load()))
+		return time.Now().Add(time.Duration(fetchers[0].clockSkew.Load()))
 	}
 	return time.Now()
 }
@@ -183,30 +183,30 @@ func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.e
 func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 	for {
 		for !r.Buffered() {
-			if err := r.turnPage(ctx); err != nil {
+			if err := r.nextPage(ctx); err != nil {
 				return StoredMessage{}, err
 			}
 		}
-		s, partition := &r.scanner, r.page.fetcher.first+r.page.cursor.Partition
+		s, partition := &r.scanner, r.page.fetcher.firstPartition+r.page.cursor.Partition
 		more := s.Next()
 		for more && s.Sequence < r.page.next { // a batch is sent whole
 			more = s.Next()
 		}
-		if !more || s.Sequence != r.page.next && !r.page.gaps {
+		if !more || s.Sequence != r.page.next && !r.page.mayHaveGaps {
 			r.page.reportDamage(ctx)
 			r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
-				r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
+				r.topicName, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
 			return StoredMessage{}, r.err
 		}
 		r.page.next = s.Sequence + 1
 		if s.Sequence < r.page.end { // the end may lie in a gap
-			return scanned(partition, s), nil
+			return scannedMessage(partition, s), nil
 		}
 	}
 }
 
-// scanned returns the current message of a scanner.
-func scanned(partition uint16, s *batch.Scanner) StoredMessage {
+// scannedMessage returns the current message of a scanner.
+func scannedMessage(partition uint16, s *batch.Scanner) StoredMessage {
 	return StoredMessage{
 		Partition: partition, Sequence: s.Sequence, Key: s.Key, Value: s.Value,
 		Properties: rawPropertiesOf(&s.Message).decode(),
@@ -217,9 +217,9 @@ func scanned(partition uint16, s *batch.Scanner) StoredMessage {
 
 var errMissingRecord = errors.New("missing from the broker's response")
 
-// turnPage waits for the next response and lets the fetcher request the one after it.
-func (r *Reader) turnPage(ctx context.Context) error {
-	if r.open == 0 && r.err == nil {
+// nextPage waits for the next response and lets the fetcher request the one after it.
+func (r *Reader) nextPage(ctx context.Context) error {
+	if r.openPartitions == 0 && r.err == nil {
 		r.err = io.EOF
 	}
 	if err := cmp.Or(r.err, ctx.Err()); err != nil {
@@ -227,16 +227,16 @@ func (r *Reader) turnPage(ctx context.Context) error {
 	}
 	select {
 	case r.page = <-r.pages:
-	case r.page = <-r.added:
+	case r.page = <-r.addedSharePages:
 	case <-r.done:
-		r.err = fmt.Errorf("reader for %q: %w", r.name, r.cause())
+		r.err = fmt.Errorf("reader for %q: %w", r.topicName, r.endCause())
 		return r.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	r.scanner.Reset(r.page.records)
-	if !r.page.fetcher.release(r.page.cursor) {
-		r.open--
+	if !r.page.fetcher.releaseCursor(r.page.cursor) {
+		r.openPartitions--
 	}
 	return nil
 }

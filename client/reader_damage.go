@@ -10,7 +10,7 @@ import "context"
 func (p *page) reportDamage(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, followerTimeout)
 	defer cancel()
-	at, err := p.client.openReadLink(ctx, p.node, p.fetcher.topic.Name)
+	at, err := p.client.openReadLink(ctx, p.nodeAddr, p.fetcher.topic.Name)
 	if err != nil {
 		return
 	}

@@ -13,8 +13,8 @@ type spreadReader struct {
 	opts   ReaderOptions
 	shares *shareSessions[fetcher]
 	pages  chan page
-	// direct is the fetcher from before an adoption, or nil. The Reader takes its pages itself.
-	direct *fetcher
+	// originalFetcher is the fetcher from before an adoption, or nil. The Reader takes its pages itself.
+	originalFetcher *fetcher
 }
 
 func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderOptions) (*Reader, error) {
@@ -22,7 +22,7 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 		return nil, err
 	}
 	s := &spreadReader{opts: opts, pages: make(chan page)}
-	s.shares = newShareSessions(c, route, s.open, s.forward)
+	s.shares = newShareSessions(c, route, s.openFetcher, s.forwardPages)
 	if len(opts.Partitions) == 0 {
 		s.shares.skipUnrelated(ctx)
 	}
@@ -36,21 +36,21 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	}
 	r := readerOf(s.shares, s.pages, s.shares.ctx.Done(), s.shares.err)
 	if !opts.StopAtEnd {
-		r.open++ // more shares may come
+		r.openPartitions++ // more shares may come
 	}
 	s.shares.start(!opts.StopAtEnd)
 	context.AfterFunc(s.shares.ctx, s.close)
 	return r, nil
 }
 
-func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[fetcher]) (*fetcher, error) {
+func (s *spreadReader) openFetcher(ctx context.Context, share *Client, slot *shareSlot[fetcher]) (*fetcher, error) {
 	route, opts := s.shares.route(), s.opts
 	var wanted bool
 	opts.Partitions, wanted = localPartitions(opts.Partitions, route, slot.index)
 	if !wanted {
 		return nil, nil
 	}
-	if slot.late {
+	if slot.addedLater {
 		opts.From = Earliest()
 	}
 	reads := share.newReadRoute(route.Topic)
@@ -59,15 +59,15 @@ func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[
 		return nil, err
 	}
 	f := newFetcher(share, t, opts)
-	if err := f.open(ctx, reads, slot.first, max(readAhead/len(route.Shares), maxFetchBytes)); err != nil {
+	if err := f.open(ctx, reads, slot.firstPartition, max(readAhead/len(route.Shares), maxFetchBytes)); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
-func (s *spreadReader) forward(ctx context.Context, share *fetcher) error {
+func (s *spreadReader) forwardPages(ctx context.Context, share *fetcher) error {
 	pages := share.pages
-	if share == s.direct {
+	if share == s.originalFetcher {
 		pages = nil
 	}
 	for {

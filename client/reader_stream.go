@@ -22,17 +22,17 @@ const (
 
 var errUnrequested = errors.New("client: the broker responded to a FETCH that was not sent")
 
-// fetchStream is the life of one connection of a fetcher. Results come in request order, so they wait behind the long poll of
-// a quiet partition. RECORDS frames do not, so a request counts as complete when its records arrive.
+// fetchStream is a fetcher's state for one connection. Results come in request order, so they wait behind the long poll
+// of a quiet partition. RECORDS frames do not, so a request counts as complete when its records arrive.
 type fetchStream struct {
 	*fetcher
-	conn    *link.Conn
-	accept  protocol.NodeRole
-	gaps    bool               // the broker takes protocol.Fetch.Gaps
-	results chan *fetchRequest // the requests whose result is due, oldest first
+	conn           *link.Conn
+	acceptedRole   protocol.NodeRole
+	supportsGaps   bool               // the broker takes protocol.Fetch.Gaps
+	awaitingResult chan *fetchRequest // the requests whose result is due, oldest first
 
-	mu   sync.Mutex
-	open map[uint16]*fetchRequest // the incomplete requests, by partition
+	mu           sync.Mutex
+	openRequests map[uint16]*fetchRequest // the incomplete requests, by partition
 }
 
 type fetchRequest struct {
@@ -41,14 +41,15 @@ type fetchRequest struct {
 }
 
 func newFetchStream(f *fetcher, l *link.Conn) *fetchStream {
-	return &fetchStream{fetcher: f, conn: l, results: make(chan *fetchRequest, maxFetchResults), open: map[uint16]*fetchRequest{}}
+	return &fetchStream{fetcher: f, conn: l, awaitingResult: make(chan *fetchRequest, maxFetchResults),
+		openRequests: map[uint16]*fetchRequest{}}
 }
 
 // run fetches until the connection fails, and then returns the cursors of incomplete requests to the fetcher.
 func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writer sync.WaitGroup
-	writer.Go(func() { s.request(ctx) })
+	writer.Go(func() { s.sendFetches(ctx) })
 	watch := newTicker(s.client.cfg.Tick, s.keepAlive)
 	for err = s.receive(); err == nil; err = s.receive() {
 		progress = true
@@ -58,35 +59,36 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 	s.conn.Close()
 	watch.stop()
 	writer.Wait()
-	for _, r := range s.open {
-		s.release(r.cursor)
+	for _, r := range s.openRequests {
+		s.releaseCursor(r.cursor)
 	}
 	return progress, err
 }
 
-// request sends a FETCH for every cursor that becomes idle, until ctx ends.
-func (s *fetchStream) request(ctx context.Context) {
-	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept,
-		Gaps: s.gaps, WaitMs: uint16(fetchWait.Milliseconds())}
+// sendFetches sends a FETCH for every cursor that becomes idle, until ctx ends.
+func (s *fetchStream) sendFetches(ctx context.Context) {
+	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.acceptedRole,
+		Gaps: s.supportsGaps, WaitMs: uint16(fetchWait.Milliseconds())}
 	var frames []byte
-	for c := s.acquire(ctx); c != nil; c = s.acquire(ctx) {
-		width := int(s.width.Load())
-		m.MaxBytes = uint32(min(s.ahead/min(width, maxFetches), maxFetchBytes))
+	for c := s.acquireCursor(ctx); c != nil; c = s.acquireCursor(ctx) {
+		width := int(s.cursorCount.Load())
+		m.MaxBytes = uint32(min(s.readAheadBytes/min(width, maxFetches), maxFetchBytes))
 		if width > maxFetches {
 			m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
 		}
 		m.Partition, m.Position = c.Partition, c.next
 		r := &fetchRequest{c, c.next}
 		s.mu.Lock()
-		s.open[c.Partition] = r
+		s.openRequests[c.Partition] = r
 		s.mu.Unlock()
 		select {
-		case s.results <- r:
+		case s.awaitingResult <- r:
 		case <-ctx.Done():
 			return
 		}
 		frames = m.AppendFrame(frames)
-		if s.idle.empty() || len(s.slots) == cap(s.slots) || len(s.results) == cap(s.results) { // the next turn may block
+		// The next iteration may block.
+		if s.idleCursors.empty() || len(s.slots) == cap(s.slots) || len(s.awaitingResult) == cap(s.awaitingResult) {
 			s.write(frames)
 			frames = frames[:0]
 		}
@@ -102,11 +104,11 @@ func (s *fetchStream) write(frames []byte) {
 
 // keepAlive watches a broker that owes responses, and pings one that gets no requests because the application is not reading.
 func (s *fetchStream) keepAlive() {
-	if query := s.grown.query(s.conn, s.topic.ID, &s.binding); query != nil {
+	if query := s.partitionCount.pollFrame(s.conn, s.topic.ID, &s.binding); query != nil {
 		s.write(query)
 	}
 	switch {
-	case len(s.results) > 0:
+	case len(s.awaitingResult) > 0:
 		s.client.link.Waiting(s.conn)
 	case s.conn.Quiet() >= s.client.cfg.Keepalive:
 		s.write(protocol.AppendPing(nil))
@@ -122,7 +124,7 @@ func (s *fetchStream) receive() error {
 	if op == protocol.OpRecords {
 		return s.onRecords(payload)
 	}
-	if s.grown.takes(op, payload) {
+	if s.partitionCount.consumeResponse(op, payload) {
 		s.addCursors()
 		return nil
 	}
@@ -144,18 +146,18 @@ func (s *fetchStream) onRecords(payload []byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.open[m.Partition]
+	r := s.openRequests[m.Partition]
 	if r == nil {
 		return errUnrequested
 	}
-	if first > r.cursor.next { // skip messages only on the word of a verified record
+	if first > r.cursor.next { // verify the record before skipping to its sequence
 		var check batch.Scanner
 		if check.Reset(m.Records); !check.Next() {
 			return check.Err()
 		}
 	}
-	delete(s.open, m.Partition)
-	s.advance(r.cursor, m.Records, first, next, lastMs, s.gaps)
+	delete(s.openRequests, m.Partition)
+	s.advanceCursor(r.cursor, m.Records, first, next, lastMs, s.supportsGaps)
 	return nil
 }
 
@@ -164,18 +166,18 @@ func (s *fetchStream) onResult(payload []byte) error {
 	if err != nil {
 		return err
 	}
-	if len(s.results) == 0 {
+	if len(s.awaitingResult) == 0 {
 		return errUnrequested
 	}
-	r := <-s.results
-	if s.gaps { // only the result tells retention from a gap
+	r := <-s.awaitingResult
+	if s.supportsGaps { // only the result tells retention from a gap
 		s.warnOfRemoval(r.cursor.Partition, r.from, result.Oldest)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open[r.cursor.Partition] == r { // it had no records
-		delete(s.open, r.cursor.Partition)
-		s.advance(r.cursor, nil, result.Start, result.Start, result.NowMs, s.gaps)
+	if s.openRequests[r.cursor.Partition] == r { // it had no records
+		delete(s.openRequests, r.cursor.Partition)
+		s.advanceCursor(r.cursor, nil, result.Start, result.Start, result.NowMs, s.supportsGaps)
 	}
 	return nil
 }

@@ -16,12 +16,12 @@ func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	b := newBatchBroker(t)
 	c := dialFake(t, b, WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
-	f.node = b.addr()
+	f.nodeAddr = b.addr()
 	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
 	s := newFetchStream(f, nil)
-	s.open[0] = &fetchRequest{cursor: f.acquire(t.Context())}
-	s.results <- s.open[0]
-	return &Reader{pages: f.pages, open: 1}, s
+	s.openRequests[0] = &fetchRequest{cursor: f.acquireCursor(t.Context())}
+	s.awaitingResult <- s.openRequests[0]
+	return &Reader{pages: f.pages, openPartitions: 1}, s
 }
 
 func TestReader_OvertakenByRetentionWarnsAndEnds(t *testing.T) {

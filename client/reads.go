@@ -30,14 +30,16 @@ const (
 )
 
 // WithReadPreference sets which nodes message data is read from. The default is ReadAuto.
-func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.reads = p } }
+func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.readPreference = p } }
 
 const (
-	// leaderGrace is how long a read looks for the leader before it settles for a node that expects one. It outlasts an election and link.HintGrace.
+	// leaderGrace is how long a read looks for the leader before it accepts another node that is not isolated. It
+	// outlasts an election and link.HintGrace.
 	leaderGrace = link.HintGrace + time.Second
-	// followerTimeout bounds the attempt to connect to a follower, which is never the only way. followerRest is the pause after a failure.
-	followerTimeout = 2 * time.Second
-	followerRest    = 10 * time.Second
+	// followerTimeout bounds the attempt to connect to a follower. It is short because the leader can serve instead.
+	// followerRetryDelay is the pause after a failure.
+	followerTimeout    = 2 * time.Second
+	followerRetryDelay = 10 * time.Second
 	// unreachableLeaderEvery is how often a read looks again for a leader that is up but could not be reached.
 	unreachableLeaderEvery = 15 * time.Second
 )
@@ -51,14 +53,15 @@ type readLink struct {
 	addrs   []string // as in protocol.LocateResult
 }
 
-// holds reports whether the node means the same topic as a session. It may be ahead of the session, or behind.
-func (l *readLink) holds(t *Topic, b *topicBinding) bool {
-	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || growsTopics(l.Conn)) &&
+// hasSameTopic reports whether the node's topic is the session's. Their partition counts may differ if topics can grow.
+func (l *readLink) hasSameTopic(t *Topic, b *topicBinding) bool {
+	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || supportsGrowth(l.Conn)) &&
 		(!b.known || l.binding == *b)
 }
 
-// locate looks a topic up on a connection on which nothing else is going on. A broker without follower reads responds only if it leads.
-func (c *Client) locate(l *link.Conn, name string) (*readLink, error) {
+// locateTopic looks up a topic and the node's role. No other request may be in flight on l. A broker without follower
+// reads responds only if it leads.
+func (c *Client) locateTopic(l *link.Conn, name string) (*readLink, error) {
 	defer func(was time.Duration) { l.Silence = was }(l.Silence)
 	l.Silence = min(l.Silence, c.cfg.DialTimeout)
 	defer c.link.Watch(l)()
@@ -92,34 +95,34 @@ type readRoute struct {
 	client *Client
 	topic  string
 	pref   ReadPreference
-	// isolatedOnly: a node that has or expects a leader is never good enough.
+	// isolatedOnly accepts a node other than the leader only if it is isolated.
 	isolatedOnly bool
 
-	// passed are the nodes that were turned down in search of the leader, the first of them at since.
-	passed []string
-	since  time.Time
-	warned bool
-	// followersFailed is when diverting to a follower last failed.
-	followersFailed time.Time
+	// rejectedNodes were skipped in the search for the leader, which began at searchStart.
+	rejectedNodes []string
+	searchStart   time.Time
+	warned        bool
+	// followerFailedAt is when reading from a follower last failed.
+	followerFailedAt time.Time
 }
 
 func (c *Client) newReadRoute(topic string) *readRoute {
-	return &readRoute{client: c, topic: topic, pref: c.options.reads}
+	return &readRoute{client: c, topic: topic, pref: c.options.readPreference}
 }
 
-// admit looks the topic up at l's node and accepts the node or returns why the search must go on. A node that does not lead is turned down at
-// least once, so that every other node is tried first.
-func (r *readRoute) admit(l *link.Conn) (*readLink, error) {
-	at, err := r.client.locate(l, r.topic)
+// tryNode looks the topic up at l's node and accepts the node or returns why the search must go on. A node that does
+// not lead is turned down at least once, so that every other node is tried first.
+func (r *readRoute) tryNode(l *link.Conn) (*readLink, error) {
+	at, err := r.client.locateTopic(l, r.topic)
 	if err != nil {
 		return nil, err
 	}
-	if at.role != protocol.NodeLeading && !r.settlesFor(at) {
-		if len(r.passed) == 0 {
-			r.since = time.Now()
+	if at.role != protocol.NodeLeading && !r.acceptsNonLeader(at) {
+		if len(r.rejectedNodes) == 0 {
+			r.searchStart = time.Now()
 		}
-		if !slices.Contains(r.passed, l.Addr) {
-			r.passed = append(r.passed, l.Addr)
+		if !slices.Contains(r.rejectedNodes, l.Addr) {
+			r.rejectedNodes = append(r.rejectedNodes, l.Addr)
 		}
 		// The refusal names the leader. If there is none, the node was elected just now.
 		return nil, cmp.Or(l.CheckLeader(), error(protocol.CodeStaleLeaderEpoch))
@@ -133,24 +136,25 @@ func (r *readRoute) admit(l *link.Conn) (*readLink, error) {
 	return at, nil
 }
 
-func (r *readRoute) settlesFor(at *readLink) bool {
+func (r *readRoute) acceptsNonLeader(at *readLink) bool {
 	switch {
-	case r.pref == ReadLeader || !slices.Contains(r.passed, at.Addr):
+	case r.pref == ReadLeader || !slices.Contains(r.rejectedNodes, at.Addr):
 		return false
 	case at.role == protocol.NodeIsolated:
 		return true
 	default:
-		return !r.isolatedOnly && (r.pref == ReadFollower || time.Since(r.since) >= leaderGrace)
+		return !r.isolatedOnly && (r.pref == ReadFollower || time.Since(r.searchStart) >= leaderGrace)
 	}
 }
 
-// reset follows contact with a leader.
-func (r *readRoute) reset() { r.passed, r.warned = nil, false }
+// reset clears the search after a leader was reached.
+func (r *readRoute) reset() { r.rejectedNodes, r.warned = nil, false }
 
-// divert calls use with at or, if that is the leader and the preference says so, with a follower. When the follower fails it returns link.ErrReconnect,
-// and the next attempt stays with the leader.
-func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink) error) error {
-	if r.pref != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 || time.Since(r.followersFailed) < followerRest {
+// usePreferredNode calls use with at or, if that is the leader and the preference says so, with a follower. When the
+// follower fails it returns link.ErrReconnect, and the next attempt stays with the leader.
+func (r *readRoute) usePreferredNode(ctx context.Context, at *readLink, use func(*readLink) error) error {
+	if r.pref != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 ||
+		time.Since(r.followerFailedAt) < followerRetryDelay {
 		return use(at)
 	}
 	follower, err := r.client.openFollower(ctx, at)
@@ -163,7 +167,7 @@ func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	r.followersFailed = time.Now()
+	r.followerFailedAt = time.Now()
 	r.client.cfg.Logger.Warn("reading from a follower failed; using the leader", "topic", r.topic, "error", err)
 	return link.ErrReconnect
 }
@@ -174,7 +178,8 @@ func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink,
 	for _, addr := range followerAddrs(c.link.Nodes.Given(), leader.Addr, leader.RemoteAddr(), leader.addrs) {
 		at, err := c.openReadLink(ctx, addr, leader.topic.Name)
 		if err == nil {
-			if at.role == protocol.NodeFollowing && at.Broker.ClusterID == leader.Broker.ClusterID && at.holds(&leader.topic, &leader.binding) {
+			if at.role == protocol.NodeFollowing && at.Broker.ClusterID == leader.Broker.ClusterID &&
+				at.hasSameTopic(&leader.topic, &leader.binding) {
 				return at, nil
 			}
 			at.Close()
@@ -197,7 +202,7 @@ func (c *Client) openReadLink(ctx context.Context, addr, topic string) (*readLin
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, l.Close)
-	at, err := c.locate(l, topic)
+	at, err := c.locateTopic(l, topic)
 	if !stop() || err != nil {
 		l.Close()
 		return nil, cmp.Or(err, ctx.Err())
@@ -237,7 +242,7 @@ func (c *Client) untilLeader(ctx context.Context, at *readLink) (context.Context
 // first failure.
 func (c *Client) readFrom(ctx context.Context, topic string, use func(*readLink) error) error {
 	route := c.newReadRoute(topic)
-	return route.call(ctx, func(ctx context.Context, at *readLink) error { return route.divert(ctx, at, use) })
+	return route.call(ctx, func(ctx context.Context, at *readLink) error { return route.usePreferredNode(ctx, at, use) })
 }
 
 // lookup is Client.Lookup at the node that the route accepts.
@@ -268,7 +273,7 @@ func (r *readRoute) call(caller context.Context, use func(context.Context, *read
 	case c.ctx.Err() != nil:
 		return ErrClosed
 	case link.ContextErr(caller) != nil:
-		return link.WithLastError(link.ContextErr(caller), s.trouble)
+		return link.WithLastError(link.ContextErr(caller), s.lastErr)
 	default:
 		return s.err
 	}
@@ -280,13 +285,13 @@ type readCall struct {
 	use          func(context.Context, *readLink) error
 	done         bool
 	giveUpAt     time.Time
-	trouble, err error
+	lastErr, err error
 }
 
 var errReadDone = errors.New("client: the read is done")
 
 func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
-	at, err := s.route.admit(l)
+	at, err := s.route.tryNode(l)
 	if err == nil {
 		err = s.use(ctx, at)
 	}
@@ -299,11 +304,11 @@ func (s *readCall) Down(err error) error {
 	if s.done || errors.Is(err, ErrBrokerTooOld) || refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable() {
 		return err
 	}
-	s.trouble = link.MostInformative(s.trouble, err)
+	s.lastErr = link.MostInformative(s.lastErr, err)
 	if s.giveUpAt.IsZero() {
 		s.giveUpAt = time.Now().Add(link.CallTimeout)
 	} else if time.Now().After(s.giveUpAt) {
-		return s.trouble
+		return s.lastErr
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ func TestDivert_CancellationIsNotAFollowerFailure(t *testing.T) {
 	defer cancel()
 	var log strings.Builder
 	addrs, followersDialed := []string{"leader:1", "a:1", "b:1"}, 0
-	cfg := config{link: link.DefaultConfig(), reads: ReadFollower}
+	cfg := config{link: link.DefaultConfig(), readPreference: ReadFollower}
 	cfg.link.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	cfg.link.Dial = func(_ context.Context, _, addr string) (net.Conn, error) {
 		if addr != addrs[0] {
@@ -44,7 +44,7 @@ func TestDivert_CancellationIsNotAFollowerFailure(t *testing.T) {
 	}
 	defer conn.Close()
 	leader := &readLink{Conn: conn, role: protocol.NodeLeading, addrs: addrs}
-	err = c.newReadRoute("t").divert(ctx, leader, func(*readLink) error { return nil })
+	err = c.newReadRoute("t").usePreferredNode(ctx, leader, func(*readLink) error { return nil })
 	if !errors.Is(err, context.Canceled) || followersDialed != 1 || log.Len() > 0 {
 		t.Errorf("got %v after dialing %d followers, with the log %q", err, followersDialed, log.String())
 	}

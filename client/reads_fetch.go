@@ -16,8 +16,8 @@ const (
 	decodedOverhead = 128
 )
 
-// fetched is the response to one FETCH, verified and decoded.
-type fetched struct {
+// fetchResponse is the verified and decoded response to one FETCH.
+type fetchResponse struct {
 	protocol.FetchResult
 	// messages are consecutive. They begin at the requested sequence, unless retention has removed it.
 	messages []batch.Stored
@@ -33,7 +33,7 @@ func (l *readLink) sendFetch(partition uint16, from uint64, maxBytes int) error 
 }
 
 // fetch is sendFetch that also reads the response. No other request may be in flight.
-func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetched, err error) {
+func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetchResponse, err error) {
 	if err := l.sendFetch(partition, from, maxBytes); err != nil {
 		return f, err
 	}
@@ -56,7 +56,7 @@ func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetched
 }
 
 // decode copies the messages of a RECORDS frame, which is borrowed.
-func (f *fetched) decode(payload []byte, from uint64) error {
+func (f *fetchResponse) decode(payload []byte, from uint64) error {
 	var m protocol.Records
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (f *fetched) decode(payload []byte, from uint64) error {
 	from = max(from, first)
 	f.messages = make([]batch.Stored, 0, min(next-min(from, next), maxDecodedBytes/decodedOverhead))
 	var blocks blockCopier
-	s := batch.Scanner{Keep: blocks.keep}
+	s := batch.Scanner{Keep: blocks.copyBytes}
 	for s.Reset(m.Records); f.memory < maxDecodedBytes && s.Next(); {
 		switch want := from + uint64(len(f.messages)); {
 		case s.Sequence == want:
@@ -83,12 +83,12 @@ func (f *fetched) decode(payload []byte, from uint64) error {
 // blockCopier copies small slices into shared blocks, so that keeping one message keeps little else alive.
 type blockCopier struct{ free []byte }
 
-func (c *blockCopier) keep(b []byte) []byte {
-	if len(b) > valueBlock/4 {
+func (c *blockCopier) copyBytes(b []byte) []byte {
+	if len(b) > valueBlockBytes/4 {
 		return bytes.Clone(b)[:len(b):len(b)]
 	}
 	if len(c.free) < len(b) {
-		c.free = make([]byte, valueBlock)
+		c.free = make([]byte, valueBlockBytes)
 	}
 	own := c.free[:len(b):len(b)]
 	c.free = c.free[copy(own, b):]

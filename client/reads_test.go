@@ -39,14 +39,17 @@ func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
 		want  bool
 	}{
 		{"first contact", readRoute{pref: ReadFollower}, protocol.NodeIsolated, false},
-		{"the last node", readRoute{passed: passed, since: soon}, protocol.NodeIsolated, true},
-		{"during an election", readRoute{passed: passed, since: soon}, protocol.NodeFollowing, false},
-		{"an unreachable leader", readRoute{passed: passed, since: long}, protocol.NodeFollowing, true},
-		{"a follower is preferred", readRoute{passed: passed, since: soon, pref: ReadFollower}, protocol.NodeFollowing, true},
-		{"only the leader", readRoute{passed: passed, since: long, pref: ReadLeader}, protocol.NodeIsolated, false},
-		{"a consumer while there is a leader", readRoute{passed: passed, since: long, isolatedOnly: true}, protocol.NodeFollowing, false},
+		{"the last node", readRoute{rejectedNodes: passed, searchStart: soon}, protocol.NodeIsolated, true},
+		{"during an election", readRoute{rejectedNodes: passed, searchStart: soon}, protocol.NodeFollowing, false},
+		{"an unreachable leader", readRoute{rejectedNodes: passed, searchStart: long}, protocol.NodeFollowing, true},
+		{"a follower is preferred", readRoute{rejectedNodes: passed, searchStart: soon, pref: ReadFollower},
+			protocol.NodeFollowing, true},
+		{"only the leader", readRoute{rejectedNodes: passed, searchStart: long, pref: ReadLeader},
+			protocol.NodeIsolated, false},
+		{"a consumer while there is a leader", readRoute{rejectedNodes: passed, searchStart: long, isolatedOnly: true},
+			protocol.NodeFollowing, false},
 	} {
-		if got := c.route.settlesFor(&readLink{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {
+		if got := c.route.acceptsNonLeader(&readLink{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -30,19 +30,19 @@ func newRecordedMessage(r Record, observe observer) (m *Message, end func(), err
 	if err := r.Properties.encode(&stored.Message, new([]byte)); err != nil {
 		return nil, nil, err
 	}
-	m = &Message{Topic: "test", Attempt: 1, part: &assigned{observe: observe}}
+	m = &Message{Topic: "test", Attempt: 1, part: &assignedPartition{observe: observe}}
 	new(messageArena).setContent(m, &stored)
 	return m, func() { m.ended.Store(true) }, nil
 }
 
 func newRecordedBatch(messages []*Message) (*Batch, func() (map[int]error, []chan error)) {
-	b := &Batch{Topic: messages[0].Topic, Messages: make([]BatchMessage, len(messages)), verdict: new(batchVerdict)}
+	b := &Batch{Topic: messages[0].Topic, Messages: make([]BatchMessage, len(messages)), outcome: new(batchOutcome)}
 	for i, m := range messages {
 		view := &b.Messages[i]
 		view.setMessage(m)
-		view.Attempt, view.index, view.verdict = m.Attempt, int32(i), b.verdict
+		view.Attempt, view.index, view.outcome = m.Attempt, int32(i), b.outcome
 	}
-	return b, b.verdict.take
+	return b, b.outcome.take
 }
 
 func (m *Message) recordAck(waiter chan error) error {

@@ -57,7 +57,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 	cfg.link.LocalShares, cfg.link.ClusterID = true, s.ClusterID
 	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
-	inner.owned = true
+	inner.isShareClient = true
 	if g.byID == nil {
 		g.byID = map[[16]byte]*Client{}
 	}
@@ -117,8 +117,9 @@ func shareMayRecover(err error) bool {
 	return code.Retriable() || link.IsRedirect(err) || link.IsNoQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
 }
 
-// meetGroups returns the clients of r's shares, and so makes their groups known as sources of routes. There are none after Close.
-func (c *Client) meetGroups(r *Route) []*Client {
+// ensureShareClients returns the clients of r's shares, and so makes their groups known as sources of routes. There are
+// none after Close.
+func (c *Client) ensureShareClients(r *Route) []*Client {
 	var clients []*Client
 	for i := 0; i < len(r.Shares) && !c.cfg.LocalShares; i++ {
 		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
@@ -142,8 +143,8 @@ func (g *replicaGroups) all() []*Client {
 	return slices.Clip(g.clients)
 }
 
-// readdress gives the known groups the addresses that a broker has just reported.
-func (g *replicaGroups) readdress(shares ...Share) {
+// updateAddrs gives the known groups the addresses that a broker has just reported.
+func (g *replicaGroups) updateAddrs(shares ...Share) {
 	for _, s := range shares {
 		addrs, err := parseAddrs(strings.Join(s.Addrs, ","))
 		if err != nil {
@@ -155,16 +156,17 @@ func (g *replicaGroups) readdress(shares ...Share) {
 	}
 }
 
-// move follows a share to its current addresses and, after a restore, to another cluster id. The sessions on its client continue there.
-func (g *replicaGroups) move(from, to Share) {
+// onShareMoved follows a share to its current addresses and, after a restore, to another cluster id. The sessions on
+// its client continue there.
+func (g *replicaGroups) onShareMoved(from, to Share) {
 	if from.ClusterID != to.ClusterID {
-		g.replace(from, to)
+		g.switchCluster(from, to)
 	}
-	g.readdress(to)
+	g.updateAddrs(to)
 }
 
-// replace hands the client of a group over to its restored copy.
-func (g *replicaGroups) replace(from, to Share) {
+// switchCluster points a replica group's client at the group's restored copy, which has a new cluster id.
+func (g *replicaGroups) switchCluster(from, to Share) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	inner := g.byID[from.ClusterID]

@@ -28,15 +28,15 @@ func (c *Client) Retries(
 	if m.Action == protocol.RetriesRunning {
 		return r, errors.New("client: use Running to list the messages in flight")
 	}
-	route, results, err := askRetries(ctx, c, topic, group, m, localRetries)
+	route, results, err := requestRetries(ctx, c, topic, group, m, localRetries)
 	return mergeRetries(route, results, int(m.Limit)), err
 }
 
 // retriesFunc sends a RETRIES request to one replica group. The type of the result depends on the action.
 type retriesFunc[R any] func(ctx context.Context, c *Client, t Topic, m protocol.Retries) (R, error)
 
-// askRetries returns the result of each share of a spread topic, or a nil route and the result of a plain topic.
-func askRetries[R any](
+// requestRetries returns the result of each share of a spread topic, or a nil route and the result of a plain topic.
+func requestRetries[R any](
 	ctx context.Context, c *Client, topic, group string, m protocol.Retries, ask retriesFunc[R],
 ) (*Route, []R, error) {
 	if err := validateGroup(topic, group); err != nil {
@@ -47,7 +47,7 @@ func askRetries[R any](
 		return nil, nil, err // the broker would close the connection
 	}
 	var t Topic
-	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	route, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		t, err = c.lookUpLocal(ctx, topic)
 		return err
 	})
@@ -90,7 +90,7 @@ func localRetries(ctx context.Context, c *Client, t Topic, m protocol.Retries) (
 	return r, err
 }
 
-// spreadRetries is askRetries on a spread topic. A share that does not have the group yet has no retries.
+// spreadRetries sends RETRIES on a spread topic. A share that does not have the group yet has no retries.
 func spreadRetries[R any](
 	ctx context.Context, c *Client, route *Route, m protocol.Retries, ask retriesFunc[R],
 ) ([]R, error) {

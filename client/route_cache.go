@@ -27,7 +27,7 @@ type routeEntry struct {
 	changed chan struct{} // closed and replaced when route changes
 	refresh chan struct{} // asks the poller not to wait
 
-	followers   int
+	watchers    int
 	stopPolling context.CancelFunc
 }
 
@@ -90,21 +90,22 @@ func reportShares(before, next *Route, moved func(from, to Share)) {
 	}
 }
 
-// followRoute calls changed for each newer epoch of r, one call at a time, on a goroutine of its own. When the topic is deleted, the last call has an
-// error that matches ErrUnknownTopic. r must come from plainOrRoute. stop does not wait for a call in progress.
+// followRoute calls changed for each newer epoch of r, one call at a time, on a goroutine of its own. When the topic is
+// deleted, the last call has an error that matches ErrUnknownTopic. r must come from runPlainOrGetRoute. stop does not
+// wait for a call in progress.
 func (c *Client) followRoute(r *Route, changed func(*Route, error)) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	c.link.Go(func() {
 		defer stop()
-		e := c.subscribe(r)
-		defer c.unsubscribe(e)
+		e := c.watchRoute(r)
+		defer c.unwatchRoute(e)
 		for epoch := r.Epoch; ctx.Err() == nil; {
 			c.routes.mu.Lock()
 			now, next := e.route, e.changed
 			c.routes.mu.Unlock()
 			switch {
 			case now == nil || now.State >= protocol.RouteDeleting:
-				changed(nil, &otherTopic{fmt.Sprintf("spread topic %q was deleted", r.Topic)})
+				changed(nil, &topicReplacedError{fmt.Sprintf("spread topic %q was deleted", r.Topic)})
 				return
 			case now.Epoch > epoch:
 				epoch = now.Epoch
@@ -119,16 +120,16 @@ func (c *Client) followRoute(r *Route, changed func(*Route, error)) (stop func()
 	return stop
 }
 
-// subscribe returns r's entry, and keeps it up to date until unsubscribe.
-func (c *Client) subscribe(r *Route) *routeEntry {
+// watchRoute returns r's cache entry, and keeps it up to date until unwatchRoute.
+func (c *Client) watchRoute(r *Route) *routeEntry {
 	c.routes.mu.Lock()
 	defer c.routes.mu.Unlock()
 	e := c.routes.entries[r.Topic]
 	if e == nil || e.route.ID != r.ID {
 		e = new(routeEntry) // deleted already
 	}
-	e.followers++
-	if e.followers == 1 {
+	e.watchers++
+	if e.watchers == 1 {
 		var ctx context.Context
 		ctx, e.stopPolling = context.WithCancel(c.ctx)
 		c.link.Go(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
@@ -136,11 +137,11 @@ func (c *Client) subscribe(r *Route) *routeEntry {
 	return e
 }
 
-func (c *Client) unsubscribe(e *routeEntry) {
+func (c *Client) unwatchRoute(e *routeEntry) {
 	c.routes.mu.Lock()
 	defer c.routes.mu.Unlock()
-	e.followers--
-	if e.followers == 0 {
+	e.watchers--
+	if e.watchers == 0 {
 		e.stopPolling()
 	}
 }
@@ -159,7 +160,7 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 		if known == nil {
 			return
 		}
-		shares := c.meetGroups(known)
+		shares := c.ensureShareClients(known)
 		at := turn % max(len(shares), 1)
 		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)

@@ -41,7 +41,7 @@ func (c *Client) Route(ctx context.Context, topic string) (Route, error) {
 
 // Routes returns the routes of all spread topics, sorted by topic. It needs the admin grant on all topics.
 func (c *Client) Routes(ctx context.Context) ([]Route, error) {
-	routes, err := firstAnswer(ctx, c.routeSources(""), func(ctx context.Context, group *Client) ([]Route, error) {
+	routes, err := firstResponse(ctx, c.routeSources(""), func(ctx context.Context, group *Client) ([]Route, error) {
 		var all []Route
 		for query := (protocol.RouteQuery{List: true}); ; {
 			page, err := group.queryRoutes(ctx, query)
@@ -65,8 +65,8 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range routes {
-		c.groups.readdress(routes[i].Shares...)
-		c.meetGroups(&routes[i])
+		c.groups.updateAddrs(routes[i].Shares...)
+		c.ensureShareClients(&routes[i])
 	}
 	return routes, nil
 }
@@ -94,9 +94,10 @@ func canSpread(topic string) bool { return protocol.ValidateTopic([]byte(topic))
 // spreadTopic describes a spread topic. It has no ID, because each share has its own.
 func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint16(r.Partitions())} }
 
-// plainOrRoute calls plain, which uses topic at c's own replica group, unless the topic is known to be spread. It returns either the topic's
-// active route, or nil and the result of plain. It waits for a topic that is being placed. The context of plain may end when plain returns.
-func (c *Client) plainOrRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
+// runPlainOrGetRoute calls plain, which uses topic at c's own replica group, unless the topic is known to be spread. It
+// returns either the topic's active route, or nil and the result of plain. It waits for a topic that is being placed.
+// The context of plain may end when plain returns.
+func (c *Client) runPlainOrGetRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
 	if c.cfg.LocalShares || !canSpread(topic) {
 		return nil, plain(ctx)
 	}
@@ -121,7 +122,7 @@ func (c *Client) plainOrRoute(ctx context.Context, topic string, plain func(cont
 		case r.State == protocol.RoutePlacing:
 			last = &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("spread topic %q is still being placed; check that mortarctl is running", topic)}
 		default:
-			return nil, &otherTopic{fmt.Sprintf("spread topic %q is being deleted", topic)}
+			return nil, &topicReplacedError{fmt.Sprintf("spread topic %q is being deleted", topic)}
 		}
 		if time.Now().After(deadline) {
 			return nil, last
@@ -153,7 +154,7 @@ func (c *Client) tryPlain(ctx context.Context, topic string, plain func(context.
 func (c *Client) routeSources(topic string) []*Client {
 	sources := []*Client{c}
 	if r := c.routes.get(topic); r != nil {
-		sources = append(sources, c.meetGroups(r)...)
+		sources = append(sources, c.ensureShareClients(r)...)
 	}
 	for _, group := range c.groups.all() {
 		if !slices.Contains(sources, group) {
@@ -169,22 +170,25 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 		return c.queryRoute(ctx, topic)
 	}
 	known := c.routes.get(topic)
-	r, err := firstAnswer(ctx, sources, func(ctx context.Context, group *Client) (*Route, error) { return group.queryRoute(ctx, topic) })
+	r, err := firstResponse(ctx, sources, func(ctx context.Context, group *Client) (*Route, error) {
+		return group.queryRoute(ctx, topic)
+	})
 	if err == nil && known != nil && (r == nil || r.ID != known.ID) {
 		// This ends the topic's producers and consumers, so do not take it from a lagging follower or a group that has just been registered.
-		r, err = firstAnswer(ctx, append(c.meetGroups(known), c), func(ctx context.Context, group *Client) (*Route, error) {
-			if _, err := group.link.Call(ctx, link.LeaderProbe); err != nil && !errors.Is(err, ErrUnknownTopic) {
-				return nil, err
-			}
-			return group.queryRoute(ctx, topic)
-		})
+		r, err = firstResponse(ctx, append(c.ensureShareClients(known), c),
+			func(ctx context.Context, group *Client) (*Route, error) {
+				if _, err := group.link.Call(ctx, link.LeaderProbe); err != nil && !errors.Is(err, ErrUnknownTopic) {
+					return nil, err
+				}
+				return group.queryRoute(ctx, topic)
+			})
 	}
 	if err != nil {
 		return nil, err
 	}
-	r = c.routes.store(topic, known, r, c.groups.move)
+	r = c.routes.store(topic, known, r, c.groups.onShareMoved)
 	if r != nil {
-		c.meetGroups(r)
+		c.ensureShareClients(r)
 	}
 	return r, nil
 }
@@ -214,9 +218,9 @@ func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (pr
 // asked as well.
 const hedgeDelay = 250 * time.Millisecond
 
-// firstAnswer asks groups one after another, hedgeDelay apart, and returns the first response. If all fail, or the
+// firstResponse asks groups one after another, hedgeDelay apart, and returns the first response. If all fail, or the
 // first one denies access, it returns the first one's error.
-func firstAnswer[T any](ctx context.Context, groups []*Client, ask func(context.Context, *Client) (T, error)) (T, error) {
+func firstResponse[T any](ctx context.Context, groups []*Client, ask func(context.Context, *Client) (T, error)) (T, error) {
 	type answer struct {
 		first bool
 		value T

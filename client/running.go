@@ -12,7 +12,7 @@ func (c *Client) Running(
 	ctx context.Context, topic, group string, m protocol.Retries,
 ) (all protocol.RunningResult, err error) {
 	m.Action = protocol.RetriesRunning
-	route, results, err := askRetries(ctx, c, topic, group, m, localRunning)
+	route, results, err := requestRetries(ctx, c, topic, group, m, localRunning)
 	for i, r := range results {
 		all.Messages += r.Messages
 		all.More = all.More || r.More

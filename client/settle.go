@@ -29,14 +29,14 @@ func detachLease(b *AckBatch, m *Message, left time.Duration, token protocol.Lea
 	mb := m.part.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if !mb.dispatch.shared || !mb.acks.detaches || !m.Active() {
+	if !mb.dispatch.shared || !mb.acks.supportsDetach || !m.Active() {
 		return
 	}
 	leftMs := uint32(min((left+time.Millisecond-1)/time.Millisecond, protocol.MaxDetachedLeaseMs))
 	// It is sent as a release if the next connection is to an older broker.
 	a := ackRequest{m: m, op: protocol.OpNack, release: true, waiter: make(chan error, 1)}
 	a.details = &nackDetails{detach: &detachedLease{leftMs, token}}
-	b.expect(a.waiter, mb.finishLocked(a))
+	b.trackResponse(a.waiter, mb.finishLocked(a))
 }
 
 func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Settle) error {
@@ -44,7 +44,7 @@ func settleDetached(ctx context.Context, c *Client, topic string, m protocol.Set
 		return ErrUnknownGroup // none can have such a name
 	}
 	var t Topic
-	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	route, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		t, err = c.lookUpLocal(ctx, topic)
 		return err
 	})

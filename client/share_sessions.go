@@ -33,16 +33,16 @@ type sessionSet[T any] interface {
 
 // soleSession is the sessionSet of a plain topic.
 type soleSession[T any] struct {
-	of    Topic
-	grown *partitionCount
-	all   []*T // of length 1
+	initialTopic   Topic
+	partitionCount *partitionCount
+	all            []*T // of length 1
 }
 
 func newSoleSession[T any](t Topic, grown *partitionCount, session *T) soleSession[T] {
 	return soleSession[T]{t, grown, []*T{session}}
 }
 
-func (s soleSession[T]) topic() Topic                     { return s.grown.of(s.of) }
+func (s soleSession[T]) topic() Topic                     { return s.partitionCount.applyTo(s.initialTopic) }
 func (s soleSession[T]) sessions() []*T                   { return s.all }
 func (soleSession[T]) unreachable(func(*T) bool) []string { return nil }
 func (s soleSession[T]) stop() []*T                       { return s.all }
@@ -62,9 +62,9 @@ type shareSessions[T any] struct {
 	ctx     context.Context // its cause is why the set ended
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
-	changed chan struct{} // a slot has settled
+	changed chan struct{} // signals that tryOpen has updated a slot
 
-	mu   sync.Mutex // serializes grow, and orders it with stop
+	mu   sync.Mutex // serializes applyRoute and stop
 	view atomic.Pointer[shareView[T]]
 }
 
@@ -75,19 +75,19 @@ type shareView[T any] struct {
 }
 
 type shareSlot[T any] struct {
-	group string
-	index int
-	first uint16 // the global number of the share's partition 0
-	// late says that the share was added after the set was opened, so all its messages are new. Only the goroutine that
-	// opens the share uses these two.
-	late, unneeded bool
-	// skipped: nothing waits for this share, which is opened in the background; see skippedShares.
+	group          string
+	index          int
+	firstPartition uint16 // the global number of the share's partition 0
+	// addedLater says that the share was added after the set was opened, so all its messages are new. Only the
+	// goroutine that opens the share uses these two.
+	addedLater, unneeded bool
+	// skipped says that nothing waits for this share, which is opened in the background; see skippedShares.
 	skipped bool
 
-	session atomic.Pointer[T]
-	opened  chan struct{} // closed when session is set
-	absent  atomic.Bool   // the replica group has no such dead-letter topic yet
-	denied  atomic.Bool   // the latest attempt was denied; see skipDenials
+	session      atomic.Pointer[T]
+	opened       chan struct{} // closed when session is set
+	topicMissing atomic.Bool   // the replica group has no such dead-letter topic yet
+	denied       atomic.Bool   // the latest attempt was denied; see skipDenials
 }
 
 func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
@@ -103,7 +103,7 @@ func (v *shareView[T]) extended(route *Route, late bool) *shareView[T] {
 	slots := v.slots[:len(v.slots):len(v.slots)]
 	for i := len(slots); i < len(route.Shares); i++ {
 		slots = append(slots, &shareSlot[T]{
-			group: route.Shares[i].Group, index: i, first: uint16(route.FirstPartition(i)), late: late,
+			group: route.Shares[i].Group, index: i, firstPartition: uint16(route.FirstPartition(i)), addedLater: late,
 			opened: make(chan struct{}),
 		})
 	}
@@ -131,12 +131,12 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 		if i < from || v.slots[i].skipped || v.slots[i].session.Load() != nil {
 			return nil
 		}
-		return s.try(ctx, share, v.slots[i])
+		return s.tryOpen(ctx, share, v.slots[i])
 	})
 }
 
-// try makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
-func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSlot[T]) error {
+// tryOpen makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
+func (s *shareSessions[T]) tryOpen(ctx context.Context, share *Client, slot *shareSlot[T]) error {
 	session, err := s.open(ctx, share, slot)
 	denied := (s.skipDenials || slot.skipped) && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
@@ -145,16 +145,16 @@ func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSl
 	}
 	switch {
 	case denied:
-		slot.absent.Store(false)
+		slot.topicMissing.Store(false)
 	case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(s.route().Topic):
-		slot.late = true
-		slot.absent.Store(true)
+		slot.addedLater = true
+		slot.topicMissing.Store(true)
 	case err != nil:
 		return err
 	case session == nil:
 		slot.unneeded = true
 	default:
-		slot.absent.Store(false)
+		slot.topicMissing.Store(false)
 		slot.session.Store(session)
 		close(slot.opened)
 	}
@@ -170,16 +170,16 @@ func (s *shareSessions[T]) start(more bool) {
 	v := s.view.Load()
 	for _, slot := range v.slots {
 		if more || slot.session.Load() != nil {
-			s.running.Go(func() { s.keep(slot) })
+			s.running.Go(func() { s.runShare(slot) })
 		}
 	}
 	if more {
-		context.AfterFunc(s.ctx, s.client.followShares(v.route, s.grow))
+		context.AfterFunc(s.ctx, s.client.followShares(v.route, s.applyRoute))
 	}
 }
 
-// grow takes in a newer route, or the error that ends the set.
-func (s *shareSessions[T]) grow(route *Route, err error) {
+// applyRoute opens the shares that a newer route adds. If err is set, it ends the set instead.
+func (s *shareSessions[T]) applyRoute(route *Route, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
@@ -192,19 +192,19 @@ func (s *shareSessions[T]) grow(route *Route, err error) {
 	v := old.extended(route, true)
 	s.view.Store(v)
 	for _, slot := range v.slots[len(old.slots):] {
-		s.running.Go(func() { s.keep(slot) })
+		s.running.Go(func() { s.runShare(slot) })
 	}
 }
 
-// keep opens a share if necessary and serves its session.
-func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
+// runShare opens a share if necessary and serves its session.
+func (s *shareSessions[T]) runShare(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
-		polls := slot.absent.Load() || slot.denied.Load()
+		polls := slot.topicMissing.Load() || slot.denied.Load()
 		if slot.unneeded || polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
-			return s.try(ctx, share, slot)
+			return s.tryOpen(ctx, share, slot)
 		}, nil)
 		if err != nil {
 			s.cancel(err)
@@ -256,7 +256,7 @@ func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) 
 			open++
 		case slot.denied.Load():
 			denied = append(denied, slot.group)
-		case !slot.absent.Load():
+		case !slot.topicMissing.Load():
 			missing = append(missing, slot.group)
 		}
 	}

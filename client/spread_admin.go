@@ -34,7 +34,7 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		return err
 	}
 	part := c.changedPart(r, m)
-	defined, groupExists, err := part.find(ctx)
+	defined, groupExists, err := part.readStatus(ctx)
 	switch {
 	case err != nil:
 		return t, fmt.Errorf("%s %q: %w", what, r.Topic, err)
@@ -56,12 +56,13 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 // compareSettings has one share compare its settings with those of m, so that an application can start while a group is down.
 func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m protocol.Declare) error {
 	m.Partitions = 0
-	mismatch, err := firstAnswer(ctx, c.meetGroups(r), func(ctx context.Context, share *Client) (mismatch, err error) {
-		if _, err = share.declareLocal(ctx, what, &m); errors.Is(err, ErrTopicExistsMismatch) || errors.Is(err, ErrInvalidTopic) {
-			return err, nil
-		}
-		return nil, err
-	})
+	mismatch, err := firstResponse(ctx, c.ensureShareClients(r),
+		func(ctx context.Context, share *Client) (mismatch, err error) {
+			if _, err = share.declareLocal(ctx, what, &m); errors.Is(err, ErrTopicExistsMismatch) || errors.Is(err, ErrInvalidTopic) {
+				return err, nil
+			}
+			return nil, err
+		})
 	return cmp.Or(mismatch, err)
 }
 
@@ -87,7 +88,7 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 		if only >= 0 && only != i {
 			return nil
 		}
-		_, err = c.definedPart(r, protocol.DefinitionNewGroup, group).provide(ctx, share, nil)
+		_, err = c.definedPart(r, protocol.DefinitionNewGroup, group).ensureGroup(ctx, share, nil)
 		if errors.Is(err, definition.ErrIndependent) {
 			err = c.inheritGroup(ctx, r, i, share, group)
 		}

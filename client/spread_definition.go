@@ -42,14 +42,14 @@ func (c *Client) changedPart(r *Route, m *protocol.Declare) definedPart {
 	return c.definedPart(r, protocol.DefinitionGroup, string(m.Group))
 }
 
-// find reads the part from the first share that can tell whether the topic has a definition, and whether the group
-// exists. A follower that lacks the group cannot, because it may lag.
-func (p definedPart) find(ctx context.Context) (defined, groupExists bool, err error) {
-	shares := p.client.meetGroups(p.Route)
+// readStatus reports whether the topic has a definition, and whether the group exists. It ignores the response of a
+// follower that lacks the group, because that may lag.
+func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
+	shares := p.client.ensureShareClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
 		return false, false, nil
 	}
-	found, err := firstAnswer(ctx, shares, func(ctx context.Context, share *Client) (definition.Copy, error) {
+	found, err := firstResponse(ctx, shares, func(ctx context.Context, share *Client) (definition.Copy, error) {
 		c, err := p.Read(ctx, share)
 		if err == nil && share != shares[0] && c.Status.Role == definition.Follower && len(c.Definition.Groups) == 0 {
 			err = definition.ErrNoAuthority
@@ -82,7 +82,7 @@ func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExis
 			return nil // an earlier attempt has reserved it; the authority decides on the settings
 		})
 		if err != nil {
-			return explainLatest(err)
+			return wrapStartLatestError(err)
 		}
 	}
 	if err := send(ctx, 0, authority); err != nil {
@@ -112,9 +112,9 @@ func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
 	})
 }
 
-// provide makes sure that a share which follows the definition has the group, if the authority has it. It returns
+// ensureGroup makes sure that a share which follows the definition has the group, if the authority has it. It returns
 // definition.ErrIndependent for any other share. before, if not nil, is called before the authority is asked.
-func (p definedPart) provide(ctx context.Context, share *Client, before func()) (exists bool, err error) {
+func (p definedPart) ensureGroup(ctx context.Context, share *Client, before func()) (exists bool, err error) {
 	if isDeadLetterTopic(p.Route.Topic) {
 		return false, definition.ErrIndependent
 	}

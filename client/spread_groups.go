@@ -48,7 +48,7 @@ func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) err
 		source *Client
 		names  []string
 	}
-	list, err := firstAnswer(ctx, sources, func(ctx context.Context, source *Client) (listing, error) {
+	list, err := firstResponse(ctx, sources, func(ctx context.Context, source *Client) (listing, error) {
 		names, err := source.groupNames(ctx, topic)
 		return listing{source, names}, err
 	})
@@ -112,7 +112,7 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 		return err
 	}
 	var settings []byte
-	err := c.askFounders(ctx, r, group, -1, func(response []byte) bool {
+	err := c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
 		return true
 	})
@@ -127,7 +127,7 @@ func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Clien
 
 // findGroup returns a group's settings in any founding share that has it. They are nil, without an error, only if no founding share has it.
 func (c *Client) findGroup(ctx context.Context, r *Route, group string) (settings []byte, err error) {
-	err = c.askFounders(ctx, r, group, -1, func(response []byte) bool {
+	err = c.queryFoundingShares(ctx, r, group, -1, func(response []byte) bool {
 		settings = response
 		return settings != nil
 	})
@@ -170,19 +170,22 @@ func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.D
 			return send(ctx, i, share)
 		})
 	}
-	return explainLatest(err)
+	return wrapStartLatestError(err)
 }
 
-func explainLatest(err error) error {
+func wrapStartLatestError(err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("a new group that starts at the latest messages must be created in every replica group: %w", err)
 }
 
-// askFounders asks the founding shares, but for the one at index except, for a group's settings. It calls enough with each response, nil
-// where the group does not exist, until that returns true. The error names the shares that did not respond.
-func (c *Client) askFounders(ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool) error {
+// queryFoundingShares requests a group's settings from the founding shares, skipping the one at index except. It calls
+// enough with each response, nil where the group does not exist, until that returns true. The error names the shares
+// that did not respond.
+func (c *Client) queryFoundingShares(
+	ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	responses := make(chan []byte, len(route.Shares))

@@ -8,7 +8,7 @@ import (
 // maxFrame is the size of the largest frame that a member sends: SUB with a long group name.
 const maxFrame = 512
 
-// subscription is what the broker knows a member by, and the member's stream of requests. The member's lock guards it.
+// subscription holds a member's ids and epochs at the broker, and its stream of requests. The member's lock guards it.
 type subscription struct {
 	out  link.Outbox
 	acks *ackStream // writes to out
@@ -17,23 +17,23 @@ type subscription struct {
 	memberID                         uint64 // 0 while the member is not in the group
 	membershipEpoch, assignmentEpoch uint32
 
-	connected  bool
-	leases     bool // the connection has protocol.FeatureLeases
-	closing    bool // the member wants no more messages
-	leaveSent  bool // nothing may follow LEAVE on this connection
-	suspended  bool // LEAVE was sent because a handler hangs
-	heartbeats int  // in flight
+	connected         bool
+	supportsLeases    bool // the connection has protocol.FeatureLeases
+	closing           bool // the member wants no more messages
+	leaveSent         bool // nothing may follow LEAVE on this connection
+	suspended         bool // LEAVE was sent because a handler hangs
+	pendingHeartbeats int  // in flight
 }
 
-// join starts a connection on which SUB has succeeded.
-func (s *subscription) join(r *protocol.SubResult, leases bool) {
-	if s.acks.pending() {
+// onJoined resets the subscription for a new connection, on which SUB has succeeded.
+func (s *subscription) onJoined(r *protocol.SubResult, leases bool) {
+	if s.acks.hasPending() {
 		panic("client: an ACK has outlived its connection")
 	}
 	s.out.Reset()
 	s.id, s.acks.subID, s.memberID = r.SubscriptionID, r.SubscriptionID, r.MemberID
 	s.membershipEpoch, s.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
-	s.connected, s.leases, s.leaveSent, s.suspended, s.heartbeats = true, leases, false, false, 0
+	s.connected, s.supportsLeases, s.leaveSent, s.suspended, s.pendingHeartbeats = true, leases, false, false, 0
 }
 
 func (s *subscription) leave() {
@@ -53,7 +53,7 @@ func (s *subscription) send(encode func(dst []byte) []byte) {
 	s.out.Commit(c) // nothing is repeated on another connection
 }
 
-func (s *subscription) confirm(n *protocol.Notice, result protocol.ControlResult) {
+func (s *subscription) confirmNotice(n *protocol.Notice, result protocol.ControlResult) {
 	m := protocol.ControlAck{NoticeID: n.NoticeID, Kind: n.Kind, GroupID: n.GroupID, MembershipEpoch: n.MembershipEpoch,
 		AssignmentEpoch: n.AssignmentEpoch, OwnershipEpoch: n.OwnershipEpoch, Result: result}
 	s.send(m.AppendFrame)
@@ -62,7 +62,7 @@ func (s *subscription) confirm(n *protocol.Notice, result protocol.ControlResult
 func (s *subscription) heartbeat(state protocol.MemberState) {
 	m := protocol.Heartbeat{SubscriptionID: s.id, MemberID: s.memberID, MembershipEpoch: s.membershipEpoch,
 		AssignmentEpoch: s.assignmentEpoch, State: state}
-	s.heartbeats++
+	s.pendingHeartbeats++
 	s.send(m.AppendFrame)
 }
 

@@ -109,12 +109,12 @@ type TxProducer struct {
 // txRouter is the sessions of a TxProducer, and decides which of them serves a call.
 type txRouter interface {
 	sessionSet[txSession]
-	// choose returns the global partition for a message.
-	choose(key []byte) uint16
+	// choosePartition returns the global partition for a message.
+	choosePartition(key []byte) uint16
 	// sessionOf waits for the session that holds a partition.
 	sessionOf(ctx context.Context, partition uint16) (*txSession, error)
-	// explain returns the error to report for the result of a call to s.
-	explain(s *txSession, err error) error
+	// wrapError returns the error to report for the result of a call to s.
+	wrapError(s *txSession, err error) error
 }
 
 // plainTxRouter is the txRouter of a topic that was plain when the TxProducer began.
@@ -127,7 +127,7 @@ type plainTxRouter struct {
 
 func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
 	r := &plainTxRouter{opts: *opts}
-	r.sole = newSoleSession(s.topic, &s.grown, s)
+	r.sole = newSoleSession(s.topic, &s.partitionCount, s)
 	s.onAdoption = func(route *Route) {
 		spread := s.client.newSpreadTxRouter(route, s.groupName, opts, s.schedule)
 		r.adopt(spread.shareSessions, true)
@@ -137,9 +137,9 @@ func newPlainTxRouter(s *txSession, opts *TxProducerOptions) *plainTxRouter {
 	return r
 }
 
-func (r *plainTxRouter) choose(key []byte) uint16 {
+func (r *plainTxRouter) choosePartition(key []byte) uint16 {
 	if spread := r.spread.Load(); spread != nil {
-		return spread.choose(key)
+		return spread.choosePartition(key)
 	}
 	return r.opts.route(key, r.sole.topic().Partitions)
 }
@@ -151,9 +151,9 @@ func (r *plainTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSes
 	return r.sole.all[0], nil
 }
 
-func (r *plainTxRouter) explain(s *txSession, err error) error {
+func (r *plainTxRouter) wrapError(s *txSession, err error) error {
 	if spread := r.spread.Load(); spread != nil {
-		return spread.explain(s, err)
+		return spread.wrapError(s, err)
 	}
 	return err
 }
@@ -175,7 +175,7 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 		return nil, err
 	}
 	var t Topic
-	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+	route, err := c.runPlainOrGetRoute(ctx, topic, func(ctx context.Context) (err error) {
 		t, err = c.lookUpLocal(ctx, topic)
 		return err
 	})
@@ -216,11 +216,11 @@ func (p *TxProducer) Err() error {
 // Delay counts from the commit, and Redriven and Tag are ignored. DeliverAt is converted to a delay now, so the message
 // is late by the time until the commit. The key chooses the partition as it does for a Producer.
 func (p *TxProducer) Prepare(ctx context.Context, m Record) (h TxHandle, err error) {
-	partition := p.sessions.choose(m.Key)
+	partition := p.sessions.choosePartition(m.Key)
 	s, err := p.sessions.sessionOf(ctx, partition)
 	if err == nil {
 		h, err = s.prepare(ctx, &m, partition)
-		err = p.sessions.explain(s, err)
+		err = p.sessions.wrapError(s, err)
 	}
 	if err != nil {
 		return TxHandle{}, fmt.Errorf("prepare for %q: %w", p.topic, err)
@@ -232,7 +232,7 @@ func (p *TxProducer) Prepare(ctx context.Context, m Record) (h TxHandle, err err
 // h.Partition. Messages are ordered by their commits. h may come from any producer of the same topic and producer
 // group.
 func (p *TxProducer) Commit(ctx context.Context, h TxHandle) (sequence uint64, err error) {
-	if sequence, err = p.end(ctx, h, TxCommit); err != nil {
+	if sequence, err = p.endTransaction(ctx, h, TxCommit); err != nil {
 		return 0, fmt.Errorf("commit %v: %w", h, err)
 	}
 	return sequence, nil
@@ -240,13 +240,13 @@ func (p *TxProducer) Commit(ctx context.Context, h TxHandle) (sequence uint64, e
 
 // Rollback discards a prepared message. Like Commit, it can be repeated.
 func (p *TxProducer) Rollback(ctx context.Context, h TxHandle) error {
-	if _, err := p.end(ctx, h, TxRollback); err != nil {
+	if _, err := p.endTransaction(ctx, h, TxRollback); err != nil {
 		return fmt.Errorf("roll back %v: %w", h, err)
 	}
 	return nil
 }
 
-func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
+func (p *TxProducer) endTransaction(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
 	if err := h.belongsTo(p.topic, p.group); err != nil {
 		return 0, err
 	}
@@ -254,14 +254,14 @@ func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (
 	if err != nil {
 		return 0, err
 	}
-	sequence, err := s.end(ctx, h, decision)
+	sequence, err := s.endTransaction(ctx, h, decision)
 	if errors.Is(err, protocol.CodeUnknownPartition) {
 		// This call may have been the first since an adoption, with a handle from another share.
 		if other, _ := p.sessions.sessionOf(ctx, h.Partition); other != nil && other != s {
-			return p.end(ctx, h, decision)
+			return p.endTransaction(ctx, h, decision)
 		}
 	}
-	return sequence, p.sessions.explain(s, err)
+	return sequence, p.sessions.wrapError(s, err)
 }
 
 // Close disconnects, cancels the running checks and waits for them, so a TxChecker must not call it. Calls in progress

@@ -42,8 +42,8 @@ type TxCheck struct {
 type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
 
 const (
-	txCheckers     = 8
-	txCheckTimeout = 30 * time.Second
+	maxConcurrentChecks = 8
+	txCheckTimeout      = 30 * time.Second
 	// These two are what one shard may have pending. Further checks are dropped, and the broker repeats them.
 	maxQueuedChecks     = 1 << 16
 	maxQueuedCheckBytes = 64 << 20
@@ -51,16 +51,16 @@ const (
 
 // checkQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
 type checkQueue struct {
-	mu      sync.Mutex
-	arrived sync.Cond
-	waiting container.Deque[protocol.TxCheck]
-	bytes   int
-	known   map[protocol.TxID]bool // waiting or being answered
-	closed  bool
+	mu        sync.Mutex
+	arrived   sync.Cond
+	waiting   container.Deque[protocol.TxCheck]
+	bytes     int
+	activeIDs map[protocol.TxID]bool // waiting or being answered
+	closed    bool
 }
 
 func newCheckQueue() *checkQueue {
-	q := &checkQueue{known: make(map[protocol.TxID]bool)}
+	q := &checkQueue{activeIDs: make(map[protocol.TxID]bool)}
 	q.arrived.L = &q.mu
 	return q
 }
@@ -73,8 +73,8 @@ func (q *checkQueue) push(payload []byte) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.known[m.ID] && q.waiting.Len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
-		q.known[m.ID] = true
+	if !q.activeIDs[m.ID] && q.waiting.Len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
+		q.activeIDs[m.ID] = true
 		q.bytes += len(m.Batch)
 		q.waiting.Push(m)
 		q.arrived.Signal()
@@ -97,10 +97,10 @@ func (q *checkQueue) pop() (protocol.TxCheck, bool) {
 	return m, true
 }
 
-func (q *checkQueue) answered(id protocol.TxID) {
+func (q *checkQueue) markDone(id protocol.TxID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	delete(q.known, id)
+	delete(q.activeIDs, id)
 }
 
 func (q *checkQueue) close() {
@@ -118,23 +118,23 @@ func (s *txSession) startCheckers(check TxChecker) {
 		cancel()
 		s.checks.close()
 	})
-	for range txCheckers {
+	for range maxConcurrentChecks {
 		s.checkers.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
-				h := TxHandle{Topic: s.topic.Name, Partition: s.first + m.Partition, Group: s.groupName, ID: m.ID}
+				h := TxHandle{Topic: s.topic.Name, Partition: s.firstPartition + m.Partition, Group: s.groupName, ID: m.ID}
 				decision, err := runChecker(ctx, check, h, &m)
 				if decision != TxUndecided {
 					limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
-					_, err = s.end(limited, h, decision)
+					_, err = s.endTransaction(limited, h, decision)
 					cancel()
 				} else if ctx.Err() == nil {
-					s.undecided(&m)
+					s.reportUndecided(&m)
 				}
 				if err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
 					s.client.cfg.Logger.Warn("transaction check failed",
 						"transaction", h.String(), "checks", m.Checks, "error", err)
 				}
-				s.checks.answered(m.ID)
+				s.checks.markDone(m.ID)
 			}
 		})
 	}

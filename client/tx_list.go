@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// txLister yields pending transactions until the application has had enough.
+// txLister yields pending transactions until yield returns false.
 type txLister struct {
 	filter  TxFilter
 	yield   func(PendingTx) bool
@@ -18,7 +18,7 @@ type txLister struct {
 func (l *txLister) list(ctx context.Context, c *Client) error {
 	if l.filter.Topic != "" {
 		var t Topic
-		route, err := c.plainOrRoute(ctx, l.filter.Topic, func(ctx context.Context) (err error) {
+		route, err := c.runPlainOrGetRoute(ctx, l.filter.Topic, func(ctx context.Context) (err error) {
 			t, err = c.lookUpLocal(ctx, l.filter.Topic)
 			return err
 		})

@@ -29,14 +29,14 @@ type txCall struct {
 	op    protocol.Op
 	frame []byte
 	done  chan struct{} // gets one element when result or err is set
-	// abandoned: the caller has left. Guarded by txSession.mu.
+	// abandoned is set when the caller has stopped waiting. txSession.mu guards it.
 	abandoned bool
-	// oneWay: nobody waits for the response, and the request belongs to one connection.
+	// oneWay marks a request that nobody waits for, and that is not resent on another connection.
 	oneWay bool
-	// writes counts how often it was sent. txSession.mu guards it until done.
-	writes int
-	result txResult
-	err    error
+	// sendCount counts how often it was sent. txSession.mu guards it until done.
+	sendCount int
+	result    txResult
+	err       error
 
 	// Memory for encoding a message.
 	builder        batch.Builder
@@ -52,7 +52,7 @@ var txCalls = sync.Pool{New: func() any { return &txCall{done: make(chan struct{
 
 func newTxCall(op protocol.Op) *txCall {
 	c := txCalls.Get().(*txCall)
-	c.op, c.writes = op, 0
+	c.op, c.sendCount = op, 0
 	return c
 }
 
@@ -91,19 +91,20 @@ func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
 
 // txSession is a TxProducer's session with one replica group.
 type txSession struct {
-	client    *Client
-	topic     Topic
-	binding   topicBinding
-	grown     partitionCount
-	group     []byte
-	groupName string
-	schedule  protocol.TxSchedule
-	checks    *checkQueue // nil unless the producer answers checks
+	client         *Client
+	topic          Topic
+	binding        topicBinding
+	partitionCount partitionCount
+	group          []byte
+	groupName      string
+	schedule       protocol.TxSchedule
+	checks         *checkQueue // nil unless the producer answers checks
 	// On a spread topic: the share's replica group, and the global number of its partition 0.
-	replicaGroup string
-	first        uint16
-	// via has the session's connections. It is client until an adoption, and belongs to the session's goroutine.
-	via *Client
+	replicaGroup   string
+	firstPartition uint16
+	// connClient opens the session's connections. It equals client until an adoption, and belongs to the session's
+	// goroutine.
+	connClient *Client
 	// onAdoption is set on a plain topic.
 	onAdoption func(*Route)
 
@@ -117,19 +118,19 @@ type txSession struct {
 	incarnation uint64
 	slots       chan struct{} // one element for each application call in calls
 
-	mu        sync.Mutex
-	out       link.Outbox
-	connected bool
-	answers   bool                     // the connection has protocol.FeatureTxAnswers
-	calls     container.Deque[*txCall] // without a response, in the order in which they were or will be sent
-	idleTicks int
+	mu                sync.Mutex
+	out               link.Outbox
+	connected         bool
+	supportsUndecided bool                     // the connection has protocol.FeatureTxAnswers
+	calls             container.Deque[*txCall] // without a response, in the order in which they were or will be sent
+	idleTicks         int
 	// Why the last attempt failed and why the session ended.
-	trouble, err error
+	lastErr, err error
 }
 
 func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
 	s := &txSession{
-		client: c, via: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
+		client: c, connClient: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
 		ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls),
 	}
 	s.out.Init(&s.mu, nil)
@@ -155,7 +156,7 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 	case <-ctx.Done():
 		s.cancel()
 		<-s.done
-		return link.WithLastError(ctx.Err(), s.trouble)
+		return link.WithLastError(ctx.Err(), s.lastErr)
 	}
 	if check != nil {
 		s.startCheckers(check)
@@ -166,7 +167,7 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 // prepare stores m in a partition, which is given by its global number.
 func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
 	request := protocol.TxPrepare{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.first,
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.firstPartition,
 		Schedule: s.schedule, Group: s.group,
 	}
 	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
@@ -174,24 +175,24 @@ func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (T
 	if err := call.encode(&request, m); err != nil {
 		return TxHandle{}, err
 	}
-	result, err := s.do(ctx, call)
+	result, err := s.callWithRetries(ctx, call)
 	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.groupName, ID: result.id}, err
 }
 
-// end commits or rolls back a transaction, and returns the sequence of a committed message.
-func (s *txSession) end(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
+// endTransaction commits or rolls back a transaction, and returns the sequence of a committed message.
+func (s *txSession) endTransaction(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
 	request := protocol.TxEnd{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - s.first,
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - s.firstPartition,
 		ID: h.ID, Decision: decision, Group: s.group,
 	}
 	call := newTxCall(protocol.OpTxEnd)
 	call.frame = request.AppendFrame(call.frame[:0])
-	result, err := s.do(ctx, call)
+	result, err := s.callWithRetries(ctx, call)
 	return result.sequence, err
 }
 
-// do sends a request until it succeeds, is refused permanently, or ctx ends. It takes call over.
-func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
+// callWithRetries sends a request until it succeeds, is refused permanently, or ctx ends. It takes call over.
+func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult, error) {
 	var last error
 	for attempt := 0; ; attempt++ {
 		if err := s.roundTrip(ctx, call, last); err != nil {
@@ -200,8 +201,8 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 		result, err := call.result, call.err
 		code, _ := protocol.CodeOf(err)
 		// Refusing a repetition says nothing about the earlier attempts, which may be stored.
-		final := s.client.options.gateway != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code) &&
-			call.writes == 1
+		final := s.client.options.gatewayMemory != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code) &&
+			call.sendCount == 1
 		// The broker offers a feature level a moment before it has committed it.
 		if err == nil || final || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
 			if cap(call.frame) <= link.ChunkSize {
@@ -224,7 +225,7 @@ func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) err
 	select {
 	case s.slots <- struct{}{}:
 	case <-ctx.Done():
-		return s.abandon(ctx, call, last)
+		return s.abandonCall(ctx, call, last)
 	}
 	s.mu.Lock()
 	err := s.err
@@ -240,16 +241,16 @@ func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) err
 	case <-call.done:
 		return nil
 	case <-ctx.Done():
-		return s.abandon(ctx, call, last)
+		return s.abandonCall(ctx, call, last)
 	}
 }
 
-func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error {
+func (s *txSession) abandonCall(ctx context.Context, call *txCall, last error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	call.abandoned = true
-	if s.trouble != nil {
-		last = s.trouble
+	if s.lastErr != nil {
+		last = s.lastErr
 	}
 	return link.WithLastError(ctx.Err(), last)
 }
@@ -262,7 +263,7 @@ func (s *txSession) send(call *txCall) {
 }
 
 func (s *txSession) write(call *txCall) {
-	call.writes++
+	call.sendCount++
 	s.out.Send(call.frame)
 }
 
@@ -272,16 +273,18 @@ func (s *txSession) isConnected() bool {
 	return s.connected
 }
 
-func (s *txSession) listen() {
-	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group, Answers: s.answers}
+func (s *txSession) listenForChecks() {
+	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group,
+		Answers: s.supportsUndecided}
 	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), oneWay: true})
 }
 
-// undecided tells a broker that expects it that a check ran without a decision. Until then the check does not count.
-func (s *txSession) undecided(check *protocol.TxCheck) {
+// reportUndecided reports a check that ended without a decision, if the broker supports that. Such a broker counts the
+// check only then.
+func (s *txSession) reportUndecided(check *protocol.TxCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.connected && s.answers {
+	if s.connected && s.supportsUndecided {
 		m := protocol.TxEnd{
 			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID,
 			Group: s.group,
@@ -290,8 +293,8 @@ func (s *txSession) undecided(check *protocol.TxCheck) {
 	}
 }
 
-// finish hands a response to a call that was taken from calls.
-func (s *txSession) finish(call *txCall, result txResult, err error) {
+// finishCall hands a response to a call that was taken from calls.
+func (s *txSession) finishCall(call *txCall, result txResult, err error) {
 	if !call.oneWay {
 		<-s.slots
 		call.result, call.err = result, err
@@ -299,11 +302,11 @@ func (s *txSession) finish(call *txCall, result txResult, err error) {
 	}
 }
 
-// dropUnwanted forgets, between connections, the calls that nobody waits for. The lock is held.
-func (s *txSession) dropUnwanted() {
+// dropAbandonedCalls forgets, between connections, the calls that nobody waits for. The lock is held.
+func (s *txSession) dropAbandonedCalls() {
 	for range s.calls.Len() {
 		if call := s.calls.Take(); call.abandoned || call.oneWay {
-			s.finish(call, txResult{}, nil)
+			s.finishCall(call, txResult{}, nil)
 		} else {
 			s.calls.Push(call)
 		}
@@ -311,19 +314,19 @@ func (s *txSession) dropUnwanted() {
 }
 
 func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err error) {
-	if err := s.bind(l); err != nil {
+	if err := s.bindTopic(l); err != nil {
 		return false, err
 	}
 	s.mu.Lock()
 	s.out.Reset()
 	written := s.out.Start(l)
-	s.dropUnwanted()
-	s.connected, s.answers = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
+	s.dropAbandonedCalls()
+	s.connected, s.supportsUndecided = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.calls.Len() {
 		s.write(*s.calls.At(i))
 	}
 	if s.checks != nil {
-		s.listen()
+		s.listenForChecks()
 	}
 	s.mu.Unlock()
 	watch := newTicker(s.client.cfg.Tick, func() { s.keepAlive(l) })
@@ -344,8 +347,8 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	return progress, err
 }
 
-// bind checks that a new connection has transactions and the same topic as before.
-func (s *txSession) bind(l *link.Conn) error {
+// bindTopic checks that a new connection has transactions and the same topic as before.
+func (s *txSession) bindTopic(l *link.Conn) error {
 	if !l.Broker.Features.Has(protocol.FeatureTransactions) {
 		if err := l.CheckLeader(); err != nil {
 			return err // during an upgrade the leader may be newer
@@ -357,7 +360,7 @@ func (s *txSession) bind(l *link.Conn) error {
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
 	first := !s.binding.known
-	if err := s.grown.bind(s.via, l, s.topic, &s.binding, false); err != nil {
+	if err := s.partitionCount.bindTopic(s.connClient, l, s.topic, &s.binding, false); err != nil {
 		return err
 	}
 	if first {
@@ -371,7 +374,7 @@ func (s *txSession) bind(l *link.Conn) error {
 
 func (s *txSession) keepAlive(l *link.Conn) {
 	s.mu.Lock()
-	if query := s.grown.query(l, s.topic.ID, &s.binding); query != nil {
+	if query := s.partitionCount.pollFrame(l, s.topic.ID, &s.binding); query != nil {
 		s.out.Send(query)
 	}
 	s.idleTicks++
@@ -379,20 +382,20 @@ func (s *txSession) keepAlive(l *link.Conn) {
 	switch {
 	case owed:
 	case s.checks != nil && s.idleTicks >= relistenTicks:
-		s.listen()
+		s.listenForChecks()
 	case l.Quiet() >= s.client.cfg.Keepalive:
 		s.out.Send(protocol.AppendPing(nil))
 	}
 	s.mu.Unlock()
 	if owed {
-		s.via.link.Waiting(l)
+		s.connClient.link.Waiting(l)
 	}
 }
 
 // receive handles one frame, and reports whether it was the broker's OK to a call.
 func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	op, payload, err := l.Next()
-	if err != nil || s.grown.takes(op, payload) {
+	if err != nil || s.partitionCount.consumeResponse(op, payload) {
 		return false, err
 	}
 	if op == protocol.OpTxCheck && s.checks != nil {
@@ -406,22 +409,22 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	payload, answered, err := link.MatchResponse(expected, op, payload)
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
-		!s.via.reportsAdoption(refusal) && // the call is sent again after Relocate
-		(!s.via.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
+		!s.connClient.isAdoptionError(refusal) && // the call is sent again after Relocate
+		(!s.connClient.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
 	if !answered && !refused || s.calls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
 	}
 	call := s.calls.Take()
-	s.trouble, s.idleTicks = nil, 0
+	s.lastErr, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
-		s.via.link.Refused(l, refusal.Code)
-		s.finish(call, txResult{}, err)
+		s.connClient.link.Refused(l, refusal.Code)
+		s.finishCall(call, txResult{}, err)
 		return false, nil
 	}
 	result, err := s.decode(call.op, payload)
-	s.finish(call, result, err)
+	s.finishCall(call, result, err)
 	return err == nil, err
 }
 
@@ -442,16 +445,16 @@ func (s *txSession) decode(op protocol.Op, payload []byte) (r txResult, err erro
 func (s *txSession) Down(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trouble = link.MostInformative(s.trouble, err)
-	s.dropUnwanted()
+	s.lastErr = link.MostInformative(s.lastErr, err)
+	s.dropAbandonedCalls()
 	var refusal *Error
 	switch {
 	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld):
 		return err
-	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bind
+	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bindTopic
 		return err
 	case refusal != nil && refusal.RequestOp == protocol.OpTxListen && refusal.Code != protocol.CodeFeatureNotEnabled &&
-		!refusal.Code.Retriable() && !s.via.link.ShouldLeave(refusal):
+		!refusal.Code.Retriable() && !s.connClient.link.ShouldLeave(refusal):
 		return err
 	}
 	return nil
@@ -461,7 +464,7 @@ func (s *txSession) Ended(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.err = err; s.calls.Len() > 0; {
-		s.finish(s.calls.Take(), txResult{}, err)
+		s.finishCall(s.calls.Take(), txResult{}, err)
 	}
 }
 

@@ -42,7 +42,7 @@ func (r *spreadTxRouter) close() { closeTxSessions(r) }
 
 // limitChecks applies the limit of concurrent checks to all shares together.
 func limitChecks(check TxChecker) TxChecker {
-	running := make(chan struct{}, txCheckers)
+	running := make(chan struct{}, maxConcurrentChecks)
 	return func(ctx context.Context, c TxCheck) (TxDecision, error) {
 		select {
 		case running <- struct{}{}:
@@ -62,7 +62,7 @@ func (r *spreadTxRouter) openSession(
 		return nil, err
 	}
 	s := newTxSession(share, t, r.group, r.schedule)
-	s.replicaGroup, s.first = slot.group, slot.first
+	s.replicaGroup, s.firstPartition = slot.group, slot.firstPartition
 	if err := s.open(ctx, r.opts.Check); err != nil {
 		return nil, err
 	}
@@ -78,8 +78,8 @@ func serveTxSession(ctx context.Context, s *txSession) error {
 	}
 }
 
-// choose keeps a message without a key away from the replica groups that are not connected.
-func (r *spreadTxRouter) choose(key []byte) uint16 {
+// choosePartition keeps a message without a key away from the replica groups that are not connected.
+func (r *spreadTxRouter) choosePartition(key []byte) uint16 {
 	v := r.view.Load()
 	if len(key) > 0 {
 		return r.opts.route(key, v.route.KeyPartitions)
@@ -97,7 +97,7 @@ func (r *spreadTxRouter) choose(key []byte) uint16 {
 		return partition
 	}
 	slot := up[rand.N(len(up))]
-	return slot.first + rand.N(v.route.Shares[slot.index].Partitions)
+	return slot.firstPartition + rand.N(v.route.Shares[slot.index].Partitions)
 }
 
 func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSession, error) {
@@ -107,7 +107,7 @@ func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSe
 			return nil, err
 		}
 		if route.ID == known.ID {
-			r.grow(&route, nil)
+			r.applyRoute(&route, nil)
 		}
 	}
 	v := r.view.Load()
@@ -125,7 +125,7 @@ func (r *spreadTxRouter) sessionOf(ctx context.Context, partition uint16) (*txSe
 	}
 }
 
-func (r *spreadTxRouter) explain(s *txSession, err error) error {
+func (r *spreadTxRouter) wrapError(s *txSession, err error) error {
 	switch {
 	case err == nil:
 		return nil

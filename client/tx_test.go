@@ -138,7 +138,7 @@ func TestTxProducer_OnlyAClearAnswerDecides(t *testing.T) {
 	await.Equal(t, "no check is pending", 0, func() int {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		return len(q.known)
+		return len(q.activeIDs)
 	})
 	checker.Close()
 	b.inspect(func() {

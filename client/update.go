@@ -29,7 +29,7 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 		return fmt.Errorf("update %q: %w", name, err)
 	}
 	_, err = c.declare(ctx, "update", &protocol.Declare{Topic: []byte(name), Flags: mergeFlags, Settings: patch})
-	return explainMerge(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
+	return translateMergeError(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
 }
 
 // UpdateGroup is UpdateTopic for a consumer group, with a patch such as {"lease_ms":60000}. Members keep running, as
@@ -41,11 +41,12 @@ func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []b
 	if validateGroup(topic, group) != nil { // an invalid name has the code of an old broker's refusal
 		return err
 	}
-	return explainMerge(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
+	return translateMergeError(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
 }
 
-// explainMerge translates the response of a broker that does not know the MERGE flag. Nothing else makes these requests malformed.
-func explainMerge(err error, what, instead string) error {
+// translateMergeError translates the response of a broker that does not know the MERGE flag. Nothing else makes these
+// requests malformed.
+func translateMergeError(err error, what, instead string) error {
 	if !errors.Is(err, protocol.CodeMalformedPayload) {
 		return err
 	}
