@@ -7,12 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Pauses while nodes respond but none leads. An election takes a second or two, so the first quickElections pauses are
-// at most twice electionPause; later ones double up to maxElectionPause. Shorter times in Config take precedence.
+// Pauses while nodes respond but none leads. An election takes a second or two, so the first quickElectionRetries
+// pauses are at most twice electionPause; later ones double up to maxElectionPause. Shorter times in Config take
+// precedence.
 const (
-	electionPause    = 100 * time.Millisecond
-	maxElectionPause = time.Second
-	quickElections   = 12
+	electionPause        = 100 * time.Millisecond
+	maxElectionPause     = time.Second
+	quickElectionRetries = 12
 )
 
 // backoff is the pause before attempt n (from 0): BackoffMin * 2^n plus up to 25% of jitter, at most BackoffMax.
@@ -22,8 +23,8 @@ func (c *Config) backoff(n int) time.Duration { return backoff(c.BackoffMin, c.B
 // an election, because a pause that had doubled a few times would outlast the rest of it.
 func (c *Config) ElectionBackoff(n int) time.Duration {
 	first, longest := min(c.BackoffMin, electionPause), min(c.BackoffMax, maxElectionPause)
-	if n >= quickElections {
-		return backoff(first, longest, n-quickElections+2)
+	if n >= quickElectionRetries {
+		return backoff(first, longest, n-quickElectionRetries+2)
 	}
 	d := min(2*first, longest)
 	if n == 0 {

@@ -25,7 +25,7 @@ type Config struct {
 	BackoffMax  time.Duration
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
 	TLS         TLSSource // nil for plain TCP
-	Lean        bool      // connections keep only small buffers; see leanBuffer
+	Lean        bool      // connections keep only small buffers; see leanBufferSize
 	LocalShares bool      // the broker is to treat its shares of spread topics as plain topics
 	ClusterID   [16]byte  // the only one to accept; zero for any
 	DefaultPort string    // suggested when an address turns out to be an admin port
@@ -50,7 +50,7 @@ func DefaultConfig() Config {
 	}
 }
 
-func (c *Config) complete(nodes int) {
+func (c *Config) fillDefaults(nodes int) {
 	if c.Dial == nil {
 		c.Dial = (&net.Dialer{}).DialContext
 	}

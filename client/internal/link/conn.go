@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// readBuffer is the size of a connection's receive buffer. It grows for a larger frame.
-	readBuffer = 64 << 10
-	// readBeyond is how much is read beyond the end of a frame that is larger than readBuffer.
-	readBeyond = 4 << 10
-	// keepBuffer is the largest receive buffer that is kept for the next frames.
-	keepBuffer = 4 << 20
+	// readBufferSize is the size of a connection's receive buffer. It grows for a larger frame.
+	readBufferSize = 64 << 10
+	// readAheadBytes is how much is read beyond the end of a frame that is larger than readBufferSize.
+	readAheadBytes = 4 << 10
+	// maxKeptBuffer is the largest receive buffer that is kept for the next frames.
+	maxKeptBuffer = 4 << 20
 )
 
 // Conn is one authenticated connection. One goroutine reads it; its owner orders the writes.
@@ -35,11 +35,11 @@ type Conn struct {
 	receivedAt  atomic.Int64 // time of the last receive, in Unix nanoseconds
 	sentAt      atomic.Int64 // time of the first send after that; older if there was none
 	abortErr    atomic.Pointer[error]
-	check       leaderCheck
-	renewal     atomic.Pointer[renewal] // nil unless the login expires and has a token source
-	loginEnds   time.Time               // of the token in CONNECT, if the client is to renew it
-	defaultPort string                  // see Config
-	Ready       func()                  // the session calls it, on the goroutine of Serve, once the node serves it
+	leaderCheck leaderCheck
+	renewal     atomic.Pointer[tokenRenewal] // nil unless the login expires and has a token source
+	tokenExpiry time.Time                    // when the token in CONNECT expires; zero unless it is to be renewed
+	defaultPort string                       // see Config
+	Ready       func()                       // the session calls it, on the goroutine of Serve, once the node serves it
 }
 
 // Write writes directly to the connection.
@@ -89,12 +89,13 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 		if n > 0 {
 			c.start += n
 			r := c.renewal.Load()
-			if r != nil && r.takes(op, payload) || op == protocol.OpErr && c.check.takes(payload) {
+			if r != nil && r.consumeResponse(op, payload) ||
+				op == protocol.OpErr && c.leaderCheck.consumeResponse(payload) {
 				return protocol.OpOK, pong, nil // not skipped: after Buffered, Next must not block
 			}
 			return op, payload, nil
 		}
-		if err := c.fill(); err != nil {
+		if err := c.fillBuffer(); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -118,28 +119,28 @@ func (c *Conn) Exchange(spare []byte) []byte {
 	return old
 }
 
-// bufferFor returns the size of the receive buffer for a frame of n bytes. Powers of two suit the pools of Exchange's
-// callers.
-func bufferFor(n int) int {
-	if n > keepBuffer {
-		return n + readBeyond
+// bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Powers of two suit the pools of
+// Exchange's callers.
+func bufferSizeFor(n int) int {
+	if n > maxKeptBuffer {
+		return n + readAheadBytes
 	}
 	return 1 << bits.Len(uint(n-1))
 }
 
-// fill reads more bytes after an incomplete frame.
-func (c *Conn) fill() error {
+// fillBuffer reads more bytes after an incomplete frame.
+func (c *Conn) fillBuffer() error {
 	need := protocol.HeaderSize
 	if total, ok, _ := protocol.FrameLen(c.buf[c.start:c.end]); ok { // its error was reported by ParseFrame
 		need = total
 	}
 	switch {
-	case c.lean && len(c.buf) != max(need, leanBuffer):
-		c.resize(max(need, leanBuffer))
+	case c.lean && len(c.buf) != max(need, leanBufferSize):
+		c.resizeBuffer(max(need, leanBufferSize))
 	case need > len(c.buf):
-		c.resize(max(bufferFor(need), readBuffer))
-	case c.start == c.end && len(c.buf) > keepBuffer:
-		c.buf, c.start, c.end = make([]byte, readBuffer), 0, 0
+		c.resizeBuffer(max(bufferSizeFor(need), readBufferSize))
+	case c.start == c.end && len(c.buf) > maxKeptBuffer:
+		c.buf, c.start, c.end = make([]byte, readBufferSize), 0, 0
 	case c.start > 0:
 		c.end = copy(c.buf, c.buf[c.start:c.end])
 		c.start = 0
@@ -148,7 +149,7 @@ func (c *Conn) fill() error {
 		return err
 	}
 	// What is read beyond a large frame has to be moved afterward, so it is kept short.
-	n, err := c.nc.Read(c.buf[c.end:min(len(c.buf), max(need+readBeyond, readBuffer))])
+	n, err := c.nc.Read(c.buf[c.end:min(len(c.buf), max(need+readAheadBytes, readBufferSize))])
 	c.end += n
 	if n > 0 {
 		c.receivedAt.Store(time.Now().UnixNano())

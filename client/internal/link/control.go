@@ -73,7 +73,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 	walk := ln.newSearch()
 	var failures callFailures
 	for {
-		conn, err := pool.take(ctx)
+		conn, err := pool.acquire(ctx)
 		switch {
 		case errors.Is(err, ErrClosed):
 			return nil, err
@@ -87,7 +87,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		})
 		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
 		closed := conn == nil
-		pool.give(conn)
+		pool.release(conn)
 		if err == nil {
 			return result, nil
 		}
@@ -112,7 +112,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 			return nil, err
 		}
 		if closed {
-			walk.failed(addr, refused, err)
+			walk.recordFailure(addr, refused, err)
 			if walk.next() != "" {
 				continue
 			}
@@ -120,8 +120,8 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 				return nil, end
 			}
 		}
-		walk.waitFor(err)
-		pause := walk.pause()
+		walk.noteElection(err)
+		pause := walk.nextPause()
 		if time.Now().Add(pause).After(deadline) {
 			return nil, failures.last
 		}
@@ -134,11 +134,11 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 // tryCall makes one attempt and returns the address that it tried. It opens *conn if that is nil, and closes and clears
 // it if it is of no further use.
 func (ln *Link) tryCall(
-	ctx context.Context, conn **Conn, walk *search, request func(*Conn) ([]byte, error),
+	ctx context.Context, conn **Conn, walk *nodeSearch, request func(*Conn) ([]byte, error),
 ) (result []byte, addr string, err error) {
 	if *conn == nil {
-		addr = walk.begin()
-		opened, err := ln.Open(ctx, addr, walk.timeout())
+		addr = walk.nextOrRestart()
+		opened, err := ln.Open(ctx, addr, walk.attemptTimeout())
 		if err != nil {
 			return nil, addr, err
 		}
@@ -187,8 +187,8 @@ func (ln *Link) ShouldLeave(refusal *protocol.Error) bool {
 		(IsNoQuorum(refusal.Code) && len(ln.Nodes.Known()) > 1)
 }
 
-// dropControl closes the connections for calls, except those in use.
-func (ln *Link) dropControl() {
+// closeIdleConns closes the connections for calls, except those in use.
+func (ln *Link) closeIdleConns() {
 	ln.control.closeIdle()
 	ln.pooled.closeIdle()
 }

@@ -119,7 +119,7 @@ func (u *Unreachable) Unwrap() []error { return u.Problems }
 // is down, unless the refusal named that node as the leader.
 func MostInformative(last, later error) error {
 	_, refused := protocol.CodeOf(later)
-	m := (*deadLeader)(nil)
+	m := (*deadLeaderError)(nil)
 	if refused && errors.As(last, &m) && m.refusal.Error() == later.Error() {
 		return last // the same redirect; the leader is presumably still down
 	}
@@ -133,17 +133,17 @@ func MostInformative(last, later error) error {
 	if errors.As(last, &m) {
 		last = m.refusal
 	}
-	return &deadLeader{last, later}
+	return &deadLeaderError{last, later}
 }
 
-// deadLeader is a redirect to a leader that cannot be reached.
-type deadLeader struct{ refusal, cause error }
+// deadLeaderError is a redirect to a leader that cannot be reached.
+type deadLeaderError struct{ refusal, cause error }
 
-func (m *deadLeader) Error() string {
+func (m *deadLeaderError) Error() string {
 	return fmt.Sprintf("%v, which can't be reached: %v", m.refusal, m.cause)
 }
 
-func (m *deadLeader) Unwrap() []error { return []error{m.refusal, m.cause} }
+func (m *deadLeaderError) Unwrap() []error { return []error{m.refusal, m.cause} }
 
 // WithLastError adds the failure of the last attempt, if any, to the error of a context that has ended.
 func WithLastError(ctxErr, last error) error {

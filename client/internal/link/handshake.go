@@ -23,15 +23,15 @@ func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration)
 	return ln.open(caller, addr, timeout, ln.cfg.Token)
 }
 
-// keysRetries is how often a CONNECT is repeated while the node fetches an issuer's new keys. The node delays each
-// refusal by 100 ms.
-const keysRetries = 5
+// maxKeyFetchRetries is how often a CONNECT is repeated while the node fetches an issuer's new keys. The node delays
+// each refusal by 100 ms.
+const maxKeyFetchRetries = 5
 
 func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(caller, timeout)
 	defer cancel()
 	conn, err := connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
-	for i := 0; i < keysRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
+	for i := 0; i < maxKeyFetchRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
 		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
 	}
 	if errors.Is(err, protocol.CodeUnsupportedVersion) {
@@ -58,7 +58,7 @@ func connect(
 ) (*Conn, error) {
 	nc, err := cfg.Dial(ctx, "tcp", addr)
 	if err == nil && cfg.TLS != nil {
-		nc, err = secure(ctx, cfg.TLS, nc, addr)
+		nc, err = handshakeTLS(ctx, cfg.TLS, nc, addr)
 	}
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func connect(
 	if err == nil && cfg.Tokens != nil && conn.Broker.Features.Has(protocol.FeatureReauth) {
 		err = conn.announceRenewal()
 	}
-	if frames := introduction(cfg, conn.Broker.Features); err == nil && len(frames) > 0 {
+	if frames := introductionFrames(cfg, conn.Broker.Features); err == nil && len(frames) > 0 {
 		_, err = nc.Write(frames)
 	}
 	if err != nil {
@@ -89,8 +89,9 @@ func connect(
 	return conn, nil
 }
 
-// introduction returns what the client says of itself after CONNECT.
-func introduction(cfg *Config, offered protocol.Features) (frames []byte) {
+// introductionFrames returns the frames that follow CONNECT, which announce the client's name and its support for added
+// partitions.
+func introductionFrames(cfg *Config, offered protocol.Features) (frames []byte) {
 	if cfg.Name != "" && offered.Has(protocol.FeatureIdentify) {
 		frames = (&protocol.Identify{Name: cfg.Name}).AppendFrame(frames)
 	}
@@ -110,23 +111,23 @@ func (n *Nodes) checkCluster(conn *Conn) error {
 	var none [16]byte
 	switch id := conn.Broker.ClusterID; {
 	case n.pinned:
-		if id != n.cluster {
+		if id != n.clusterID {
 			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): "+
-				"check the replica group's addresses", id, n.cluster)
+				"check the replica group's addresses", id, n.clusterID)
 		}
 	case slices.Contains(n.addrs, conn.Addr):
 		if id != none {
-			n.cluster = id
+			n.clusterID = id
 		}
-	case conn.V2 && n.cluster != none && id != n.cluster:
+	case conn.V2 && n.clusterID != none && id != n.clusterID:
 		return fmt.Errorf("the advertised leader address reaches another cluster (id %x, expected %x): "+
-			"give the client an address for every node", id, n.cluster)
+			"give the client an address for every node", id, n.clusterID)
 	}
 	return nil
 }
 
-// secure performs the TLS handshake, and closes nc if that fails.
-func secure(ctx context.Context, source TLSSource, nc net.Conn, addr string) (net.Conn, error) {
+// handshakeTLS performs the TLS handshake, and closes nc if that fails.
+func handshakeTLS(ctx context.Context, source TLSSource, nc net.Conn, addr string) (net.Conn, error) {
 	c, err := source(ctx)
 	if err != nil {
 		_ = nc.Close()

@@ -25,29 +25,31 @@ const (
 //     be the named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was
 //     given: the likely cause is then a broken port forward, and the hint would reach the client's own machine.
 type unlistedHints struct {
-	round []hint               // heard in this round
-	since map[string]time.Time // by leader: when it was first named, if every round since has named it
+	thisRound    []leaderHint         // the hints received in this round
+	firstNamedAt map[string]time.Time // by leader: when it was first named, if every round since has named it
 }
 
-// hint is one node's statement of where the leader is.
-type hint struct {
+// leaderHint is one node's statement of where the leader is.
+type leaderHint struct {
 	from, leader string
 	at           time.Time
 }
 
-// choose returns a leader that may be tried, or "". It is called when every known address has failed in this round.
-func (u *unlistedHints) choose(given, tried []string) (leader string, unanimous bool) {
-	for _, h := range u.round {
+// chooseLeader returns a leader that may be tried, or "". It is called when every known address has failed in this
+// round.
+func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
+	for _, h := range u.thisRound {
 		if slices.Contains(tried, h.leader) {
 			continue
 		}
 		dissents := func(addr string) bool {
-			return !slices.ContainsFunc(u.round, func(o hint) bool { return o.from == addr && o.leader == h.leader })
+			return !slices.ContainsFunc(u.thisRound,
+				func(o leaderHint) bool { return o.from == addr && o.leader == h.leader })
 		}
 		if !slices.ContainsFunc(given, dissents) {
 			return h.leader, true
 		}
-		since, held := u.since[h.leader]
+		since, held := u.firstNamedAt[h.leader]
 		if held && h.at.Sub(since) >= HintGrace && (len(given) < ClusterSize || !isLoopback(h.leader)) {
 			return h.leader, false
 		}
@@ -57,15 +59,15 @@ func (u *unlistedHints) choose(given, tried []string) (leader string, unanimous 
 
 // endRound starts the grace period of new hints and forgets those that no node repeated.
 func (u *unlistedHints) endRound() {
-	since := make(map[string]time.Time, len(u.round))
-	for _, h := range u.round {
-		first, held := u.since[h.leader]
+	since := make(map[string]time.Time, len(u.thisRound))
+	for _, h := range u.thisRound {
+		first, held := u.firstNamedAt[h.leader]
 		if !held {
 			first = h.at
 		}
 		since[h.leader] = first
 	}
-	*u = unlistedHints{since: since}
+	*u = unlistedHints{firstNamedAt: since}
 }
 
 // isLoopback reports whether addr reaches the machine that dials it.

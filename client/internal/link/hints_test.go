@@ -28,14 +28,14 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 			given := []string{"a:1", "b:1", "c:1"}[:len(round)]
 			for j, leader := range round {
 				if leader != "" {
-					u.round = append(u.round, hint{given[j], leader, now})
+					u.thisRound = append(u.thisRound, leaderHint{given[j], leader, now})
 				}
 			}
 			want := ""
 			if i == len(tt.rounds)-1 {
 				want = tt.want
 			}
-			if got, _ := u.choose(given, given); got != want {
+			if got, _ := u.chooseLeader(given, given); got != want {
 				t.Errorf("%s, round %d: chose %q, want %q", name, i, got, want)
 			}
 			u.endRound()

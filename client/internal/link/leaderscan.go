@@ -15,88 +15,89 @@ import (
 const (
 	// ScoutEvery is the shortest time between two scans for another leader.
 	ScoutEvery = time.Second
-	// quietLimit is how long a node may be silent with requests in flight before the other nodes are asked. A leader
-	// responds within its quorum timeout of 2 s, if only with a refusal.
-	quietLimit = 2500 * time.Millisecond
+	// responseTimeout is how long a node may be silent with requests in flight before the other nodes are asked. A
+	// leader responds within its quorum timeout of 2 s, if only with a refusal.
+	responseTimeout = 2500 * time.Millisecond
 	// maxScanGap is the longest gap between two scans of one search. It spans the heartbeats of an idle consumer.
 	maxScanGap = 5 * time.Second
 )
 
-// symptom is the reason to doubt that a node still leads.
-type symptom uint8
+// scanReason is the reason to doubt that a node still leads.
+type scanReason uint8
 
 const (
-	silent   symptom = iota // responses are overdue; it may only be slow
-	noQuorum                // it refused a session's request for lack of a quorum
+	nodeSilent scanReason = iota // responses are overdue; it may only be slow
+	noQuorum                     // it refused a session's request for lack of a quorum
 )
 
 // leaderScanner looks for another leader while the one in use has no quorum or is silent. Suspicion alone is no reason
 // to leave it: if the other nodes are down, consumers still get committed messages from it, and could not rejoin.
 type leaderScanner struct {
-	busy  atomic.Bool
-	last  atomic.Int64 // Unix nanoseconds
-	conns sync.Map     // *Conn: the connections of sessions
+	scanning     atomic.Bool
+	lastStart    atomic.Int64 // Unix nanoseconds
+	sessionConns sync.Map     // *Conn: the connections of sessions
 
-	// Owned by the goroutine that set busy.
-	walk  *search
-	ended time.Time // of the last scan
+	// Owned by the goroutine that set scanning.
+	search  *nodeSearch
+	lastEnd time.Time // when the last scan ended
 }
 
 // Refused tells the Link that the broker refused a session's request with code. It does not block.
 func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
 	if IsNoQuorum(code) {
-		ln.doubt(conn, noQuorum)
+		ln.startLeaderScan(conn, noQuorum)
 	}
 }
 
 // Waiting must be called periodically while a session has requests in flight. It does not block.
 func (ln *Link) Waiting(conn *Conn) {
-	if conn.Quiet() > quietLimit {
-		ln.doubt(conn, silent)
+	if conn.Quiet() > responseTimeout {
+		ln.startLeaderScan(conn, nodeSilent)
 	}
 }
 
-// doubt asks the other nodes in the background whether one of them leads, and abandons conn's node if so.
-func (ln *Link) doubt(conn *Conn, why symptom) {
+// startLeaderScan checks in the background whether another node leads, and disconnects from conn's node if so. It does
+// nothing while a scan is running, or within ScoutEvery of the last one's start.
+func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	now := time.Now().UnixNano()
-	if now-ln.scanner.last.Load() < int64(ScoutEvery) || !ln.scanner.busy.CompareAndSwap(false, true) {
+	if now-ln.scanner.lastStart.Load() < int64(ScoutEvery) || !ln.scanner.scanning.CompareAndSwap(false, true) {
 		return
 	}
-	ln.scanner.last.Store(now)
+	ln.scanner.lastStart.Store(now)
 	ln.Go(func() {
-		defer ln.scanner.busy.Store(false)
-		if leader := ln.otherLeader(conn, why); leader != "" {
+		defer ln.scanner.scanning.Store(false)
+		if leader := ln.findOtherLeader(conn, why); leader != "" {
 			ln.Nodes.Promote(leader)
 			err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
-			ln.abandon(conn, err)
+			ln.disconnectNode(conn, err)
 		}
 	})
 }
 
-// abandon closes all connections to conn's node. Otherwise each session would need a scan of its own, and an idle one
-// would not notice for a long time.
-func (ln *Link) abandon(conn *Conn, why error) {
+// disconnectNode closes all connections to conn's node. Otherwise each session would need a scan of its own, and an
+// idle one would not notice for a long time.
+func (ln *Link) disconnectNode(conn *Conn, why error) {
 	conn.Abort(why)
 	node := conn.RemoteAddr()
-	ln.scanner.conns.Range(func(other, _ any) bool {
+	ln.scanner.sessionConns.Range(func(other, _ any) bool {
 		if other := other.(*Conn); other.RemoteAddr() == node {
 			other.Abort(why)
 		}
 		return true
 	})
-	ln.dropControl() // an old leader still responds to Lookup
+	ln.closeIdleConns() // an old leader still responds to Lookup
 }
 
 // Watch takes the place of Waiting for a single blocking request. Call stop when the response has arrived.
 func (ln *Link) Watch(conn *Conn) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {
-		timer := time.NewTimer(quietLimit)
+		timer := time.NewTimer(responseTimeout)
 		defer timer.Stop()
 		for {
 			select {
 			case <-timer.C:
-				ln.doubt(conn, silent)
+				ln.startLeaderScan(conn, nodeSilent)
 				timer.Reset(ScoutEvery)
 			case <-stopped:
 				return
@@ -106,37 +107,37 @@ func (ln *Link) Watch(conn *Conn) (stop func()) {
 	return func() { close(stopped) }
 }
 
-// otherLeader returns the address of a leader other than conn's node, or "" if it finds none.
-func (ln *Link) otherLeader(conn *Conn, why symptom) string {
-	if why == noQuorum && conn.check.confirms(ln.ctx) {
+// findOtherLeader returns the address of a leader other than conn's node, or "" if it finds none.
+func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
+	if why == noQuorum && conn.leaderCheck.confirmLeader(ln.ctx) {
 		return ""
 	}
-	if time.Since(ln.scanner.ended) > maxScanGap {
-		ln.scanner.walk = ln.newSearch()
+	if time.Since(ln.scanner.lastEnd) > maxScanGap {
+		ln.scanner.search = ln.newSearch()
 	}
-	walk := ln.scanner.walk
+	walk := ln.scanner.search
 	defer func() {
 		walk.endRound()
-		ln.scanner.ended = time.Now()
+		ln.scanner.lastEnd = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
 	if !slices.Equal(ln.Nodes.Given(), []string{conn.Addr}) {
 		walk.tried = append(walk.tried, conn.Addr)
 	}
 	for addr := walk.next(); addr != "" && ln.ctx.Err() == nil; addr = walk.next() {
-		remote, err := ln.ask(addr, walk.timeout())
+		remote, err := ln.probeLeader(addr, walk.attemptTimeout())
 		// A leader at conn's own network address is another node only if conn's node still does not lead.
-		if err == nil && (remote != conn.RemoteAddr() || why == noQuorum && !conn.check.confirms(ln.ctx)) {
-			walk.succeeded()
+		if err == nil && (remote != conn.RemoteAddr() || why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx)) {
+			walk.recordSuccess()
 			return addr
 		}
-		walk.failed(addr, false, err)
+		walk.recordFailure(addr, false, err)
 	}
 	return ""
 }
 
-// ask returns a nil error if the node at addr leads. remote is its address after name resolution.
-func (ln *Link) ask(addr string, timeout time.Duration) (remote string, err error) {
+// probeLeader returns a nil error if the node at addr leads. remote is its address after name resolution.
+func (ln *Link) probeLeader(addr string, timeout time.Duration) (remote string, err error) {
 	conn, err := ln.Open(ln.ctx, addr, timeout)
 	if err != nil {
 		return "", err
@@ -157,14 +158,14 @@ func (ln *Link) UntilLeader(
 	ln.wg.Go(func() {
 		for walk := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; walk.endRound() {
 			for addr := walk.next(); addr != "" && ctx.Err() == nil; addr = walk.next() {
-				_, err := ln.ask(addr, walk.timeout())
+				_, err := ln.probeLeader(addr, walk.attemptTimeout())
 				if err == nil {
 					ln.Nodes.Promote(addr)
 					cancel(ErrReconnect)
 					conn.Abort(ErrReconnect)
 					return
 				}
-				walk.failed(addr, false, err)
+				walk.recordFailure(addr, false, err)
 			}
 		}
 	})

@@ -24,19 +24,19 @@ type Link struct {
 	closed bool
 	wg     sync.WaitGroup
 
-	control connPool // of one connection
+	control connPool // has at most one connection
 	pooled  connPool // for CallPooled
 }
 
 // New returns a Link to the nodes at addrs that ends with ctx. It connects on first use.
 func New(ctx context.Context, cfg Config, addrs []string) *Link {
 	ln := &Link{cfg: cfg}
-	ln.cfg.complete(len(addrs))
+	ln.cfg.fillDefaults(len(addrs))
 	ln.Nodes.addrs = addrs
 	ln.Nodes.Pin(cfg.ClusterID)
 	ln.ctx, ln.cancel = context.WithCancel(ctx)
-	ln.control = connPool{ctx: ln.ctx, turns: make(chan struct{}, 1)}
-	ln.pooled = connPool{ctx: ln.ctx, turns: make(chan struct{}, poolSize)}
+	ln.control = connPool{ctx: ln.ctx, permits: make(chan struct{}, 1)}
+	ln.pooled = connPool{ctx: ln.ctx, permits: make(chan struct{}, poolSize)}
 	return ln
 }
 
@@ -48,11 +48,11 @@ func (ln *Link) Context() context.Context { return ln.ctx }
 
 // Connect opens the control connection of a new Link, before any other use. It tries each node once.
 func (ln *Link) Connect(ctx context.Context) error {
-	if _, err := ln.control.take(ln.ctx); err != nil {
+	if _, err := ln.control.acquire(ln.ctx); err != nil {
 		return err
 	}
 	conn, err := ln.dialAny(ctx)
-	ln.control.give(conn)
+	ln.control.release(conn)
 	return err
 }
 
@@ -60,11 +60,11 @@ func (ln *Link) dialAny(ctx context.Context) (*Conn, error) {
 	var problems []error
 	s := ln.newSearch()
 	for addr := s.next(); addr != "" && ctx.Err() == nil; addr = s.next() {
-		conn, err := ln.Open(ctx, addr, s.timeout())
+		conn, err := ln.Open(ctx, addr, s.attemptTimeout())
 		if err == nil {
 			return conn, nil
 		}
-		s.failed(addr, false, err)
+		s.recordFailure(addr, false, err)
 		problems = append(problems, err)
 	}
 	switch len(problems) {
@@ -88,11 +88,11 @@ func (ln *Link) Go(f func()) {
 
 // Disconnect closes the connections of all sessions, whose reads fail with cause, and an idle control connection.
 func (ln *Link) Disconnect(cause error) {
-	ln.scanner.conns.Range(func(conn, _ any) bool {
+	ln.scanner.sessionConns.Range(func(conn, _ any) bool {
 		conn.(*Conn).Abort(cause)
 		return true
 	})
-	ln.dropControl()
+	ln.closeIdleConns()
 }
 
 // Stop ends all sessions and calls, and closes the connections of the latter.

@@ -8,14 +8,14 @@ import (
 
 // Nodes is what a Link knows of its replica group: a single broker, or the nodes of a cluster.
 type Nodes struct {
-	mu     sync.Mutex
-	addrs  []string // given to New or Readdress; replaced, never changed in place
-	at     int      // the one in addrs to try first
-	leader string   // named by a node that does not lead; tried before all others
-	former string   // a leader that could not be used and is not in addrs; tried after all others
+	mu           sync.Mutex
+	addrs        []string // given to New or Readdress; replaced, never changed in place
+	firstIndex   int      // the index in addrs to try first
+	leader       string   // named by a node that does not lead; tried before all others
+	formerLeader string   // a leader that could not be used and is not in addrs; tried after all others
 
-	cluster [16]byte // the id last reported at one of addrs; zero if none
-	pinned  bool     // cluster came from a route, and every node must report it
+	clusterID [16]byte // the id last reported at one of addrs; zero if none
+	pinned    bool     // clusterID came from a route, and every node must report it
 }
 
 // Given returns the configured addresses, which the caller must not change.
@@ -29,7 +29,7 @@ func (n *Nodes) Given() []string {
 func (n *Nodes) ClusterID() [16]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.cluster
+	return n.clusterID
 }
 
 // Readdress replaces the addresses if they belong to the pinned cluster. The old ones are forgotten, because CONNECT
@@ -37,8 +37,8 @@ func (n *Nodes) ClusterID() [16]byte {
 func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if cluster == n.cluster && !slices.Equal(addrs, n.addrs) {
-		n.addrs, n.at, n.leader, n.former = addrs, 0, "", ""
+	if cluster == n.clusterID && !slices.Equal(addrs, n.addrs) {
+		n.addrs, n.firstIndex, n.leader, n.formerLeader = addrs, 0, "", ""
 	}
 }
 
@@ -46,8 +46,8 @@ func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 func (n *Nodes) Pin(id [16]byte) (changed bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	changed = id != n.cluster
-	n.cluster, n.pinned = id, id != [16]byte{}
+	changed = id != n.clusterID
+	n.clusterID, n.pinned = id, id != [16]byte{}
 	return changed
 }
 
@@ -55,18 +55,18 @@ func (n *Nodes) Pin(id [16]byte) (changed bool) {
 func (n *Nodes) Known() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.all()
+	return n.knownLocked()
 }
 
-// all is Known for a caller that holds the lock.
-func (n *Nodes) all() []string {
+// knownLocked is Known for a caller that holds the lock.
+func (n *Nodes) knownLocked() []string {
 	var list []string
 	if n.leader != "" {
 		list = append(list, n.leader)
 	}
-	list = append(append(list, n.addrs[n.at:]...), n.addrs[:n.at]...)
-	if n.former != "" {
-		list = append(list, n.former)
+	list = append(append(list, n.addrs[n.firstIndex:]...), n.addrs[:n.firstIndex]...)
+	if n.formerLeader != "" {
+		list = append(list, n.formerLeader)
 	}
 	return list
 }
@@ -78,11 +78,11 @@ func (n *Nodes) demote(addr string) {
 	if n.leader == addr {
 		n.leader = ""
 		if !slices.Contains(n.addrs, addr) {
-			n.former = addr
+			n.formerLeader = addr
 		}
 	}
-	if n.addrs[n.at] == addr {
-		n.at = (n.at + 1) % len(n.addrs)
+	if n.addrs[n.firstIndex] == addr {
+		n.firstIndex = (n.firstIndex + 1) % len(n.addrs)
 	}
 }
 
@@ -91,8 +91,8 @@ func (n *Nodes) Promote(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.leader = addr
-	if n.former == addr {
-		n.former = ""
+	if n.formerLeader == addr {
+		n.formerLeader = ""
 	}
 }
 

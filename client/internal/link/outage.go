@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// outage logs a period in which no node serves a session: its start, its end, and a reminder now and then. Single
+// outageLog logs a period in which no node serves a session: its start, its end, and a reminder now and then. Single
 // attempts are logged at debug level. The logger gets the session's context, because a logger that publishes could
 // otherwise wait forever for a connection.
-type outage struct {
-	since  time.Time     // zero while there is none
-	logged bool          // its start is in the log
-	next   time.Duration // when to log it again, counted from since
+type outageLog struct {
+	since        time.Time     // zero while there is none
+	logged       bool          // its start is in the log
+	nextLogAfter time.Duration // when to log it again, counted from since
 }
 
 const (
@@ -22,9 +22,9 @@ const (
 	logEvery = time.Minute
 )
 
-// begins notes the loss of a connection that served the session.
-func (o *outage) begins(ctx context.Context, log *slog.Logger, s Session, addr string, err error) {
-	*o = outage{since: time.Now(), logged: true, next: LogAfter}
+// onDisconnect notes the loss of a connection that served the session.
+func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Session, addr string, err error) {
+	*o = outageLog{since: time.Now(), logged: true, nextLogAfter: LogAfter}
 	text := "connection lost, reconnecting"
 	if IsRedirect(err) {
 		text = "the node is no longer the leader, searching for the new one"
@@ -32,26 +32,26 @@ func (o *outage) begins(ctx context.Context, log *slog.Logger, s Session, addr s
 	log.WarnContext(ctx, text, append(s.LogAttrs(), "node", addr, "error", err)...)
 }
 
-// continues notes a failed attempt, which may be the session's first.
-func (o *outage) continues(ctx context.Context, log *slog.Logger, s Session, err error) {
+// onFailedAttempt notes a failed attempt, which may be the session's first.
+func (o *outageLog) onFailedAttempt(ctx context.Context, log *slog.Logger, s Session, err error) {
 	if o.since.IsZero() {
-		*o = outage{since: time.Now(), next: LogAfter}
+		*o = outageLog{since: time.Now(), nextLogAfter: LogAfter}
 	}
 	lasts := time.Since(o.since)
-	if lasts < o.next {
+	if lasts < o.nextLogAfter {
 		log.DebugContext(ctx, "no connection yet", append(s.LogAttrs(), "error", err)...)
 		return
 	}
-	o.logged, o.next = true, lasts+min(lasts, logEvery)
+	o.logged, o.nextLogAfter = true, lasts+min(lasts, logEvery)
 	log.WarnContext(ctx, "still no connection, retrying",
 		append(s.LogAttrs(), "for", lasts.Round(time.Second), "error", err)...)
 }
 
-// ends notes that addr serves the session.
-func (o *outage) ends(ctx context.Context, log *slog.Logger, s Session, addr string) {
+// onConnect notes that addr serves the session.
+func (o *outageLog) onConnect(ctx context.Context, log *slog.Logger, s Session, addr string) {
 	if o.logged {
 		log.InfoContext(ctx, "connected again",
 			append(s.LogAttrs(), "node", addr, "after", time.Since(o.since).Round(time.Millisecond))...)
 	}
-	*o = outage{}
+	*o = outageLog{}
 }

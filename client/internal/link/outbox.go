@@ -35,22 +35,22 @@ func (c *Chunk) Written(off int) bool { return c.written > off }
 // Outbox is a session's stream of outgoing frames. Senders append under the session's lock, which guards every method
 // but Init and Start. One writer goroutine per connection sends all that has accumulated in one system call.
 type Outbox struct {
-	mu     *sync.Mutex // the session's
-	cond   sync.Cond   // the writer waits on it
-	conn   *Conn
-	idle   bool     // the writer waits
-	stop   bool     // the writer must end
-	queue  []*Chunk // with unwritten bytes, oldest first; the last may be the current one
-	cur    *Chunk   // appended to
-	free   []*Chunk
-	sent   uint64 // writes begun
-	buffer net.Buffers
+	mu         *sync.Mutex // the session's lock
+	cond       sync.Cond   // the writer waits on it
+	conn       *Conn
+	writerIdle bool     // the writer waits
+	halted     bool     // the writer must end
+	queue      []*Chunk // with unwritten bytes, oldest first; the last may be the current one
+	cur        *Chunk   // the chunk that new frames are appended to
+	freeChunks []*Chunk
+	writeCount uint64 // writes begun
+	buffer     net.Buffers
 
 	// fill appends frames that the session has been batching. The writer calls it under the lock after RequestFill.
 	fill    func()
 	fillDue bool
 
-	small atomic.Bool // its connections are lean
+	leanBuffers atomic.Bool // see Config.Lean
 }
 
 // Init sets the session's lock and its fill function, which may be nil if RequestFill is never called.
@@ -64,7 +64,7 @@ func (o *Outbox) Init(mu *sync.Mutex, fill func()) {
 func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
 	if o.cur == nil || cap(o.cur.Buf)-len(o.cur.Buf) < n {
 		full := o.cur
-		o.cur = o.take(n)
+		o.cur = o.allocChunk(n)
 		if full != nil {
 			o.recycle(full)
 		}
@@ -92,7 +92,7 @@ func (o *Outbox) Send(frame []byte) {
 
 // Stats describes the writer.
 func (o *Outbox) Stats() OutboxStats {
-	return OutboxStats{Writes: o.sent, Queued: len(o.queue), Idle: o.idle}
+	return OutboxStats{Writes: o.writeCount, Queued: len(o.queue), Idle: o.writerIdle}
 }
 
 // OutboxStats is the result of Outbox.Stats.
@@ -102,13 +102,13 @@ type OutboxStats struct {
 	Idle   bool   // the writer waits for frames
 }
 
-func (o *Outbox) take(n int) *Chunk {
+func (o *Outbox) allocChunk(n int) *Chunk {
 	if n > o.chunkSize() {
 		return &Chunk{Buf: make([]byte, 0, n)}
 	}
-	if last := len(o.free) - 1; last >= 0 {
-		c := o.free[last]
-		o.free = o.free[:last]
+	if last := len(o.freeChunks) - 1; last >= 0 {
+		c := o.freeChunks[last]
+		o.freeChunks = o.freeChunks[:last]
 		return c
 	}
 	return &Chunk{Buf: make([]byte, 0, o.chunkSize())}
@@ -125,16 +125,16 @@ func (o *Outbox) recycle(c *Chunk) {
 	if c.refs != 0 || c == o.cur || c.written != len(c.Buf) {
 		return
 	}
-	if cap(c.Buf) == o.chunkSize() && len(o.free) < maxFreeChunks && (!o.lean() || len(o.free) == 0) {
+	if cap(c.Buf) == o.chunkSize() && len(o.freeChunks) < maxFreeChunks && (!o.lean() || len(o.freeChunks) == 0) {
 		c.Buf, c.written = c.Buf[:0], 0
-		o.free = append(o.free, c)
+		o.freeChunks = append(o.freeChunks, c)
 	}
 }
 
 // Wake makes the writer look for unwritten bytes.
 func (o *Outbox) Wake() {
-	if o.idle {
-		o.idle = false
+	if o.writerIdle {
+		o.writerIdle = false
 		o.conn.MarkSent()
 		o.cond.Signal()
 	}
@@ -155,27 +155,27 @@ func (o *Outbox) Reset() {
 	clear(o.queue)
 	o.queue = o.queue[:0]
 	o.cur = nil
-	o.stop = false
-	o.idle = false
+	o.halted = false
+	o.writerIdle = false
 }
 
-// write sends what is appended to w until Halt or an error.
-func (o *Outbox) write(w io.Writer) error {
+// writeLoop sends what is appended to w until Halt or an error.
+func (o *Outbox) writeLoop(w io.Writer) error {
 	var taken [maxWritev]*Chunk
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for len(o.queue) == 0 && !o.fillDue && !o.stop {
-			o.idle = true
+		for len(o.queue) == 0 && !o.fillDue && !o.halted {
+			o.writerIdle = true
 			o.cond.Wait()
-			if !o.stop { // let other senders append, so that one write serves all
+			if !o.halted { // let other senders append, so that one write serves all
 				o.mu.Unlock()
 				runtime.Gosched()
 				o.mu.Lock()
 			}
 		}
-		o.idle = false
-		if o.stop {
+		o.writerIdle = false
+		if o.halted {
 			return nil
 		}
 		if o.fillDue {
@@ -196,7 +196,7 @@ func (o *Outbox) write(w io.Writer) error {
 		rest := copy(o.queue, o.queue[n:])
 		clear(o.queue[rest:])
 		o.queue = o.queue[:rest]
-		o.sent++
+		o.writeCount++
 		whole := o.buffer
 		o.mu.Unlock()
 		var err error
@@ -223,9 +223,9 @@ func (o *Outbox) write(w io.Writer) error {
 // written is closed when the goroutine has ended.
 func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	o.conn = conn
-	o.small.Store(conn.lean)
+	o.leanBuffers.Store(conn.lean)
 	written = make(chan struct{})
-	conn.check.send = func(frame []byte) {
+	conn.leaderCheck.send = func(frame []byte) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		select {
@@ -236,7 +236,7 @@ func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	}
 	go func() {
 		defer close(written)
-		if err := o.write(conn.nc); err != nil {
+		if err := o.writeLoop(conn.nc); err != nil {
 			conn.Close()
 		}
 	}()
@@ -245,6 +245,6 @@ func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 
 // Halt ends the writer after its current write.
 func (o *Outbox) Halt() {
-	o.stop = true
+	o.halted = true
 	o.cond.Broadcast()
 }

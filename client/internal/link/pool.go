@@ -9,11 +9,12 @@ import (
 // poolSize is how many calls of CallPooled may be in flight, each on a connection of its own.
 const poolSize = 8
 
-// connPool lends connections to calls, one call at a time for each. It closes them after IdleTimeout without use.
+// connPool holds the connections for calls. Each serves one call at a time, and is closed after IdleTimeout without
+// use.
 type connPool struct {
-	ctx     context.Context // the Link's
-	turns   chan struct{}   // has an element for each call in flight
-	closing sync.Once
+	ctx       context.Context // the Link's
+	permits   chan struct{}   // has an element for each call in flight
+	closeOnce sync.Once
 
 	mu   sync.Mutex
 	idle []idleConn // the most recently used is last
@@ -24,13 +25,13 @@ type idleConn struct {
 	expiry *time.Timer // closes conn
 }
 
-// take waits for a turn. The connection is nil if none is open.
-func (p *connPool) take(ctx context.Context) (*Conn, error) {
+// acquire waits for a permit. It returns an idle connection, or nil if the caller has to open one.
+func (p *connPool) acquire(ctx context.Context) (*Conn, error) {
 	if p.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
 	select {
-	case p.turns <- struct{}{}:
+	case p.permits <- struct{}{}:
 		return p.popIdle(), nil
 	case <-ctx.Done():
 	}
@@ -54,14 +55,14 @@ func (p *connPool) popIdle() *Conn {
 	return nil
 }
 
-// give ends a turn. conn is nil if the connection was closed.
-func (p *connPool) give(conn *Conn) {
+// release returns a permit and its connection. conn is nil if the connection was closed.
+func (p *connPool) release(conn *Conn) {
 	if conn != nil {
 		p.mu.Lock()
 		p.idle = append(p.idle, idleConn{conn, time.AfterFunc(IdleTimeout, conn.Close)})
 		p.mu.Unlock()
 	}
-	<-p.turns
+	<-p.permits
 }
 
 // closeIdle closes the connections that are not in use.
@@ -73,9 +74,9 @@ func (p *connPool) closeIdle() {
 
 // close waits for the calls in flight, which end with the Link, and closes all connections.
 func (p *connPool) close() {
-	p.closing.Do(func() {
-		for range cap(p.turns) {
-			p.turns <- struct{}{}
+	p.closeOnce.Do(func() {
+		for range cap(p.permits) {
+			p.permits <- struct{}{}
 		}
 		p.closeIdle()
 	})

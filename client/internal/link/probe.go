@@ -38,22 +38,22 @@ type leaderCheck struct {
 	reply atomic.Pointer[chan protocol.ErrorCode]
 }
 
-// confirms reports whether the node responds within quietLimit that it leads and has a quorum.
-func (q *leaderCheck) confirms(ctx context.Context) bool {
+// confirmLeader reports whether the node responds within responseTimeout that it leads and has a quorum.
+func (q *leaderCheck) confirmLeader(ctx context.Context) bool {
 	reply := make(chan protocol.ErrorCode, 1)
 	q.reply.Store(&reply)
 	q.send(LeaderProbe)
 	select {
 	case code := <-reply:
 		return code == protocol.CodeUnknownTopic
-	case <-time.After(quietLimit):
+	case <-time.After(responseTimeout):
 	case <-ctx.Done():
 	}
 	return false
 }
 
-// takes reports whether the payload of an ERR is the response to confirms, and passes it on if so.
-func (q *leaderCheck) takes(payload []byte) bool {
+// consumeResponse reports whether the payload of an ERR is the response to confirmLeader, and passes it on if so.
+func (q *leaderCheck) consumeResponse(payload []byte) bool {
 	reply := q.reply.Load()
 	var refusal protocol.ErrFrame
 	if reply == nil || refusal.Decode(payload) != nil || refusal.RequestOp != protocol.OpDeclare {

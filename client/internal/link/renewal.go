@@ -18,8 +18,8 @@ func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Dura
 		return nil, err
 	}
 	conn, err := ln.open(ctx, addr, timeout, []byte(token))
-	if errors.Is(err, protocol.CodeAuthFailed) && tokens.refused(token) { // its key may have been withdrawn
-		if token, err = tokens.next(ctx); err != nil {
+	if errors.Is(err, protocol.CodeAuthFailed) && tokens.onRefused(token) { // its key may have been withdrawn
+		if token, err = tokens.refresh(ctx); err != nil {
 			return nil, err
 		}
 		conn, err = ln.open(ctx, addr, timeout, []byte(token))
@@ -38,10 +38,10 @@ func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Dura
 	if err != nil {
 		return nil, err
 	}
-	if tokens.accepted(token, conn.loginEnds); !conn.loginEnds.IsZero() {
+	if tokens.onAccepted(token, conn.tokenExpiry); !conn.tokenExpiry.IsZero() {
 		ctx, stop := context.WithCancel(ln.ctx)
-		r := &renewal{conn: conn, cfg: &ln.cfg, stop: stop, responses: make(chan reauthResponse, 1)}
-		r.token, r.expires = token, conn.loginEnds
+		r := &tokenRenewal{conn: conn, cfg: &ln.cfg, stop: stop, responses: make(chan reauthResponse, 1)}
+		r.token, r.expires = token, conn.tokenExpiry
 		conn.renewal.Store(r)
 		ln.Go(func() { r.run(ctx) })
 	}
@@ -57,7 +57,7 @@ func isExpiredToken(err error) bool {
 func (c *Conn) announceRenewal() error {
 	sent := time.Now()
 	response := decodeReauth(c.RoundTrip(protocol.OpReauth, new(protocol.Reauth).AppendFrame(nil)))
-	c.loginEnds = sent.Add(response.lifetime)
+	c.tokenExpiry = sent.Add(response.lifetime)
 	return response.err
 }
 
@@ -74,9 +74,9 @@ func decodeReauth(result []byte, err error) reauthResponse {
 	return reauthResponse{time.Duration(m.LifetimeMs) * time.Millisecond, err}
 }
 
-// renewal keeps one connection's token current. It writes beside the connection's owner, which is safe because every
-// write consists of whole frames. The owner's reads pass the responses on.
-type renewal struct {
+// tokenRenewal keeps one connection's token current. It writes beside the connection's owner, which is safe because
+// every write consists of whole frames. The owner's reads pass the responses on.
+type tokenRenewal struct {
 	conn      *Conn
 	cfg       *Config
 	stop      context.CancelFunc
@@ -87,7 +87,7 @@ type renewal struct {
 }
 
 // run tries to renew whenever half of the remaining time has passed.
-func (r *renewal) run(ctx context.Context) {
+func (r *tokenRenewal) run(ctx context.Context) {
 	for failing := false; ctxtime.Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
 		err := r.renew(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
@@ -97,8 +97,8 @@ func (r *renewal) run(ctx context.Context) {
 	}
 }
 
-func (r *renewal) renew(ctx context.Context) error {
-	token, err := r.cfg.Tokens.next(ctx)
+func (r *tokenRenewal) renew(ctx context.Context) error {
+	token, err := r.cfg.Tokens.refresh(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -107,23 +107,24 @@ func (r *renewal) renew(ctx context.Context) error {
 	case token == r.token:
 		return nil
 	}
-	expires, err := r.send(ctx, token)
-	for i := 0; i < keysRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
+	expires, err := r.sendReauth(ctx, token)
+	for i := 0; i < maxKeyFetchRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
 		if err = ctxtime.Sleep(ctx, minRenewalPause); err == nil {
-			expires, err = r.send(ctx, token)
+			expires, err = r.sendReauth(ctx, token)
 		}
 	}
 	if err == nil {
 		r.token, r.expires = token, expires
-		r.cfg.Tokens.accepted(token, expires)
+		r.cfg.Tokens.onAccepted(token, expires)
 	} else if errors.Is(err, protocol.CodeAccessDenied) {
-		r.cfg.Tokens.refused(token)
+		r.cfg.Tokens.onRefused(token)
 	}
 	return err
 }
 
-// send counts the lifetime from the request, because the response may be read much later.
-func (r *renewal) send(ctx context.Context, token string) (expires time.Time, err error) {
+// sendReauth presents a new token and returns when it expires. It counts the lifetime from the request, because the
+// response may be read much later.
+func (r *tokenRenewal) sendReauth(ctx context.Context, token string) (expires time.Time, err error) {
 	sent := time.Now()
 	if _, err := r.conn.Write((&protocol.Reauth{Token: []byte(token)}).AppendFrame(nil)); err != nil {
 		r.stop() // the owner notices a broken connection itself
@@ -137,8 +138,8 @@ func (r *renewal) send(ctx context.Context, token string) (expires time.Time, er
 	}
 }
 
-// takes reports whether a frame is the response to REAUTH, and passes it on if so.
-func (r *renewal) takes(op protocol.Op, payload []byte) bool {
+// consumeResponse reports whether a frame is the response to REAUTH, and passes it on if so.
+func (r *tokenRenewal) consumeResponse(op protocol.Op, payload []byte) bool {
 	var ok protocol.OKFrame
 	var refusal protocol.ErrFrame
 	var response reauthResponse

@@ -10,15 +10,15 @@ import (
 func TestSearch_RestartsWhenOthersLeaveNothingToTry(t *testing.T) {
 	cfg := DefaultConfig()
 	n := &Nodes{addrs: []string{"a:1"}}
-	s := &search{nodes: n, cfg: &cfg}
-	s.failed("a:1", true, io.EOF)
-	s.failed("b:1", true, io.EOF)
+	s := &nodeSearch{nodes: n, cfg: &cfg}
+	s.recordFailure("a:1", true, io.EOF)
+	s.recordFailure("b:1", true, io.EOF)
 	n.Promote("c:1")
-	if addr := s.begin(); addr != "c:1" {
+	if addr := s.nextOrRestart(); addr != "c:1" {
 		t.Fatalf("%q is tried, the leader is c:1", addr)
 	}
 	n.Promote("b:1") // by the other search
-	if addr := s.begin(); addr != "b:1" {
+	if addr := s.nextOrRestart(); addr != "b:1" {
 		t.Errorf("%q is tried, the leader is b:1", addr)
 	}
 }

@@ -46,30 +46,30 @@ const urgentPause = time.Second
 // Run keeps s connected until ctx ends or reconnecting cannot help.
 func (ln *Link) Run(ctx context.Context, s Session) {
 	walk := ln.newSearch()
-	var out outage
+	var out outageLog
 	for {
-		addr := walk.begin()
-		conn, err := ln.Open(ctx, addr, walk.timeout())
+		addr := walk.nextOrRestart()
+		conn, err := ln.Open(ctx, addr, walk.attemptTimeout())
 		opened, worked := err == nil, false
 		if opened {
 			since := time.Now()
 			conn.Ready = func() {
 				if !worked {
 					worked = true
-					out.ends(ctx, ln.cfg.Logger, s, addr)
+					out.onConnect(ctx, ln.cfg.Logger, s, addr)
 				}
 			}
-			ln.scanner.conns.Store(conn, nil)
+			ln.scanner.sessionConns.Store(conn, nil)
 			stop := context.AfterFunc(ctx, conn.Close)
 			var progress bool
 			progress, err = s.Serve(ctx, conn)
 			stop()
 			conn.Close()
-			ln.scanner.conns.Delete(conn)
+			ln.scanner.sessionConns.Delete(conn)
 			if progress || time.Since(since) > ln.cfg.BackoffMax {
-				walk.succeeded()
-			} else if time.Since(since) > minAttempt {
-				walk.unlisted.since = nil // the node may have led an idle session meanwhile
+				walk.recordSuccess()
+			} else if time.Since(since) > minAttemptTimeout {
+				walk.unlisted.firstNamedAt = nil // the node may have led an idle session meanwhile
 			}
 		}
 		if r, ok := s.(Relocating); ok && opened {
@@ -94,11 +94,11 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 			s.Ended(end)
 			return
 		}
-		walk.failed(addr, opened, err)
+		walk.recordFailure(addr, opened, err)
 		if worked {
-			out.begins(ctx, ln.cfg.Logger, s, addr, err)
+			out.onDisconnect(ctx, ln.cfg.Logger, s, addr, err)
 		} else {
-			out.continues(ctx, ln.cfg.Logger, s, err)
+			out.onFailedAttempt(ctx, ln.cfg.Logger, s, err)
 		}
 		if walk.next() != "" {
 			continue
@@ -107,20 +107,20 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 			s.Ended(end)
 			return
 		}
-		pause := walk.pause()
+		pause := walk.nextPause()
 		if pause > urgentPause && s.Urgent() {
 			pause = urgentPause*3/4 + rand.N(urgentPause/4)
 		}
-		if end := ln.rest(ctx, s, pause, err); end != nil {
+		if end := ln.waitToReconnect(ctx, s, pause, err); end != nil {
 			s.Ended(end)
 			return
 		}
 	}
 }
 
-// rest waits for pause. That may outlast the session's deadlines, so it calls Down every tick. An error ends the
-// session.
-func (ln *Link) rest(ctx context.Context, s Session, pause time.Duration, cause error) error {
+// waitToReconnect waits for pause. That may outlast the session's deadlines, so it calls Down every tick. An error ends
+// the session.
+func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)
 		if ctxtime.Sleep(ctx, min(left, ln.cfg.Tick)) != nil {

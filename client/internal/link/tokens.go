@@ -20,24 +20,24 @@ const (
 
 // Tokens shares the tokens of an application's source among all connections of a client.
 type Tokens struct {
-	source  func(context.Context) (string, error)
-	calling chan struct{} // full during a call of source
-	file    string        // the file that source reads, or ""
+	source     func(context.Context) (string, error)
+	sourceLock chan struct{} // full during a call of source
+	file       string        // the file that source reads, or ""
 
-	mu       sync.Mutex
-	latest   string
-	expires  time.Time     // of latest, once a node has accepted it
-	reuse    time.Time     // until when the result of the last call stands
-	err      error         // of the last call
-	pause    time.Duration // grows with each failed call or refused token
-	rejected bool          // the result of the last call was refused
-	proven   string        // the newest token that was accepted, or ""
-	reported string        // the last token for which fallback has logged a refusal
+	mu           sync.Mutex
+	latest       string
+	expires      time.Time     // of latest, once a node has accepted it
+	cachedUntil  time.Time     // the result of the last call is reused until then
+	err          error         // of the last call
+	pause        time.Duration // grows with each failed call or refused token
+	rejected     bool          // the result of the last call was refused
+	lastAccepted string        // the newest token that was accepted, or ""
+	lastLogged   string        // the last token for which fallback has logged a refusal
 }
 
 // NewTokens returns the Tokens of a source.
 func NewTokens(source func(context.Context) (string, error)) *Tokens {
-	return &Tokens{source: source, calling: make(chan struct{}, 1)}
+	return &Tokens{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
 // NewFileTokens returns the Tokens of a file. Any part of a token looks like a token, so only the broker can tell that
@@ -56,29 +56,29 @@ func (t *Tokens) forConnect(ctx context.Context) (string, error) {
 	if time.Until(expires) > time.Second {
 		return latest, nil
 	}
-	token, err := t.next(ctx)
+	token, err := t.refresh(ctx)
 	if err != nil && latest != "" && expires.IsZero() { // it is not known to expire
 		return latest, nil
 	}
 	return token, err
 }
 
-// next calls the source, unless its last result still stands.
-func (t *Tokens) next(ctx context.Context) (string, error) {
+// refresh calls the source, unless its last result is still cached.
+func (t *Tokens) refresh(ctx context.Context) (string, error) {
 	select {
-	case t.calling <- struct{}{}:
-		defer func() { <-t.calling }()
+	case t.sourceLock <- struct{}{}:
+		defer func() { <-t.sourceLock }()
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
 	t.mu.Lock()
-	token, reuse, err := t.latest, t.reuse, t.err
+	token, reuse, err := t.latest, t.cachedUntil, t.err
 	t.mu.Unlock()
 	if time.Now().Before(reuse) {
 		return token, err
 	}
-	if token, err = t.call(ctx); ctx.Err() != nil {
-		return "", ctx.Err() // the source is not to blame
+	if token, err = t.callSource(ctx); ctx.Err() != nil {
+		return "", ctx.Err() // this does not count as a failure of the source
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,12 +86,12 @@ func (t *Tokens) next(ctx context.Context) (string, error) {
 	if err != nil {
 		t.backOff()
 	} else if token != t.latest {
-		t.latest, t.expires, t.reuse = token, time.Time{}, time.Now().Add(minRenewalPause)
+		t.latest, t.expires, t.cachedUntil = token, time.Time{}, time.Now().Add(minRenewalPause)
 	}
 	return token, err
 }
 
-func (t *Tokens) call(ctx context.Context) (string, error) {
+func (t *Tokens) callSource(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	switch token, err := t.source(ctx); {
@@ -106,27 +106,27 @@ func (t *Tokens) call(ctx context.Context) (string, error) {
 	}
 }
 
-// backOff requires mu.
+// backOff delays the next call of the source, and doubles the pause. The caller holds mu.
 func (t *Tokens) backOff() {
-	t.reuse = time.Now().Add(t.pause)
+	t.cachedUntil = time.Now().Add(t.pause)
 	t.pause = min(max(2*t.pause, minRenewalPause), maxSourcePause)
 }
 
-// accepted notes that a node has accepted a token. expires is zero for a static token.
-func (t *Tokens) accepted(token string, expires time.Time) {
+// onAccepted notes that a node has accepted a token. expires is zero for a static token.
+func (t *Tokens) onAccepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.proven != t.latest {
-		t.proven = token
+	if t.lastAccepted != t.latest {
+		t.lastAccepted = token
 	}
 	if token == t.latest && t.expires.IsZero() {
-		t.expires, t.reuse = expires, time.Now().Add(max(time.Until(expires)/2, 0))
+		t.expires, t.cachedUntil = expires, time.Now().Add(max(time.Until(expires)/2, 0))
 		t.pause, t.rejected = 0, false
 	}
 }
 
-// refused notes that a node has refused a token, and reports whether any was accepted before.
-func (t *Tokens) refused(token string) (loggedIn bool) {
+// onRefused notes that a node has refused a token, and reports whether any was accepted before.
+func (t *Tokens) onRefused(token string) (loggedIn bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if token == t.latest && !t.rejected {
@@ -134,21 +134,21 @@ func (t *Tokens) refused(token string) (loggedIn bool) {
 		t.backOff()
 	}
 	if t.file != "" {
-		t.reuse = time.Time{} // it may have been corrected just now, and reading it costs nobody else anything
+		t.cachedUntil = time.Time{} // the file may have been corrected, and is cheap to read
 	}
-	return t.proven != ""
+	return t.lastAccepted != ""
 }
 
 // fallback returns the token to try in place of a refused one, or "".
 func (t *Tokens) fallback(refused string, log *slog.Logger) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.file == "" || refused == t.proven {
+	if t.file == "" || refused == t.lastAccepted {
 		return ""
 	}
-	if refused != t.reported {
-		t.reported = refused
+	if refused != t.lastLogged {
+		t.lastLogged = refused
 		log.Warn("the broker refuses the new token; using the previous one until the file is corrected", "file", t.file)
 	}
-	return t.proven
+	return t.lastAccepted
 }
