@@ -8,11 +8,25 @@ import (
 
 func checkIfHeaders(file *ast.File) (found []finding) {
 	for n := range ast.Preorder(file) {
-		if statement, ok := n.(*ast.IfStmt); ok && assignsField(statement.Init) {
+		statement, ok := n.(*ast.IfStmt)
+		switch {
+		case !ok:
+		case assignsField(statement.Init):
 			found = append(found, finding{n.Pos(), "an if header changes a field: write two statements"})
+		case isBareCall(statement.Init):
+			found = append(found, finding{n.Pos(), "an if header hides a call: write two statements"})
 		}
 	}
 	return found
+}
+
+func isBareCall(s ast.Stmt) bool {
+	statement, ok := s.(*ast.ExprStmt)
+	if !ok {
+		return false
+	}
+	_, ok = statement.X.(*ast.CallExpr)
+	return ok
 }
 
 func assignsField(s ast.Stmt) bool {
@@ -50,6 +64,9 @@ func TestIfHeaders_PlantedFaultsAreFound(t *testing.T) {
 		"go func() { if a.b++; ok {} }()": 1,
 		"if x := a.b; ok { a.b = x }":     0,
 		"if x[a.b] = 1; ok {}":            0,
+		"if a.f(); ok {}":                 1,
+		"if err := f(); ok {}":            0,
+		"if f() {}":                       0,
 		"if n++; ok {}":                   0,
 	} {
 		wantProblems(t, "engine/a.go", body, want)

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -26,7 +27,7 @@ func check(t *testing.T, path string, source []byte) (problems []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range append(checkIfHeaders(file), checkWording(path, file)...) {
+	for _, f := range slices.Concat(checkIfHeaders(file), checkMixedOperators(file), checkWording(path, file)) {
 		problems = append(problems, fmt.Sprintf("%v: %s", positions.Position(f.at), f.problem))
 	}
 	return problems
