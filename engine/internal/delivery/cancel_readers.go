@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// quorumPollInterval is how often a reader that holdIfMarksInDoubt has stopped checks again.
+// quorumPollInterval is how often a reader that holdWithoutLeaderLease has stopped checks again.
 const quorumPollInterval = 100 * time.Millisecond
 
 // markOf returns whether a message of the reader's partition is cancelled.
@@ -24,6 +24,12 @@ func (rd *groupReader) holdIfMarksInDoubt() bool {
 	if key := d.jobs.marks.keyOf(rd.part, 0); d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) == 0 {
 		return false
 	}
+	return rd.holdWithoutLeaderLease()
+}
+
+// holdWithoutLeaderLease reports whether another node may lead by now, and then schedules a wake-up.
+func (rd *groupReader) holdWithoutLeaderLease() bool {
+	d := rd.loop
 	if d.s.state.Frozen == "" && !d.s.cfg.Replica.leaseHasEnded() {
 		return false
 	}
