@@ -84,9 +84,20 @@ func leaderMetrics(t *testing.T) (text string) {
 	})
 	r.publish(c, "t", "m", 1, 100)
 	r.commitKafkaOffset("t")
+	r.do("join a work queue with a limit", func(ctx context.Context) error {
+		limited := client.GroupOptions{Settings: []byte(`{"shared":true,"max_rate_per_minute":1}`)}
+		if _, err := c.DeclareGroup(ctx, "t", "jobs", limited); err != nil {
+			return err
+		}
+		worker, err := c.NewConsumer(ctx, "t", "jobs", client.ConsumerOptions{})
+		if err == nil {
+			t.Cleanup(func() { _ = worker.Close(context.Background()) })
+		}
+		return err
+	})
 	leader := r.Leader()
 	for _, late := range []string{
-		"mortarmq_topic_retention_wait_seconds", "mortarmq_group_stalled{",
+		"mortarmq_topic_retention_wait_seconds", "mortarmq_group_stalled{", "mortarmq_group_limited{",
 		"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full",
 	} {
 		text = r.awaitRoute(leader, "/metrics", 200, late)
