@@ -88,7 +88,7 @@ func (h *host) awaitShrunk(ctx context.Context, most int64) error {
 		time.Sleep(removalPoll)
 		before := size
 		size = h.storedBytes()
-		if size <= most && size >= before || ctx.Err() != nil {
+		if (size <= most && size >= before) || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -16,7 +16,7 @@ func TestDeployed_CountsOnlyTheTimedPart(t *testing.T) {
 	cfg.Checkpoint = func(samples []Sample) { saved = append(saved, len(samples)) }
 	want := map[string]uint64{steadyRow: 100, groupsRow: 2 * 50, steadyNeighborRow: 10} // in 20 ms
 	for _, s := range checkVersus(t, cfg) {
-		if s.Messages != want[s.Variant] || p50(&s) <= 0 || s.Variant != steadyNeighborRow && cpu(&s) <= 0 {
+		if s.Messages != want[s.Variant] || p50(&s) <= 0 || (s.Variant != steadyNeighborRow && cpu(&s) <= 0) {
 			t.Errorf("%s, %s: %d messages, want %d: %s", s.Variant, s.System, s.Messages, want[s.Variant], s.brief())
 		}
 	}

@@ -95,7 +95,8 @@ func (t *goTopic) timeFinds(ctx context.Context, count, finds uint64) (float64, 
 		if err != nil {
 			return 0, err
 		}
-		if record(latency, now()-began); len(res.Messages) != 1 || res.Continue != "" {
+		record(latency, now()-began)
+		if len(res.Messages) != 1 || res.Continue != "" {
 			return 0, fmt.Errorf("found %d messages with the key %s, expected 1", len(res.Messages), key)
 		}
 	}

@@ -64,7 +64,8 @@ func publishWith(via func(*runner, *goTopic) load.Library, adjust func(*load.Job
 		}
 		defer t.close()
 		job, sh := t.job(s), shape{1, batchWindow, fewPartitions}
-		if adjust(&job); job.Kind == load.Single {
+		adjust(&job)
+		if job.Kind == load.Single {
 			sh.window = 1
 		}
 		g, err := via(r, t).Open(ctx, job)

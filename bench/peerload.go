@@ -325,7 +325,7 @@ func (c *peerConsumer) Run(ctx context.Context) error {
 	defer stop()
 	c.out = c.w.Open(c.out)
 	silent := now()
-	for !c.total.complete() || c.answers && c.dueHead < len(c.due) {
+	for !c.total.complete() || (c.answers && c.dueHead < len(c.due)) {
 		if len(c.out) > 0 {
 			if _, err := conn.Write(c.out); err != nil {
 				return c.failed(err)

@@ -280,7 +280,7 @@ func (p *Publisher) answer(op protocol.Op, payload []byte, i uint64) (bool, erro
 			return false, err
 		}
 		// Behind a refused publish those that were already on their way get SEQ_GAP.
-		if f.Code == protocol.CodeSeqGap && len(p.failed) > 0 || f.Code.Retriable() {
+		if (f.Code == protocol.CodeSeqGap && len(p.failed) > 0) || f.Code.Retriable() {
 			p.failed = append(p.failed, i)
 			p.retried++
 			return false, nil

@@ -232,7 +232,7 @@ func rotated(cases []benchCase) []benchCase {
 
 // comparedWith says whether systems take turns in the two cases. Clusters do so after all their cases: starting one takes long.
 func (c *benchCase) comparedWith(other *benchCase) bool {
-	return c.workload == other.workload && (c.workload == "cluster" || c.variant == other.variant && c.size == other.size)
+	return c.workload == other.workload && (c.workload == "cluster" || (c.variant == other.variant && c.size == other.size))
 }
 
 func (r *runner) runCase(ctx context.Context, c *benchCase, s *Sample) error {

@@ -79,7 +79,7 @@ func (c *comparison) table(list []*group) benchreport.Table {
 	t := benchreport.Table{Title: c.title, Columns: []string{"Load", "", c.ours, c.theirs, "Ratio (95%)", ""}}
 	eachResult(list, func(r *row, ours *group) {
 		theirs := find(list, Versus, r.name, c.against[ours.system], 0)
-		if theirs == nil || theirs.system == floorName && r.job.Kind == load.Deliver { // the floor delivers nothing
+		if theirs == nil || (theirs.system == floorName && r.job.Kind == load.Deliver) { // the floor delivers nothing
 			return
 		}
 		label := r.title
@@ -113,7 +113,7 @@ const overloadedText = "overloaded"
 // qualify withholds a lead that rests on an overloaded or cold system. It excuses no loss.
 func qualify(verdict string, ours, theirs *group) string {
 	switch {
-	case verdict == worse || ours.overloaded() && !theirs.overloaded():
+	case verdict == worse || (ours.overloaded() && !theirs.overloaded()):
 		return worse
 	case theirs.overloaded():
 		return overloadedText

@@ -113,7 +113,7 @@ func (c *Config) steps() (steps []step) {
 		t, planned := p[r.name]
 		selected := slices.Contains(v.Rows, r.name)
 		if len(v.Rows) == 0 {
-			selected = planned || len(v.Systems) > 0 && !r.extra
+			selected = planned || (len(v.Systems) > 0 && !r.extra)
 		}
 		if !planned {
 			t = turns{5, 2 * time.Second, r.systems}
@@ -143,7 +143,7 @@ func (c *Config) entrants(r *row, defaults []string) []string {
 		if len(v.Systems) > 0 {
 			return !slices.Contains(v.Systems, name)
 		}
-		return !slices.Contains(defaults, name) || isJavaBroker(name) && !slices.Contains(v.Peers, name)
+		return !slices.Contains(defaults, name) || (isJavaBroker(name) && !slices.Contains(v.Peers, name))
 	})
 }
 

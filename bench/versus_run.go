@@ -72,8 +72,8 @@ func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 // beyondSaturation reports whether mortard was overloaded by a lower rate, or is slower than this one even in batches.
 func beyondSaturation(list []*group, rate float64) bool {
 	return slices.ContainsFunc(list, func(g *group) bool {
-		return g.system == mortardName && g.overloaded() ||
-			g.system == batchSystem && g.variant == largeRow && g.spread(msgsPerSec).median < rate
+		return (g.system == mortardName && g.overloaded()) ||
+			(g.system == batchSystem && g.variant == largeRow && g.spread(msgsPerSec).median < rate)
 	})
 }
 

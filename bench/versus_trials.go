@@ -121,7 +121,7 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 	}
 	s.setResult(res)
 	s.CPUSecondsPerMillion = used.Seconds() / float64(res.Messages) * 1e6
-	s.Overloaded = s.Overloaded || e.row.deployed && job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent
+	s.Overloaded = s.Overloaded || (e.row.deployed && job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent)
 	return nil
 }
 

@@ -125,7 +125,7 @@ func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit ti
 	var windows []window
 	e.warmup = warmup{unsteady: true}
 	// A short limit stretches, so that there are enough windows to judge.
-	for began := time.Now(); e.warmup.took < limit || len(windows) < 2*steadyWindows && e.warmup.took < 2*limit; {
+	for began := time.Now(); e.warmup.took < limit || (len(windows) < 2*steadyWindows && e.warmup.took < 2*limit); {
 		w, err := e.window(ctx, trial)
 		if err != nil {
 			return err

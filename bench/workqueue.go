@@ -84,7 +84,8 @@ func drainShared(jobs uint64, jobTime time.Duration, credit int, order queueOrde
 		running, stop := load.Watch(ctx, &done)
 		defer stop()
 		work := func(context.Context, *client.Message) error { //nolint:unparam // a client.Handler
-			if time.Sleep(jobTime); done.Add(1) == jobs {
+			time.Sleep(jobTime)
+			if done.Add(1) == jobs {
 				stop()
 			}
 			return nil

@@ -81,7 +81,8 @@ func (w *batchWorker) claimBatch(l *lane) *lane {
 				break
 			}
 		}
-		if l.queue.Take(); m.Active() && m.expiredSeqs != nil {
+		l.queue.Take()
+		if m.Active() && m.expiredSeqs != nil {
 			mb.splitFront(l, m, nil)
 			continue
 		}
@@ -110,7 +111,8 @@ func (w *batchWorker) handleBatch(l *lane) {
 	mb := w.mb
 	scope, outcome := mb.handlerContext(w.handlerCtx, l.part), new(batchOutcome)
 	var err error
-	if w.decode(outcome); len(w.messages) > 0 {
+	w.decode(outcome)
+	if len(w.messages) > 0 {
 		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), outcome}
 		err = callHandler(scope, w.handler, b)
 	}
@@ -185,7 +187,8 @@ func (w *batchWorker) ackAll() {
 	}
 	w.ack(list)
 	for _, m := range list {
-		if poisonContent(m); m.run != nil {
+		poisonContent(m)
+		if m.run != nil {
 			m.run.Release()
 			m.run, runs = nil, true
 		}
@@ -299,7 +302,8 @@ func poisonContent(m *Message) {
 			}
 		}
 	}
-	if fill(m.Key, m.Value); m.run != nil {
+	fill(m.Key, m.Value)
+	if m.run != nil {
 		for s := m.run.Scanner(); s.Next(); {
 			fill(s.Key, s.Value)
 		}

@@ -294,7 +294,7 @@ func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
 	r.deliver(runFrame(4, 3, 1))
 	b, ackedFirst := r.broker, false
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		ackedFirst = ackedFirst || op == protocol.OpControlAck && len(b.v2.ranges) == 1
+		ackedFirst = ackedFirst || (op == protocol.OpControlAck && len(b.v2.ranges) == 1)
 		return protocol.AppendErr(nil, protocol.CodeUnknownGroup, op, ""), op == protocol.OpDeclare, false
 	})
 	b.inspect(func() {
@@ -436,7 +436,8 @@ func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 		}
 		first.cancelled.Store(true)
 		in.offer(new(lane))
-		if synctest.Wait(); len(got) != 2 {
+		synctest.Wait()
+		if len(got) != 2 {
 			t.Error("the second waiter still sleeps although a lane is ready")
 		}
 	})

@@ -102,7 +102,7 @@ func (k *Consumer) handleClaimed(ctx, working context.Context, h Handler, l *lan
 // isInterruption reports whether a handler's error comes from the end of Run or a revocation, and so costs no attempt.
 func isInterruption(run, scope context.Context, err error) bool {
 	stopped := run.Err()
-	return stopped != nil && errors.Is(err, stopped) || failedByRevocation(scope, err)
+	return (stopped != nil && errors.Is(err, stopped)) || failedByRevocation(scope, err)
 }
 
 func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m T) (err error) {
@@ -215,7 +215,8 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 				n++
 			}
 		}
-		if mb.releaseLane(l, rest); mb.dispatch.shared {
+		mb.releaseLane(l, rest)
+		if mb.dispatch.shared {
 			handed = n
 		}
 		clear(into[n:taken])

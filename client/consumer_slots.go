@@ -197,7 +197,7 @@ func (t *slotShare) creditWindow() (count int, stopped bool) {
 		reserved = len(s.reservations)
 	}
 	t.watchSurplus()
-	stopped = s.closed || s.limit == 0 || s.everStreamed && s.capacity() == 0
+	stopped = s.closed || s.limit == 0 || (s.everStreamed && s.capacity() == 0)
 	return max(s.capacity()-(s.used-t.usedSlots)-reserved, 0), stopped
 }
 

@@ -12,10 +12,12 @@ func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 		u.onDeliveryEnded(seq+1, false)
 	}
 	u.floorValidUpTo = math.MaxUint64
-	if u.applyAckFloor(last - 1); !u.nonEmpty() {
+	u.applyAckFloor(last - 1)
+	if !u.nonEmpty() {
 		t.Error("a message above the floor was forgotten")
 	}
-	if u.applyAckFloor(last); u.nonEmpty() {
+	u.applyAckFloor(last)
+	if u.nonEmpty() {
 		t.Error("messages remain below the floor")
 	}
 }
@@ -23,7 +25,8 @@ func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 func TestUnsettled_IgnoresAFloorFromBeforeAReset(t *testing.T) {
 	u := unsettledSet{highest: 100, floorValidUpTo: math.MaxUint64}
 	u.onDelivered(5, 5)
-	if u.applyAckFloor(100); !u.nonEmpty() {
+	u.applyAckFloor(100)
+	if !u.nonEmpty() {
 		t.Error("a message that arrived after the floor was requested was forgotten")
 	}
 }

@@ -162,7 +162,7 @@ func (f *finder) setContinueToken() {
 // reachedLimit reports whether the call has reached one of its limits.
 func (f *finder) reachedLimit() bool {
 	return len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes ||
-		f.opts.MaxTime > 0 && !f.startedAt.IsZero() && time.Since(f.startedAt) >= f.opts.MaxTime
+		(f.opts.MaxTime > 0 && !f.startedAt.IsZero() && time.Since(f.startedAt) >= f.opts.MaxTime)
 }
 
 // ceilMs returns the first Unix millisecond that is not before t, at least 1, or 0 for the zero time.

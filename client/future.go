@@ -189,7 +189,8 @@ func (c *completion) deliver() {
 	for i := range *c.targets {
 		from := &(*c.targets)[i]
 		c.future, c.callback, c.result.Tag = from.future, from.callback, from.tag
-		if c.deliverOne(); c.result.Sequence != 0 {
+		c.deliverOne()
+		if c.result.Sequence != 0 {
 			c.result.Sequence++
 		}
 	}

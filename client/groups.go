@@ -134,7 +134,7 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	}
 	moves := make([]ResetReport, len(r.Positions))
 	for i, p := range r.Positions {
-		p.Uncounted = p.Uncounted || counts && !r.Counted && p.To > p.From
+		p.Uncounted = p.Uncounted || (counts && !r.Counted && p.To > p.From)
 		moves[i] = ResetReport(p)
 	}
 	return moves, nil

@@ -53,7 +53,8 @@ func TestConsumer_SendsNothingAfterLeave(t *testing.T) {
 			_ = m.Ack() // as an application does that is slow to notice
 		}
 		waitTicks(k, 4)
-		if k.sole().mu.Lock(); !k.sole().sub.connected {
+		k.sole().mu.Lock()
+		if !k.sole().sub.connected {
 			t.Error("the connection was given up")
 		}
 		k.sole().mu.Unlock()
@@ -180,7 +181,7 @@ func TestConsumer_CloseReportsUncommittedAcks(t *testing.T) {
 	}
 	gone := false
 	downFromAck := func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		gone = gone || op == protocol.OpAck && !isProgress(payload)
+		gone = gone || (op == protocol.OpAck && !isProgress(payload))
 		return nil, gone, gone
 	}
 	for name, c := range map[string]struct {
@@ -260,7 +261,7 @@ func TestConsumer_CloseTellsOfAcksThatWereLostBeforeItReconnected(t *testing.T) 
 					_ = receive(t, k, 1)[0].Ack()
 				}
 				err := k.Close(testContext(t))
-				if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), "not confirmed 1 ACKs") {
+				if !errors.Is(err, c.want) || (err != nil && !strings.Contains(err.Error(), "not confirmed 1 ACKs")) {
 					t.Errorf("%v, want %v", err, c.want)
 				}
 			})

@@ -112,7 +112,7 @@ func (mb *member) ack(m *Message) {
 	mb.acks.bufferAck(m, m.count(), mb.tick-m.renewedAt, mb.credit.hasWideWindow())
 	// At a slower pace, ACKs are sent together with their credit. The ACK of a partition's only unfinished message is
 	// not delayed, because an ordered group may be waiting for it.
-	if mb.credit.choosePace(m.part, m.count()) == paceMessage || m.extraCount == 0 && m.part.head == m.part.tail {
+	if mb.credit.choosePace(m.part, m.count()) == paceMessage || (m.extraCount == 0 && m.part.head == m.part.tail) {
 		mb.sub.out.RequestFill()
 	}
 }

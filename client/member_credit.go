@@ -233,7 +233,7 @@ func (a *creditAccount) flush() {
 			a.resizeWindow(count)
 		}
 	}
-	if a.slotShare != nil && !a.fitWindowToSlots() || a.sub.acks.retryingCount >= a.windowCount {
+	if (a.slotShare != nil && !a.fitWindowToSlots()) || a.sub.acks.retryingCount >= a.windowCount {
 		return
 	}
 	limit := maxAcksInFlight

@@ -77,7 +77,7 @@ func (mb *member) checkUnsettled() {
 	}
 	for _, part := range mb.parts {
 		u := &part.unsettled
-		mb.fetchingFloors = mb.fetchingFloors || part.owned && u.needsFloor && u.nonEmpty()
+		mb.fetchingFloors = mb.fetchingFloors || (part.owned && u.needsFloor && u.nonEmpty())
 		u.needsFloor, u.floorValidUpTo = false, math.MaxUint64
 	}
 	if mb.fetchingFloors {

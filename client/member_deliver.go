@@ -185,7 +185,8 @@ func (mb *member) endWithoutCredit(m *Message, done bool) {
 	mb.detachment.onDeliveryEnded(m)
 	mb.gateway.onDeliveryEnded(m)
 	if mb.resume.isCarriedOver(m) {
-		if delete(mb.resume.carriedOver, m); mb.sub.connected {
+		delete(mb.resume.carriedOver, m)
+		if mb.sub.connected {
 			mb.credit.flushSoon() // its slot joins the window
 		}
 	}

@@ -241,7 +241,8 @@ func (d *detachment) onRefusal(l *link.Conn, refusal *Error) {
 	c.link.Go(func() {
 		defer d.checkingIsolation.Store(false)
 		if at, err := c.openReadLink(c.ctx, l.Addr, d.mb.topic.Name); err == nil {
-			if at.Close(); at.role == protocol.NodeIsolated {
+			at.Close()
+			if at.role == protocol.NodeIsolated {
 				l.Abort(refusal)
 			}
 		}

@@ -149,7 +149,8 @@ func (h *gatewayState) startReleasing() {
 // afterFrames is called after each batch of received frames. It reports their memory, and continues or ends the release
 // of queued messages.
 func (h *gatewayState) afterFrames() {
-	if h.reportMemory(); h == nil || !h.releasingQueued {
+	h.reportMemory()
+	if h == nil || !h.releasingQueued {
 		return
 	}
 	for _, part := range h.parts {

@@ -29,7 +29,7 @@ func (mb *member) detectHungHandler() *Message {
 // suspendIfHung leaves the group if a handler of the Consumer hangs, so that other members get the partitions.
 func (mb *member) suspendIfHung() {
 	m := mb.detectHungHandler()
-	if mb.sub.leaveSent || m == nil && !mb.dispatch.inbox.hasHungHandler() {
+	if mb.sub.leaveSent || (m == nil && !mb.dispatch.inbox.hasHungHandler()) {
 		return
 	}
 	if m != nil {

@@ -96,7 +96,7 @@ func (mb *member) onExpired(a *ackRequest) {
 	if m != nil && m.leasedWith(a.m) {
 		mb.expireSequence(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
 	}
-	if a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.length/3 || mb.opts.Broadcast && !a.retried {
+	if (a.flags&protocol.AckFlagProgress != 0 && a.heldTicks >= mb.lease.length/3) || (mb.opts.Broadcast && !a.retried) {
 		mb.lease.shortenAfterExpiry(a.heldTicks)
 		return
 	}

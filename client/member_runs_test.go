@@ -234,7 +234,8 @@ func TestRun_AcknowledgesExactlyTheSuccessesOfABacklog(t *testing.T) {
 			}
 			return nil
 		})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			t.Fatal(err)
 		}
 		acked := slices.Concat(sequences(1, 39), sequences(41, 39), sequences(81, 1920), sequences(2011, 40))

@@ -141,7 +141,7 @@ func (p *prefetcher) takeLeased(m *protocol.MsgRef) (pieces []prefetchedRecord, 
 func (p *prefetcher) nextFetch(busy func(*assignedPartition) bool) (r *referral, maxBytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropReferrals(func(r *referral) bool { return r.part.revokedEpoch >= r.epoch || r.ended && r.runs.Len() == 0 })
+	p.dropReferrals(func(r *referral) bool { return r.part.revokedEpoch >= r.epoch || (r.ended && r.runs.Len() == 0) })
 	for range p.referrals {
 		p.roundRobin++
 		switch r := p.referrals[p.roundRobin%len(p.referrals)]; {

@@ -196,7 +196,7 @@ func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (fi
 	total := 0
 	for s.Reset(records); r.memory < maxDecodedBytes; {
 		p := prefetchedRecord{run: s.NextRun()}
-		if p.run == nil && !s.Next() || r.count+p.count() > protocol.MaxBatchCount {
+		if (p.run == nil && !s.Next()) || r.count+p.count() > protocol.MaxBatchCount {
 			break
 		}
 		if r.count == 0 && s.Sequence < r.first {

@@ -221,7 +221,7 @@ func fallbackSession(sessions []*producerSession, now time.Duration) *producerSe
 	best := sessions[0]
 	for _, s := range sessions[1:] {
 		since, bestSince := s.share.health.downSince(now), best.share.health.downSince(now)
-		if s.endErr == nil && (best.endErr != nil || since > bestSince || since == bestSince && s.cost(now) < best.cost(now)) {
+		if s.endErr == nil && (best.endErr != nil || since > bestSince || (since == bestSince && s.cost(now) < best.cost(now))) {
 			best = s
 		}
 	}
@@ -233,6 +233,6 @@ func (s *producerSession) cost(now time.Duration) float64 { return s.share.healt
 // hasCapacity reports whether some partition of the session is within the limits for a message of size bytes.
 func (s *producerSession) hasCapacity(size int) bool {
 	n := len(s.ownParts)
-	return s.backlog == 0 || s.backlog < maxPublishes && !s.batcher.fillsWindows(s.backlog, s.bytes, n) &&
-		s.bytes+size <= s.opts.MaxBufferedBytes
+	return s.backlog == 0 || (s.backlog < maxPublishes && !s.batcher.fillsWindows(s.backlog, s.bytes, n) &&
+		s.bytes+size <= s.opts.MaxBufferedBytes)
 }

@@ -43,7 +43,7 @@ const windowBytes = 2 << 20
 
 // fillsWindows reports whether count messages with a total of size bytes fill n windows.
 func (b *batcher) fillsWindows(count, size, n int) bool {
-	return count >= n*b.window || b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes
+	return count >= n*b.window || (b.limitsBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes)
 }
 
 // windowFull reports whether part's pending messages fill n windows.
@@ -71,7 +71,7 @@ func (s *producerSession) selectFraming(l *link.Conn) {
 // because a PUB would shrink it; see canSend.
 func (b *batcher) sendsSingly(part *partition, count int) bool {
 	return b.framing != batchFraming ||
-		count == 1 && (b.window <= protocol.ProducerWindow || b.limitsBytes && part.inflight < protocol.ProducerWindow)
+		(count == 1 && (b.window <= protocol.ProducerWindow || (b.limitsBytes && part.inflight < protocol.ProducerWindow)))
 }
 
 // canSend reports whether count more messages of part may be sent now, so that the broker would still recognize any
@@ -82,7 +82,7 @@ func (b *batcher) canSend(part *partition, count int) bool {
 		window = min(window, protocol.ProducerWindow)
 	}
 	return b.framing != noConnection && !part.retrying &&
-		(part.inflight == 0 || part.inflight+count <= window && part.inflightFrames < protocol.ProducerWindow)
+		(part.inflight == 0 || (part.inflight+count <= window && part.inflightFrames < protocol.ProducerWindow))
 }
 
 // accept queues m after the other messages of its partition.
@@ -148,7 +148,7 @@ func (b *batcher) sendableDraft(part *partition) *draftBatch {
 		return nil
 	}
 	d := *part.drafts.Front()
-	if d.compressing || !b.canSend(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
+	if d.compressing || !b.canSend(part, d.builder.Count()) || (d.needsBatch && b.framing == singlesOnly) {
 		return nil
 	}
 	return d

@@ -80,7 +80,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 				r, err := results[i/200].At(i % 200)
 				want[r.Partition] = append(want[r.Partition], string(m.Value))
 				if err != nil || r.Tag != m.Tag || r.Sequence != uint64(len(want[r.Partition])) ||
-					m.Key != nil && r.Partition != protocol.Route(m.Key, 3) {
+					(m.Key != nil && r.Partition != protocol.Route(m.Key, 3)) {
 					t.Fatalf("record %d: %+v, %v", i, r, err)
 				}
 			}

@@ -104,7 +104,7 @@ func (s *producerSession) nextPartition() *partition {
 
 // shouldAvoid reports whether messages without a key should go to another partition.
 func (part *partition) shouldAvoid() bool {
-	return part.retrying || !part.internalErrorAt.IsZero() && time.Since(part.internalErrorAt) <= avoidPartitionFor
+	return part.retrying || (!part.internalErrorAt.IsZero() && time.Since(part.internalErrorAt) <= avoidPartitionFor)
 }
 
 // takeTurn returns the partition whose turn it is.

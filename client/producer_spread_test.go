@@ -86,7 +86,7 @@ func TestSpreadProducer_GrowthTakesKeylessMessagesAndMovesNoKey(t *testing.T) {
 		seen := map[uint16]bool{}
 		await.True(t, "every partition has a keyless message", func() bool {
 			seen[sendTo(t, p, nil, "keyless")] = true
-			return opts.Route != nil || len(seen) == 5 && len(groups[2].stored(groups[2].log, 1)) > 0
+			return opts.Route != nil || (len(seen) == 5 && len(groups[2].stored(groups[2].log, 1)) > 0)
 		})
 	}
 }

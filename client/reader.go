@@ -192,7 +192,7 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		for more && s.Sequence < r.page.next { // a batch is sent whole
 			more = s.Next()
 		}
-		if !more || s.Sequence != r.page.next && !r.page.mayHaveGaps {
+		if !more || (s.Sequence != r.page.next && !r.page.mayHaveGaps) {
 			r.page.reportDamage(ctx)
 			r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
 				r.topicName, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))

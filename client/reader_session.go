@@ -82,7 +82,8 @@ func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
 		}
 	}
 	n := min(len(f.opts.Partitions), maxFetches)
-	if f.cursorCount.Store(int32(len(f.opts.Partitions))); f.followsGrowth {
+	f.cursorCount.Store(int32(len(f.opts.Partitions)))
+	if f.followsGrowth {
 		n = maxFetches
 	}
 	f.idleCursors.pushed, f.pages, f.slots = make(chan struct{}, 1), make(chan page, n), make(chan struct{}, n)
@@ -169,7 +170,8 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if err := f.prepareCursors(at); err != nil {
 		return false, err
 	}
-	if f.addCursors(); at.role != protocol.NodeLeading {
+	f.addCursors()
+	if at.role != protocol.NodeLeading {
 		_, stop := f.client.untilLeader(ctx, at)
 		defer stop(nil)
 	}

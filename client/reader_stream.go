@@ -152,7 +152,8 @@ func (s *fetchStream) onRecords(payload []byte) error {
 	}
 	if first > r.cursor.next { // verify the record before skipping to its sequence
 		var check batch.Scanner
-		if check.Reset(m.Records); !check.Next() {
+		check.Reset(m.Records)
+		if !check.Next() {
 			return check.Err()
 		}
 	}

@@ -301,7 +301,7 @@ func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err 
 
 func (s *readCall) Down(err error) error {
 	code, refused := protocol.CodeOf(err)
-	if s.done || errors.Is(err, ErrBrokerTooOld) || refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable() {
+	if s.done || errors.Is(err, ErrBrokerTooOld) || (refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable()) {
 		return err
 	}
 	s.lastErr = link.MostInformative(s.lastErr, err)

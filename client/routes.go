@@ -244,7 +244,7 @@ func firstResponse[T any](ctx context.Context, groups []*Client, ask func(contex
 		select {
 		case <-hedge:
 		case a := <-answers:
-			if a.err == nil || a.first && errors.Is(a.err, ErrAccessDenied) {
+			if a.err == nil || (a.first && errors.Is(a.err, ErrAccessDenied)) {
 				return a.value, a.err
 			}
 			if failed++; a.first {

@@ -69,7 +69,7 @@ func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m p
 // hadPartitions reports whether the topic has or once had n partitions. An application that declares its topic must keep working after growth.
 func hadPartitions(r *Route, n uint16) bool {
 	_, local, inside := r.Locate(int(n))
-	return int(n) == r.Partitions() || n >= r.KeyPartitions && inside && local == 0
+	return int(n) == r.Partitions() || (n >= r.KeyPartitions && inside && local == 0)
 }
 
 // resetSpread is ResetGroup on a spread topic.

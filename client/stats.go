@@ -17,7 +17,7 @@ func (c *Client) ShareStats(ctx context.Context, q protocol.Stats) ([]byte, erro
 		return nil, fmt.Errorf("statistics: a name is longer than %d bytes: %w", math.MaxUint8, ErrInvalidTopic)
 	}
 	result, err := c.link.Call(ctx, q.AppendFrame(nil))
-	if errors.Is(err, protocol.CodeUnknownOp) || q.List != 0 && errors.Is(err, protocol.CodeMalformedPayload) {
+	if errors.Is(err, protocol.CodeUnknownOp) || (q.List != 0 && errors.Is(err, protocol.CodeMalformedPayload)) {
 		err = ErrBrokerTooOld
 	}
 	if err != nil {

@@ -80,7 +80,8 @@ func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
 		return err
 	}
 	c.builder.Reset()
-	if c.builder.Add(&message); c.builder.Len() > protocol.MaxTxBatchLen {
+	c.builder.Add(&message)
+	if c.builder.Len() > protocol.MaxTxBatchLen {
 		return fmt.Errorf("%w: it takes %d bytes", ErrTxTooLarge, c.builder.Len())
 	}
 	c.batch = c.builder.Finish(c.batch[:0], batch.None)
@@ -204,7 +205,7 @@ func (s *txSession) callWithRetries(ctx context.Context, call *txCall) (txResult
 		final := s.client.options.gatewayMemory != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code) &&
 			call.sendCount == 1
 		// The broker offers a feature level a moment before it has committed it.
-		if err == nil || final || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
+		if err == nil || final || (!code.Retriable() && code != protocol.CodeFeatureNotEnabled) {
 			if cap(call.frame) <= link.ChunkSize {
 				txCalls.Put(call)
 			}
@@ -257,7 +258,8 @@ func (s *txSession) abandonCall(ctx context.Context, call *txCall, last error) e
 
 // send queues a call, and writes it if there is a connection. The lock is held.
 func (s *txSession) send(call *txCall) {
-	if s.calls.Push(call); s.connected {
+	s.calls.Push(call)
+	if s.connected {
 		s.write(call)
 	}
 }
@@ -411,7 +413,7 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
 		!s.connClient.isAdoptionError(refusal) && // the call is sent again after Relocate
 		(!s.connClient.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
-	if !answered && !refused || s.calls.Len() == 0 {
+	if (!answered && !refused) || s.calls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
 	}

@@ -172,7 +172,8 @@ func abortMany(t *testing.T, rounds, each int) (heap []int) {
 						p = topic.producer(p.caller.ID, time.Hour)
 					}
 					p.send(i%2, "aborted")
-					if p.must(p.end(false)); n%commitEvery == 0 {
+					p.must(p.end(false))
+					if n%commitEvery == 0 {
 						p.send(i%2, "ok")
 						p.must(p.end(true))
 					}
@@ -198,7 +199,8 @@ func abortMany(t *testing.T, rounds, each int) (heap []int) {
 		}
 	}
 	reading := liveHeap() - before
-	if t.Logf("live heap by round: %v; reading adds %d", heap, reading); reading > 24<<20 {
+	t.Logf("live heap by round: %v; reading adds %d", heap, reading)
+	if reading > 24<<20 {
 		t.Error("reading keeps too much memory")
 	}
 	return heap

@@ -64,7 +64,7 @@ func (n *Node) AcceptClock(dryRun bool) (step time.Duration, err error) { return
 // step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
-	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || hasLeader && t.clock.MarkInUse()) {
+	if !t.latestStatus.Load().Confirmed && (t.clock.IsConfirmed() || (hasLeader && t.clock.MarkInUse())) {
 		// The node is about to store messages. After a crash, only the stored time shows that its clock has jumped.
 		t.tickSoon()
 	}

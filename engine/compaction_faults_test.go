@@ -199,7 +199,8 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 				add(string(name))
 			}
 			dir := hiddenDir(e, port.CompactedTopic)
-			if mustClose(t, e); !editSegments(t, dir, namedValue("a", 0), c.edit) {
+			mustClose(t, e)
+			if !editSegments(t, dir, namedValue("a", 0), c.edit) {
 				t.Fatal("no segment has the parcel")
 			}
 			if indexes, _ := filepath.Glob(filepath.Join(dir, "*.mqi")); c.noIndex {
@@ -226,7 +227,8 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 			add("f")
 			mustClose(t, e)
 			e = mustOpen(t, o)
-			if readIntact(); e.checkNoQuarantine() != nil {
+			readIntact()
+			if e.checkNoQuarantine() != nil {
 				t.Errorf("after a restart: %v", e.checkNoQuarantine())
 			}
 		})
@@ -243,7 +245,8 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 		storeDelayed(t, e, name)
 	}
 	dir := hiddenDir(e, port.TimerTopic)
-	if mustClose(t, e); !editSegments(t, dir, []byte("delayed for a"), flipValue) {
+	mustClose(t, e)
+	if !editSegments(t, dir, []byte("delayed for a"), flipValue) {
 		t.Fatal("no segment has the parcel")
 	}
 	setTrueTime(t, &o, 31*24*time.Hour)
@@ -352,7 +355,8 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 	}
 
 	dir := hiddenDir(e, port.CompactedTopic)
-	if c.stop(hurt); !editSegments(t, dir, namedValue("a", 0), cutAtValue) {
+	c.stop(hurt)
+	if !editSegments(t, dir, namedValue("a", 0), cutAtValue) {
 		t.Fatal("no segment has the parcel")
 	}
 	c.leader(hurt)

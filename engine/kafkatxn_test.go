@@ -41,7 +41,8 @@ func newTxnBroker(t *testing.T, tune func(*Options)) *txnBroker {
 
 // restart calls meanwhile while the broker is down.
 func (b *txnBroker) restart(meanwhile func()) {
-	if mustClose(b.t, b.e); meanwhile != nil {
+	mustClose(b.t, b.e)
+	if meanwhile != nil {
 		meanwhile()
 	}
 	b.e = mustOpen(b.t, b.o)
@@ -130,7 +131,8 @@ func (b *txnBroker) producer(id string, timeout time.Duration) *txnProducer {
 }
 
 func (p *txnProducer) must(code kafkatxn.Code) {
-	if p.b.t.Helper(); code != kafkatxn.OK {
+	p.b.t.Helper()
+	if code != kafkatxn.OK {
 		p.b.t.Fatalf("producer %s: error %d", p.caller.ID, code)
 	}
 }
@@ -244,7 +246,8 @@ func TestKafkaTxn_FindAndTraceKnowOfTransactions(t *testing.T) {
 	}
 	trace := protocol.Trace{TopicID: uint32(b.topic), Sequence: 1, Cause: true}
 	var traced protocol.TraceResult
-	if peer.decodeAnswer(peer.post(trace.AppendFrame(nil)), &traced); traced.Cause != protocol.TraceAborted {
+	peer.decodeAnswer(peer.post(trace.AppendFrame(nil)), &traced)
+	if traced.Cause != protocol.TraceAborted {
 		t.Errorf("the first message is traced as %+v", traced)
 	}
 }
@@ -270,7 +273,8 @@ func TestKafkaTxn_GatesAdmitOnlyTheOpenTransaction(t *testing.T) {
 	b := newTxnBroker(t, nil)
 	old := b.producer("p", time.Hour)
 	want := func(what string, got, want protocol.ErrorCode) {
-		if t.Helper(); got != want {
+		t.Helper()
+		if got != want {
 			t.Errorf("%s: got %v, want %v", what, got, want)
 		}
 	}

@@ -155,11 +155,13 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 				run := protocol.AckRun{Sequence: m.Sequence, Count: m.Count, DeliveryID: m.DeliveryID}
 				ack := protocol.AckRanges{SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, OwnershipEpoch: m.OwnershipEpoch, Runs: []protocol.AckRun{run, run}}
 				var acked protocol.AckRangesResult
-				if r.decodeAnswer(r.post(ack.AppendFrame(nil)), &acked); acked.Unknown != m.Count {
+				r.decodeAnswer(r.post(ack.AppendFrame(nil)), &acked)
+				if acked.Unknown != m.Count {
 					t.Fatalf("acknowledging %d messages twice: %d were unknown", m.Count, acked.Unknown)
 				}
 				add := protocol.Credit{SubscriptionID: m.SubscriptionID, MembershipEpoch: r.sub.MembershipEpoch, Mode: protocol.CreditAdd, Count: uint16(m.Count), Bytes: uint32(cost)}
-				if r.decodeAnswer(r.post(add.AppendFrame(nil)), &credit); credit.GrantedCount != add.Count || credit.GrantedBytes != add.Bytes {
+				r.decodeAnswer(r.post(add.AppendFrame(nil)), &credit)
+				if credit.GrantedCount != add.Count || credit.GrantedBytes != add.Bytes {
 					t.Fatalf("returned %+v, but the broker had charged less: %+v", add, credit)
 				}
 			}
@@ -199,7 +201,8 @@ func TestMixedLog_FetchStartsAnywhere(t *testing.T) {
 	for _, m := range []protocol.Fetch{{Start: protocol.FetchFromEnd}, {Start: protocol.FetchFromTime, Position: 1 << 60}} {
 		m.TopicID = uint32(l.topic)
 		var res protocol.FetchResult
-		if r.decodeAnswer(r.post(m.AppendFrame(nil)), &res); res.Start != l.last+1 || res.Next != res.Start || res.Last != l.last {
+		r.decodeAnswer(r.post(m.AppendFrame(nil)), &res)
+		if res.Start != l.last+1 || res.Next != res.Start || res.Last != l.last {
 			t.Errorf("%+v after message %d: %+v", m, l.last, res)
 		}
 	}

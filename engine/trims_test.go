@@ -203,7 +203,8 @@ func loseNewestWrites(t *testing.T, keys, more int) Options {
 	o := testOptions(t.TempDir())
 	o.Shards, o.RetentionEvery = 2, 30*time.Millisecond
 	x := trimmedTopic{t, mustOpen(t, o)}
-	if x.configure(compactLater); keys > 0 {
+	x.configure(compactLater)
+	if keys > 0 {
 		x.publish(0, keys)
 	}
 	mustClose(t, x.e)
@@ -233,12 +234,14 @@ func TestTrims_SegmentsAreServedAgainIfTheirParcelsAreLost(t *testing.T) {
 	for losses, more := range []int{0, 100} {
 		o := loseNewestWrites(t, trimmedKeys, more)
 		x := trimmedTopic{t, mustOpen(t, o)}
-		if x.wantKeys(trimmedKeys); len(x.e.Losses()) != losses {
+		x.wantKeys(trimmedKeys)
+		if len(x.e.Losses()) != losses {
 			t.Errorf("%d messages are missing, and the report is %v", more, x.e.Losses())
 		}
 		x.publish(1000, 1010)
 		for _, settings := range []string{`{"compact":false}`, compactNow} {
-			if x.configure(settings); settings == compactNow {
+			x.configure(settings)
+			if settings == compactNow {
 				x.awaitCompacted(trimmedKeys + 10)
 			}
 			mustClose(t, x.e)
@@ -265,7 +268,8 @@ func TestTrims_ALostRangeIsReportedUntilItIsPurged(t *testing.T) {
 		x.e = mustOpen(t, o)
 	}
 	newPeer(t, x.e).purgeBefore(trimmedKeys + 1)
-	if x.wantKeys(2); len(x.e.Losses()) > 0 {
+	x.wantKeys(2)
+	if len(x.e.Losses()) > 0 {
 		t.Errorf("after the purge: %v", x.e.Losses())
 	}
 }

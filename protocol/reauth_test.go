@@ -10,7 +10,7 @@ func TestReauth_FrozenBytesAndBounds(t *testing.T) {
 	payload := append(frame[HeaderSize:], 0)
 	for n := range len(payload) + 1 {
 		var m Reauth
-		if err := m.Decode(payload[:n]); (err == nil) != (n == 5) || err == nil && string(m.Token) != "a.b" {
+		if err := m.Decode(payload[:n]); (err == nil) != (n == 5) || (err == nil && string(m.Token) != "a.b") {
 			t.Errorf("%d bytes: got %q, %v", n, m.Token, err)
 		}
 	}

@@ -212,8 +212,8 @@ func validAddr(addr string) bool {
 
 func isHostName(s string) bool {
 	for i, c := range []byte(s) {
-		alphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
-		if !alphanumeric && (i == 0 || c != '-' && c != '_' && c != '.') {
+		alphanumeric := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
+		if !alphanumeric && (i == 0 || (c != '-' && c != '_' && c != '.')) {
 			return false
 		}
 	}

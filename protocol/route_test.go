@@ -113,7 +113,7 @@ func TestTopicRoute_Validate(t *testing.T) {
 	} {
 		r := twoShares()
 		c.change(&r)
-		if err := r.Validate(); c.want == "" && err != nil || c.want != "" && (!errors.Is(err, CodeInvalidRoute) || !strings.Contains(err.Error(), c.want)) {
+		if err := r.Validate(); (c.want == "" && err != nil) || (c.want != "" && (!errors.Is(err, CodeInvalidRoute) || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("case %d: got %v, want %q", i, err, c.want)
 		}
 	}

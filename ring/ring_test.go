@@ -55,7 +55,8 @@ func TestOptions_AreBroughtIntoRange(t *testing.T) {
 		{1 << 20, 1 << 20, maxRingEntries, maxWorkers},
 	} {
 		o := Options{Entries: c.entries, Workers: c.workers}
-		if o.normalize(); o.Entries != c.wantEntries || o.Workers != c.wantWorkers || o.Logger == nil {
+		o.normalize()
+		if o.Entries != c.wantEntries || o.Workers != c.wantWorkers || o.Logger == nil {
 			t.Errorf("%d, %d became %+v", c.entries, c.workers, o)
 		}
 	}

@@ -71,7 +71,8 @@ func do(t *testing.T, r *Ring, op *Op) *Op {
 // must is do for operations that have to succeed.
 func must(t *testing.T, r *Ring, op *Op) *Op {
 	t.Helper()
-	if do(t, r, op); op.Err != nil {
+	do(t, r, op)
+	if op.Err != nil {
 		t.Fatal(op.Err)
 	}
 	return op

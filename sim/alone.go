@@ -69,7 +69,8 @@ func (s *scenario) continueAlone(h *host, shard int) {
 			v.h.victim = true
 			v.h.loseJournal(shard)
 		}
-		if v.takeStock(); v.start() {
+		v.takeStock()
+		if v.start() {
 			b.w.count(what)
 			if v.h.clock.wrong() {
 				b.w.count(aloneWithWrongClock)
@@ -131,7 +132,8 @@ func mentions(d *simdisk.Disk, name string) bool {
 func (v *survivor) start() bool {
 	w, h := v.s.w, v.h
 	h.alone = true
-	if h.start(); h.node != nil {
+	h.start()
+	if h.node != nil {
 		w.run(w.now+aloneBound, func() bool { return v.s.serving() != nil || h.failed() })
 	}
 	switch {
@@ -149,7 +151,7 @@ func (v *survivor) start() bool {
 func (v *survivor) missing() holdings {
 	return v.s.missing(v.had, func(m place) bool {
 		return v.served[m] || v.stranded(m) ||
-			v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m))
+			(v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m)))
 	})
 }
 

@@ -172,10 +172,10 @@ func (c *clockHistory) observe(w *world) {
 			c.apartAt[i] = w.now
 		}
 		steady := w.now - max(c.apartAt[i], c.changedAt)
-		if steady >= exchangeTime && (a.clock.informed || b.clock.informed || !a.clock.wrong() && !b.clock.wrong()) {
+		if steady >= exchangeTime && (a.clock.informed || b.clock.informed || (!a.clock.wrong() && !b.clock.wrong())) {
 			a.clock.informed, b.clock.informed = true, true
 		}
-		agreed = agreed || w.net.inContact(a, b) && !a.clock.wrong() && !b.clock.wrong()
+		agreed = agreed || (w.net.inContact(a, b) && !a.clock.wrong() && !b.clock.wrong())
 		recovered = recovered && steady >= recoveryTime && !h.clock.wrong()
 	}
 	if c.disturbed && recovered {

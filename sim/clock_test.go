@@ -51,7 +51,7 @@ func TestAgedUntil_StopsOnlyWhileNoTwoRightClocksAreInContact(t *testing.T) {
 		began := w.now
 		w.run(w.now+2*time.Second, nil)
 		got := w.clocks.agedUntil(w.now)
-		if stopped && (got-began).Abs() > exchangeTime || !stopped && got != w.now {
+		if (stopped && (got-began).Abs() > exchangeTime) || (!stopped && got != w.now) {
 			t.Errorf("%s from %v to %v, data must have aged until %v", when, began, w.now, got)
 		}
 	}
@@ -85,7 +85,7 @@ func clockRun(t *testing.T, seed uint64) {
 			}
 			off := time.Duration(int64(h.node.WallClock().Ms()-unixMs(w.now))) * time.Millisecond
 			most := w.tolerance(w.now)
-			if off > most+h.blindError() || off.Abs() > most && h.node.Status().Serving {
+			if off > most+h.blindError() || (off.Abs() > most && h.node.Status().Serving) {
 				w.fail("the time of node %d is off by %v, more than %v", h.id, off, most)
 			}
 			if !h.node.Status().Serving {
@@ -162,7 +162,7 @@ func TestCheckTimestamps_NamesEachKindOfError(t *testing.T) {
 			r.acks = append(r.acks, ackedAt(at, acked))
 		}
 		(&scenario{w: w, producers: []*producer{{r: r}}}).checkTimestamps(c)
-		if !strings.Contains(w.failed, want) || want == "" && w.failed != "" {
+		if !strings.Contains(w.failed, want) || (want == "" && w.failed != "") {
 			t.Errorf("the check says %q, want %q", w.failed, want)
 		}
 	}

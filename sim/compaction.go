@@ -158,7 +158,8 @@ func (x *compacted) publish() {
 			return
 		}
 		c.publishBatch(m, func(res protocol.PubResult, err error) {
-			if c.close(); err != nil || x.acked >= first {
+			c.close()
+			if err != nil || x.acked >= first {
 				return
 			}
 			if res.Sequence != first {
@@ -187,7 +188,8 @@ func (x *compacted) purge() {
 	c.onOK = func() { by = sending{at: w.now, epoch: c.host.node.Status().Epoch} }
 	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(_ []byte, err error) {
 		w.note("a purge of the compacted topic before %d ends with error %v", before, err)
-		if c.close(); err == nil && before > x.purged.before {
+		c.close()
+		if err == nil && before > x.purged.before {
 			x.purged = confirmedPurge{before: before, by: by}
 			w.count(survivorsPurged)
 		}
@@ -273,7 +275,7 @@ func (r *compactedRead) records(_ protocol.Op, payload []byte, sent sending) {
 	}
 	m.Reset(frame.Records)
 	for first := true; m.Next(); first = false {
-		if m.Sequence <= r.last || !first && !r.fetch.Gaps && m.Sequence != r.last+1 {
+		if m.Sequence <= r.last || (!first && !r.fetch.Gaps && m.Sequence != r.last+1) {
 			r.s.w.fail("FETCH of the compacted topic returned %d after %d", m.Sequence, r.last)
 		}
 		p := r.purged
@@ -359,7 +361,7 @@ func (x *compacted) check() {
 		newest := map[int]bool{}
 		for n := x.acked; n >= max(x.purgeAsked, 1) && g.started; n-- {
 			key, tombstone := accountOf(n)
-			owed := n > g.from || key < 0 || !newest[key] && !tombstone
+			owed := n > g.from || key < 0 || (!newest[key] && !tombstone)
 			if newest[key] = true; owed && g.messages[place{x.topic, 0, n}] == nil {
 				w.fail("group %s never got message %d of the compacted topic", g.name, n)
 			}

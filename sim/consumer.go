@@ -172,7 +172,7 @@ func (c *consumer) beat(mine int) {
 }
 
 func (c *consumer) pull(mine int) {
-	if c.pulling || len(c.owns) == 0 && !c.g.isShared() {
+	if c.pulling || (len(c.owns) == 0 && !c.g.isShared()) {
 		return
 	}
 	c.pulling = true

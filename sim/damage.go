@@ -92,7 +92,8 @@ func (s *scenario) scrubQuietNode() {
 		h.victim, w.scrubs = true, true
 		h.start()
 		found := func() bool { return h.said[logevent.Quarantined] || h.said[logevent.ReplicaSuspect] }
-		if w.run(w.now+time.Minute, found); !found() {
+		w.run(w.now+time.Minute, found)
+		if !found() {
 			w.fail("node %d has not found its damaged message in a minute", h.id)
 		}
 	})

@@ -116,7 +116,8 @@ func (c *deletionCheck) audit() {
 			lost = c.s.missing(lost, have)
 		}
 	}
-	if w.count(discardAudited); len(lost) > 0 {
+	w.count(discardAudited)
+	if len(lost) > 0 {
 		m := sortedPlaces(lost)[0]
 		w.fail("node %d has deleted %d messages without a durable replacement: %d of %s, partition %d, was in %s",
 			c.h.id, len(lost), m.seq, c.s.nameOf(m.topic), m.partition, c.from[m])

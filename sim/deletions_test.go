@@ -50,7 +50,8 @@ func TestDeletionCheck_AcceptsOnlyADurableCopy(t *testing.T) {
 			w, h := s.w, s.w.hosts[0]
 			(&producer{w: w, r: s.r, id: 1, topic: s.topic, limit: 20, pipeline: 4}).begin(0)
 			w.run(w.now+time.Second, nil)
-			if h.stop(); c.damaged && !h.damageMessage(place{s.topic, 0, 1}) {
+			h.stop()
+			if c.damaged && !h.damageMessage(place{s.topic, 0, 1}) {
 				t.Fatal("no segment has the first message")
 			}
 			h.disk.OnStep(h.deletions.before)
@@ -63,7 +64,7 @@ func TestDeletionCheck_AcceptsOnlyADurableCopy(t *testing.T) {
 				}
 			}
 			h.deletions.audit()
-			if c.kept && w.failed != "" || !c.kept && !strings.Contains(w.failed, "without a durable replacement") {
+			if (c.kept && w.failed != "") || (!c.kept && !strings.Contains(w.failed, "without a durable replacement")) {
 				t.Errorf("the check says %q", w.failed)
 			}
 		})
@@ -126,7 +127,8 @@ func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	h.start()
 	w.run(w.now+3*time.Second, nil)
 	h.deletions.replaced[place{s.topic, 0, 1 << 20}] = true // a message that it cannot have
-	if s.continueAlone(h, noJournalLost); !strings.Contains(w.failed, "does not serve 1 messages") {
+	s.continueAlone(h, noJournalLost)
+	if !strings.Contains(w.failed, "does not serve 1 messages") {
 		t.Errorf("the check says %q", w.failed)
 	}
 }
@@ -147,7 +149,7 @@ func TestContinueAlone_ExcusesAnAgingTopicOnlyWithoutItsGroup(t *testing.T) {
 		h := w.hosts[w.leader().id%3]
 		h.deletions.replaced[place{s.short.topic, 0, 1 << 20}] = true // a message that it cannot have
 		s.continueAlone(h, noJournalLost)
-		if hasGroup && !strings.Contains(w.failed, "does not serve 1 messages") || !hasGroup && w.failed != "" {
+		if (hasGroup && !strings.Contains(w.failed, "does not serve 1 messages")) || (!hasGroup && w.failed != "") {
 			t.Errorf("group on the disk: %t; the check says %q", hasGroup, w.failed)
 		}
 	}

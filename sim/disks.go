@@ -208,7 +208,7 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 		}
 		for _, p := range sortedPlaces(c.messages) {
 			d := g.messages[p]
-			if have[p] || d != nil && d.acked || !g.wants(c.messages[p]) {
+			if have[p] || (d != nil && d.acked) || !g.wants(c.messages[p]) {
 				continue
 			}
 			_, permanent := poisonous(c.messages[p])

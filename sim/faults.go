@@ -163,7 +163,7 @@ func (s *scenario) oneWayPartition(h *host) bool {
 	hit := false
 	for i, o := range w.hosts {
 		// One other node, or both.
-		if o == h || n < 2 && i%2 != n {
+		if o == h || (n < 2 && i%2 != n) {
 			continue
 		}
 		w.note("node %d cannot reach node %d", h.id, o.id)

@@ -38,7 +38,7 @@ func (s *scenario) fetch() {
 	c.ask(protocol.OpFetch, f.AppendFrame(nil), func(payload []byte, err error) {
 		c.close()
 		var r protocol.FetchResult
-		if err == nil && (r.Decode(payload) != nil || r.Start != f.Position || r.Next != next || next > f.Position && next-1 > r.Last) {
+		if err == nil && (r.Decode(payload) != nil || r.Start != f.Position || r.Next != next || (next > f.Position && next-1 > r.Last)) {
 			w.fail("FETCH from %d of partition %d sent records before %d, but its result is %+v", f.Position, f.Partition, next, r)
 		}
 	})

@@ -85,7 +85,7 @@ func newestSnapshot(h *host, dir string) *foldedLog {
 	at := len(paths) - 1
 	for ; at >= 0; at-- {
 		name := path.Base(paths[at])
-		if path.Dir(paths[at]) == dir && (name == "cursor.mqc" || strings.HasPrefix(name, "mmms-") && path.Ext(name) == ".bin") {
+		if path.Dir(paths[at]) == dir && (name == "cursor.mqc" || (strings.HasPrefix(name, "mmms-") && path.Ext(name) == ".bin")) {
 			break
 		}
 	}
@@ -107,7 +107,7 @@ func newestSnapshot(h *host, dir string) *foldedLog {
 // same on all nodes.
 func readRecords(h *host, dir string, behind uint64, records map[uint64]foldedRecord) (last uint64) {
 	for _, p := range h.disk.Paths() {
-		if path.Dir(p) != dir || path.Ext(p) != ".mql" && path.Ext(p) != ".log" {
+		if path.Dir(p) != dir || (path.Ext(p) != ".mql" && path.Ext(p) != ".log") {
 			continue
 		}
 		inspect(h, p, func(f wal.Finding) {

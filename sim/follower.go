@@ -174,7 +174,8 @@ func (c *consumer) prefetch(partition uint16) {
 		MaxBytes: 1 + w.rng.Uint32N(4000), Accept: protocol.NodeFollowing,
 	}
 	from.fetchMessages(&f, nil, func(result *protocol.FetchResult, messages []batch.Stored, _ error) {
-		if from.close(); c.timer != mine || c.referrals[partition] != r {
+		from.close()
+		if c.timer != mine || c.referrals[partition] != r {
 			return
 		}
 		if i := slices.IndexFunc(messages, func(m batch.Stored) bool { return m.DelayMs > 0 || m.Redriven }); i >= 0 {

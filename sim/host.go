@@ -325,7 +325,7 @@ func (h *host) full(capacity int64) {
 
 // failed tells whether the process has given up.
 func (h *host) failed() bool {
-	return h.node != nil && (h.broken || h.node.Status().Failed || h.node.Engine() != nil && h.node.Engine().Err() != nil)
+	return h.node != nil && (h.broken || h.node.Status().Failed || (h.node.Engine() != nil && h.node.Engine().Err() != nil))
 }
 
 // stats asks the process for its figures; nil if it has none. Time stands still meanwhile.

@@ -85,7 +85,8 @@ func (l *importLoad) read(h *host, from place, waitMs uint16, done func(next uin
 		Gaps: w.chance(0.7),
 	}
 	c.fetchMessages(&f, nil, func(result *protocol.FetchResult, messages []batch.Stored, err error) {
-		if c.close(); err != nil {
+		c.close()
+		if err != nil {
 			return
 		}
 		got := map[place]bool{}

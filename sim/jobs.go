@@ -92,7 +92,7 @@ func (j *jobs) settings() []byte {
 // wants reports whether a message matches the group's filter.
 func (g *group) wants(id [2]uint64) bool {
 	j := g.jobs
-	return j == nil || len(j.tags) == 0 || j.r.framings[id].batched && slices.Contains(j.tags, tagOf(id[1]))
+	return j == nil || len(j.tags) == 0 || (j.r.framings[id].batched && slices.Contains(j.tags, tagOf(id[1])))
 }
 
 func pauseFrame(g *group, paused bool) []byte {

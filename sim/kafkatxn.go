@@ -241,7 +241,8 @@ func (l *kafkaLoad) purge() {
 	}
 	d := protocol.Declare{Topic: []byte(purgedTopic), Flags: protocol.DeclareFlagPurge}
 	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(_ []byte, err error) {
-		if c.close(); err != nil || l.s.quiet {
+		c.close()
+		if err != nil || l.s.quiet {
 			return
 		}
 		l.w.count(kafkaPurged)

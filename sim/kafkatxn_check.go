@@ -58,7 +58,8 @@ func (l *kafkaLoad) read(h *host, from place, waitMs uint16, done func(*protocol
 		Gaps: c.features.Has(protocol.FeatureGaps) && l.w.chance(0.7),
 	}
 	c.fetchMessages(&f, nil, func(result *protocol.FetchResult, messages []batch.Stored, err error) {
-		if c.close(); err != nil {
+		c.close()
+		if err != nil {
 			done(nil)
 			return
 		}

@@ -284,7 +284,8 @@ func (p *kafkaProducer) decide(commit bool) {
 // decided goes on as the producer next. Sometimes it first asks for the opposite outcome.
 func (p *kafkaProducer) decided(commit bool, next kafkatxn.Producer) {
 	opposite := p.endRequest(!commit, nil)
-	if p.ended(commit); p.v2 {
+	p.ended(commit)
+	if p.v2 {
 		p.delayRequests(commit)
 	}
 	if next != p.producer {

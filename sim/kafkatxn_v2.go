@@ -52,7 +52,8 @@ func (p *kafkaProducer) delayRequests(commit bool) {
 		}
 		p.l.s.soon(0, 200*time.Millisecond, func() {
 			p.send(r, func(kafkatxn.Code, uint32) {
-				if then(); p.tx != tx && len(p.added) > 0 {
+				then()
+				if p.tx != tx && len(p.added) > 0 {
 					p.w.count(kafkaLateRequest)
 				}
 			})

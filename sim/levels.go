@@ -71,7 +71,8 @@ func (s *scenario) upgradeAndFinalize() {
 			var res protocol.FinalizeResult
 			if res.Decode(b) == nil && res.Level > previousLevel {
 				s.upgrade.pending = false
-				if w.count(upgradeFinalized); !s.upgrade.fromBase {
+				w.count(upgradeFinalized)
+				if !s.upgrade.fromBase {
 					w.count(previousLevelLeft)
 				}
 			} else {

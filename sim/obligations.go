@@ -91,7 +91,7 @@ func (s *scenario) needed(m place) bool {
 			return false
 		}
 		return !x.ages || slices.ContainsFunc(x.groups, awaits) ||
-			len(x.groups) > 0 && s.withinLimits(x.r, m, x.groups[0].messages[m].id)
+			(len(x.groups) > 0 && s.withinLimits(x.r, m, x.groups[0].messages[m].id))
 	}
 	return s.created[m.topic] != "" && s.created[m.topic] != purgedTopic
 }

@@ -106,7 +106,8 @@ func (l *operatorLoad) publish() {
 		Key: []byte{key}, Value: binary.BigEndian.AppendUint16([]byte{key}, failures),
 	}
 	c.publish(pub, func(res protocol.PubResult, err error) {
-		if c.close(); err == nil {
+		c.close()
+		if err == nil {
 			l.rules.stored(place{l.topic, pub.Partition, res.Sequence}, key)
 		}
 	})

@@ -61,7 +61,7 @@ func newOperatorRules(w *world, shared, byKey bool) *operatorRules {
 
 func (q *operatorRequest) selects(at place) bool {
 	return q.Has(protocol.RetriesAllPartitions) ||
-		q.Partition == at.partition && (q.Has(protocol.RetriesAllMessages) || q.Sequence == at.seq)
+		(q.Partition == at.partition && (q.Has(protocol.RetriesAllMessages) || q.Sequence == at.seq))
 }
 
 // precedes reports whether q, which is nil or confirmed, must be known to a leader of an epoch at a time.
@@ -145,7 +145,7 @@ func (r *operatorRules) confirmed(q *operatorRequest, result *protocol.RetriesRe
 	one := !q.Has(protocol.RetriesAllMessages)
 	for _, j := range r.order {
 		// Of all that wait, only those that were listed before are known, and none may have been with a worker.
-		if !q.selects(j.at) || !one && (j.listed == 0 || j.listedAt > q.askedAt || result.InFlight > 0) {
+		if !q.selects(j.at) || (!one && (j.listed == 0 || j.listedAt > q.askedAt || result.InFlight > 0)) {
 			continue
 		}
 		switch {

@@ -17,10 +17,12 @@ func TestCatchup_KeepsPendingRoundsUntilTheyAreReplaced(t *testing.T) {
 	s.p99(200 * time.Millisecond)
 	h.start()
 	copied := func() bool { return slices.ContainsFunc(h.disk.Paths(), isPending) }
-	if w.run(w.now+10*time.Second, copied); !copied() {
+	w.run(w.now+10*time.Second, copied)
+	if !copied() {
 		t.Fatalf("the pending round was not copied. %s", w.failed)
 	}
-	if w.run(w.now+time.Minute, func() bool { return !copied() }); copied() || w.failed != "" {
+	w.run(w.now+time.Minute, func() bool { return !copied() })
+	if copied() || w.failed != "" {
 		t.Errorf("the copy remains: %v. %s", copied(), w.failed)
 	}
 }

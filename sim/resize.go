@@ -89,7 +89,8 @@ func (x *resizing) addGroup(name string, policy protocol.StartPolicy, then func(
 	x.s.insist(d.AppendFrame(nil), func([]byte) {
 		g := newGroup(x.s.w, name, x.topic, false)
 		g.streams, x.groups = policy == protocol.StartLatest, append(x.groups, g)
-		if g.join(x.r); !x.s.quiet {
+		g.join(x.r)
+		if !x.s.quiet {
 			then()
 		}
 	})
@@ -303,7 +304,7 @@ func (x *resizing) stop() {
 // mayKeep reports whether groups may get a message after a purge. If retention had already moved the start past the
 // bound, delayed messages below it are in parcels, and the parcel that has the bound stays whole.
 func (x *resizing) mayKeep(p confirmedPurge, m place, id [2]uint64) bool {
-	return m.partition != p.partition || m.seq >= p.start || p.start > p.before && x.s.w.delayOf(id) > 0
+	return m.partition != p.partition || m.seq >= p.start || (p.start > p.before && x.s.w.delayOf(id) > 0)
 }
 
 // check compares what the groups got with what was acknowledged and purged.

@@ -20,7 +20,8 @@ func TestSim_BacklogsAreSentFromFiles(t *testing.T) {
 		}
 	}
 	for _, what := range []string{fileDelivery, followerFile} {
-		if t.Logf("%s: %d times", what, seen[what]); seen[what] == 0 {
+		t.Logf("%s: %d times", what, seen[what])
+		if seen[what] == 0 {
 			t.Fail()
 		}
 	}

@@ -31,7 +31,8 @@ func (s *scenario) slowestOf(t *testing.T, n int, pause time.Duration) (slowest 
 		sent, ok := w.now, false
 		m := protocol.Pub{TopicID: s.topic, Partition: uint16(i % partitions), Value: make([]byte, 100)}
 		c.publish(m, func(_ protocol.PubResult, err error) { ok = err == nil })
-		if w.run(sent+5*time.Second, func() bool { return ok }); !ok {
+		w.run(sent+5*time.Second, func() bool { return ok })
+		if !ok {
 			t.Fatalf("publish %d was not acknowledged: %s", i, w.report())
 		}
 		slowest = max(slowest, w.now-sent)
@@ -45,7 +46,8 @@ func (s *scenario) awaitSuccessor(t *testing.T, old *host, deadline time.Duratio
 	w := s.w
 	old.node.OnRequestsStuck(func() { t.Error("requests count as stuck although no thread is blocked") })
 	replaced := func() bool { return w.leader() != nil && w.leader() != old }
-	if w.run(deadline, replaced); !replaced() || !old.said[logevent.SlowLeaderTransfers] {
+	w.run(deadline, replaced)
+	if !replaced() || !old.said[logevent.SlowLeaderTransfers] {
 		t.Fatalf("the slow leader has not handed over: %s", w.report())
 	}
 	t.Logf("another node leads %v before the deadline", deadline-w.now)
@@ -98,7 +100,8 @@ func TestSickDisk_OnePublishIsEnoughEvenAfterATransfer(t *testing.T) {
 	w.run(w.now+time.Second, nil)
 	old := w.hosts[w.leader().id%3]
 	s.transferLeadership(old)
-	if w.run(w.now+2*time.Second, nil); w.leader() != old {
+	w.run(w.now+2*time.Second, nil)
+	if w.leader() != old {
 		t.Fatalf("the transfer failed: %s", w.report())
 	}
 	old.flushDelay = 300 * time.Millisecond

@@ -185,7 +185,8 @@ func (l *txLoad) prepare(tx *simTx) {
 		if err != nil || id.Decode(result) != nil {
 			return false
 		}
-		if l.disclosed(tx, id); !began {
+		l.disclosed(tx, id)
+		if !began {
 			began = true
 			l.follow(tx)
 		}
@@ -303,7 +304,8 @@ func (l *txLoad) listen() {
 		c.ask(protocol.OpTxListen, m.AppendFrame(nil), func([]byte, error) {})
 	}
 	w.after(w.between(100*time.Millisecond, 1500*time.Millisecond), func() {
-		if c.close(); !l.s.quiet {
+		c.close()
+		if !l.s.quiet {
 			l.listen()
 		}
 	})
@@ -321,7 +323,8 @@ func (l *txLoad) checked(payload []byte) *protocol.TxEnd {
 	if !bytes.Contains(m.Batch, tx.value) || m.Partition != tx.partition || m.Checks > tx.schedule.MaxChecks {
 		l.s.w.fail("check %d of transaction %d does not match what was prepared", m.Checks, tx.number)
 	}
-	if l.disclosed(tx, m.ID); tx.plan == planDie {
+	l.disclosed(tx, m.ID)
+	if tx.plan == planDie {
 		l.s.w.count(txChecked)
 		l.end(tx, protocol.TxCommit+protocol.TxDecision(tx.number%2))
 		return nil

@@ -308,9 +308,10 @@ func (s *scenario) readAll(h *host, name string, bound time.Duration) map[place]
 		if c.got != last {
 			last, since = c.got, w.now
 		}
-		return steppedDown() || len(c.seen) >= len(s.r.at) && w.now-since > 700*time.Millisecond
+		return steppedDown() || (len(c.seen) >= len(s.r.at) && w.now-since > 700*time.Millisecond)
 	})
-	if c.stop(); steppedDown() {
+	c.stop()
+	if steppedDown() {
 		return nil
 	}
 	return c.seen

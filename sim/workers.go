@@ -93,7 +93,8 @@ func (l *workerLoad) declare() {
 		return
 	}
 	w := l.s.w
-	if w.after(300*time.Millisecond, l.declare); !l.connected() {
+	w.after(300*time.Millisecond, l.declare)
+	if !l.connected() {
 		return
 	}
 	frame := (&protocol.Declare{Topic: []byte(taskTopic), Partitions: taskPartitions}).AppendFrame(nil)
@@ -178,7 +179,7 @@ func (c *crew) watch() {
 	}
 	for _, m := range c.group.members {
 		connected := m.s != nil && m.s.alive() && m.s.host == h
-		staffed = staffed || connected && (c.shared || len(m.owns) == taskPartitions)
+		staffed = staffed || (connected && (c.shared || len(m.owns) == taskPartitions))
 	}
 	c.check(staffed)
 }
@@ -187,12 +188,13 @@ func (c *crew) watch() {
 func (c *crew) work(worker *consumer, m protocol.Msg, sent sending) {
 	t, s := c.states[binary.BigEndian.Uint16(m.Value)], worker.s
 	c.sawEpoch(sent.epoch)
-	if c.delivered(t, s, m.Attempt); s.ended { // it was on its way when the worker crashed
+	c.delivered(t, s, m.Attempt)
+	if s.ended { // it was on its way when the worker crashed
 		c.lost(s)
 		return
 	}
 	takes := c.w.between(longestTask/4, longestTask)
-	if t.kind == taskFails || c.ordered && !c.shared {
+	if t.kind == taskFails || (c.ordered && !c.shared) {
 		takes /= 4
 	}
 	c.w.after(takes, func() {

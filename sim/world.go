@@ -68,7 +68,7 @@ type event struct {
 }
 
 // Before implements container.HeapItem.
-func (e event) Before(o event) bool { return e.at < o.at || e.at == o.at && e.order < o.order }
+func (e event) Before(o event) bool { return e.at < o.at || (e.at == o.at && e.order < o.order) }
 
 // Moved implements container.HeapItem. Events leave only from the top, so they need no index.
 func (event) Moved(int) {}

@@ -35,7 +35,7 @@ func (c *Chunk) Embedded(from Sequence) (*Chunk, error) {
 		if last = r.Last(); inner.data == nil && last >= from {
 			inner.data, inner.First = data, r.Sequence
 		}
-		inner.hasControl = inner.hasControl || inner.data != nil && r.IsSparse()
+		inner.hasControl = inner.hasControl || (inner.data != nil && r.IsSparse())
 		data = data[n:]
 	}
 	if inner.data == nil {

@@ -27,7 +27,8 @@ func (s *shelf) fillHourly(delayed Sequence) {
 		}
 	}
 	for i := range 40 {
-		if s.publish(4000, p0); i == 30 {
+		s.publish(4000, p0)
+		if i == 30 {
 			s.sweep() // after a crash, the later records come from the journal
 		}
 	}
@@ -148,7 +149,8 @@ func TestExpire_ListsSegmentsHeldForAGroup(t *testing.T) {
 		e := tenHours(60)
 		e.Topic, e.Needed, e.Done = p0.Topic, []Sequence{bases[i] + 1}, func(e *Expiry) { got = e.Held }
 		s.s.Expire(&e)
-		if s.settle(); !slices.Equal(got, want[i:]) {
+		s.settle()
+		if !slices.Equal(got, want[i:]) {
 			t.Errorf("a group needs segment %d: held %v, want %v", i, got, want[i:])
 		}
 	}

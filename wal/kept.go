@@ -215,7 +215,8 @@ func (k *keptSegments) findLastSequence(f *keptFile) {
 		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
 			c := &segmentScanner{s: s, seg: seg, endOffset: op.Size}
 			scanned := func(err error) {
-				if s.files.release(seg); err == nil {
+				s.files.release(seg)
+				if err == nil {
 					f.last = max(f.first+1, c.next) - 1
 				}
 				end(err)

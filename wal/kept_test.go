@@ -129,7 +129,8 @@ func TestSkip_KeepsSegmentsUntilTheyAreTrimmed(t *testing.T) {
 	p.f.settle()
 	p.wantInSegments(p.d.Clone(), 6, 6)
 	p.f.s.Trim(p0, 100)
-	if p.f.settle(); len(segmentsNamed(p.d, keptPrefix)) > 0 {
+	p.f.settle()
+	if len(segmentsNamed(p.d, keptPrefix)) > 0 {
 		t.Errorf("trimmed segments are kept: %v", p.d.Paths())
 	}
 }
@@ -142,7 +143,8 @@ func TestReplace_LosesNothingWhenLinksFail(t *testing.T) {
 			remove := p.d.Inject(simdisk.Fault{Kind: ring.Link, Skip: 1, Err: cause})
 			done := false
 			p.f.s.Replace(p0, 1, func() { done = true })
-			if p.f.settle(); done == NoSpace(cause) {
+			p.f.settle()
+			if done == NoSpace(cause) {
 				t.Errorf("done is %t", done)
 			}
 			p.wantInSegments(p.d.Crash(nil), 2, 6)
@@ -175,7 +177,8 @@ func TestReadKept_ReturnsAllButTheDamagedBlock(t *testing.T) {
 		t.Errorf("the unreadable records are %v", missing)
 	}
 	p.f.s.DropTopic(p0.Topic)
-	if p.refill(0); len(p.f.s.Kept()) > 0 || len(segmentsNamed(p.d, "")) > 0 {
+	p.refill(0)
+	if len(p.f.s.Kept()) > 0 || len(segmentsNamed(p.d, "")) > 0 {
 		t.Errorf("the deleted topic has left %v", p.d.Paths())
 	}
 }
@@ -189,15 +192,18 @@ func TestReclaimSetAside_RemovesOnlyWhatIsReplaced(t *testing.T) {
 	all := len(segmentsNamed(p.d, SetAsidePrefix))
 	p.open(p.d)
 	clear(p.may)
-	if p.refill(5); len(segmentsNamed(p.d, SetAsidePrefix)) != all {
+	p.refill(5)
+	if len(segmentsNamed(p.d, SetAsidePrefix)) != all {
 		t.Error("segments were removed without a request")
 	}
 	p.f.s.ReclaimSetAside(testDataDir)
-	if p.f.settle(); len(segmentsNamed(p.d, SetAsidePrefix)) != 1 {
+	p.f.settle()
+	if len(segmentsNamed(p.d, SetAsidePrefix)) != 1 {
 		t.Errorf("with one record missing there are %v", segmentsNamed(p.d, SetAsidePrefix))
 	}
 	p.wantInSegments(p.d.Clone(), 1, 6)
-	if p.refill(1); len(segmentsNamed(p.d, SetAsidePrefix)) > 0 {
+	p.refill(1)
+	if len(segmentsNamed(p.d, SetAsidePrefix)) > 0 {
 		t.Errorf("after the resync there are %v", segmentsNamed(p.d, SetAsidePrefix))
 	}
 }
@@ -233,7 +239,8 @@ func TestOpen_SavesTheRoundsAfterACorruptOne(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if slices.Sort(saved); !slices.Equal(saved, []Sequence{4, 5, 6, 7, 8}) {
+	slices.Sort(saved)
+	if !slices.Equal(saved, []Sequence{4, 5, 6, 7, 8}) {
 		t.Errorf("the saved records are %v", saved)
 	}
 }
@@ -254,12 +261,14 @@ func TestOpen_KeepsSegmentTailsWhenTheJournalIsCorrupt(t *testing.T) {
 	}
 	p.f.kill()
 	p.o.Suspect = func(error) error { return nil }
-	if p.open(d); p.f.rec.Suspect == nil || len(segmentsNamed(d, keptPrefix)) != 2 {
+	p.open(d)
+	if p.f.rec.Suspect == nil || len(segmentsNamed(d, keptPrefix)) != 2 {
 		t.Fatalf("the journal's damage is %v, and the files are %v", p.f.rec.Suspect, d.Paths())
 	}
 	p.wantInSegments(d.Crash(nil), 1, 6)
 	p.may[p0] = []contents{{first: 2}}
-	if p.refill(5); len(segmentsNamed(d, keptPrefix)) > 0 {
+	p.refill(5)
+	if len(segmentsNamed(d, keptPrefix)) > 0 {
 		t.Errorf("files are kept after the resync: %v", d.Paths())
 	}
 }
@@ -277,7 +286,8 @@ func TestRaiseKeeping_KeepsSegmentsUntilTheyAreTrimmed(t *testing.T) {
 	p.d.OnStep(nil)
 	p.wantInSegments(p.d.Crash(nil), 1, 3)
 	p.f.s.Trim(p0, 10)
-	if p.refill(0); len(segmentsNamed(p.d, "")) > 0 {
+	p.refill(0)
+	if len(segmentsNamed(p.d, "")) > 0 {
 		t.Errorf("after the trim: %v", segmentsNamed(p.d, ""))
 	}
 }

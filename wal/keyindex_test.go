@@ -184,7 +184,8 @@ func TestKeyIndex_AnyDamageIsRebuiltAndNeverHidesAMessage(t *testing.T) {
 	}
 	for i, damage := range damages {
 		for _, running := range []bool{true, false} {
-			if damage(); !running {
+			damage()
+			if !running {
 				k.restart()
 			}
 			k.unindexed()
@@ -275,14 +276,16 @@ func TestKeyIndex_LookupOfAFrequentKeyIsBounded(t *testing.T) {
 	k.sweep()
 	k.catchUp()
 	q := &KeyLookup{Hash: HashKey([]byte("k"))}
-	if k.read(ReadRequest{Stream: keyedStream, From: 1, Keys: q}); len(q.Candidates) != maxKeyCandidates || q.Next != maxKeyCandidates+1 {
+	k.read(ReadRequest{Stream: keyedStream, From: 1, Keys: q})
+	if len(q.Candidates) != maxKeyCandidates || q.Next != maxKeyCandidates+1 {
 		t.Errorf("%d candidates before %d", len(q.Candidates), q.Next)
 	}
 	if got, _ := k.lookUp(q.Hash, func(Sequence) bool { return true }); len(got) != 3000 {
 		t.Errorf("%d candidates in all", len(got))
 	}
 	q.UntilMs = testTime(2)
-	if k.read(ReadRequest{Stream: keyedStream, From: 1, Keys: q}); !q.Past || q.Next != k.files(keyedStream)[1] {
+	k.read(ReadRequest{Stream: keyedStream, From: 1, Keys: q})
+	if !q.Past || q.Next != k.files(keyedStream)[1] {
 		t.Errorf("a lookup of the first milliseconds ends at %d, past: %t", q.Next, q.Past)
 	}
 }

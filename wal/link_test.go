@@ -67,7 +67,8 @@ func (n *node) linkWithoutCheckpoint(id StreamID) {
 	before := n.s.LinkedBytes()
 	n.publishRun(id)
 	n.publishRun(id)
-	if n.endWindow(); n.s.LinkedBytes() == before {
+	n.endWindow()
+	if n.s.LinkedBytes() == before {
 		n.t.Fatal("nothing was linked")
 	}
 }
@@ -150,7 +151,8 @@ func TestRuns_OfASlowOrUnbatchedProducerMakeNoSegments(t *testing.T) {
 			n.j.AllowRunFiles(true)
 			for range 4 {
 				produce(n)
-				if n.endWindow(); n.journalFiles(runFiles) != 0 {
+				n.endWindow()
+				if n.journalFiles(runFiles) != 0 {
 					t.Fatal("a run file was made")
 				}
 			}
@@ -159,7 +161,8 @@ func TestRuns_OfASlowOrUnbatchedProducerMakeNoSegments(t *testing.T) {
 	n, _ := busyNode(t)
 	n.publishRun(p0)
 	n.writtenRunFile()
-	if n.endWindow(); n.s.LinkedBytes() != 0 {
+	n.endWindow()
+	if n.s.LinkedBytes() != 0 {
 		t.Error("a file with one small run became a segment")
 	}
 	n.check()
@@ -200,7 +203,8 @@ func TestRuns_AFailedWriteFailsItsRound(t *testing.T) {
 		t.Fatalf("the round was acknowledged; the journal's error is %v", n.j.Err())
 	}
 	n = n.reopen(n.d.Crash(nil), o)
-	if n.check(); len(n.h.records[le]) != 0 {
+	n.check()
+	if len(n.h.records[le]) != 0 {
 		t.Error("half of the round was recovered")
 	}
 }
@@ -289,13 +293,15 @@ func TestRuns_ThatWereRemovedAreNotMissedWithoutTheNewestCheckpoint(t *testing.T
 			n.publishRun(p0, le)
 			n.publishRun(p0)
 			file := n.writtenRunFile()
-			if n.endWindow(); slices.Contains(n.d.Paths(), file) {
+			n.endWindow()
+			if slices.Contains(n.d.Paths(), file) {
 				t.Fatalf("%s was not removed", file)
 			}
 			lose(n)
 			for range 2 {
 				n = n.reopen(n.d.Crash(keepAll), o)
-				if n.check(); len(n.rec.Quarantined) > 0 || len(n.h.records[le]) != 1 {
+				n.check()
+				if len(n.rec.Quarantined) > 0 || len(n.h.records[le]) != 1 {
 					t.Fatalf("quarantined: %v; ledger: %d records", n.rec.Quarantined, len(n.h.records[le]))
 				}
 			}
@@ -329,7 +335,8 @@ func TestRuns_StayWhileTheOlderSlotNeedsThem(t *testing.T) {
 		n.j.AllowRunFiles(true)
 		behind := 0 // how often the older slot was, once files had been removed
 		for range 50 {
-			if publish(); n.s.table.generation < 2 {
+			publish()
+			if n.s.table.generation < 2 {
 				continue
 			}
 			for _, spoil := range []func([]byte){func(slot []byte) { clear(slot) }, func(slot []byte) { slot[20]++ }} {
@@ -405,7 +412,8 @@ func TestRuns_TheRecordOfRemovalsDoesNotOutliveItsJournal(t *testing.T) {
 		n.publishRun(p0)
 	}
 	n.endWindow()
-	if n.close(); n.journalFiles(removalRecords) != 1 {
+	n.close()
+	if n.journalFiles(removalRecords) != 1 {
 		t.Fatalf("the files are %v", n.d.Paths())
 	}
 	for _, p := range slices.Concat(n.journalPaths("*.mm[jcd]*"), n.journalPaths(journal.MarkName)) {
@@ -422,7 +430,8 @@ func TestRuns_AResetInMidWindowCoversEveryRound(t *testing.T) {
 	n.publishRun(p0)
 	done := false
 	n.s.Reset(p0, 1, func() { done = true })
-	if n.settle(); !done || n.s.Durable() != n.j.Flushed() {
+	n.settle()
+	if !done || n.s.Durable() != n.j.Flushed() {
 		t.Fatalf("the reset is done: %t; the checkpoint covers %d of %d rounds", done, n.s.Durable(), n.j.Flushed())
 	}
 	n.acked[p0], n.sealed[p0] = nil, nil

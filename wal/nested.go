@@ -111,7 +111,8 @@ func (t nestedRead) step() {
 	t.readAt(from, size, func(b []byte) {
 		// Skip the window if a concurrent read has already searched it.
 		if last := int64(len(b)) < size || from+size == limit; sv.off == from {
-			if sv.search(b, t.seg.base, last); last {
+			sv.search(b, t.seg.base, last)
+			if last {
 				sv.off = limit
 			}
 		}
@@ -162,7 +163,8 @@ func (t nestedRead) readAt(off, size int64, then func([]byte)) {
 		}
 		t.s.submit(ring.Op{Kind: ring.Read, FD: t.seg.fd, Off: off, Buf: t.slab.Bytes()[:size]}, func(op *ring.Op) {
 			n, err := op.N, op.Err
-			if t.s.files.release(t.seg); err != nil {
+			t.s.files.release(t.seg)
+			if err != nil {
 				t.finish(errors.Join(t.quarantine, err))
 			} else {
 				then(t.slab.Bytes()[:n])

@@ -66,7 +66,8 @@ func (n *node) wantRecovered(d *simdisk.Disk, o OpenOptions, atLeast map[StreamI
 			n.t.Fatalf("start %d quarantined %+v and the metadata %+v", start, m.rec.Quarantined, m.rec.Metadata)
 		}
 		m.checkLogs()
-		if m.settle(); start != 1 {
+		m.settle()
+		if start != 1 {
 			m.sweep()
 		}
 		m.check()
@@ -125,7 +126,8 @@ func TestOpen_AKillAndALostJournalCostOnlyTheNewestRecords(t *testing.T) {
 					n.s.SaveSnapshot(SnapshotMetadata, uint64(len(n.acked[md])), n.j.Epoch(), []byte("metadata"))
 					n.s.SaveSnapshot(SnapshotCursors, uint64(len(n.acked[le])), n.j.Epoch(), []byte("cursors"))
 				}
-				if n.settle(); i%3 == 2 {
+				n.settle()
+				if i%3 == 2 {
 					n.endWindow()
 					n.sweep()
 				}
@@ -192,7 +194,8 @@ func TestOpen_DamageNearTheEndIsQuarantinedUntilTheFileIsTruncated(t *testing.T)
 			for range 3 {
 				m := openNode(t, d, o)
 				m.settle()
-				if m.close(); len(m.rec.Quarantined) != 1 || !bytes.Equal(d.ReadFile(path), b) {
+				m.close()
+				if len(m.rec.Quarantined) != 1 || !bytes.Equal(d.ReadFile(path), b) {
 					t.Fatalf("the file has changed, or is not quarantined: %+v", m.rec.Quarantined)
 				}
 				report = m.rec.Quarantined[0]
@@ -214,7 +217,8 @@ func TestOpen_APartitionCanBeCutBeforeItsFirstRecord(t *testing.T) {
 	d.Damage(segmentPath(p0, 1), format.SegmentHeaderLen+80, 0xFF)
 	m := openNode(t, d, o)
 	m.settle()
-	if m.close(); len(m.rec.Quarantined) != 1 {
+	m.close()
+	if len(m.rec.Quarantined) != 1 {
 		t.Fatalf("quarantined: %+v", m.rec.Quarantined)
 	}
 	report := m.rec.Quarantined[0]
@@ -242,7 +246,8 @@ func TestOpen_ATruncatedSegmentIsNotATornEnd(t *testing.T) {
 			truncateFile(t, n.d, path, checkpoint+7000)
 			m := openNode(t, n.d, o)
 			m.settle()
-			if m.close(); len(m.rec.Quarantined) != 1 || len(n.d.ReadFile(path)) != int(checkpoint)+7000 {
+			m.close()
+			if len(m.rec.Quarantined) != 1 || len(n.d.ReadFile(path)) != int(checkpoint)+7000 {
 				t.Fatalf("the file has changed, or is not quarantined: %+v", m.rec.Quarantined)
 			}
 			if !journalLost { // deleting the report accepts the loss

@@ -74,7 +74,8 @@ func TestBatch_AReadFromInsideBeginsWithTheWholeBatch(t *testing.T) {
 					t.Fatalf("sequence %d: %v, %v", seq, c, err)
 				}
 				var r Record
-				if PeekRecord(c.Bytes(), &r); string(r.Value) != want || c.First != r.Sequence || c.Last() != r.Last() {
+				PeekRecord(c.Bytes(), &r)
+				if string(r.Value) != want || c.First != r.Sequence || c.Last() != r.Last() {
 					t.Fatalf("sequence %d: got %v", seq, c)
 				}
 				c.Release()

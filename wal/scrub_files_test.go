@@ -51,7 +51,8 @@ func TestScrub_FindsDamageInTheNewestSegment(t *testing.T) {
 			o := scrubOptions(t)
 			n := openNode(t, simdisk.New(simdisk.Options{}), o)
 			n.publish(500, p0, p1)
-			if n.sweep(); restart {
+			n.sweep()
+			if restart {
 				n.close()
 				n = n.reopen(n.d, o)
 			}
@@ -77,7 +78,8 @@ func TestScrub_DecodesRecordsLargerThanItsPieces(t *testing.T) {
 		t.Errorf("intact: %+v", got)
 	}
 	n.d.Damage("data/ledger/0/delivery.mql", 3*scrubReadBytes-10_000, 1)
-	if n.runFor(time.Hour); n.s.Scrubbed().Damaged != 1 {
+	n.runFor(time.Hour)
+	if n.s.Scrubbed().Damaged != 1 {
 		t.Errorf("damaged: %+v", n.s.Scrubbed())
 	}
 	n.close()
@@ -112,7 +114,8 @@ func TestScrub_ReplacesDamagedStateFiles(t *testing.T) {
 					n.publish(10, n.saveState(asked[0]))
 				}
 			}
-			if n.runFor(2 * time.Hour); n.s.Scrubbed().Damaged != 1 {
+			n.runFor(2 * time.Hour)
+			if n.s.Scrubbed().Damaged != 1 {
 				t.Errorf("three passes should find the damage once: %+v", n.s.Scrubbed())
 			}
 			n.kill()
@@ -157,7 +160,8 @@ func TestScrub_ResumesAfterARestart(t *testing.T) {
 		last := segmentPath(p0, bases[len(bases)-1])
 		n.d.Damage(last, 4200, 1)
 		for starts := 1; ; starts++ {
-			if n.runFor(o.Store.ScrubAfter + 160*time.Second); n.s.Scrubbed().Damaged > 0 {
+			n.runFor(o.Store.ScrubAfter + 160*time.Second)
+			if n.s.Scrubbed().Damaged > 0 {
 				if starts == 1 {
 					t.Error("one run was enough for a whole pass")
 				}
@@ -224,7 +228,8 @@ func TestScrub_WaitingForADescriptorSurvivesTheCloseOfAFailedStore(t *testing.T)
 	n.close()
 	n = n.reopen(n.d, o)
 	remove := n.d.Inject(simdisk.Fault{Kind: ring.Open, Path: "*.mqs", Err: syscall.EMFILE})
-	if n.runFor(2 * time.Minute); !n.s.scrub.busy {
+	n.runFor(2 * time.Minute)
+	if !n.s.scrub.busy {
 		t.Fatal("the scrubber is not waiting")
 	}
 	remove()
@@ -232,7 +237,8 @@ func TestScrub_WaitingForADescriptorSurvivesTheCloseOfAFailedStore(t *testing.T)
 	n.s.StartClose()
 	n.s.Step(n.now)
 	n.now += shortageRetryInterval
-	if n.settle(); !n.s.Closed() {
+	n.settle()
+	if !n.s.Closed() {
 		t.Error("the store does not close")
 	}
 	n.closeJournal()
@@ -254,7 +260,8 @@ func TestOpen_KeepsWhatFollowsDamageWhenTheJournalIsLost(t *testing.T) {
 					t.Fatalf("%s, offset %d: start %d serves a shortened partition", file, off, start)
 				}
 				n.publish(10, p1)
-				if n.close(); start > 0 {
+				n.close()
+				if start > 0 {
 					n.d.RemoveFile(n.rec.Quarantined[0].Report)
 				}
 			}

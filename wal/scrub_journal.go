@@ -62,7 +62,8 @@ func (j *journalScrub) rewriteHeader() {
 	header := slab.Bytes()[:journal.FileHeaderLen]
 	j.file.PutHeader(header)
 	end := func(err error) {
-		if slab.Release(); err != nil {
+		slab.Release()
+		if err != nil {
 			warn(err)
 		}
 	}

@@ -35,12 +35,14 @@ func TestScrub_RepairsJournalDamageThatWouldFailTheNextStart(t *testing.T) {
 				t.Fatalf("a start before the scrub: %v", err)
 			}
 			for range 120 {
-				if n.runFor(time.Second); renew {
+				n.runFor(time.Second)
+				if renew {
 					renew = false
 					n.publish(10, le)
 				}
 			}
-			if n.runFor(time.Hour); n.s.Scrubbed().Damaged != 1 {
+			n.runFor(time.Hour)
+			if n.s.Scrubbed().Damaged != 1 {
 				t.Errorf("two passes should find the damage once: %+v", n.s.Scrubbed())
 			}
 			n.kill()

@@ -14,11 +14,13 @@ func TestShortage_OutlastsAPauseOfTheProcess(t *testing.T) {
 	s.trash.shared = &throttle.Backlog{}
 	s.waitForSpace("write", syscall.ENOSPC, func() { retries++ })
 	s.now += time.Minute
-	if s.spaceWaiters.step(s); retries != 1 || !s.spaceWaiters.diskFull {
+	s.spaceWaiters.step(s)
+	if retries != 1 || !s.spaceWaiters.diskFull {
 		t.Fatalf("after the pause: %d retries, full %v; want 1 retry on a full disk", retries, s.spaceWaiters.diskFull)
 	}
 	s.now = s.spaceWaiters.nextStepAt()
-	if s.spaceWaiters.step(s); s.spaceWaiters.diskFull {
+	s.spaceWaiters.step(s)
+	if s.spaceWaiters.diskFull {
 		t.Error("the disk counts as full although the retry did not fail")
 	}
 }

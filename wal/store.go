@@ -160,7 +160,8 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	setDefault((*int64)(&o.SlicePause), int64(DefaultSlicePause))
 	setDefault(&o.MaxOpenFiles, DefaultMaxOpenFiles)
 	setDefault(&o.LogRollBytes, DefaultLogRollBytes)
-	if setDefault(&o.DirectBytes, DefaultDirectBytes); os.Getpagesize() > ring.BlockSize {
+	setDefault(&o.DirectBytes, DefaultDirectBytes)
+	if os.Getpagesize() > ring.BlockSize {
 		o.DirectBytes = -1 // buffered and direct writes would share pages
 	}
 	setDefault(&o.ScrubBytes, DefaultScrubBytes)

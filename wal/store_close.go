@@ -60,16 +60,19 @@ func (s *Store) stepClose() {
 		}
 		if !c.recordsDurable {
 			c.recordsDurable = true
-			if s.publishAllSideFiles(); s.atomicWrites.busy() || s.opsInFlight > 0 {
+			s.publishAllSideFiles()
+			if s.atomicWrites.busy() || s.opsInFlight > 0 {
 				return
 			}
 		}
 	}
-	if s.scrub.closeFile(); s.opsInFlight > 0 {
+	s.scrub.closeFile()
+	if s.opsInFlight > 0 {
 		return
 	}
 	if s.files.openCount > 0 || s.table.fd >= 0 {
-		if s.closeAll(); s.opsInFlight > 0 {
+		s.closeAll()
+		if s.opsInFlight > 0 {
 			return
 		}
 	}

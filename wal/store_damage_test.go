@@ -573,7 +573,8 @@ func TestOpen_ATableWhoseFlushFailedDoesNotCount(t *testing.T) {
 	}
 	n.s.RequestSweep()
 	n.settle()
-	if remove(); n.s.Err() == nil {
+	remove()
+	if n.s.Err() == nil {
 		t.Fatal("the table was flushed")
 	}
 	n.kill()

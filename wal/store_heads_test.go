@@ -21,7 +21,8 @@ func (r *rangeStore) readHeads(from Sequence, maxBytes int) *ReadRequest {
 		Done: func(*ReadRequest) { done = true },
 	}
 	r.s.Read(req)
-	if r.until(func() bool { return done }); req.Chunk != nil {
+	r.until(func() bool { return done })
+	if req.Chunk != nil {
 		req.Chunk.Release()
 	}
 	return req

@@ -18,7 +18,8 @@ func TestRead_PassesOverSegmentsWithoutDelayedRecords(t *testing.T) {
 			}
 			req := &ReadRequest{Stream: p0, From: 1, MaxBytes: 1, DueMs: atHour(100), Done: func(*ReadRequest) {}}
 			s.s.Read(req)
-			if s.settle(); req.Chunk == nil {
+			s.settle()
+			if req.Chunk == nil {
 				t.Fatalf("%s: the read gave %v", name, req.Err)
 			}
 			// After a restart the store does not know the older segments, and must not skip them.

@@ -115,7 +115,8 @@ func (n *node) randomRead(rng *rand.Rand, id StreamID) {
 	}
 	defer c.Release()
 	var r Record
-	if PeekRecord(c.Bytes(), &r); from < c.First || from > r.Last() {
+	PeekRecord(c.Bytes(), &r)
+	if from < c.First || from > r.Last() {
 		n.t.Fatalf("read %v from %d: begins with %d", id, from, c.First)
 	}
 	from = c.First

@@ -78,7 +78,8 @@ func TestTrash_FreesOneStepAfterEachPause(t *testing.T) {
 			t.Fatalf("%d bytes wait for %v, want %d for %v", r.s.TrashBytes(), next-r.now, want, minRemovalPause)
 		}
 		r.now = next
-		if r.settle(); used-r.d.Used() != removalStepBytes {
+		r.settle()
+		if used-r.d.Used() != removalStepBytes {
 			t.Fatalf("a step freed %d bytes", used-r.d.Used())
 		}
 	}
@@ -117,7 +118,8 @@ func TestTrash_SurvivesAPowerCutAtEveryStep(t *testing.T) {
 			for range 3 {
 				r.sweep()
 			}
-			if r.emptyTrash(); shrinks == 0 || r.d.ReadFile(first) != nil {
+			r.emptyTrash()
+			if shrinks == 0 || r.d.ReadFile(first) != nil {
 				t.Fatalf("the segment was not removed in steps: %v", r.d.Paths())
 			}
 			r.dropped[p0.Topic] = true // check reads from sequence 1
@@ -165,7 +167,8 @@ func TestSnapshot_ALargeOneIsFlushedAndFreedInPieces(t *testing.T) {
 		}
 	})
 	r.s.SaveSnapshot(SnapshotCursors, 1, r.j.Epoch(), []byte(newer))
-	if r.emptyTrash(); mostUnflushed > atomicWriteFlushBytes || shrinks == 0 {
+	r.emptyTrash()
+	if mostUnflushed > atomicWriteFlushBytes || shrinks == 0 {
 		t.Errorf("%d bytes were flushed at once, and the old file was shrunk %d times", mostUnflushed, shrinks)
 	}
 	for i, d := range cuts {
@@ -208,7 +211,8 @@ func TestTrash_UnlinksAfterAFailure(t *testing.T) {
 		r := newTrashRig(t)
 		used := r.d.Used()
 		r.d.Inject(simdisk.Fault{Kind: kind, Err: syscall.EPERM, Count: 1})
-		if r.discard("a"); r.d.Used() != used || r.s.TrashBytes() != 0 {
+		r.discard("a")
+		if r.d.Used() != used || r.s.TrashBytes() != 0 {
 			t.Errorf("after a failed %v, %d more bytes are in use", kind, r.d.Used()-used)
 		}
 	}
@@ -240,10 +244,12 @@ func TestTrash_OfAnotherStoreIsEmptiedBeforeTheDiskCountsAsFull(t *testing.T) {
 	owner.discard("a")
 	writer.d.Inject(simdisk.Fault{Kind: ring.Write, Path: "*.mqs", Err: syscall.EDQUOT})
 	writer.publish(100, p0)
-	if writer.sweep(); len(writer.s.spaceWaiters.retries) == 0 || writer.s.FreeBytes() == 0 {
+	writer.sweep()
+	if len(writer.s.spaceWaiters.retries) == 0 || writer.s.FreeBytes() == 0 {
 		t.Fatalf("%d writes wait, with %d bytes free", len(writer.s.spaceWaiters.retries), writer.s.FreeBytes())
 	}
-	if owner.settle(); owner.s.TrashBytes() != 0 {
+	owner.settle()
+	if owner.s.TrashBytes() != 0 {
 		t.Fatalf("%d bytes remain in the trash", owner.s.TrashBytes())
 	}
 	for range 2 {
@@ -328,7 +334,8 @@ func TestRemovalPace_KeepsUpWithAnyRate(t *testing.T) {
 					}
 					committed += bytesPerMs
 					p.device.Commits.Note(now)
-					if p.observe(now, committed, backlog); freeing == 0 && now >= p.nextStepAt() {
+					p.observe(now, committed, backlog)
+					if freeing == 0 && now >= p.nextStepAt() {
 						p.begin(now)
 						freeing = min(p.stepBytes(), backlog)
 					}
@@ -349,7 +356,8 @@ func TestRemovalPace_PausesByTheCostOfAStep(t *testing.T) {
 		p.device.Commits.Note(0)
 		p.begin(0)
 		p.end(removalStepBytes)
-		if p.observe(took, 0, 1<<30); max(p.nextStepAt()-took, 0) != want {
+		p.observe(took, 0, 1<<30)
+		if max(p.nextStepAt()-took, 0) != want {
 			t.Errorf("a step of %v is followed by a pause of %v, want %v", took, p.nextStepAt()-took, want)
 		}
 	}

@@ -116,7 +116,8 @@ func TestStore_NewerIndexIsNotRebuilt(t *testing.T) {
 	if _, err := n.readAll(p0, 1, 0); !isNewerFormat(err) {
 		t.Errorf("read: %v", err)
 	}
-	if n.close(); !bytes.Equal(n.d.ReadFile(path), b) {
+	n.close()
+	if !bytes.Equal(n.d.ReadFile(path), b) {
 		t.Error("the index was overwritten")
 	}
 }

@@ -107,7 +107,7 @@ func compare(base, head Set, limits Limits) (lines []line) {
 	for name, units := range head {
 		for unit, h := range units {
 			b := base[name][unit]
-			if len(b) == 0 || unit != timeUnit && unit != allocUnit && unit != MessageUnit {
+			if len(b) == 0 || (unit != timeUnit && unit != allocUnit && unit != MessageUnit) {
 				continue
 			}
 			l := line{name: name, unit: unit, base: b, head: h, p: rankTest(b, h)}

@@ -129,7 +129,8 @@ func (j *topicJSON) takeCompactionTimes() {
 	} {
 		if ms := new(millis); *field == nil && ms.UnmarshalJSON([]byte(j.Kafka[config])) == nil {
 			*field = ms
-			if delete(j.Kafka, config); len(j.Kafka) == 0 {
+			delete(j.Kafka, config)
+			if len(j.Kafka) == 0 {
 				j.Kafka = nil
 			}
 		}

@@ -161,7 +161,8 @@ func (b *Broker) kill() {
 }
 
 func (b *Broker) cleanUp() {
-	if b.kill(); b.t.Failed() {
+	b.kill()
+	if b.t.Failed() {
 		log, _ := os.ReadFile(filepath.Join(b.dir, logFile))
 		b.t.Logf("mortard's log:\n%s", log[max(len(log)-maxLogBytes, 0):])
 	}

@@ -122,7 +122,7 @@ func (s session) kafkaStatus(ctx context.Context, r *control.Registry, name stri
 func (s session) awaitMember(ctx context.Context, name string, row resultRow) error {
 	r, err := s.await(ctx, control.AboutGroup(name), func(r *control.Registry) bool {
 		health := r.Groups[name].Kafka
-		return r.Kafka.Member(name) == nil || health.Ready && health.Version == r.Kafka.Version
+		return r.Kafka.Member(name) == nil || (health.Ready && health.Version == r.Kafka.Version)
 	})
 	if err != nil {
 		return err

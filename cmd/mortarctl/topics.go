@@ -139,7 +139,7 @@ func (s session) createTopic(ctx context.Context, want control.Topic) error {
 func (s session) awaitTopic(ctx context.Context, name string, done func(*control.Topic) bool) (control.Topic, error) {
 	r, err := s.await(ctx, control.AboutTopic(name), func(r *control.Registry) bool {
 		t, ok := r.Topics[name]
-		return !ok || t.Delete || done(&t) && removalAnnounced(r, name)
+		return !ok || t.Delete || (done(&t) && removalAnnounced(r, name))
 	})
 	if err != nil {
 		return control.Topic{}, err

@@ -100,7 +100,8 @@ func saveContexts(inv *invocation.Invocation, added []contexts.Context, replace,
 					return "", exit.Usagef("context %q exists: add --replace, or use another name", c.Name)
 				}
 			}
-			if f.Put(c); use {
+			f.Put(c)
+			if use {
 				f.Current = c.Name
 				warnOfOverrides(inv)
 			}

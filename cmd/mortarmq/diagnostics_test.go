@@ -57,7 +57,8 @@ func TestRun_ConnectionLimitIsNamed(t *testing.T) {
 		}
 	}()
 	r := mortarmq(t, "", "pub", "t", "x", "--server", ln.Addr().String())
-	if r.says(t, exit.Unreachable, "connection limit reached"); strings.Contains(r.stderr, "is a broker running") {
+	r.says(t, exit.Unreachable, "connection limit reached")
+	if strings.Contains(r.stderr, "is a broker running") {
 		t.Errorf("misleading advice: %s", r.stderr)
 	}
 }

@@ -49,7 +49,7 @@ func (letterRow) WhenEmpty() string {
 
 // ExtraColumn adds the replica group. For a plain topic of the queried broker, it does so only on a terminal.
 func (r letterRow) ExtraColumn(terminal bool) (name, value string) {
-	if r.ReplicaGroup == "" || !terminal && !r.spread {
+	if r.ReplicaGroup == "" || (!terminal && !r.spread) {
 		return "", ""
 	}
 	return "REPLICA GROUP", r.ReplicaGroup
@@ -300,7 +300,8 @@ func showLetter(inv *invocation.Invocation, l *dlq.Letter) error {
 	if l.Spread {
 		fmt.Fprintf(&b, "replica_group\t%s\n", l.ReplicaGroup)
 	}
-	if writeProperties(&b, l.Properties); l.Error != "" {
+	writeProperties(&b, l.Properties)
+	if l.Error != "" {
 		fmt.Fprintf(&b, "error\t%q\n", l.Error)
 	}
 	if l.ByOperator {

@@ -76,7 +76,8 @@ func printFindings(inv *invocation.Invocation, findings []doctor.Finding) error 
 	t := cli.NewTable("CHECK", "STATUS", "DETAIL")
 	var remedies []byte
 	for _, f := range findings {
-		if t.Add(f.Check, f.Status, f.Detail); f.Remedy != "" {
+		t.Add(f.Check, f.Status, f.Detail)
+		if f.Remedy != "" {
 			remedies = fmt.Appendf(remedies, "\n%s: %s\n", f.Check, f.Remedy)
 		}
 	}

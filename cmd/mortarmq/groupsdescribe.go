@@ -168,7 +168,7 @@ func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic stri
 		return nil, exit.Refusedf("%w", &kafkaOnly{s})
 	case err == nil && len(s.Groups) == 0 && len(s.Unreachable) > 0:
 		return nil, admin.Incomplete(s.Unreachable)
-	case (errors.Is(err, admin.ErrNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
+	case (errors.Is(err, admin.ErrNotFound) || (err == nil && len(s.Groups) == 0)) && topic != "":
 		return nil, exit.Refusedf("there is no group %q of topic %q%s", name, topic, seeGroupsList)
 	case errors.Is(err, admin.ErrNotFound), err == nil && len(s.Groups) == 0:
 		return nil, exit.Refusedf("there is no group %q%s", name, seeGroupsList)

@@ -14,7 +14,7 @@ import (
 // says checks the exit code and that standard error contains text. With an empty text it must be empty.
 func (r result) says(t *testing.T, code int, text string) {
 	t.Helper()
-	if r.code != code || !strings.Contains(r.stderr, text) || text == "" && r.stderr != "" {
+	if r.code != code || !strings.Contains(r.stderr, text) || (text == "" && r.stderr != "") {
 		t.Errorf("exit code %d, want %d; errors %q, want %q", r.code, code, r.stderr, text)
 	}
 }

@@ -40,7 +40,7 @@ func (e *kafkaOnly) Error() string {
 // describeKafkaGroup is groups describe --kafka.
 func describeKafkaGroup(ctx context.Context, inv *invocation.Invocation, name, topic string) error {
 	s, err := admin.New(inv).Describe(ctx, topic, name)
-	if errors.Is(err, admin.ErrNotFound) || err == nil && len(s.KafkaGroups) == 0 {
+	if errors.Is(err, admin.ErrNotFound) || (err == nil && len(s.KafkaGroups) == 0) {
 		return exit.Refusedf("there is no Kafka group %q%s", name, seeGroupsList)
 	}
 	if err != nil {

@@ -26,7 +26,7 @@ func TestKafkaGroup_AnUnknownLagIsAnIncompleteResult(t *testing.T) {
 		r := mortarmq(t, "", strings.Fields("groups "+args+" --admin "+node)...)
 		r.want(t, exit.Unreachable, stdout)
 		if !strings.Contains(r.stderr, `replica group "g2" is unreachable`) ||
-			stdout == partitions && !strings.Contains(r.stderr, "total lag unknown (at least 2)") {
+			(stdout == partitions && !strings.Contains(r.stderr, "total lag unknown (at least 2)")) {
 			t.Errorf("%s: %s", args, r.stderr)
 		}
 	}

@@ -24,7 +24,7 @@ type kafkaResetRow struct {
 // kafkaGroupToChange returns the Kafka group that reads topic, or nil. topic may be empty.
 func kafkaGroupToChange(ctx context.Context, inv *invocation.Invocation, topic, name string) (*stat.KafkaGroup, error) {
 	s, err := admin.New(inv).NewestStats(ctx, topic, name)
-	if errors.Is(err, admin.ErrNotFound) || err == nil && len(s.KafkaGroups) == 0 {
+	if errors.Is(err, admin.ErrNotFound) || (err == nil && len(s.KafkaGroups) == 0) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

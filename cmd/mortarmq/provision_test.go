@@ -212,7 +212,8 @@ func TestUsers_ChangeOnlyTheNamedUser(t *testing.T) {
 	for _, step := range [][2]string{
 		{"shop", original}, {"first", strings.Replace(original, first, "", 1)}, {"second", "{ \"users\" : [\n]}"},
 	} {
-		if w.ok("users remove --file users.json " + step[0]); w.read("real.json") != step[1] {
+		w.ok("users remove --file users.json " + step[0])
+		if w.read("real.json") != step[1] {
 			t.Errorf("without %s:\n%s\nwant:\n%s", step[0], w.read("real.json"), step[1])
 		}
 	}

@@ -39,7 +39,7 @@ func (f byteFigure) String() string {
 // sizeOf returns a topic's message count and its bytes on disk. reported is false if the broker is known to lack them.
 func sizeOf(t *stat.Topic, reported bool) (figure, byteFigure) {
 	stores := slices.ContainsFunc(t.PartitionStats, func(p stat.Partition) bool { return p.Stored() > 0 })
-	if !reported || stores && t.Messages == 0 && t.DiskBytes == 0 {
+	if !reported || (stores && t.Messages == 0 && t.DiskBytes == 0) {
 		return figure{}, byteFigure{}
 	}
 	return figure{t.Messages, true}, byteFigure{figure{t.DiskBytes, true}}

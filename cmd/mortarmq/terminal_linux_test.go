@@ -44,7 +44,8 @@ func TestTerminal_NamesAreEscapedOnBothStreamsButNotInPipes(t *testing.T) {
 			t.Errorf("%s on a terminal: %q", what, shown)
 		}
 		var piped strings.Builder
-		if write(&piped); !strings.Contains(piped.String(), name) {
+		write(&piped)
+		if !strings.Contains(piped.String(), name) {
 			t.Errorf("%s in a pipe: %q", what, piped.String())
 		}
 	}

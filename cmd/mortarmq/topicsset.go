@@ -67,7 +67,7 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
-		if err != nil || d != 0 && d < time.Millisecond { // it would round to "forever"
+		if err != nil || (d != 0 && d < time.Millisecond) { // it would round to "forever"
 			return nil, exit.Usagef(
 				"--retention is %q: use a duration such as 36h or 7d, or 0 to keep messages forever", s.retention)
 		}

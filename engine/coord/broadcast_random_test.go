@@ -67,7 +67,7 @@ func (r *broadcastFuzzer) join(f *modelMember) {
 		r.listeners = append(r.listeners, f)
 	}
 	f.c, f.on = c, true
-	if _, err := fmt.Sscanf(answer, "OK SUB sub=%d member=%x", &f.sub, &f.member); err != nil || member != 0 && f.member != member {
+	if _, err := fmt.Sscanf(answer, "OK SUB sub=%d member=%x", &f.sub, &f.member); err != nil || (member != 0 && f.member != member) {
 		r.fail("SUB of %x: %s", member, answer)
 	}
 }

@@ -72,7 +72,8 @@ func TestDeclare_ExistingMissingAndMismatchedTopics(t *testing.T) {
 	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.pendingCreations != 0 || b.c.catalog.pendingPartitions != 0 || len(b.c.catalog.changes.deleting) != 0 {
 		t.Errorf("something of the changes is left: %+v", b.c.topics)
 	}
-	if b.want("dropped", b.d.take(), "topic- t1"); len(b.store.dropped) != 1 || b.store.dropped[0] != 1 {
+	b.want("dropped", b.d.take(), "topic- t1")
+	if len(b.store.dropped) != 1 || b.store.dropped[0] != 1 {
 		t.Errorf("the store was told to drop %v", b.store.dropped)
 	}
 }

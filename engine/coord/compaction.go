@@ -82,7 +82,7 @@ func (c *compaction) checkInterval() time.Duration {
 
 // checkSettings returns why a topic may not get the settings s, or nil. t is nil if the topic is new.
 func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadata.TopicSettings) error {
-	if !s.Compacted() || t != nil && t.Settings.Compacted() {
+	if !s.Compacted() || (t != nil && t.Settings.Compacted()) {
 		return nil
 	}
 	switch err := c.features.require(feature.Compaction); {

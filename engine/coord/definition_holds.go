@@ -90,7 +90,8 @@ func (h *heldTrims) reportOverdue() {
 		overdue = slices.Sorted(maps.Keys(h.byTopic))
 		overdue = slices.DeleteFunc(overdue, func(id uint16) bool { return h.overdueWait(id) == 0 })
 	}
-	if h.overdueTopics.Store(int64(len(overdue))); len(overdue) == 0 || h.status.realNow < h.nextLogAt {
+	h.overdueTopics.Store(int64(len(overdue)))
+	if len(overdue) == 0 || h.status.realNow < h.nextLogAt {
 		return
 	}
 	h.nextLogAt = h.status.realNow + holdLogEvery

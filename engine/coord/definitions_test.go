@@ -192,7 +192,8 @@ func TestFollower_TrimsOnlyWhatWasFoundBeforeAConfirmation(t *testing.T) {
 	s := newSpreadBench(t, 2, oneMinute).settle()
 	first, b := s.shares[0], s.shares[1]
 	first.publish(6)
-	if first.runCheck(4); first.removed() == "" {
+	first.runCheck(4)
+	if first.removed() == "" {
 		t.Error("the authority waits for a confirmation")
 	}
 	b.publish(6)
@@ -202,11 +203,13 @@ func TestFollower_TrimsOnlyWhatWasFoundBeforeAConfirmation(t *testing.T) {
 		}
 		return false
 	}
-	if s.settle(); b.removed() != "" {
+	s.settle()
+	if b.removed() != "" {
 		t.Fatalf("removed %s on an earlier confirmation", b.removed())
 	}
 	b.before = nil
-	if s.settle(); b.removed() != "1/0 from 4" {
+	s.settle()
+	if b.removed() != "1/0 from 4" {
 		t.Errorf("removed %q after the confirmation", b.removed())
 	}
 }
@@ -224,7 +227,8 @@ func TestFollower_KeepsWhatAChangeThatItMissedProtects(t *testing.T) {
 		b.publish(6)
 		b.runCheck(7)
 		s.settle().want(want)
-		if s.settle(); b.removed() != "" {
+		s.settle()
+		if b.removed() != "" {
 			t.Errorf("%s: removed %s", want, b.removed())
 		}
 	}
@@ -279,7 +283,8 @@ func TestFollower_DeliversAfterARestartOnceConfirmedOrAfterTheGrace(t *testing.T
 		b.publish(1)
 		b.restart()
 		c, _ := b.join("g", protocol.StartEarliest)
-		if b.advance(confirmationGrace / 2); len(c.msgs) > 0 {
+		b.advance(confirmationGrace / 2)
+		if len(c.msgs) > 0 {
 			t.Fatal("delivered under settings that may be outdated")
 		}
 		if confirmed {
@@ -301,11 +306,13 @@ func TestFollower_AReservationHoldsAPositionAndDeliversNothing(t *testing.T) {
 		c, response := b.join("g", protocol.StartLatest)
 		b.want("reserving", response, "OK SUB")
 		b.publish(1)
-		if s.settle().want("{}"); len(c.msgs) > 0 {
+		s.settle().want("{}")
+		if len(c.msgs) > 0 {
 			t.Fatal("delivered to a group that the authority lacks")
 		}
 		s.shares[0].join("g", policy)
-		if s.settle().want("{} g{}"); policy == protocol.StartEarliest {
+		s.settle().want("{} g{}")
+		if policy == protocol.StartEarliest {
 			c, _ = b.join("g", protocol.StartLatest)
 		}
 		if len(c.msgs) != want {
@@ -363,7 +370,8 @@ func TestFollower_IsNotSetBackByASlowCarrier(t *testing.T) {
 		return false
 	}
 	s.settle().want("{} g{}")
-	if b.publish(1); len(member.msgs) != 2 {
+	b.publish(1)
+	if len(member.msgs) != 2 {
 		t.Errorf("the member got %d messages: %v", len(member.msgs), member.order)
 	}
 }

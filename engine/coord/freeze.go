@@ -19,7 +19,8 @@ func (c *Coordinator) freeze(text string) {
 	c.fence.stallReason = text
 	text = c.fence.frozenReason()
 	c.status.frozenReason = text
-	if c.publishStatus(); text == "" {
+	c.publishStatus()
+	if text == "" {
 		return
 	}
 	c.pauser.pausedDeliverer().RefuseWaiting(protocol.CodeReadOnlyDegraded, text)

@@ -99,7 +99,8 @@ func (r *scriptRunner) run(script []byte) {
 		}
 	}
 	r.c.End()
-	if r.pool.Retire(); r.pool.InUse() != 0 {
+	r.pool.Retire()
+	if r.pool.InUse() != 0 {
 		r.t.Fatalf("%d bytes of buffers were never released", r.pool.InUse())
 	}
 }
@@ -110,7 +111,8 @@ func (r *scriptRunner) step(kind byte, payload []byte) {
 	case action == stepWait:
 		r.wait(len(payload))
 	case action == stepPublish:
-		if r.commit(); r.c.meta.Topic(1) != nil {
+		r.commit()
+		if r.c.meta.Topic(1) != nil {
 			r.publish(1, 1)
 		}
 	case action == stepReconnect || c.shut != 0:
@@ -121,7 +123,8 @@ func (r *scriptRunner) step(kind byte, payload []byte) {
 		r.c.Submit(c.request(op, payload))
 		r.sent = append(r.sent, sentRequest{c, c.next, op})
 	}
-	if r.c.runTurn(); kind&stepPipelined == 0 {
+	r.c.runTurn()
+	if kind&stepPipelined == 0 {
 		r.settle()
 	}
 }
@@ -129,7 +132,8 @@ func (r *scriptRunner) step(kind byte, payload []byte) {
 // settle does all the work that needs no time to pass.
 func (r *scriptRunner) settle() {
 	for range 10_000 {
-		if r.commit(); !r.c.Queued() {
+		r.commit()
+		if !r.c.Queued() {
 			return
 		}
 		r.c.runTurn()

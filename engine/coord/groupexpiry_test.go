@@ -69,7 +69,8 @@ func TestIdleExpiry_YieldsToChangesInFlight(t *testing.T) {
 		req := b.send(c, frame)
 		b.now += time.Minute
 		b.advance(5 * time.Second)
-		if b.want(name, c.answers[req], "OK"); b.c.meta.Group(1) == nil {
+		b.want(name, c.answers[req], "OK")
+		if b.c.meta.Group(1) == nil {
 			t.Errorf("%s: the group was deleted", name)
 		}
 	}

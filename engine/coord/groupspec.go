@@ -44,7 +44,7 @@ func (w *groupSpec) parseSettings(b []byte) error {
 
 // checkShared checks that a SUB has the SHARED flag if and only if its group is shared. g is nil for a new group.
 func (w *groupSpec) checkShared(g *metadata.Group) error {
-	shared := w.shared || w.settings != nil && w.settings.Shared
+	shared := w.shared || (w.settings != nil && w.settings.Shared)
 	if g != nil {
 		shared = g.Settings.Shared
 	}

@@ -124,7 +124,8 @@ func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 	}
 	w.queue(heartbeat(1, firstMember, 1, 1, protocol.MemberActive), declare("t", 0, protocol.DeclareFlagLookup))
 	detoured := w.c.mailbox.Detouring()
-	if w.c.runOwnTurn(); detoured || w.c.Queued() {
+	w.c.runOwnTurn()
+	if detoured || w.c.Queued() {
 		t.Error("a heartbeat or a lookup disturbed the loops")
 	}
 }

@@ -60,7 +60,7 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 		oldest, last := loops.Extent(t.ID, partition)
 		lacksParcels := s.LacksParcels(l.hasOtherCopies()) && !delivery.IsHidden(t.Name)
 		parcelsUnreadable := s.Prepared > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition)
-		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || lacksParcels && t.Settings.Compacted()) {
+		if oldest > l.firstToKeep(t, partition, s) && (parcelsUnreadable || (lacksParcels && t.Settings.Compacted())) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
 		if lostBefore > s.Start && !l.hasOtherCopies() && !delivery.IsHidden(t.Name) {

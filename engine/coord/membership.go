@@ -129,7 +129,8 @@ func (m *membership) closeGroup(id uint16, why error) {
 func (m *membership) removeGroup(id uint16) {
 	h := m.byID[id]
 	delete(m.byID, id)
-	if delete(m.byTopic[h.topic], id); len(m.byTopic[h.topic]) == 0 {
+	delete(m.byTopic[h.topic], id)
+	if len(m.byTopic[h.topic]) == 0 {
 		delete(m.byTopic, h.topic)
 	}
 	if h.heapIndex >= 0 {

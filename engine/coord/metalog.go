@@ -160,7 +160,7 @@ func (l *metaLog) updateRegistry(m metadata.Mutation) {
 func (l *metaLog) freedAt(id uint16) uint64 { return max(l.deletedAt[id], l.startedAt) }
 
 func (l *metaLog) snapshotIfDue() {
-	if l.status.resyncing[0] || l.records < l.opts.MetadataSnapshotRecords && l.bytes < l.opts.MetadataSnapshotBytes {
+	if l.status.resyncing[0] || (l.records < l.opts.MetadataSnapshotRecords && l.bytes < l.opts.MetadataSnapshotBytes) {
 		return
 	}
 	l.records, l.bytes = 0, 0

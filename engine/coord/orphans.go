@@ -48,7 +48,8 @@ func (o orphanTopics) adopt() error {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
 		err := c.proposeChange(&declaration{name: m.Name}, m, func(err error) {
-			if delete(c.ids.reserved, id); err != nil {
+			delete(c.ids.reserved, id)
+			if err != nil {
 				o.partitions[id] = m.Partitions
 				return
 			}

@@ -260,6 +260,6 @@ func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 func (r *retention) withoutNeeded(t *metadata.Topic, limits metadata.Retention, found []wal.Beginning) []wal.Beginning {
 	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
 	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
-		return needed == nil || needed[b.Partition] != 0 && b.First > needed[b.Partition]
+		return needed == nil || (needed[b.Partition] != 0 && b.First > needed[b.Partition])
 	})
 }

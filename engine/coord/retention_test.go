@@ -109,7 +109,8 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 	if a.removed() != "1/0 from 4" || a.c.meta.Topic(1).First(0) != 4 {
 		t.Errorf("removed %q, it begins with %d", a.removed(), a.c.meta.Topic(1).First(0))
 	}
-	if a.runCheck(4); a.removed() != "" {
+	a.runCheck(4)
+	if a.removed() != "" {
 		t.Errorf("removed %q once more", a.removed())
 	}
 	// A new group starts after the removed messages, and so does one that is reset.

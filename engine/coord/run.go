@@ -34,7 +34,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			c.End()
 			return nil
 		}
-		if due && next <= c.status.now || !inbox.Sleep() {
+		if (due && next <= c.status.now) || !inbox.Sleep() {
 			continue
 		}
 		timeout := time.Duration(-1)
@@ -187,7 +187,8 @@ func (c *Coordinator) handleQueuedEvents() {
 		c.events, c.pauser.caughtUp = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
 			c.loops.HostPulse.Beat()
-			if c.handleEvent(&c.events[i]); c.events[i].barrier {
+			c.handleEvent(&c.events[i])
+			if c.events[i].barrier {
 				c.mailbox.barriers.Add(-1)
 			}
 		}

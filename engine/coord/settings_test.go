@@ -137,7 +137,8 @@ func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
 	a.publish(2)
 	a.confirm(a.read("g"))
 	second := a.read("g")
-	if a.advance(3*time.Second + drainTime - time.Millisecond); len(second.pushed) != 0 {
+	a.advance(3*time.Second + drainTime - time.Millisecond)
+	if len(second.pushed) != 0 {
 		t.Fatalf("the partition moved early: %+v", second.pushed)
 	}
 	a.advance(time.Millisecond)

@@ -59,7 +59,7 @@ func (a *topicIDs) nextID(name string) (uint16, error) {
 		return id, nil
 	}
 	deleted, _ := a.meta.SpareTopicIDs()
-	if a.recycler == nil || deleted == 0 && a.ready == a.meta.Incarnations().Newest() {
+	if a.recycler == nil || (deleted == 0 && a.ready == a.meta.Incarnations().Newest()) {
 		return 0, fmt.Errorf("none of the %d topic ids is free for this name: delete another topic: %w",
 			a.opts.TopicIDs, protocol.CodeQuotaExceeded)
 	}
@@ -94,7 +94,7 @@ func (a *topicIDs) recycleIDs() {
 	}
 	deleted, released := a.meta.SpareTopicIDs()
 	supply := max(a.opts.TopicIDs-int(a.meta.LastTopic()), 0) + released
-	if low := supply <= a.opts.TopicIDs/idReserveDivisor && deleted > 2*supply; deleted == 0 || !low && !a.exhausted {
+	if low := supply <= a.opts.TopicIDs/idReserveDivisor && deleted > 2*supply; deleted == 0 || (!low && !a.exhausted) {
 		return
 	}
 	// Only the older half: every node removed those files long ago, so followers hardly pause at the announcement.
@@ -169,7 +169,7 @@ func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) 
 
 // IncarnationDeleted reports whether the topic that had this incarnation of an id is known to be deleted.
 func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
-	if c.status.quarantineReason != "" || c.opts.isOnlyCopy() && c.meta.Topic(id) != nil {
+	if c.status.quarantineReason != "" || (c.opts.isOnlyCopy() && c.meta.Topic(id) != nil) {
 		return false
 	}
 	return c.meta.IncarnationDeleted(id, inc)

@@ -211,7 +211,8 @@ func (l *localTrims) applyTrim(t *metadata.Topic, partition uint16) {
 	if !l.ids.incarnationMatches(t.ID, partition) {
 		return
 	}
-	if l.removeSegments(t, partition, l.correctedState(t, partition)); !l.status.standby {
+	l.removeSegments(t, partition, l.correctedState(t, partition))
+	if !l.status.standby {
 		l.loops.ensurePaused().Expire(t.ID, partition)
 	}
 }

@@ -94,8 +94,8 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 	var moves []trim.Move
 	for _, b := range found {
 		s := w.local.correctedState(t, b.Partition)
-		startMatters := t.Settings.Compacted() || s.Lost > s.Start && !delivery.IsHidden(t.Name)
-		if b.First > w.local.firstToKeep(t, b.Partition, s) || startMatters && b.First > max(s.Start, 1) {
+		startMatters := t.Settings.Compacted() || (s.Lost > s.Start && !delivery.IsHidden(t.Name))
+		if b.First > w.local.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.Start, 1)) {
 			moves = append(moves, w.removalMove(t, b.Partition, b.First))
 			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}

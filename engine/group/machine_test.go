@@ -153,7 +153,8 @@ func TestMachine_SecondMemberIsRefusedUntilTheFirstLosesItsConnection(t *testing
 	if !h.owned["3/0/3"] || !h.owned["3/1/4"] {
 		t.Fatalf("owned %v", h.owned)
 	}
-	if h.step(Event{Kind: Rejoin, Ref: 90, Session: 4, Member: first.Member}); h.answers[90].Code != protocol.CodeUnknownMember {
+	h.step(Event{Kind: Rejoin, Ref: 90, Session: 4, Member: first.Member})
+	if h.answers[90].Code != protocol.CodeUnknownMember {
 		t.Fatalf("the first member rejoined: %+v", h.answers[90])
 	}
 }
@@ -229,7 +230,8 @@ func TestMachine_SilentMemberIsRemoved(t *testing.T) {
 	if len(h.m.Members()) != 0 || h.ended[1].Code != protocol.CodeUnknownMember || h.ended[1].Graceful || len(h.owned) != 0 {
 		t.Fatalf("members %v, ended %+v, owned %v", h.m.Members(), h.ended, h.owned)
 	}
-	if h.step(Event{Kind: Heartbeat, Ref: 60, Session: 1, Member: a.Member, MembershipEpoch: 1, AssignmentEpoch: 1}); h.answers[60].Code != protocol.CodeUnknownMember {
+	h.step(Event{Kind: Heartbeat, Ref: 60, Session: 1, Member: a.Member, MembershipEpoch: 1, AssignmentEpoch: 1})
+	if h.answers[60].Code != protocol.CodeUnknownMember {
 		t.Fatalf("heartbeat of the removed member: %+v", h.answers[60])
 	}
 }
@@ -450,18 +452,21 @@ func TestMachine_MismatchedConfirmationsAreIgnored(t *testing.T) {
 	} {
 		ack := good
 		bad(&ack)
-		if h.step(Event{Kind: Confirm, Session: 1, Ack: ack}); len(h.fx.List) != 0 {
+		h.step(Event{Kind: Confirm, Session: 1, Ack: ack})
+		if len(h.fx.List) != 0 {
 			t.Errorf("wrong %s: %+v", name, h.fx.List)
 		}
 	}
-	if h.step(Event{Kind: Confirm, Session: 2, Ack: good}); len(h.fx.List) != 0 {
+	h.step(Event{Kind: Confirm, Session: 2, Ack: good})
+	if len(h.fx.List) != 0 {
 		t.Errorf("another's session: %+v", h.fx.List)
 	}
 	h.step(Event{Kind: Confirm, Session: 1, Ack: good})
 	if !h.owned["1/0/1"] {
 		t.Fatal("the good one did not count")
 	}
-	if h.step(Event{Kind: Confirm, Session: 1, Ack: good}); len(h.fx.List) != 0 {
+	h.step(Event{Kind: Confirm, Session: 1, Ack: good})
+	if len(h.fx.List) != 0 {
 		t.Errorf("repeated: %+v", h.fx.List)
 	}
 }

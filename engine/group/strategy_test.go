@@ -88,7 +88,8 @@ func TestMachine_BroadcastGivesEveryMemberEverything(t *testing.T) {
 	if !slices.ContainsFunc(h.fx.List, func(e Effect) bool { return e.Kind == Forget && e.Member == b.Member }) {
 		t.Errorf("the leaver's cursors are not forgotten: %+v", h.fx.List)
 	}
-	if h.join(4); h.notices[1] != nil || h.notices[3] != nil {
+	h.join(4)
+	if h.notices[1] != nil || h.notices[3] != nil {
 		t.Error("a member heard of another one's joining")
 	}
 }

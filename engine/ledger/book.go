@@ -288,7 +288,8 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		}
 		c.openSet.trimHoles()
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
-			if fx.markReady(c); b.timesAreMonotonic {
+			fx.markReady(c)
+			if b.timesAreMonotonic {
 				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
 			}
 		}

@@ -45,7 +45,8 @@ func TestErrors_TheLastTextLastsAsLongAsItsMessage(t *testing.T) {
 	b.wantError(2, "other")
 	b.c.Seek(0)
 	b.commit()
-	if b.restart(); b.book.Table(ErrorTable).Len() != 0 {
+	b.restart()
+	if b.book.Table(ErrorTable).Len() != 0 {
 		t.Fatal("a text has outlived a reset")
 	}
 }

@@ -64,7 +64,8 @@ func TestFilter_OrderedCursorContinuesAfterCommit(t *testing.T) {
 		t.Error("the record is put off although the cursor waits for it")
 	}
 	b.fx.Reset()
-	if b.commit(); len(b.fx.Ready) != 1 {
+	b.commit()
+	if len(b.fx.Ready) != 1 {
 		t.Errorf("%d cursors are ready", len(b.fx.Ready))
 	}
 	if d := b.take(); d.seq != 5 {

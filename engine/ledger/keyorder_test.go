@@ -67,11 +67,13 @@ func TestKeyOrder_ASuccessorWaitsForTheCommit(t *testing.T) {
 		t.Fatalf("stats %+v, message 2 %+v", s, b.c.Progress(2))
 	}
 	b.ack(got[0])
-	if b.want(); b.book.Deferrable() {
+	b.want()
+	if b.book.Deferrable() {
 		t.Fatal("an ACK that a key waits for may be deferred")
 	}
 	b.fx.Reset()
-	if b.commit(); !slices.Contains(b.fx.Ready, b.c) {
+	b.commit()
+	if !slices.Contains(b.fx.Ready, b.c) {
 		t.Fatalf("ready: %v", b.fx.Ready)
 	}
 	b.want(2)
@@ -125,7 +127,8 @@ func TestKeyOrder_DroppingMidChainUnblocksNothing(t *testing.T) {
 	b.commit()
 	b.ack(b.want(3)[0])
 	b.commit()
-	if b.wantFloor(4); len(b.c.keyOrder.newestSeqByKey)+len(b.c.keyOrder.links) != 0 {
+	b.wantFloor(4)
+	if len(b.c.keyOrder.newestSeqByKey)+len(b.c.keyOrder.links) != 0 {
 		t.Fatalf("chains are left: %+v", b.c.keyOrder)
 	}
 }

@@ -114,7 +114,8 @@ func (l *leaseIter) next() (pos uint64, ok bool) {
 		if m.leasedBits == 0 || !l.mayMatch(m) {
 			continue
 		}
-		if w.recomputeLeaseBlockBounds(i); !l.mayMatch(&w.leaseBlocks[i]) {
+		w.recomputeLeaseBlockBounds(i)
+		if !l.mayMatch(&w.leaseBlocks[i]) {
 			continue
 		}
 		l.uncheckedSlotBits = w.leaseBlocks[i].leasedBits >> first << first

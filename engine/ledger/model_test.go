@@ -418,7 +418,8 @@ func (w *simulation) changeOwner(s *cursorModel) {
 	s.idle = false
 	switch w.rnd.IntN(4) {
 	case 0:
-		if s.c.Lost(w.now); len(s.o.pendingSeeks) == 0 {
+		s.c.Lost(w.now)
+		if len(s.o.pendingSeeks) == 0 {
 			s.o.endLeases(sFailing, w.now)
 		}
 	case 1:

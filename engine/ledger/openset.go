@@ -58,7 +58,8 @@ func (w *openSet) adjustStateCount(s entryState, n int) {
 // removeFromStateCount removes the entry at pos from the count of its state, and ends its lease if it has one.
 func (w *openSet) removeFromStateCount(pos uint64) {
 	s := w.at(pos).state
-	if w.adjustStateCount(s, -1); s == leased {
+	w.adjustStateCount(s, -1)
+	if s == leased {
 		w.unindexLease(pos)
 		w.noteEndedLeases(w.leaseHolder(pos), 1)
 	}

@@ -11,7 +11,8 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.skipTo == 0 &&
 		!c.delayed.holdsOldestOfOrderedGroup() &&
 		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommittedSeq) {
-		if c.CloseSpan(); c.keyOrder == nil {
+		c.CloseSpan()
+		if c.keyOrder == nil {
 			c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 		}
 		c.keyOrder.openWithUnknownKeysUpTo(seq, c.pendingEvents())

@@ -101,7 +101,8 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 	if e.failedAttempts > 0 && r.openSet.opts.Review {
 		r.scheduleRetryReview(e.seq)
 	}
-	if h.Push(retryItem{e.dueAt, e.seq}); len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
+	h.Push(retryItem{e.dueAt, e.seq})
+	if len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
 		r.dropStale(&r.waitingHeap)
 		r.dropStale(&r.suspectHeap)
 		r.dropStale(&r.deferredHeap)

@@ -113,7 +113,8 @@ func (t *Table) remove(r *row) {
 		r.newer.older = r.older
 	}
 	t.bytes -= len(r.key) + len(r.value)
-	if delete(t.rows, r.key); t.onRowChanged != nil {
+	delete(t.rows, r.key)
+	if t.onRowChanged != nil {
 		t.onRowChanged(r.key, nil)
 	}
 }

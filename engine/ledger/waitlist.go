@@ -86,7 +86,8 @@ func (r *retryQueues) firstRetryReview() retryItem {
 // scheduleRetryReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
 // rebuilt when it grows too large.
 func (r *retryQueues) scheduleRetryReview(seq Sequence) {
-	if r.retryReviewHeap.Push(retryItem{0, seq}); len(r.retryReviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
+	r.retryReviewHeap.Push(retryItem{0, seq})
+	if len(r.retryReviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
 		r.resetRetryReviews()
 	}
 }

@@ -64,7 +64,7 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 	if settings != nil && settings.EffectiveDurability() != t.Settings.EffectiveDurability() {
 		return fmt.Errorf("topic %q has durability %v, not %v: declare it without settings: %w", t.Name, t.Settings.EffectiveDurability(), settings.EffectiveDurability(), protocol.CodeTopicExistsMismatch)
 	}
-	if settings != nil && (settings.Retention != (Retention{}) && settings.Retention != t.Settings.Retention || settings.Index && !t.Settings.Index) {
+	if settings != nil && ((settings.Retention != (Retention{}) && settings.Retention != t.Settings.Retention) || (settings.Index && !t.Settings.Index)) {
 		return fmt.Errorf("topic %q has the settings %s, not %s: declare it without settings, or change them (mortarmq topics update): %w", t.Name, t.Settings.AppendJSON(nil), settings.AppendJSON(nil), protocol.CodeTopicExistsMismatch)
 	}
 	if settings != nil && settings.Compaction == Compacting && t.Settings.Compaction != Compacting {

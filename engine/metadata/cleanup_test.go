@@ -71,7 +71,7 @@ func TestTopicSettings_RetentionIsOneSettingUnderBothNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := readStored(t, tc.stored).Merge(p)
-		if got := string(s.AppendJSON(nil)); errors.Is(err, protocol.CodeInvalidTopic) != (tc.want == refused) || err == nil && got != tc.want {
+		if got := string(s.AppendJSON(nil)); errors.Is(err, protocol.CodeInvalidTopic) != (tc.want == refused) || (err == nil && got != tc.want) {
 			t.Errorf("%s with %s: %s, %v", tc.stored, tc.patch, got, err)
 		}
 	}

@@ -43,7 +43,7 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 	}
 	for _, g := range d.Groups {
 		_, twice := w.byName[g.Name]
-		inScope := m.Scope == protocol.DefinitionWhole || coversOneGroup(m.Scope) && g.Name == m.Group
+		inScope := m.Scope == protocol.DefinitionWhole || (coversOneGroup(m.Scope) && g.Name == m.Group)
 		if twice || !inScope || g.ID == 0 || g.ID > d.Version || protocol.ValidateGroup([]byte(g.Name)) != nil {
 			return nil, fmt.Errorf("group %.64q with id %d does not belong in this definition: %w",
 				g.Name, g.ID, protocol.CodeInvalidRoute)
@@ -90,7 +90,7 @@ type Step struct {
 // Redefines reports whether the step does more than record a version.
 func (p *Step) Redefines() bool {
 	return len(p.Delete)+len(p.Replace)+len(p.Create)+len(p.Change) > 0 || p.Settings != nil ||
-		p.Stamp != nil && len(p.Stamp.Groups) > 0
+		(p.Stamp != nil && len(p.Stamp.Groups) > 0)
 }
 
 // NextStep returns what a share must do next to reach w, or nil if it has. Every step leaves a valid state, from which

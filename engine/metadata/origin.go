@@ -30,7 +30,8 @@ func (s *State) readOrigin(r *reader) {
 	for i := range origin {
 		origin[i] = r.U8()
 	}
-	if s.SetOrigin(origin); !s.hasOrigin() {
+	s.SetOrigin(origin)
+	if !s.hasOrigin() {
 		r.fail("origin %x at feature level %d", origin, s.level)
 	}
 }

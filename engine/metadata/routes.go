@@ -109,7 +109,7 @@ func (r *reader) route() Route {
 	switch {
 	case err != nil:
 		r.fail("%v", err)
-	case route.Local >= len(route.Shares) || route.Local != NoShare && route.State >= protocol.RouteDeleting:
+	case route.Local >= len(route.Shares) || (route.Local != NoShare && route.State >= protocol.RouteDeleting):
 		r.fail("the %v route of topic %q has the local share %d", route.State, route.Topic, route.Local)
 	}
 	return route
@@ -155,7 +155,7 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	switch {
 	case feature.Level(s.level) < feature.SpreadTopics.Level:
 		return invalidMutation("a route at feature level %d", s.FeatureLevel())
-	case stored == nil && (t != nil && !s.canAdopt(r, t) || r.State == protocol.RouteDeleted):
+	case stored == nil && ((t != nil && !s.canAdopt(r, t)) || r.State == protocol.RouteDeleted):
 		return invalidMutation("topic %q has no route to change", r.Topic)
 	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
 		return invalidMutation("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic,

@@ -191,7 +191,8 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		if s.level < 2 {
 			r.fail("feature level %d", s.level)
 		}
-		if s.readTopicIDs(&r); moved {
+		s.readTopicIDs(&r)
+		if moved {
 			s.readOrigin(&r)
 		}
 	}
@@ -201,7 +202,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if v >= stampsVersion {
 		s.readStamps(&r)
 	}
-	if !r.Bad && (v == trimmedVersion || v >= levelVersion && len(r.Rest) > 0) {
+	if !r.Bad && (v == trimmedVersion || (v >= levelVersion && len(r.Rest) > 0)) {
 		s.readTrimmed(&r)
 	}
 	if err := r.finish(); err != nil {
@@ -235,7 +236,8 @@ func (s *State) readGroup(r *reader) *Group {
 	g.Settings = r.groupSettings()
 	g.MembershipEpoch, g.AssignmentEpoch = r.U32(), r.U32()
 	g.LastOwnership, g.LastMember = r.U64(), r.U64()
-	if s.checkGroup(r, g); r.Bad {
+	s.checkGroup(r, g)
+	if r.Bad {
 		return nil
 	}
 	if n := r.count(memberLen); n > 0 {

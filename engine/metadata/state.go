@@ -342,7 +342,7 @@ func (s *State) applyTopicTrimmed(m *TopicTrimmed) error {
 	}
 	for i, p := range m.Parts {
 		switch {
-		case p.Partition >= t.Partitions || i > 0 && p.Partition <= m.Parts[i-1].Partition:
+		case p.Partition >= t.Partitions || (i > 0 && p.Partition <= m.Parts[i-1].Partition):
 			return invalidMutation("partition %d of topic %d, which has %d", p.Partition, m.Topic, t.Partitions)
 		case p.First <= t.First(p.Partition):
 			return invalidMutation("partition %d of topic %d begins with %d, not before %d", p.Partition, m.Topic,

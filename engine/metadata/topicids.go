@@ -52,7 +52,7 @@ func (s *State) SpareTopicIDs() (deleted, released int) {
 // a follower, the records of its next topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
 	current := s.ids.incarnations.Of(id)
-	return inc < current || inc == current && s.TopicDeleted(id) && !s.ids.isReleased[id]
+	return inc < current || (inc == current && s.TopicDeleted(id) && !s.ids.isReleased[id])
 }
 
 // sameNameReuseThreshold is how many deleted topics must share a name before that name may get one of their ids back.

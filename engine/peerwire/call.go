@@ -30,7 +30,7 @@ func AppendCall(b []byte, c Call) []byte {
 func DecodeCall(k Kind, b []byte) (c Call, message []byte, err error) {
 	r := newReader(b)
 	c = Call{ID: r.U64(), Declined: r.flag()}
-	if r.Bad || c.Declined && (k == KindCall || len(r.Rest) > 0) {
+	if r.Bad || (c.Declined && (k == KindCall || len(r.Rest) > 0)) {
 		return Call{}, nil, fmt.Errorf("%w: %v", ErrBody, k)
 	}
 	return c, r.Rest, nil

@@ -128,7 +128,8 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.fitness.noteHandover(n.now)
 		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
 	}
-	if n.nomination.receive(n, m.Nominated); n.Nominated(n.now) {
+	n.nomination.receive(n, m.Nominated)
+	if n.Nominated(n.now) {
 		n.nomination.leaderResigned = true
 		n.nextPreVoteAt = n.now // no other node competes
 	}

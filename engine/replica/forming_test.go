@@ -25,7 +25,8 @@ func (s *nodeRig) recvFormAck(from NodeID, instance Instance) {
 func TestForming_NeedsAllNodesAndTheirAcknowledgement(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
 	s.recvProbeAck(2, Empty, ClusterID{}, 22)
-	if s.advanceTime(5 * time.Second); has[Persist](s) {
+	s.advanceTime(5 * time.Second)
+	if has[Persist](s) {
 		t.Fatal("a cluster is formed without node 3")
 	}
 	s.recvProbeAck(3, Empty, ClusterID{}, 33)
@@ -96,7 +97,8 @@ func TestForming_OnlyTheLowestIDForms(t *testing.T) {
 	s := unformed(t, 2, Persistent{})
 	s.recvProbeAck(1, Empty, ClusterID{}, 11)
 	s.recvProbeAck(3, Empty, ClusterID{}, 33)
-	if s.advanceTime(5 * time.Second); has[Persist](s) {
+	s.advanceTime(5 * time.Second)
+	if has[Persist](s) {
 		t.Error("node 2 forms a cluster")
 	}
 }
@@ -140,7 +142,8 @@ func TestForming_FormIsForTheInstanceThatSaidItIsEmpty(t *testing.T) {
 	}
 	m.Session = uint64(s.n.Instance())
 	s.holdPersist = true
-	if s.recv(1, m); len(s.sent(KindFormAck)) > 0 {
+	s.recv(1, m)
+	if len(s.sent(KindFormAck)) > 0 {
 		t.Error("acknowledged before it is durable")
 	}
 	s.recv(1, Message{Kind: KindProbe, Instance: 11})
@@ -261,10 +264,12 @@ func TestForming_ResumesOnceTheSettingsAgree(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
 	s.recv(2, Message{Kind: KindProbeAck, Logs: 5, Instance: 22, Session: uint64(s.n.Instance())})
 	s.recvProbeAck(3, Empty, ClusterID{}, 33)
-	if s.advanceTime(5 * time.Second); has[Persist](s) {
+	s.advanceTime(5 * time.Second)
+	if has[Persist](s) {
 		t.Fatalf("formed despite the conflict: %+v", s.n.State())
 	}
-	if s.recvProbeAck(2, Empty, ClusterID{}, 23); s.n.State().Logs != 2 {
+	s.recvProbeAck(2, Empty, ClusterID{}, 23)
+	if s.n.State().Logs != 2 {
 		t.Errorf("after node 2 was corrected: %+v", s.n.State())
 	}
 }
@@ -301,7 +306,8 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	if !s.n.Serving(s.now) || s.n.reportedQuorumState.State != Healthy {
 		t.Errorf("%+v", s.n.reportedQuorumState)
 	}
-	if s.advanceTime(time.Minute); !s.n.Serving(s.now) {
+	s.advanceTime(time.Minute)
+	if !s.n.Serving(s.now) {
 		t.Error("it does not go on serving")
 	}
 	// Each start is an epoch of its own.

@@ -140,7 +140,8 @@ func TestLog_FollowerCommitsWhatMatchesAndIsFlushed(t *testing.T) {
 		t.Errorf("6 is flushed: commit %d, vouched %d in epoch %d", l.Commit(), acked, epoch)
 	}
 	l.LeaderCommit(4, 100)
-	if l.Fence(6); l.Commit() != 6 {
+	l.Fence(6)
+	if l.Commit() != 6 {
 		t.Errorf("commit %d", l.Commit())
 	}
 	if epoch, _ := l.Ack(); epoch != 0 {
@@ -184,7 +185,8 @@ func TestLog_AFlushOfReplacedRoundsSaysNothingOfTheirSuccessors(t *testing.T) {
 		ticket uint64
 		want   Index
 	}{{2, 12}, {5, 12}, {1, 12}, {99, 12}, {6, 13}} {
-		if l.Flushed(c.ticket); l.FlushedIndex() != c.want {
+		l.Flushed(c.ticket)
+		if l.FlushedIndex() != c.want {
 			t.Errorf("after ticket %d flushed is %d, not %d", c.ticket, l.FlushedIndex(), c.want)
 		}
 	}
@@ -289,7 +291,8 @@ func TestLog_ANewInstanceCountsFromNothing(t *testing.T) {
 	if err := l.Join(2, 5, 77, false, End{Last: Point{1, 4}, Commit: 4}); err != nil {
 		t.Fatal(err)
 	}
-	if l.Flushed(s.Ticket); l.Commit() != 5 {
+	l.Flushed(s.Ticket)
+	if l.Commit() != 5 {
 		t.Errorf("committed %d: 6 with what an earlier instance had flushed", l.Commit())
 	}
 	l.PeerFlushed(2, 5, 77, true, 6)
@@ -412,7 +415,8 @@ func TestLog_SendsAndResends(t *testing.T) {
 		t.Error("nothing is owed")
 	}
 	l.PeerFlushed(2, 5, 2, true, 5)
-	if l.Resend(2); next() != 6 {
+	l.Resend(2)
+	if next() != 6 {
 		t.Error("the round that wasn't flushed isn't sent again")
 	}
 	if err := l.Rejected(2, 5, 2, Gap, End{Last: Point{1, 4}, Commit: 4}); err != nil || next() != 6 {
@@ -452,7 +456,8 @@ func TestLog_RejectionsOnTheirWayDontMakeItSendAgainAndAgain(t *testing.T) {
 		t.Errorf("11 rounds took %d frames", sent)
 	}
 	l.Resend(2) // the second time was lost, too
-	if drain(); sent != 33 {
+	drain()
+	if sent != 33 {
 		t.Errorf("%d frames after Resend", sent)
 	}
 }
@@ -559,10 +564,12 @@ func TestLog_EpochsNeverGoBack(t *testing.T) {
 	if err := l.Lead(7); !errors.Is(err, ErrLogState) {
 		t.Errorf("lead twice: %v", err)
 	}
-	if l.Fence(6); !l.Leading() {
+	l.Fence(6)
+	if !l.Leading() {
 		t.Error("a lower fence ends the leadership")
 	}
-	if l.Fence(8); l.Leading() {
+	l.Fence(8)
+	if l.Leading() {
 		t.Error("a higher fence does not end the leadership")
 	}
 	if _, err := l.Seal(); !errors.Is(err, ErrLogState) {

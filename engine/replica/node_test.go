@@ -47,7 +47,8 @@ func TestNode_AnswersAPromiseOnlyWhenItIsDurableAndTheLogsAreFenced(t *testing.T
 		} else {
 			s.holdPersist = false
 		}
-		if s.release(); len(s.sent(KindPromise)) > 0 {
+		s.release()
+		if len(s.sent(KindPromise)) > 0 {
 			t.Fatalf("the promise is answered before it is %s", last)
 		}
 		s.holdPersist, s.holdFence = false, false
@@ -207,7 +208,8 @@ func TestNode_CandidateSendsPrepareWhenItsOwnPromiseIsDurable(t *testing.T) {
 	s := newNodeRig(t, formed(4))
 	s.holdPersist = true
 	s.campaign()
-	if s.advanceTime(50 * time.Millisecond); len(s.sent(KindPrepare)) > 0 {
+	s.advanceTime(50 * time.Millisecond)
+	if len(s.sent(KindPrepare)) > 0 {
 		t.Error("PREPARE before the promise to itself is durable")
 	}
 	s.holdPersist = false
@@ -323,7 +325,8 @@ func TestNode_AnElectionThatLosesCommittedRoundsIsRefused(t *testing.T) {
 			t.Errorf("%s: %+v", name, e)
 		}
 		s.clear()
-		if s.campaign(); s.n.State().Promised != 10 {
+		s.campaign()
+		if s.n.State().Promised != 10 {
 			t.Errorf("%s: it is not tried again", name)
 		}
 	}
@@ -338,7 +341,8 @@ func TestNode_AnElectedNodeThatCannotFetchLetsOthersGoFirst(t *testing.T) {
 		t.Error("the others are left waiting for its lease")
 	}
 	s.clear()
-	if s.advanceTime(DefaultLease); len(s.sent(KindPreVote)) > 0 {
+	s.advanceTime(DefaultLease)
+	if len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands again at once")
 	}
 	// It may be the only voter: a suspect that has what this one lacks must not leave it to it again.
@@ -365,7 +369,8 @@ func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
 			fail(s)
 			s.advanceTime(2 * DefaultLease)
 			s.clear()
-			if s.campaign(); asked(s, 2) || !asked(s, 3) {
+			s.campaign()
+			if asked(s, 2) || !asked(s, 3) {
 				t.Fatalf("want PREPARE for node 3 only, got %+v", s.sent(KindPrepare))
 			}
 			for s.n.role == candidate {
@@ -375,7 +380,8 @@ func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
 				t.Error("node 2 is not asked although node 3 does not respond")
 			}
 			s.clear()
-			if s.campaign(); !asked(s, 2) {
+			s.campaign()
+			if !asked(s, 2) {
 				t.Error("node 2 is asked late in more than one election")
 			}
 		})
@@ -387,7 +393,8 @@ func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 	asks := func(t *testing.T, own End, peer Reason) *nodeRig {
 		s := newNodeRig(t, formed(8), own)
 		s.n.GivesUp(0)
-		if s.advanceTime(incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
+		s.advanceTime(incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat)
+		if len(s.sent(KindPreVote)) > 0 {
 			t.Fatal("it does not let the others go first")
 		}
 		s.advanceTime(2 * DefaultHeartbeat)
@@ -431,7 +438,8 @@ func TestNode_FetchesMayTakeAsLongAsTheyGoOn(t *testing.T) {
 	if s.n.role != elected {
 		t.Fatalf("the node is %s", s.n.Role())
 	}
-	if s.advanceTime(DefaultFetchTimeout); s.n.role == elected {
+	s.advanceTime(DefaultFetchTimeout)
+	if s.n.role == elected {
 		t.Error("a fetch that stopped is waited for")
 	}
 }
@@ -559,7 +567,8 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 	if s.n.role != leader || s.saw(EventMuffled) {
 		t.Fatal("it resigns as soon as the third node is there")
 	}
-	if keep(2*time.Second, 2, 3); s.n.role == leader || !s.saw(EventMuffled) {
+	keep(2*time.Second, 2, 3)
+	if s.n.role == leader || !s.saw(EventMuffled) {
 		t.Error("it leads on although nothing is committed")
 	}
 }
@@ -594,20 +603,25 @@ func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 		t.Errorf("caught up: %+v", state())
 	}
 	s.progress(30, 30, peers(30, 20, 100)...)
-	if keep(DefaultSoftGap-time.Second, 2, 3); state().State != Healthy {
+	keep(DefaultSoftGap-time.Second, 2, 3)
+	if state().State != Healthy {
 		t.Errorf("behind for a moment: %+v", state())
 	}
-	if keep(2*time.Second, 2, 3); state().State != Soft {
+	keep(2*time.Second, 2, 3)
+	if state().State != Soft {
 		t.Errorf("behind by time: %+v", state())
 	}
 	s.progress(30, 30, peers(30, 30, 0)...)
-	if keep(DefaultSoftGap+time.Second, 2); state().State != Soft {
+	keep(DefaultSoftGap+time.Second, 2)
+	if state().State != Soft {
 		t.Errorf("a follower that says nothing: %+v", state())
 	}
-	if keep(2 * time.Second); state() != (SetQuorum{ReadOnly, protocol.CodeReadOnlyDegraded}) {
+	keep(2 * time.Second)
+	if state() != (SetQuorum{ReadOnly, protocol.CodeReadOnlyDegraded}) {
 		t.Errorf("no follower: %+v", state())
 	}
-	if keep(DefaultHardGap); state() != (SetQuorum{ReadOnly, protocol.CodeInSyncReplicasNotEnough}) {
+	keep(DefaultHardGap)
+	if state() != (SetQuorum{ReadOnly, protocol.CodeInSyncReplicasNotEnough}) {
 		t.Errorf("no follower for long: %+v", state())
 	}
 }
@@ -618,11 +632,13 @@ func TestNode_ALeaderWhoseDiskStallsRenewsNothing(t *testing.T) {
 	s.ack(2, Voter)
 	s.do(func(now time.Duration) { s.n.DiskStalled(now, true) })
 	s.clear()
-	if s.advanceTime(3 * time.Second); len(s.sent(KindHeartbeat)) > 0 || !has[StopServing](s) {
+	s.advanceTime(3 * time.Second)
+	if len(s.sent(KindHeartbeat)) > 0 || !has[StopServing](s) {
 		t.Error("it goes on")
 	}
 	s.do(func(now time.Duration) { s.n.DiskStalled(now, false) })
-	if s.advanceTime(200 * time.Millisecond); len(s.sent(KindHeartbeat)) == 0 {
+	s.advanceTime(200 * time.Millisecond)
+	if len(s.sent(KindHeartbeat)) == 0 {
 		t.Error("it does not go on when its disk answers")
 	}
 }
@@ -664,7 +680,8 @@ func TestNode_ALeaderKeepsItsPlaceWhileItsLeaseRuns(t *testing.T) {
 	s.now += DefaultLease
 	s.clear()
 	s.recv(3, Message{Kind: KindPrepare, Epoch: 6})
-	if s.only(KindPromise); s.n.role != follower {
+	s.only(KindPromise)
+	if s.n.role != follower {
 		t.Errorf("without a lease it is still %s", s.n.Role())
 	}
 }
@@ -746,7 +763,8 @@ func TestNode_AResignedLeadersLeaseIsNotWaitedFor(t *testing.T) {
 		t.Error("the others are told before it has stopped serving")
 	}
 	l.clear()
-	if l.advanceTime(10 * time.Second); len(l.sent(KindPreVote)) > 0 {
+	l.advanceTime(10 * time.Second)
+	if len(l.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election again")
 	}
 }

@@ -221,15 +221,18 @@ func TestNode_LeaderReportsThatPeersLostTheirData(t *testing.T) {
 	}
 	s.ack(2, Voter)
 	join(3)
-	if s.advanceTime(2 * DefaultLease); s.saw(EventDataLost) {
+	s.advanceTime(2 * DefaultLease)
+	if s.saw(EventDataLost) {
 		t.Error("it takes the node that it doesn't hear for one without data")
 	}
 	s.ack(2, Voter)
 	join(2)
-	if s.advanceTime(DefaultLease / 2); s.saw(EventDataLost) {
+	s.advanceTime(DefaultLease / 2)
+	if s.saw(EventDataLost) {
 		t.Error("it tells while a majority renews its lease")
 	}
-	if s.advanceTime(DefaultLease); !s.saw(EventDataLost) {
+	s.advanceTime(DefaultLease)
+	if !s.saw(EventDataLost) {
 		t.Error("it doesn't tell")
 	}
 }
@@ -271,7 +274,8 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 	}
 	s.do(func(now time.Duration) { s.n.Behind(now, 1) })
 	s.n.GivesUp(1)
-	if s.n.CallOff(1); !s.n.Catching(1) || !s.n.hasIncompleteLog() {
+	s.n.CallOff(1)
+	if !s.n.Catching(1) || !s.n.hasIncompleteLog() {
 		t.Error("what has given up rounds was called off, or counts as complete")
 	}
 	s.clear()
@@ -292,7 +296,8 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
 	const beforeLastResort = incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat
 	s := newNodeRig(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
-	if s.advanceTime(beforeLastResort); len(s.sent(KindPreVote)) > 0 {
+	s.advanceTime(beforeLastResort)
+	if len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election with a log that lacks what it knows to be committed")
 	}
 	s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
@@ -300,7 +305,8 @@ func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
 		t.Errorf("its promise does not tell: %+v", m)
 	}
 	s.ends[0] = End{Last: Point{4, 90}, Floor: Point{4, 90}}
-	if s.advanceTime(beforeLastResort); len(s.sent(KindPreVote)) == 0 {
+	s.advanceTime(beforeLastResort)
+	if len(s.sent(KindPreVote)) == 0 {
 		t.Error("it does not notice that the log is complete")
 	}
 }
@@ -312,7 +318,8 @@ func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
 		s := newNodeRig(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
 		s.ends = s.ends[:state.Logs]
 		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
-		if s.advanceTime(3 * incompleteLogWaitLeases * DefaultLease); !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
+		s.advanceTime(3 * incompleteLogWaitLeases * DefaultLease)
+		if !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
 		}
 	}
@@ -333,10 +340,12 @@ func TestNode_ADivergedNodeCountsForNothing(t *testing.T) {
 	if s.only(KindPreVoteAck).Message.Granted || len(s.sent(KindPromise)) > 0 {
 		t.Error("it helps another node to leadership")
 	}
-	if s.advanceTime(5 * time.Second); len(s.sent(KindPreVote)) > 0 {
+	s.advanceTime(5 * time.Second)
+	if len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election")
 	}
-	if s.do(func(now time.Duration) { s.n.Behind(now, 1) }); s.n.Catching(1) {
+	s.do(func(now time.Duration) { s.n.Behind(now, 1) })
+	if s.n.Catching(1) {
 		t.Error("it would go on from what is wrong")
 	}
 }

@@ -358,7 +358,8 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 				t.Fatalf("it is %s", s.n.Role())
 			}
 			if c.handed {
-				if s.runHeartbeats(minHandoverInterval, map[NodeID]Space{2: roomy, 3: roomy}); !outpaced() {
+				s.runHeartbeats(minHandoverInterval, map[NodeID]Space{2: roomy, 3: roomy})
+				if !outpaced() {
 					t.Errorf("it is %s a minute later", s.n.Role())
 				}
 			}
@@ -388,7 +389,8 @@ func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := nominating(t)
-			if c.stepDown(s); s.n.role != follower {
+			c.stepDown(s)
+			if s.n.role != follower {
 				t.Fatal("the leader did not step down the first time")
 			}
 			s.clear()

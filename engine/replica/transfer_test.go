@@ -88,7 +88,8 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 	s := newNodeRig(t, formed(1))
 	s.follow(2)
 	for _, nominated := range []bool{true, false, true} {
-		if s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: nominated}); s.n.Nominated(s.now) != nominated {
+		s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: nominated})
+		if s.n.Nominated(s.now) != nominated {
 			t.Fatalf("Nominated is not %v", nominated)
 		}
 	}
@@ -96,7 +97,8 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 		t.Error("the nomination outlives the lease")
 	}
 	s.recv(2, Message{Kind: KindResign, Epoch: 2, Nominated: true})
-	if s.do(s.n.Tick); len(s.sent(KindPreVote)) != 2 {
+	s.do(s.n.Tick)
+	if len(s.sent(KindPreVote)) != 2 {
 		t.Errorf("it is %s", s.n.Role())
 	}
 }
@@ -104,7 +106,8 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 func TestNominee_IsTakingOverHoweverLongTheElectionTakes(t *testing.T) {
 	for name, end := range map[string]func(*nodeRig){
 		"it serves": func(s *nodeRig) {
-			if s.lead(); !s.n.Nomination().TakingOver(s.now) {
+			s.lead()
+			if !s.n.Nomination().TakingOver(s.now) {
 				s.t.Error("it must be taking over until it serves")
 			}
 			s.join(2, roomy)

@@ -50,7 +50,7 @@ func (c *Controller) LoginCertificate(names []string, from Origin) (*Session, er
 	if s := c.CertificateSession(names, from); s != nil {
 		return s, nil
 	}
-	if len(names) == 0 && !c.current.Load().hasCertificates || c.hasFullRights(emptyToken) {
+	if (len(names) == 0 && !c.current.Load().hasCertificates) || c.hasFullRights(emptyToken) {
 		return c.Login(nil, from)
 	}
 	reason := errUnknownCertificate

@@ -31,7 +31,7 @@ func (s *Session) CheckNames(op, topic, group string) error {
 func (s *Session) checkGroupOfAnyTopic(op, group string) error {
 	p := s.principal()
 	needsNoPattern := temporary(group) || group == protocol.RedriveGroup
-	if len(p.Admin) > 0 || len(p.Consume) > 0 && needsNoPattern {
+	if len(p.Admin) > 0 || (len(p.Consume) > 0 && needsNoPattern) {
 		return nil
 	}
 	return s.Check(op, Need{Action: UseGroup, Group: group})

@@ -31,7 +31,7 @@ func (c *Controller) SetLinkDigests(digests []Digest) { c.link.digests.Store(&di
 // IsClientToken reports whether a token has full rights or is in the current rules.
 func (c *Controller) IsClientToken(token Digest) bool {
 	rules := c.current.Load()
-	return c.static[token] || rules != nil && rules.byEntry[Entry{KindToken, token}] != nil
+	return c.static[token] || (rules != nil && rules.byEntry[Entry{KindToken, token}] != nil)
 }
 
 // IsLink reports whether the client counts as another replica group of the Kafka cluster, and so may speak for any

@@ -156,7 +156,8 @@ func TestSCRAM_DoesNotRevealWhoExists(t *testing.T) {
 		t.Errorf("an unknown name is logged: %s", &r.out)
 	}
 	changed, _ := HashPassword(SCRAMSHA256, "new")
-	if r.set(strings.Replace(user, verifier, changed, 1)); !s.Revoked() {
+	r.set(strings.Replace(user, verifier, changed, 1))
+	if !s.Revoked() {
 		t.Error("a session outlives its password")
 	}
 }

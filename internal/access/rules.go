@@ -86,11 +86,11 @@ func (u *User) allows(n Need, own bool) bool {
 	case UseGroup:
 		return len(u.Consume) > 0 && u.Groups.Match(n.Group)
 	case DescribeGroup:
-		return u.joins(n, own) || u.Admin.Match(n.Topic) || tracksRedrive(n) && u.Consume.Match(n.Topic)
+		return u.joins(n, own) || u.Admin.Match(n.Topic) || (tracksRedrive(n) && u.Consume.Match(n.Topic))
 	case CreateGroup:
 		return u.joins(n, own) || u.Admin.Match(n.Topic)
 	case ManageGroup:
-		return u.Admin.Match(n.Topic) || own && u.joins(n, own)
+		return u.Admin.Match(n.Topic) || (own && u.joins(n, own))
 	case ManageTopic:
 		return u.Admin.Match(n.Topic)
 	case ManageCluster:
@@ -157,7 +157,7 @@ func (p Patterns) all() bool { return slices.Contains(p, "*") }
 func (p Patterns) Match(name string) bool {
 	system := strings.HasPrefix(name, "$")
 	for _, pattern := range p {
-		if pattern == "*" || system == strings.HasPrefix(pattern, "$") && match(pattern, name) {
+		if pattern == "*" || (system == strings.HasPrefix(pattern, "$") && match(pattern, name)) {
 			return true
 		}
 	}

@@ -45,7 +45,7 @@ func (t *temporaryGroups) belongsToAnother(name groupName, user string) bool {
 func (t *temporaryGroups) add(name groupName, c claim, limit int) (added bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, claimed := t.claims[name]; claimed || !c.counted && len(t.claims) >= maxTrackedGroups {
+	if _, claimed := t.claims[name]; claimed || (!c.counted && len(t.claims) >= maxTrackedGroups) {
 		return false, nil
 	}
 	if t.claims == nil {
@@ -79,7 +79,8 @@ func tooManyGroups(user string, own map[groupName]bool) error {
 func (t *temporaryGroups) remove(name groupName) {
 	user := t.claims[name].user
 	delete(t.claims, name)
-	if delete(t.counted[user], name); len(t.counted[user]) == 0 {
+	delete(t.counted[user], name)
+	if len(t.counted[user]) == 0 {
 		delete(t.counted, user)
 	}
 }

@@ -30,7 +30,7 @@ type holding struct {
 func (h *holding) keepFrom(first uint64) {
 	h.files = slices.DeleteFunc(h.files, func(f File) bool { return f.Next <= first })
 	for i, f := range h.files {
-		if i == 0 && f.First > first || i > 0 && f.First != h.files[i-1].Next {
+		if (i == 0 && f.First > first) || (i > 0 && f.First != h.files[i-1].Next) {
 			h.files = h.files[:i]
 			return
 		}

@@ -29,7 +29,7 @@ func TestVerify_NamesADamagedFileAndTheNextRunRepairsIt(t *testing.T) {
 			check(t, err)
 			check(t, damage(path, data))
 			err = verify(t, dir)
-			if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrIncomplete) || !strings.Contains(err.Error(), name) {
+			if (!errors.Is(err, ErrDamaged) && !errors.Is(err, ErrIncomplete)) || !strings.Contains(err.Error(), name) {
 				t.Errorf("%s %s: %v", how, name, err)
 			}
 			if name != manifestName && len(take(t, dir, b).Damaged) != 1 {

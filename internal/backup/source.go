@@ -100,7 +100,7 @@ func (c *cut) readRecords(ctx context.Context, item int, from uint64, each func(
 		}
 		for more := true; more; more = len(data) > 0 {
 			r, err := parseRecord(data)
-			if err == nil && (r.first > next || r.first < next && next != from || r.next <= next || r.next > p.Next) {
+			if err == nil && (r.first > next || (r.first < next && next != from) || r.next <= next || r.next > p.Next) {
 				err = fmt.Errorf("a record covers the sequences %d to %d", r.first, r.next-1)
 			}
 			if err != nil {

@@ -297,7 +297,7 @@ func lostPartition(previous, cut *Manifest) *Partition {
 	for i := range previous.Partitions {
 		p := &previous.Partitions[i]
 		t, exists := topics[p.Topic]
-		deleted := !exists && p.Topic <= cut.LastTopic || t.Incarnation > p.Incarnation
+		deleted := (!exists && p.Topic <= cut.LastTopic) || t.Incarnation > p.Incarnation
 		if !deleted && !listed[p.dir()] {
 			return p
 		}

@@ -60,7 +60,7 @@ func TestTake_InterruptedAtAnyRequestKeepsThePreviousBackup(t *testing.T) {
 			} else if !errors.Is(err, broken) {
 				t.Fatal(err)
 			}
-			if err := verify(t, dir); previous && err != nil || !previous && !errors.Is(err, ErrIncomplete) {
+			if err := verify(t, dir); (previous && err != nil) || (!previous && !errors.Is(err, ErrIncomplete)) {
 				t.Fatalf("previous backup %v, interrupted at request %d: %v", previous, at, err)
 			}
 			b.intercept = nil

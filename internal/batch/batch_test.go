@@ -106,7 +106,8 @@ func TestBatch_RoundTripsWithEveryCodec(t *testing.T) {
 		body, _ := Inflate(value, nil)
 		plain := append(bytes.Clone(value[:HeaderLen+h.TagsLen]), body...)
 		h.Codec = None
-		if h.seal(plain); !bytes.Equal(plain, build(t, None, want...)) {
+		h.seal(plain)
+		if !bytes.Equal(plain, build(t, None, want...)) {
 			t.Errorf("%v: the inflated batch differs from an uncompressed one", codec)
 		}
 		if h, err := Validate(build(t, codec, Message{}), nil); err != nil || h.Codec != None {

@@ -68,7 +68,8 @@ func TestScanner_VerifiesALargeBatchInsideAValidRecord(t *testing.T) {
 			t.Errorf("byte %d: Next returned %d messages and %v", at, len(messages), err)
 		}
 		var s Scanner
-		if s.Reset(records); s.NextRun() != nil || s.Err() == nil {
+		s.Reset(records)
+		if s.NextRun() != nil || s.Err() == nil {
 			t.Errorf("byte %d: NextRun accepted it", at)
 		}
 	}

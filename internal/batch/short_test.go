@@ -72,7 +72,8 @@ func TestNextRun_YieldsWhatNextDoesAndVerifiesBothChecksums(t *testing.T) {
 		badRecord[recordHeaderLen-8]++
 		value[len(value)-1]++
 		for _, damaged := range [][]byte{badRecord, record(7, flagBatch, "", value)} {
-			if whole.Reset(damaged); whole.NextRun() != nil || whole.Next() || whole.Err() == nil {
+			whole.Reset(damaged)
+			if whole.NextRun() != nil || whole.Next() || whole.Err() == nil {
 				t.Fatalf("%v: a damaged record was accepted", codec)
 			}
 		}

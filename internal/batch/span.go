@@ -15,7 +15,7 @@ func TimedSpan(records []byte) (first, next, lastMs uint64, err error) {
 		}
 		size, sequence, count := int64(be.Uint32(b))+4, be.Uint64(b[16:]), 1
 		batched := be.Uint16(b[8:])&flagBatch != 0
-		if size > int64(len(b)) || size < recordHeaderLen || batched && size < recordHeaderLen+HeaderLen {
+		if size > int64(len(b)) || size < recordHeaderLen || (batched && size < recordHeaderLen+HeaderLen) {
 			return 0, 0, 0, invalid("the record at sequence %d has the wrong length", sequence)
 		}
 		if batched {

@@ -52,7 +52,8 @@ func (s *bySource) remove(conn io.Closer) *entry {
 	}
 	delete(s.entries, conn)
 	e := element.Value.(*entry)
-	if s.sources[e.source].Remove(element); s.sources[e.source].Len() == 0 {
+	s.sources[e.source].Remove(element)
+	if s.sources[e.source].Len() == 0 {
 		delete(s.sources, e.source)
 	}
 	return e

@@ -41,7 +41,7 @@ func TestDeque_MatchesASlice(t *testing.T) {
 		growing := step/1000%2 == 0
 		got, want := 0, 0
 		switch op := rng.IntN(10); {
-		case len(model) == 0 || op < 2 || growing && op < 7:
+		case len(model) == 0 || op < 2 || (growing && op < 7):
 			q.Push(step)
 			model = append(model, step)
 		case op == 9:
@@ -49,7 +49,7 @@ func TestDeque_MatchesASlice(t *testing.T) {
 		default:
 			got, want, model = q.Pop(), model[0], model[1:]
 		}
-		if got != want || q.Len() != len(model) || len(model) > 0 && *q.At(len(model) / 2) != model[len(model)/2] {
+		if got != want || q.Len() != len(model) || (len(model) > 0 && *q.At(len(model) / 2) != model[len(model)/2]) {
 			t.Fatalf("step %d: took %d, want %d; length %d, want %d", step, got, want, q.Len(), len(model))
 		}
 	}

@@ -79,7 +79,7 @@ func checkComplete(path string, text []byte) error {
 		text = rest
 	}
 	lastLine := text[bytes.LastIndexByte(text, '\n')+1:]
-	if bytes.Contains(text, []byte(begin)) || len(lastLine) > 0 && strings.HasPrefix(begin, string(lastLine)) {
+	if bytes.Contains(text, []byte(begin)) || (len(lastLine) > 0 && strings.HasPrefix(begin, string(lastLine))) {
 		return fmt.Errorf("the last PEM block of %s is incomplete", path)
 	}
 	return nil

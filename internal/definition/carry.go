@@ -120,7 +120,7 @@ func (p Part) Carry(ctx context.Context, authority, follower Share) (d Definitio
 			return Result{}, ErrNoAuthority
 		}
 		d = from.Definition
-		if p.Scope == protocol.DefinitionNewGroup && len(d.Groups) == 0 || inPlace(&d, &to.Definition) {
+		if (p.Scope == protocol.DefinitionNewGroup && len(d.Groups) == 0) || inPlace(&d, &to.Definition) {
 			return Result{}, nil
 		}
 		return p.write(ctx, follower, Write{Ticket: to.Ticket, Definition: d})
@@ -156,7 +156,7 @@ func Converge(ctx context.Context, r *protocol.TopicRoute, authority, other Shar
 		}
 		unknown := func(g Group) bool { return from.Definition.Group(g.Name) == nil }
 		if to.Status.Version > from.Status.Version ||
-			to.Status.Role == Independent && slices.ContainsFunc(to.Definition.Groups, unknown) {
+			(to.Status.Role == Independent && slices.ContainsFunc(to.Definition.Groups, unknown)) {
 			_, err := p.appoint(ctx, authority, []Copy{from, to})
 			return Result{Stale: true}, err
 		}
@@ -175,7 +175,7 @@ func Appoint(ctx context.Context, r *protocol.TopicRoute, shares []Share) (appoi
 			if copies[i], err = p.Read(ctx, s); err != nil || copies[0].Status.Role == Authority {
 				return Result{}, err
 			}
-			if first := copies[0].Status; !first.Storable || !copies[i].Status.Storable && first.Role == Independent {
+			if first := copies[0].Status; !first.Storable || (!copies[i].Status.Storable && first.Role == Independent) {
 				return Result{}, ErrIndependent
 			}
 		}

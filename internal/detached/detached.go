@@ -25,7 +25,7 @@ type delayedRun struct {
 }
 
 func (r delayedRun) Before(o delayedRun) bool {
-	return r.dueMs < o.dueMs || r.dueMs == o.dueMs && r.First < o.First
+	return r.dueMs < o.dueMs || (r.dueMs == o.dueMs && r.First < o.First)
 }
 func (delayedRun) Moved(int) {}
 

@@ -96,7 +96,7 @@ func (s State) Configure(c Cluster, cluster [16]byte) (State, error) {
 	case was.ID != c.ID && s.Includes(cluster):
 		return s, fmt.Errorf("this replica group belongs to another controller's Kafka cluster as %q: "+
 			"remove it there with \"mortarctl groups remove\": %w", s.Self, protocol.CodeRouteConflict)
-	case was.ID == c.ID && (c.Version < was.Version || c.Version == was.Version && !c.Equal(was)):
+	case was.ID == c.ID && (c.Version < was.Version || (c.Version == was.Version && !c.Equal(was))):
 		return s, fmt.Errorf("version %d of the Kafka cluster does not follow version %d: %w",
 			c.Version, was.Version, protocol.CodeStaleRoute)
 	}

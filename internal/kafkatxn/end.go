@@ -70,7 +70,7 @@ func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving Moving, don
 func (m *Machine) entryForEnd(c Caller) (e *idEntry, repeated bool, code Code) {
 	e, code = m.callerEntry(c)
 	switch {
-	case e == nil || code != Fenced && code != UnknownProducer || !e.replacedAtEnd(c.Producer):
+	case e == nil || (code != Fenced && code != UnknownProducer) || !e.replacedAtEnd(c.Producer):
 		return e, false, code
 	case e.pendingChanges > 0:
 		return e, false, Busy

@@ -22,7 +22,8 @@ func TestEndV2_IsRepeatedAfterAFailoverAtEveryStep(t *testing.T) {
 			for range steps {
 				r.step(nil)
 			}
-			if r.failover(); steps == 1 && *r.start(r.endV2(new(old), commit)) != Busy {
+			r.failover()
+			if steps == 1 && *r.start(r.endV2(new(old), commit)) != Busy {
 				r.Fatal("a repeat was served before the ranges were closed")
 			}
 			r.settle()
@@ -44,7 +45,8 @@ func TestEndV2_IsRepeatedAfterAFailoverAtEveryStep(t *testing.T) {
 func TestEndV2_TakesOneWriteAndCannotEndTheNextTransaction(t *testing.T) {
 	withV2(t, func(r *rig, old Caller, commit bool) {
 		c, writes := old, r.writes
-		if r.expect(OK, r.endV2(&c, commit)); r.writes != writes+1 {
+		r.expect(OK, r.endV2(&c, commit))
+		if r.writes != writes+1 {
 			r.Errorf("%d writes", r.writes-writes)
 		}
 		r.expect(OK, r.add(c, 1))
@@ -64,7 +66,8 @@ func TestEndV2_AfterATimeoutTheProducerAbortsAndContinues(t *testing.T) {
 		c := old
 		r.expect(InvalidState, r.endV2(&c, true))
 		r.expect(OK, r.endV2(&c, false))
-		if r.expect(OK, r.endV2(&old, false)); old != c {
+		r.expect(OK, r.endV2(&old, false))
+		if old != c {
 			r.Errorf("got %v, and %v in the repeat", c.Producer, old.Producer)
 		}
 		r.expectEnded(false)
@@ -89,7 +92,8 @@ func TestEndV2_InitRecoversALostResponse(t *testing.T) {
 	withV2(t, func(r *rig, c Caller, commit bool) {
 		lost := c
 		r.expect(OK, r.endV2(&lost, commit))
-		if r.expect(OK, r.init(&c)); c != lost {
+		r.expect(OK, r.init(&c))
+		if c != lost {
 			r.Errorf("got %v, want %v", c.Producer, lost.Producer)
 		}
 		r.expectEnded(commit)
@@ -101,7 +105,7 @@ func TestEndV2_ARestoreKeepsTheOutcomeAndFences(t *testing.T) {
 		c := old
 		r.expect(OK, r.endV2(&c, commit))
 		fenced, committed, err := Restored(r.table["a"])
-		if err != nil || (committed != nil) != commit || commit && !r.closed[rangeKey{*committed, partitions(1)[0]}] {
+		if err != nil || (committed != nil) != commit || (commit && !r.closed[rangeKey{*committed, partitions(1)[0]}]) {
 			r.Fatalf("committed %v, of %v: %v", committed, r.closed, err)
 		}
 		r.table["a"] = fenced

@@ -181,7 +181,8 @@ func (r *rig) start(request func(done func(Code))) *Code {
 func (r *rig) expect(want Code, request func(done func(Code))) {
 	r.Helper()
 	got := r.start(request)
-	if r.settle(); *got != want {
+	r.settle()
+	if *got != want {
 		r.Fatalf("the result is %d, want %d", *got, want)
 	}
 }

@@ -28,7 +28,8 @@ func TestEnd_RespondsOnceEveryRangeIsClosed(t *testing.T) {
 		if *result != pending || len(r.ranges) != 1 {
 			r.Fatalf("after the decision: result %d, open ranges %v", *result, r.ranges)
 		}
-		if r.step(nil); *result != OK {
+		r.step(nil)
+		if *result != OK {
 			r.Fatalf("result %d", *result)
 		}
 		r.expectEnded(commit)
@@ -71,7 +72,8 @@ func TestEnd_ReportsTheOffsetsThatItMoves(t *testing.T) {
 		}, done)
 	}
 	refused := r.start(end)
-	if r.step(errRefused); *refused != Unavailable || len(r.m.Unstable("")) != 2 {
+	r.step(errRefused)
+	if *refused != Unavailable || len(r.m.Unstable("")) != 2 {
 		t.Fatalf("after a refusal: result %d, unstable %v", *refused, r.m.Unstable(""))
 	}
 	r.expect(OK, end)
@@ -90,10 +92,12 @@ func TestFailover_AtEveryStepOfEnd(t *testing.T) {
 			for range steps {
 				r.step(nil)
 			}
-			if r.failover(); steps == 1 && *r.start(r.end(c, commit)) != Busy {
+			r.failover()
+			if steps == 1 && *r.start(r.end(c, commit)) != Busy {
 				r.Fatal("a request was served before the ranges were closed")
 			}
-			if r.settle(); steps == 0 {
+			r.settle()
+			if steps == 0 {
 				r.expectState("a", Ongoing)
 			} else {
 				r.expectEnded(commit)
@@ -132,7 +136,8 @@ func TestInit_FencesInTheWriteThatAborts(t *testing.T) {
 		r.setEpoch(&old, epoch)
 		r.begin(old)
 		result := r.start(r.init(&Caller{ID: "a", Producer: NoProducer}))
-		if r.step(nil); *result != pending {
+		r.step(nil)
+		if *result != pending {
 			t.Fatalf("Init returned %d with a range open", *result)
 		}
 		r.failover()
@@ -174,7 +179,8 @@ func TestInit_ARetryGetsTheSameProducerUntilAnotherStarts(t *testing.T) {
 		first, retry, late := c, c, c
 		r.expect(OK, r.init(&first))
 		r.failover()
-		if r.expect(OK, r.init(&retry)); retry != first || first == c {
+		r.expect(OK, r.init(&retry))
+		if retry != first || first == c {
 			t.Fatalf("%v became %v, and %v in the retry", c.Producer, first.Producer, retry.Producer)
 		}
 		r.producer("a")
@@ -244,11 +250,13 @@ func TestRequests_TakeTurns(t *testing.T) {
 		t.Error("only requests that depend on the change must wait")
 	}
 	woken := 0
-	if r.m.WhenIdle("a", func() { woken++ }); woken != 0 {
+	r.m.WhenIdle("a", func() { woken++ })
+	if woken != 0 {
 		t.Error("woken while busy")
 	}
 	r.settle()
-	if r.m.WhenIdle("a", func() { woken++ }); woken != 2 {
+	r.m.WhenIdle("a", func() { woken++ })
+	if woken != 2 {
 		t.Errorf("woken %d times, want 2", woken)
 	}
 }
@@ -284,11 +292,13 @@ func TestAddPartitions_APartialFailureStillTimesOut(t *testing.T) {
 		r.step(refusal)
 		r.expectState("a", Empty)
 		result := r.start(r.add(c, 0, 1))
-		if r.step(fmt.Errorf("wrapped: %w", refusal)); *result != want {
+		r.step(fmt.Errorf("wrapped: %w", refusal))
+		if *result != want {
 			t.Errorf("%v gave %d, want %d", refusal, *result, want)
 		}
 		r.advance(timeout)
-		if r.settle(); len(r.ranges) > 0 || len(r.closed) != 1 {
+		r.settle()
+		if len(r.ranges) > 0 || len(r.closed) != 1 {
 			t.Errorf("open %v, closed %v", r.ranges, r.closed)
 		}
 	}
@@ -300,18 +310,22 @@ func TestStage_IsUnstableBeforeItIsStored(t *testing.T) {
 	r.expect(InvalidState, r.stage(a, "k", "1"))
 	r.expect(OK, r.addOffsets(a))
 	r.expect(OK, r.addOffsets(b))
-	if r.start(r.stage(a, "k", "1")); !r.m.Unstable("")["k"] {
+	r.start(r.stage(a, "k", "1"))
+	if !r.m.Unstable("")["k"] {
 		t.Error("stable during the write")
 	}
-	if r.step(errRefused); r.m.Unstable("")["k"] {
+	r.step(errRefused)
+	if r.m.Unstable("")["k"] {
 		t.Error("unstable after a refusal")
 	}
 	r.expect(OK, r.stage(a, "k", "1"))
 	r.expect(OK, r.stage(b, "k", "2"))
-	if r.expect(OK, r.end(a, true)); !r.m.Unstable("")["k"] {
+	r.expect(OK, r.end(a, true))
+	if !r.m.Unstable("")["k"] {
 		t.Error("stable while a second transaction has it")
 	}
-	if r.expect(OK, r.end(b, false)); r.m.Unstable("")["k"] || string(r.offsets["k"]) != "1" {
+	r.expect(OK, r.end(b, false))
+	if r.m.Unstable("")["k"] || string(r.offsets["k"]) != "1" {
 		t.Errorf("unstable %v, offsets %q", r.m.Unstable(""), r.offsets)
 	}
 }
@@ -329,7 +343,8 @@ func TestTimeout_AbortsAndFences(t *testing.T) {
 			t.Fatalf("timed out: %v", ids)
 		}
 		r.step(errRefused)
-		if r.advance(retryDelay - 1); len(r.queue) > 0 {
+		r.advance(retryDelay - 1)
+		if len(r.queue) > 0 {
 			t.Fatal("a refused write was repeated at once")
 		}
 		r.advance(1)
@@ -395,14 +410,16 @@ func TestIDs_ExpireButNotInALeadersFirstHour(t *testing.T) {
 	r.producer("young")
 	r.now += IDRetention - 2*time.Hour
 	r.failover()
-	if r.advance(expiryGrace - 1); len(r.queue) > 0 {
+	r.advance(expiryGrace - 1)
+	if len(r.queue) > 0 {
 		t.Fatal("an id expires during the grace period")
 	}
 	r.advance(1)
 	r.step(errRefused)
 	r.expectState("old", Empty)
 	r.advance(retryDelay)
-	if r.settle(); len(r.table) != 1 || r.m.IDs() != 1 {
+	r.settle()
+	if len(r.table) != 1 || r.m.IDs() != 1 {
 		t.Fatalf("the table is %q", r.table)
 	}
 	r.expect(UnknownProducer, r.add(old, 0))
@@ -424,7 +441,8 @@ func TestLimits_IDsEvictTheOldestWithoutATransaction(t *testing.T) {
 	r.expect(OK, r.add(callers["a"], 0))
 	d := Caller{ID: "d", Producer: NoProducer}
 	r.start(r.init(&d))
-	if r.step(errRefused); r.m.IDs() != 3 || r.m.Holds(callers["b"]) != OK {
+	r.step(errRefused)
+	if r.m.IDs() != 3 || r.m.Holds(callers["b"]) != OK {
 		t.Fatalf("after a refusal: %v", r.m.List(nil))
 	}
 	r.expect(OK, r.init(&d))
@@ -482,7 +500,8 @@ func TestRestored_FencesEveryEpochAndKeepsACommit(t *testing.T) {
 		r.table[id] = fenced
 	}
 	r.failover()
-	if r.settle(); len(r.ranges) > 0 || len(r.m.Unstable("")) > 0 {
+	r.settle()
+	if len(r.ranges) > 0 || len(r.m.Unstable("")) > 0 {
 		t.Fatalf("open %v, unstable %v", r.ranges, r.m.Unstable(""))
 	}
 	for _, epoch := range []int16{0, 1, 2, lastEpoch} {

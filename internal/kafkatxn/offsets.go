@@ -98,7 +98,7 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	slices.SortStableFunc(staged, func(a, b stagedOffset) int { return cmp.Compare(a.Key, b.Key) })
 	staged = slices.CompactFunc(staged, func(a, b stagedOffset) bool { return a.Key == b.Key })
 	size := stagedBytes(staged)
-	if size > MaxStagedBytes || size > 0 && m.staging.bytes-stagedBytes(e.staged)+size > MaxTotalStagedBytes {
+	if size > MaxStagedBytes || (size > 0 && m.staging.bytes-stagedBytes(e.staged)+size > MaxTotalStagedBytes) {
 		e.expectsOffsets = e.open
 		done(OffsetsTooLarge)
 		return
@@ -164,7 +164,7 @@ func (m *Machine) reviseStaged(changes []stagedOffset, by *idEntry) (revisions [
 			})
 			old := e.staged[i]
 			// Where the order was not stored, the transaction that began first is taken to have staged first.
-			earlier := old.order < change.order || old.order == change.order && e.activeMs < by.activeMs
+			earlier := old.order < change.order || (old.order == change.order && e.activeMs < by.activeMs)
 			if !earlier || bytes.Equal(old.Value, change.Value) {
 				continue
 			}

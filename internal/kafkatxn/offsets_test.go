@@ -41,7 +41,8 @@ func TestOffsets_TheLaterRequestStands(t *testing.T) {
 			r.expect(OK, r.stage(*c, "k", next.value))
 		case n < 8:
 			commit := n < 7 && staged[c.ID].at > 0
-			if r.expect(OK, r.endV2(c, commit)); commit && staged[c.ID].at > want.at {
+			r.expect(OK, r.endV2(c, commit))
+			if commit && staged[c.ID].at > want.at {
 				want = staged[c.ID]
 			}
 			delete(staged, c.ID)
@@ -80,7 +81,8 @@ func TestOffsets_ChangesOfOneKeyTakeTurns(t *testing.T) {
 	if id, code := r.m.Supersede([]Row{{Key: "k"}}, nil), *r.start(r.end(b, true)); id != "a" || code != Busy || woken {
 		t.Fatalf("Supersede waits for %q, End returns %d, woken: %v", id, code, woken)
 	}
-	if r.settle(); !woken {
+	r.settle()
+	if !woken {
 		t.Fatal("not woken")
 	}
 	r.start(r.end(b, true))
@@ -94,7 +96,8 @@ func TestSupersede_StaysWithinTheLimit(t *testing.T) {
 	c, long := r.stager("a", "5"), strings.Repeat("9", 100)
 	r.expect(OK, r.stage(c, "large", strings.Repeat("x", MaxStagedBytes-50)))
 	r.m.Supersede([]Row{{"k", []byte(long)}}, nil)
-	if r.settle(); r.m.staging.bytes > MaxStagedBytes {
+	r.settle()
+	if r.m.staging.bytes > MaxStagedBytes {
 		t.Errorf("%d bytes are staged", r.m.staging.bytes)
 	}
 	r.expect(OK, r.end(c, true))

@@ -137,7 +137,7 @@ func TestMachine_RandomRunsKeepTransactionsAtomic(t *testing.T) {
 			_, moved := w.offsets[a.name]
 			all, none := visible[a.topic] == 2 && moved, visible[a.topic] == 0 && !moved
 			mayCommit, confirmed := a.commit && a.steps >= 3, a.commit && a.steps == 4
-			if !(all && mayCommit || none && !confirmed) {
+			if !((all && mayCommit) || (none && !confirmed)) {
 				t.Fatalf("seed %d: %+v has %d committed ranges; offset moved: %v", seed, a, visible[a.topic], moved)
 			}
 			if all {

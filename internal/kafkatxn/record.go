@@ -118,7 +118,7 @@ func validHeader(value []byte) bool {
 		return false
 	}
 	version, flags := value[0], value[42]
-	return version == 1 && flags <= flagOpen || version == 2 && flags <= flagOpen|flagEpochRaised
+	return (version == 1 && flags <= flagOpen) || (version == 2 && flags <= flagOpen|flagEpochRaised)
 }
 
 // decodeRecord decodes a row. The values of the staged offsets alias value.

@@ -16,7 +16,7 @@ import (
 func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
 	e, named := m.ids[c.ID], c.Producer != NoProducer
 	switch {
-	case c.ID == "" || len(c.ID) > MaxIDBytes || named && (c.Producer.ID < 0 || c.Producer.Epoch < 0):
+	case c.ID == "" || len(c.ID) > MaxIDBytes || (named && (c.Producer.ID < 0 || c.Producer.Epoch < 0)):
 		done(NoProducer, InvalidRequest)
 	case timeout < time.Millisecond || timeout > MaxTimeout:
 		done(NoProducer, InvalidTimeout)

@@ -58,11 +58,13 @@ func TestWatcher_ForgetsAnEndedLoopButNotAStalledOne(t *testing.T) {
 	var ended, blocked Pulse
 	w.Check([]Loop{{Name: "ended", Pulse: &ended}})
 	untilStalled(&w, time.Hour, func() {}, Loop{Name: "blocked", Pulse: &blocked})
-	if untilStalled(&w, time.Minute, func() {}); !slices.Equal(w.Stalled(), []string{"blocked"}) {
+	untilStalled(&w, time.Minute, func() {})
+	if !slices.Equal(w.Stalled(), []string{"blocked"}) {
 		t.Errorf("stalled: %q", w.Stalled())
 	}
 	blocked.Beat()
-	if w.Check(nil); untilStalled(&w, time.Minute, func() {}) != 0 || len(w.watched) != 0 {
+	w.Check(nil)
+	if untilStalled(&w, time.Minute, func() {}) != 0 || len(w.watched) != 0 {
 		t.Errorf("it still watches %d loops", len(w.watched))
 	}
 }

@@ -114,7 +114,7 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 		text, err := io.ReadAll(e.decoder(strings.NewReader(input)))
-		if err == nil && (e.Charset == UTF16LE && le(string(text)) != input || e.Charset == UTF16BE && be(string(text)) != input) {
+		if err == nil && ((e.Charset == UTF16LE && le(string(text)) != input) || (e.Charset == UTF16BE && be(string(text)) != input)) {
 			t.Fatalf("decoded as %q", text)
 		}
 		if s := ParseSecret([]byte(input)); s.Quirks == "" && s.Text != "" && s.Text != string(bytes.TrimRight(s.Raw, "\r\n")) {

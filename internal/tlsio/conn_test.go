@@ -66,7 +66,8 @@ func (c *countedWrites) Write(b []byte) (int, error) {
 
 func TestTakeBack_GoesBeforeAnAlertOfAFailedSeal(t *testing.T) {
 	s := Session{unsent: []byte("alert")}
-	if s.TakeBack([]byte("rest, ")); string(s.unsent) != "rest, alert" {
+	s.TakeBack([]byte("rest, "))
+	if string(s.unsent) != "rest, alert" {
 		t.Errorf("unsent is %q", s.unsent)
 	}
 }
@@ -85,7 +86,8 @@ func TestConn_RecordsShareWrites(t *testing.T) {
 		if n := must(WriteTo(server, &list)); int(n) != len(want) || len(list) > 0 || socket.writes != 3 {
 			t.Errorf("%d of %d bytes in %d writes, with %d pieces left", n, len(want), socket.writes, len(list))
 		}
-		if server.Close(); !bytes.Equal(<-got, want) || server.session.buffer != nil {
+		server.Close()
+		if !bytes.Equal(<-got, want) || server.session.buffer != nil {
 			t.Error("the bytes differ, or the buffer was kept")
 		}
 	}
@@ -160,7 +162,8 @@ func TestConn_ReadTakesTheRecordsThatHaveArrived(t *testing.T) {
 		want := random(2 * RecordBytes)
 		must(client.Write(want))
 		n := must(server.Read(b))
-		if must(io.ReadFull(server, b[n:len(want)])); !bytes.HasPrefix(b, want) {
+		must(io.ReadFull(server, b[n:len(want)]))
+		if !bytes.HasPrefix(b, want) {
 			t.Fatal("the bytes differ")
 		}
 		return n == len(want)

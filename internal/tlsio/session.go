@@ -118,7 +118,8 @@ func (s *Session) Flush(write func([]byte) (int, error)) (done bool, err error) 
 			s.unsent = s.wire.take()
 		}
 		n, err := write(s.unsent)
-		if s.keep(s.unsent[n:]); err != nil || len(s.unsent) > 0 {
+		s.keep(s.unsent[n:])
+		if err != nil || len(s.unsent) > 0 {
 			return false, err
 		}
 	}

@@ -85,7 +85,8 @@ func (m memFS) started(t *testing.T, rng *rand.Rand) memFS {
 	if err == nil {
 		_, err = set.Adopt()
 	}
-	if m.fill(); err == nil {
+	m.fill()
+	if err == nil {
 		err = set.Renew(rng.Uint64)
 	}
 	if err != nil {
@@ -141,7 +142,7 @@ func TestCheck_AcceptsOnlyDirectoriesOfOneStart(t *testing.T) {
 		}
 		for _, p := range []Policy{served, {Resyncs: true}} {
 			err := m.check(t, p)
-			refuse := len(wrong) > 0 || len(blank) > 0 && !p.Resyncs
+			refuse := len(wrong) > 0 || (len(blank) > 0 && !p.Resyncs)
 			if errors.Is(err, ErrMismatch) != refuse {
 				t.Fatalf("%v, resyncs %t: %v", picks, p.Resyncs, err)
 			}
@@ -194,7 +195,7 @@ func TestCheck_SaysWhatIsWrong(t *testing.T) {
 		m := maps.Clone(c.base)
 		c.change(m)
 		err := m.check(t, served)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("got %v, want %q", err, c.want)
 		}
 		if err == nil {

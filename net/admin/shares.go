@@ -45,7 +45,7 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 		return report, nil
 	}
 	for _, r := range placement.Routes {
-		if q.Topic != "" && q.Topic != r.Topic || !visible(r.Topic, "") {
+		if (q.Topic != "" && q.Topic != r.Topic) || !visible(r.Topic, "") {
 			continue
 		}
 		route, first := stat.Route{Topic: r.Topic, State: r.State.String()}, 0
@@ -59,7 +59,7 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 		report.Routes = append(report.Routes, route)
 	}
 	// As with ROUTE, the groups' addresses are for users who may describe something in them.
-	if len(report.Routes) > 0 || isLetterTopic(q.Topic) && visible(q.Topic, "") ||
+	if len(report.Routes) > 0 || (isLetterTopic(q.Topic) && visible(q.Topic, "")) ||
 		slices.ContainsFunc(report.Topics, func(t stat.Topic) bool { return isLetterTopic(t.Name) }) {
 		report.ReplicaGroups = placement.ReplicaGroups()
 	}

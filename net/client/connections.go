@@ -160,7 +160,8 @@ func (s *Server) dialLocal(c *conn) (net.Conn, error) {
 		s.freeConnLimitSlot()
 		return nil, err
 	}
-	if s.enrollInLoop(theirs, c); c.loop == nil {
+	s.enrollInLoop(theirs, c)
+	if c.loop == nil {
 		return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
 	}
 	return ours, nil

@@ -65,7 +65,8 @@ func (c *conn) handleReauth(payload []byte) {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpReauth, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
-	if c.interruptPulls(); !c.enforceInFlightLimit(protocol.OpReauth) {
+	c.interruptPulls()
+	if !c.enforceInFlightLimit(protocol.OpReauth) {
 		return
 	}
 	if code, text := c.renewToken(m.Token); code != 0 {

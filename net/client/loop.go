@@ -254,7 +254,8 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 // destroyed.
 func (l *loop) serviceConn(c *conn) bool {
 	if c.heldRequests.hasRequests() {
-		if c.submitHeldRequests(); l.ingressNeedsFlush {
+		c.submitHeldRequests()
+		if l.ingressNeedsFlush {
 			l.flushIngress()
 		}
 	}

@@ -335,7 +335,8 @@ func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
 	files, goroutines, before := openFiles(t), runtime.NumGoroutine(), liveHeap()
 	check := func(state string, limit int64) {
 		per := (liveHeap() - before) / n
-		if t.Logf("%s: %d KiB of heap each", state, per>>10); per > limit {
+		t.Logf("%s: %d KiB of heap each", state, per>>10)
+		if per > limit {
 			t.Errorf("the limit is %d KiB", limit>>10)
 		}
 	}

@@ -37,7 +37,8 @@ func (in *hangingIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 func (in *hangingIngress) Flush() bool { return in.Ingress.Flush() || in.hangs }
 
 func (in *hangingIngress) Lend() {
-	if in.Ingress.Lend(); in.hangs {
+	in.Ingress.Lend()
+	if in.hangs {
 		in.hangs = false
 		close(in.e.hung)
 		<-in.e.resume

@@ -167,7 +167,7 @@ func errorCodes(v reflect.Value) (codes []int16) {
 
 func denied(resp kmsg.Response) bool {
 	return slices.ContainsFunc(errorCodes(reflect.ValueOf(resp)), func(code int16) bool {
-		return code >= api.ErrTopicAuthorizationFailed && code <= api.ErrClusterAuthorizationFailed ||
+		return (code >= api.ErrTopicAuthorizationFailed && code <= api.ErrClusterAuthorizationFailed) ||
 			code == api.ErrTransactionalIDAuthorizationFailed
 	})
 }

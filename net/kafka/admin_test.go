@@ -29,7 +29,7 @@ func TestCreateTopics_Refusals(t *testing.T) {
 		createRequest("n", 1, cleanupPolicy, "x"):  api.ErrInvalidConfig,
 		createRequest("n", 1, "flush.ms", "1\n2"):  api.ErrInvalidConfig,
 	} {
-		if got := ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]; got.ErrorCode != code || got.Configs == nil && code == 0 {
+		if got := ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]; got.ErrorCode != code || (got.Configs == nil && code == 0) {
 			t.Errorf("%+v: error %d, want %d", req.Topics[0], got.ErrorCode, code)
 		}
 	}

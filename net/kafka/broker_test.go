@@ -190,7 +190,7 @@ func ask[R kmsg.Response](c *testConn, req kmsg.Request) R {
 func (c *testConn) expectClosed(why string) {
 	c.t.Helper()
 	n, err := c.Read(make([]byte, 1))
-	if timeout, ok := err.(net.Error); n > 0 || ok && timeout.Timeout() { //nolint:errorlint // Read does not wrap it
+	if timeout, ok := err.(net.Error); n > 0 || (ok && timeout.Timeout()) { //nolint:errorlint // Read does not wrap it
 		c.t.Errorf("%s: the connection stayed open (%d bytes, %v)", why, n, err)
 	}
 }

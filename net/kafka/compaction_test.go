@@ -367,12 +367,14 @@ func TestCompaction_APolicyFromAnEarlierLevelRemovesNothing(t *testing.T) {
 		}
 	}
 	alter("max.compaction.lag.ms", "1")
-	if alter("cleanup.policy", "compact"); l.stats() != nil {
+	alter("cleanup.policy", "compact")
+	if l.stats() != nil {
 		t.Fatal("the topic is compacted although its policy has not changed")
 	}
 	alter("cleanup.policy", "compact,delete")
 	l.awaitSurvivors(1)
-	if alter("cleanup.policy", "delete"); l.stats().Active {
+	alter("cleanup.policy", "delete")
+	if l.stats().Active {
 		t.Error("compaction goes on under the policy delete")
 	}
 	l.want("Kafka", l.fetchOffsets(0), []int64{1})

@@ -80,12 +80,13 @@ func (c *conn) serve() {
 	}
 	c.logTLSFailure(err)
 	if c.login.needsRenewal {
-		if c.cancel(api.ErrLoginLapsed); c.Session.Expired() {
+		c.cancel(api.ErrLoginLapsed)
+		if c.Session.Expired() {
 			c.Session.LogExpired()
 		}
 	}
 	unavailable := errors.Is(err, errDataIncomplete) || errors.Is(err, errHomeUnavailable)
-	if unavailable || c.login.needsRenewal && c.login.step != rejected { // a refusal must reach the client
+	if unavailable || (c.login.needsRenewal && c.login.step != rejected) { // a refusal must reach the client
 		c.closeWithReset()
 	}
 	_ = c.nc.Close()
@@ -134,7 +135,8 @@ func (c *conn) serveNextRequest() error {
 		return c.readProduce(h, size)
 	}
 	c.flushIngress()
-	if c.pipeline.wait(); c.Context.Err() != nil {
+	c.pipeline.wait()
+	if c.Context.Err() != nil {
 		return c.Context.Err() // the client may have given up on this request long ago
 	}
 	held, err := c.reserveMemory(size, reservation{c.s.memory.decoded, int64(size) * decodedSizeFactor})
@@ -261,7 +263,7 @@ func (c *conn) decodeRequest(h requestHeader, frame []byte) (kmsg.Request, error
 func (c *conn) reject(h requestHeader, req kmsg.Request, code int16, reason string) error {
 	reason = fmt.Sprintf("%s version %d %s", kmsg.NameForKey(h.key), h.version, reason)
 	resp := api.Reject(req, code, reason)
-	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || ok && produce.Acks == 0 {
+	if produce, ok := req.(*kmsg.ProduceRequest); resp == nil || (ok && produce.Acks == 0) {
 		return badRequest("%s", reason)
 	}
 	c.s.warn(logevent.KafkaRequestRefused, "Kafka request refused", c.remoteAttr(), slog.String("reason", reason))

@@ -86,7 +86,8 @@ func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, v
 	}
 	var result protocol.GrowResult
 	payload, err := c.View.Engine.DeclareRaw(ctx, &m)
-	if c.Refresh(); err == nil {
+	c.Refresh()
+	if err == nil {
 		err = result.Decode(payload)
 	}
 	change := access.Change{Op: growOp, Topic: topic, Detail: fmt.Sprintf("partitions=%d", partitions)}

@@ -337,7 +337,7 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 	if r.Follower && (r.Result.Oldest > r.From || r.From > r.Extent.End+1) {
 		return api.ErrNotLeaderOrFollower // only the leader can tell that an offset is out of range
 	}
-	if r.Result.Oldest > r.From || r.From > r.Extent.End+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
+	if r.Result.Oldest > r.From || (r.From > r.Extent.End+1 && c.beyondEnd(r.Topic, r.Partition, r.From)) {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower
 		}

@@ -36,7 +36,7 @@ func TestFetch_ReadsABacklogFromDiskWithinItsLimits(t *testing.T) {
 			total, count := 0, 0
 			for i, p := range c.fetch(req) {
 				messages := decode(t, p.RecordBatches)
-				if p.ErrorCode != 0 || p.HighWatermark != perPartition || len(p.RecordBatches) > int(limits[0]) && count+len(messages) > 1 {
+				if p.ErrorCode != 0 || p.HighWatermark != perPartition || (len(p.RecordBatches) > int(limits[0]) && count+len(messages) > 1) {
 					t.Fatalf("limits %v: partition %d has error %d and %d bytes", limits, i, p.ErrorCode, len(p.RecordBatches))
 				}
 				for _, m := range messages {
@@ -47,7 +47,7 @@ func TestFetch_ReadsABacklogFromDiskWithinItsLimits(t *testing.T) {
 				}
 				total, count = total+len(p.RecordBatches), count+len(messages)
 			}
-			if count == 0 || count > 1 && total > int(limits[1]) {
+			if count == 0 || (count > 1 && total > int(limits[1])) {
 				t.Fatalf("limits %v: %d messages in %d bytes", limits, count, total)
 			}
 		}
@@ -239,7 +239,7 @@ func TestListOffsets_FindsTheLowestOffsetAmongUnorderedTimes(t *testing.T) {
 				least = slices.Max(times)
 			}
 			want := slices.IndexFunc(times, func(ms int64) bool { return ms >= least })
-			if p := c.offset("t", asked); p.ErrorCode != 0 || p.Offset != int64(want) || want >= 0 && p.Timestamp != times[want] {
+			if p := c.offset("t", asked); p.ErrorCode != 0 || p.Offset != int64(want) || (want >= 0 && p.Timestamp != times[want]) {
 				t.Fatalf("round %d, time %d: %+v, want offset %d", round, asked, p, want)
 			}
 		}

@@ -93,7 +93,8 @@ func (c *conn) verifySentFiles() {
 				return
 			}
 			c.readAll([]*fetchPart{&p})
-			if r.Release(); r.Code != 0 || r.Result.Next <= r.From {
+			r.Release()
+			if r.Code != 0 || r.Result.Next <= r.From {
 				break
 			}
 		}

@@ -56,7 +56,8 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 			if len(parts) > 0 && parts[0].out == p {
 				b, parts = parts[0].batches.Batches, parts[1:]
 			}
-			if e.length(b.Len()); len(b.Borrowed) == 0 && b.Len() < minZeroCopyBytes {
+			e.length(b.Len())
+			if len(b.Borrowed) == 0 && b.Len() < minZeroCopyBytes {
 				e.b = append(e.b, b.Own...)
 			} else {
 				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())

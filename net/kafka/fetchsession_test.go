@@ -368,7 +368,8 @@ func TestFetchSession_RandomStepsSkipNothing(t *testing.T) {
 			ends[p]++
 		default:
 			before := maps.Clone(s.next)
-			if s.poll(); maps.Equal(s.next, before) && !maps.Equal(s.next, ends) {
+			s.poll()
+			if maps.Equal(s.next, before) && !maps.Equal(s.next, ends) {
 				t.Fatalf("step %d: the consumer stays at %v of %v", step, s.next, ends)
 			}
 		}

@@ -185,7 +185,8 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 		}
 		for i := range slowConsumerFetches + 1 {
 			parts := make([]fetchPart, 1)
-			if w.verifier.allowFileReads(parts); parts[0].read.AllowFile != (i == slowConsumerFetches) {
+			w.verifier.allowFileReads(parts)
+			if parts[0].read.AllowFile != (i == slowConsumerFetches) {
 				t.Fatalf("fetch %d after the copy may use files: %v", i, parts[0].read.AllowFile)
 			}
 		}

@@ -76,7 +76,8 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 		}
 		// An election is worth waiting for only if this node can take part in it.
 		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
-		if c.Refresh(); !waited {
+		c.Refresh()
+		if !waited {
 			break
 		}
 	}
@@ -132,7 +133,7 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 	h := requestHeader{in.int16(), in.int16(), in.int32()}
 	r := s.routes[h.key]
 	if in.malformed || !s.acceptsForwarded(kmsg.Key(h.key)) || h.version < r.minVersion || h.version > r.maxVersion ||
-		len(frame) > maxRequestBytes || external && s.external.listener == nil {
+		len(frame) > maxRequestBytes || (external && s.external.listener == nil) {
 		return nil, false
 	}
 	session, known := s.opts.Access.Resume(id, auditTransport)

@@ -119,7 +119,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		})
 	}
 	resp.Brokers = append(resp.Brokers, where.layout.SecondaryBrokers()...)
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		for _, t := range c.visibleTopics() {
 			resp.Topics = append(resp.Topics, c.describeTopic(t, where))
 		}
@@ -196,7 +196,7 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 	}
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
-	mayBeAdopted := !c.View.Writable && api.Membership(&c.View) != nil || api.AwaitsReplacement(&c.View)
+	mayBeAdopted := (!c.View.Writable && api.Membership(&c.View) != nil) || api.AwaitsReplacement(&c.View)
 	if mayBeAdopted {
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out

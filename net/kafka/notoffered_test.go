@@ -45,7 +45,7 @@ func TestRequests_ThatAreNotServedGetAnErrorOnAnOpenConnection(t *testing.T) {
 			r, known := b.kafka.routeOf(requestHeader{key: key, version: version})
 			if !known || kmsg.Key(key) == kmsg.ApiVersions {
 				break
-			} else if !r.unsupported || kmsg.Key(key) == kmsg.ControlledShutdown && version == 0 { // it has another header
+			} else if !r.unsupported || (kmsg.Key(key) == kmsg.ControlledShutdown && version == 0) { // it has another header
 				continue
 			}
 			req := kmsg.RequestForKey(key)

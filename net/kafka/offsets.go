@@ -87,7 +87,8 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 			}
 			c.readAndWait(&r)
 			r.Release()
-			if c.readExtent(e); e.code == 0 && e.flushed < acknowledged {
+			c.readExtent(e)
+			if e.code == 0 && e.flushed < acknowledged {
 				e.code = api.ErrNotLeaderOrFollower // clients retry it
 			}
 		}

@@ -66,7 +66,8 @@ func (p *pipeline) oldest() *pendingProduce { return p.at(0) }
 func (p *pipeline) pop() *pendingProduce {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.queue.Pop(); p.queue.Len() == 0 {
+	p.queue.Pop()
+	if p.queue.Len() == 0 {
 		return nil
 	}
 	return *p.queue.Front()
@@ -76,7 +77,8 @@ func (p *pipeline) pop() *pendingProduce {
 func (p *pipeline) wait() { p.inFlight.Wait() }
 
 func (p *pipeline) close() {
-	if p.wait(); p.stop != nil {
+	p.wait()
+	if p.stop != nil {
 		close(p.stop)
 	}
 }
@@ -112,7 +114,7 @@ func (c *conn) writeFinishedResponses() {
 			hangUp = true // the only way to tell a producer that reads no responses
 		}
 	}
-	if len(*buf) > 0 && c.write(*buf) != nil || hangUp {
+	if (len(*buf) > 0 && c.write(*buf) != nil) || hangUp {
 		_ = c.tcp.Close()
 	}
 	for range n {

@@ -157,7 +157,8 @@ func (r *pendingProduce) decode(body wireReader) error {
 		}
 		body.skipTags()
 	}
-	if body.skipTags(); body.malformed {
+	body.skipTags()
+	if body.malformed {
 		return badRequest("Produce version %d is malformed", r.version)
 	}
 	return nil

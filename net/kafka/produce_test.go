@@ -89,7 +89,8 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 		api.ErrUnknownTopicOrPartition: func(r *kmsg.ProduceRequest) { r.Topics[0].Partitions[0].Partition = 1 << 16 },
 	} {
 		req := produceRequest("t", 0, good)
-		if edit(req); ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0].ErrorCode != code {
+		edit(req)
+		if ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0].ErrorCode != code {
 			t.Errorf("no error %d", code)
 		}
 	}
@@ -104,7 +105,7 @@ func TestProduce_BoundsDecompressionPerRequest(t *testing.T) {
 	req := produceRequest("t", 0, encode("zstd", []message{{value: make([]byte, 15<<20)}}))
 	req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, 2000)
 	for i, p := range ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions {
-		if fits := i < maxInflatedBytes/(15<<20); fits && p.ErrorCode != 0 || !fits && p.ErrorCode != api.ErrMessageTooLarge {
+		if fits := i < maxInflatedBytes/(15<<20); (fits && p.ErrorCode != 0) || (!fits && p.ErrorCode != api.ErrMessageTooLarge) {
 			t.Fatalf("batch %d: error %d", i, p.ErrorCode)
 		}
 	}

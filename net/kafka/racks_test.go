@@ -275,7 +275,7 @@ func expectRacks(t *testing.T, c *testConn, want ...string) {
 		racks = append(racks, b.Rack)
 	}
 	if !slices.EqualFunc(racks, slices.Concat(want, want), func(got *string, want string) bool {
-		return got == nil && want == "-" || got != nil && *got == want
+		return (got == nil && want == "-") || (got != nil && *got == want)
 	}) {
 		t.Errorf("the racks are %s, want %v twice", must(json.Marshal(racks)), want)
 	}

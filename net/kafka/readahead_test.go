@@ -43,7 +43,8 @@ func (b *testBroker) holdsReadAhead() bool {
 func (b *testBroker) startReadAhead(c *testConn) int64 {
 	for {
 		got := decode(b.t, c.fetch(backlogRequest(0, twoValues))[0].RecordBatches)
-		if time.Sleep(10 * time.Millisecond); b.holdsReadAhead() {
+		time.Sleep(10 * time.Millisecond)
+		if b.holdsReadAhead() {
 			return int64(len(got))
 		}
 	}

@@ -155,7 +155,7 @@ func TestProduce_StoresOnlyFramesThatEveryConsumerReads(t *testing.T) {
 		"cut frame":        {"zstd", zstdFrame(raw, 25)[:8], false},
 	} {
 		_, code := c.produce("t", encode(tc.codec, values("hello"), func(b *kmsg.RecordBatch) { b.Records = tc.body }))
-		if tc.stored && code != 0 || !tc.stored && code != api.ErrUnknownServerError {
+		if (tc.stored && code != 0) || (!tc.stored && code != api.ErrUnknownServerError) {
 			t.Errorf("%s: error %d", name, code)
 		}
 		if code == 0 && string(must(r.Next(b.ctx())).Value) != "hello" {
@@ -223,13 +223,15 @@ func TestProduce_WritesNoNewFormatAtLevel2(t *testing.T) {
 	done.Add(1)
 	topic, _ := b.View().Registry.ByName("t")
 	r, in := engine.Read{Topic: topic, From: 1, Wait: await.Limit, Sink: &done}, b.engine.NewIngress()
-	if in.Read(&r); in.Flush() {
+	in.Read(&r)
+	if in.Flush() {
 		in.Lend()
 	}
 	done.Wait()
 	defer r.Release()
 	var rec wal.Record
-	if wal.PeekRecord(r.Records, &rec); rec.Flags != wal.FlagBatch {
+	wal.PeekRecord(r.Records, &rec)
+	if rec.Flags != wal.FlagBatch {
 		t.Errorf("the record has the flags %#x", rec.Flags)
 	}
 }

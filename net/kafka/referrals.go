@@ -44,7 +44,7 @@ func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) b
 // record notes that the consumer was referred.
 func (r *referrals) record(key partitionKey, from uint64) {
 	last, known := r.latest[key]
-	if r.latest == nil || !known && len(r.latest) >= maxReferrals {
+	if r.latest == nil || (!known && len(r.latest) >= maxReferrals) {
 		r.latest = map[partitionKey]referral{}
 	}
 	if last.from != 0 { // the previous attempt got records

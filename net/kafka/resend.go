@@ -52,7 +52,8 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
 	r.Uncommitted = true
 	in := e.NewIngress()
-	if in.Read(&r); in.Flush() {
+	in.Read(&r)
+	if in.Flush() {
 		in.Lend()
 	}
 	done.Wait()

@@ -187,7 +187,7 @@ func (l *importedLog) wantSparse(stage string) {
 	l.want("a lookup of a hole's time", []int64{l.conn.offset("t", l.timeMs+hole).Offset}, []int64{after})
 	missing := must(l.native.Trace(l.ctx(), "t", 0, hole+1, client.TraceOptions{}))
 	present := must(l.native.Trace(l.ctx(), "t", 0, after+1, client.TraceOptions{}))
-	if !missing.Aborted && !missing.Compacted || present.Removed || present.Aborted || present.Compacted {
+	if (!missing.Aborted && !missing.Compacted) || present.Removed || present.Aborted || present.Compacted {
 		l.t.Errorf("%s: the traces are %+v and %+v", stage, missing, present)
 	}
 }

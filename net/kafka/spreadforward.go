@@ -43,7 +43,7 @@ func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 		return forwardModes[key]
 	}
 	role, known := c.s.role.currentRole(&c.View)
-	if role.isSecondary() || !known && key == kmsg.FindCoordinator && c.View.Leader >= 0 {
+	if role.isSecondary() || (!known && key == kmsg.FindCoordinator && c.View.Leader >= 0) {
 		return forwardedRead
 	}
 	return notForwarded
@@ -53,7 +53,7 @@ func (c *conn) forwardModeOf(key kmsg.Key) forwardMode {
 func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 	betweenMembers := forwardedBySecondaries[key] || key == kmsg.ListOffsets
 	return forwardModes[key] != notForwarded || key == kmsg.FindCoordinator ||
-		betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil
+		(betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil)
 }
 
 // encodeEnvelope returns a request as it is forwarded.

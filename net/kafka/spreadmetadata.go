@@ -75,7 +75,7 @@ func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetada
 func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	resp.ControllerID, resp.Brokers = s.layout.Controller(), s.layout.Brokers
 	routes := s.call.View.Registry.Routes()
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		for _, r := range routes {
 			if s.state.Directory.Find(r.ID).Partitions > 0 && s.call.SeesTopic(r.Topic) {
 				resp.Topics = append(resp.Topics, s.describe(r.Topic, r))

@@ -21,7 +21,8 @@ func TestTransactions_ALaterChangeOfAnOffsetStands(t *testing.T) {
 	for i, change := range []kmsg.Request{nine, nine, deleteOffset, deleteOffset, nine, deleteGroup, deleteGroup} {
 		p.expect(p.addOffsets())
 		p.expect(p.stage(5))
-		if p.expect(change); i%3 == 0 {
+		p.expect(change)
+		if i%3 == 0 {
 			b.restart()
 			p.testConn = b.dial()
 		}

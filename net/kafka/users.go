@@ -55,7 +55,7 @@ func quotasOf(u *access.User) (values []kmsg.DescribeClientQuotasResponseEntryVa
 func selectsUser(req *kmsg.DescribeClientQuotasRequest, name string) bool {
 	for _, f := range req.Components {
 		exact := f.MatchType == kmsg.QuotasMatchTypeExact && f.Match != nil && *f.Match == name
-		if f.EntityType != userEntity || !exact && f.MatchType != kmsg.QuotasMatchTypeAny {
+		if f.EntityType != userEntity || (!exact && f.MatchType != kmsg.QuotasMatchTypeAny) {
 			return false
 		}
 	}

@@ -90,7 +90,7 @@ func (s *Server) tickWatchdog() {
 	now := w.ticks.Add(1)
 	s.eachConn(func(c *conn) {
 		r := c.pipeline.oldest()
-		if c.Context.Err() == nil && (c.watchdogDeadline.reached(now) || r != nil && r.watchdogDeadline.reached(now)) {
+		if c.Context.Err() == nil && (c.watchdogDeadline.reached(now) || (r != nil && r.watchdogDeadline.reached(now))) {
 			c.cancel(nil)
 			go c.timeOutPipeline()
 			w.abandoned = append(w.abandoned, c)

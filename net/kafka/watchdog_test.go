@@ -50,7 +50,8 @@ func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 		b.awaitWatched(2)
 		b.tick(2 * followerTicks)
 		b.endTerm()
-		if b.tick(leaderTicks - 1); b.kafka.watchdog.abandoned != nil {
+		b.tick(leaderTicks - 1)
+		if b.kafka.watchdog.abandoned != nil {
 			t.Fatal("the engine had no time to refuse the requests")
 		}
 		b.tick(1)

@@ -106,7 +106,8 @@ func appendResponse(dst []byte, h requestHeader, resp kmsg.Response) []byte {
 	start := len(dst)
 	dst = be.AppendUint32(be.AppendUint32(dst, 0), uint32(h.correlation))
 	// A client has to read the response to ApiVersions before it knows what the broker supports.
-	if resp.SetVersion(h.version); resp.IsFlexible() && kmsg.Key(h.key) != kmsg.ApiVersions {
+	resp.SetVersion(h.version)
+	if resp.IsFlexible() && kmsg.Key(h.key) != kmsg.ApiVersions {
 		dst = append(dst, 0) // no tagged fields
 	}
 	dst = resp.AppendTo(dst)

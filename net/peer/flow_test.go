@@ -137,7 +137,8 @@ func TestTransport_FlushedOfTheSameLogReplaceEachOther(t *testing.T) {
 		}
 	}
 	q.finishBatch(0)
-	if q.takeBatch(&b); !b.empty() {
+	q.takeBatch(&b)
+	if !b.empty() {
 		t.Errorf("%d frames are sent twice", len(b.controlFrames))
 	}
 }

@@ -109,7 +109,8 @@ func TestRedrive_FollowsKeysThatAddedPartitionsHaveMoved(t *testing.T) {
 		redriven := map[string]uint16{}
 		for range 3 * keys {
 			m, err := reader.Next(r.ctx)
-			if r.ok(err); m.Redriven {
+			r.ok(err)
+			if m.Redriven {
 				redriven[string(m.Key)] = m.Partition
 			}
 		}

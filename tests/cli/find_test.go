@@ -90,7 +90,8 @@ func TestFind_GivesTheSameAnswerByScanIndexAndDamagedIndex(t *testing.T) {
 	}
 	for _, file := range files {
 		b, err := os.ReadFile(file)
-		if clear(b[min(64, len(b)):]); errors.Join(err, os.WriteFile(file, b, 0o600)) != nil {
+		clear(b[min(64, len(b)):])
+		if errors.Join(err, os.WriteFile(file, b, 0o600)) != nil {
 			t.Fatal("cannot damage", file)
 		}
 	}
@@ -139,7 +140,8 @@ func TestFind_LimitsTimesAndContinuations(t *testing.T) {
 	}
 
 	out, notes := runBoth(t, d, 0, "", "find", "t", "--key", "order-1", "--limit", "2", "--partition", "1", "--format", `%p %s\n`)
-	if wantOutput(t, out, "1 2\n1 4\n"); !strings.Contains(notes, "more match") {
+	wantOutput(t, out, "1 2\n1 4\n")
+	if !strings.Contains(notes, "more match") {
 		t.Errorf("standard error is %q", notes)
 	}
 	cut := all[1500].StoredAt // the second publisher started after the first had exited
@@ -204,7 +206,8 @@ func TestFind_WorksOnEveryNodeAndOnTheLastOneLeft(t *testing.T) {
 	wantOutput(t, run(t, all, 0, "", "trace", "t", "0", "1", "--timeout", "1m"), "g\twaiting\t-\n")
 	left = kill(left...)
 	out, notes := runBoth(t, all, 0, "", find...)
-	if wantOutput(t, out, want); !strings.Contains(notes, "newest messages may be missing") {
+	wantOutput(t, out, want)
+	if !strings.Contains(notes, "newest messages may be missing") {
 		t.Errorf("standard error is %q", notes)
 	}
 	awaitIndex(t, site.Dial(t, c.Nodes[left[0]].ClientAddr), "order-7", n/keys)

@@ -21,7 +21,7 @@ func startDeadLetters(t *testing.T, lines string, settings ...string) *harness.D
 func wantWarning(t *testing.T, d *harness.Daemon, text, command string) {
 	t.Helper()
 	_, said := runBoth(t, d, 0, "", strings.Fields(command)...)
-	if text == "" && strings.Contains(said, "warning") || text != "" && strings.Count(said, text) != 1 {
+	if (text == "" && strings.Contains(said, "warning")) || (text != "" && strings.Count(said, text) != 1) {
 		t.Errorf("%s: got %q, want %q", command, said, text)
 	}
 }

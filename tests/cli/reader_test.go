@@ -118,7 +118,8 @@ func TestCLI_ReadsFromAFollowerAndFromTheLastNode(t *testing.T) {
 	c.Node(leader).Kill()
 	c.Node((leader + 1) % harness.ClusterSize).Kill()
 	got, warnings := cli(0, "sub", "t", "--exit-empty")
-	if wantOutput(t, got, "one\ntwo\n"); !strings.Contains(warnings, "may lack the newest messages") {
+	wantOutput(t, got, "one\ntwo\n")
+	if !strings.Contains(warnings, "may lack the newest messages") {
 		t.Errorf("sub did not warn: %s", warnings)
 	}
 	wantFound()

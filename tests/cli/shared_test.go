@@ -15,7 +15,8 @@ func TestShared_CommandsOfOnePartitionRunAtOnce(t *testing.T) {
 	run(t, d, 0, "a\nb\nc\nd\n", "pub", "t", "--key", "same")
 	script := fmt.Sprintf(`cd %q; job=$(cat); touch $job; until [ -e a -a -e b -a -e c -a -e d ]; do sleep 0.05; done; echo $job`, t.TempDir())
 	got := strings.Fields(run(t, d, 0, "", worker(script, "--concurrency", "4", "--exit-empty")...))
-	if slices.Sort(got); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
+	slices.Sort(got)
+	if !slices.Equal(got, []string{"a", "b", "c", "d"}) {
 		t.Errorf("got %q", got)
 	}
 	lines := strings.Repeat("x\n", 1000)

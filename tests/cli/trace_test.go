@@ -153,7 +153,8 @@ func TestTrace_MessageRemovedByRetention(t *testing.T) {
 		return traceOf(t, d, "idle", 1).State
 	})
 	out, notes := runBoth(t, d, 0, "", "trace", "t", "0", "1")
-	if wantOutput(t, out, "idle\tdropped\t-\n"); !strings.Contains(notes, "retention or a purge has removed") {
+	wantOutput(t, out, "idle\tdropped\t-\n")
+	if !strings.Contains(notes, "retention or a purge has removed") {
 		t.Errorf("standard error is %q", notes)
 	}
 	wantOutput(t, run(t, d, 0, "", "find", "t", "--key", "k"), "")

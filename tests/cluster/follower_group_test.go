@@ -203,7 +203,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 				acknowledge(t, k, acked+1, messages)
 				for range 2 {
 					m := receive(t, k)
-					if m.Sequence == messages+1 || m.Sequence == messages+2 && time.Since(m.StoredAt()) < 5*time.Second {
+					if m.Sequence == messages+1 || (m.Sequence == messages+2 && time.Since(m.StoredAt()) < 5*time.Second) {
 						t.Errorf("delayed message %d came early", m.Sequence)
 					}
 					if err := m.AckSync(t.Context()); !errors.Is(err, client.ErrReadOnly) {

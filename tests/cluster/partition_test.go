@@ -132,7 +132,8 @@ func TestSlowFollower_TheOthersCarryTheQuorum(t *testing.T) {
 			before, sent := disconnects(), time.Now()
 			n.Lose(slow, leader, true)
 			_, err := p.Send(ctx, client.Record{Value: []byte("alone")})
-			if n.Lose(slow, leader, false); err != nil {
+			n.Lose(slow, leader, false)
+			if err != nil {
 				return err
 			}
 			if disconnects() > before || time.Since(sent) >= 2*delay {

@@ -42,7 +42,7 @@ func (r *rig) alone() int {
 		alone := false
 		r.Await(leader, "a leader without a majority, or none", func(ok bool, state string) bool {
 			alone = strings.Contains(state, "without a majority")
-			return alone || !ok && !strings.HasPrefix(state, "leader")
+			return alone || (!ok && !strings.HasPrefix(state, "leader"))
 		})
 		if alone {
 			return leader

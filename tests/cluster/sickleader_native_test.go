@@ -20,7 +20,8 @@ func TestHungLeader_ANativePublishEnds(t *testing.T) {
 	harness.Check(t, s.disk.Hang())
 	began := time.Now()
 	_, err = conn.Publish(&protocol.Pub{TopicID: s.topic, ProducerID: 1, ProducerSeq: 1, Value: []byte("m")})
-	if t.Logf("the publish ended after %v: %v", time.Since(began), err); errors.Is(err, os.ErrDeadlineExceeded) {
+	t.Logf("the publish ended after %v: %v", time.Since(began), err)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal("it waited for the hung disk")
 	}
 	s.Leader(others(s.leader)...)

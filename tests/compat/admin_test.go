@@ -89,7 +89,8 @@ func getRoute(t *testing.T, addr, route string) (resp *http.Response, body []byt
 		check(t, err)
 		defer resp.Body.Close()
 		body, err = io.ReadAll(resp.Body)
-		if check(t, err); health && resp.StatusCode != http.StatusOK {
+		check(t, err)
+		if health && resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("status %d: %s", resp.StatusCode, body)
 		}
 		return nil

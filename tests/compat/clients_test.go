@@ -111,7 +111,8 @@ func TestAdminClient_HasTypedSettingsButNoListsOnTheReleasedBroker(t *testing.T)
 		t.Errorf("Groups: got %v, want ErrBrokerTooOld", err)
 	}
 	settings, err := adm.TopicSettings(bounded(t), "jobs")
-	if check(t, err); settings.Retention == nil || *settings.Retention != time.Hour {
+	check(t, err)
+	if settings.Retention == nil || *settings.Retention != time.Hour {
 		t.Errorf("TopicSettings: got %+v, want a retention of an hour", settings)
 	}
 }

@@ -85,7 +85,8 @@ func (s *compactedTopic) verify(d *deployment) {
 			// The count is cheaper to poll than the messages.
 			_, topic := d.callAPI("GET /topics/" + s.prefix + "-compacted")
 			var counts struct{ Messages int }
-			if check(d.t, json.Unmarshal([]byte(topic), &counts)); counts.Messages != len(s.lines()) {
+			check(d.t, json.Unmarshal([]byte(topic), &counts))
+			if counts.Messages != len(s.lines()) {
 				return errors.New(topic)
 			}
 			return sameLines(s.run(d, readCompacted), s.lines())

@@ -124,7 +124,8 @@ func (g *consumerGroup) finish(d *deployment) {
 	if g.restores != d.restores {
 		g.beginRebalance(d)
 	}
-	if g.heartbeat(d, &g.second, kmsg.ConsumerGroupHeartbeatRequest{}); len(g.second.assigned) > 0 {
+	g.heartbeat(d, &g.second, kmsg.ConsumerGroupHeartbeatRequest{})
+	if len(g.second.assigned) > 0 {
 		d.t.Fatalf("group %s has given away partitions %v, which a member still holds", g.name, g.second.assigned)
 	}
 	g.heartbeat(d, &g.first, kmsg.ConsumerGroupHeartbeatRequest{})

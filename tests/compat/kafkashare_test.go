@@ -103,7 +103,8 @@ func (m *shareMember) acquire(want ...string) {
 				TopicID: m.topic, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1),
 			}},
 		})
-		if check(t, err); r.ErrorCode != 0 {
+		check(t, err)
+		if r.ErrorCode != 0 {
 			t.Fatalf("fetching for the share group %s: %+v", m.group, r)
 		}
 		m.sessionEpoch++
@@ -119,7 +120,8 @@ func (m *shareMember) acquire(want ...string) {
 		}
 		return nil
 	})
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Fatalf("the share group %s delivered %q, want %q", m.group, got, want)
 	}
 }
@@ -141,7 +143,8 @@ func (m *shareMember) acknowledgeAndLeave(outcomes map[int64]kgo.AckStatus) {
 			TopicID: m.topic, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{partition},
 		}},
 	})
-	if check(t, err); r.ErrorCode != 0 || r.Topics[0].Partitions[0].ErrorCode != 0 {
+	check(t, err)
+	if r.ErrorCode != 0 || r.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Fatalf("acknowledging for the share group %s: %+v", m.group, r)
 	}
 	m.heartbeat(-1)

@@ -70,7 +70,7 @@ func runNumbers(t *testing.T, c *client.Client, count int, group, settings strin
 		for _, m := range b.Messages {
 			n, _ := strconv.Atoi(string(m.Value))
 			seen[n]++
-			if int(m.Attempt) != seen[n] || m.Attempt > 1 && (n != failing || len(b.Messages) > 1) {
+			if int(m.Attempt) != seen[n] || (m.Attempt > 1 && (n != failing || len(b.Messages) > 1)) {
 				t.Errorf("group %s: attempt %d of %q in a batch of %d", group, m.Attempt, m.Value, len(b.Messages))
 			}
 			if n == failing && m.Attempt == 1 {

@@ -90,7 +90,8 @@ func startFleet(t *testing.T, release *version, groups ...topology) *fleet {
 func (f *fleet) own(p *site.Process) {
 	f.t.Cleanup(func() {
 		p.Kill()
-		if check(f.t, p.Crashed()); f.t.Failed() {
+		check(f.t, p.Crashed())
+		if f.t.Failed() {
 			f.t.Log(p.Tail())
 		}
 	})
@@ -173,7 +174,8 @@ func (f *fleet) wantMessages(v *version, group string, first int) {
 		want = append(want, fmt.Sprintf("%04d", n))
 	}
 	got := strings.Fields(f.groups[1].cli(v, "sub orders --exit-empty --group "+group).output(f.t))
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		f.t.Fatalf("group %s got %v, want %v", group, got, want)
 	}
 }

@@ -139,7 +139,8 @@ func (p *producer) exchange(list []sent) (refused, err error) {
 				return nil, fmt.Errorf("message %d in partition %d: %w", s.o.n, s.part, err)
 			}
 		}
-		if write.Wait(); writeErr != nil {
+		write.Wait()
+		if writeErr != nil {
 			return nil, writeErr
 		}
 	}

@@ -43,7 +43,8 @@ func TestAckBatch_IsCommittedWhenWaitReturns(t *testing.T) {
 	f.Kill()
 	f.Start()
 	moves, err := c.ResetGroup(ctx, "jobs", "g", client.Earliest(), client.ResetOptions{DryRun: true})
-	if harness.Check(t, err); moves[0].From != total {
+	harness.Check(t, err)
+	if moves[0].From != total {
 		t.Errorf("after a kill the group has finished %d messages, want %d", moves[0].From, total)
 	}
 }

@@ -59,11 +59,13 @@ func TestGrowth_OpenClientsFollow(t *testing.T) {
 		})
 		value := strconv.Itoa(int(count))
 		stored, err := producer.Send(ctx, client.Record{Value: []byte(value)})
-		if harness.Check(t, err); stored.Partition != count-1 || stored.Sequence != 1 {
+		harness.Check(t, err)
+		if stored.Partition != count-1 || stored.Sequence != 1 {
 			t.Fatalf("with %d partitions the message is stored at %+v", count, stored)
 		}
 		m, err := reader.Next(ctx)
-		if harness.Check(t, err); string(m.Value) != value {
+		harness.Check(t, err)
+		if string(m.Value) != value {
 			t.Fatalf("the reader got %q, want %q", m.Value, value)
 		}
 		for group := range groups {
@@ -76,7 +78,8 @@ func TestGrowth_OpenClientsFollow(t *testing.T) {
 		_, err = tx.Commit(ctx, handle)
 		harness.Check(t, err)
 		m, err := reader.Next(ctx)
-		if harness.Check(t, err); m.Partition != protocol.Route(m.Key, 40) {
+		harness.Check(t, err)
+		if m.Partition != protocol.Route(m.Key, 40) {
 			t.Fatalf("key %d is in partition %d", key, m.Partition)
 		}
 	}

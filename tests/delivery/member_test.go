@@ -224,7 +224,7 @@ func (m *member) want(seq uint64, attempt uint16) protocol.Msg {
 	switch {
 	case !ok:
 		m.t.Fatalf("message %d did not come", seq)
-	case msg.Sequence != seq || attempt != 0 && msg.Attempt != attempt:
+	case msg.Sequence != seq || (attempt != 0 && msg.Attempt != attempt):
 		m.t.Fatalf("message %d came, attempt %d; want %d, attempt %d", msg.Sequence, msg.Attempt, seq, attempt)
 	}
 	return msg

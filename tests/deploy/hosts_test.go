@@ -53,7 +53,8 @@ func newNetwork(t *testing.T, names ...string) *network {
 	n.first = n.hosts[names[0]]
 	for i, name := range names {
 		h := n.hosts[name]
-		if h.boot(); h == n.first {
+		h.boot()
+		if h == n.first {
 			h.run("ip link add eth0 type bridge")
 		} else {
 			n.first.run(fmt.Sprintf("ip link add port%d master eth0 up type veth peer name eth0 netns %s", i, h.pid))

@@ -84,7 +84,8 @@ func setUpASecureCluster(t *testing.T, deb string) {
 	o.renew()
 	published := stop()
 	stored := strings.Fields(o.run("mortarmq sub orders --group check --exit-empty"))
-	if slices.Sort(stored); !slices.Equal(stored, published) {
+	slices.Sort(stored)
+	if !slices.Equal(stored, published) {
 		t.Errorf("stored %q, published %q", stored, published)
 	}
 	await.Until(t, "health has no notes", func() error { // a node that stalls loses its links for a moment

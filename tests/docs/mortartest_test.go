@@ -46,7 +46,8 @@ func TestMortartest_ParallelBrokersDeliverWhatNewMessageMakesAndEnd(t *testing.T
 			harness.Check(t, err)
 			_, err = p.Send(ctx, record)
 			harness.Check(t, err)
-			if b.Restart(); !listening(kafka) {
+			b.Restart()
+			if !listening(kafka) {
 				t.Error("the Kafka address has changed")
 			}
 			consumer, err := c.NewConsumer(ctx, topic, "g", client.ConsumerOptions{})

@@ -52,7 +52,7 @@ func TestManual_TestNamesExist(t *testing.T) {
 		}
 	}
 	checkMentions(t, "`(Test\\w+)(\\*)?`", func(m []string) bool {
-		return slices.ContainsFunc(tests, func(name string) bool { return name == m[1] || m[2] == "*" && strings.HasPrefix(name, m[1]) })
+		return slices.ContainsFunc(tests, func(name string) bool { return name == m[1] || (m[2] == "*" && strings.HasPrefix(name, m[1])) })
 	})
 }
 

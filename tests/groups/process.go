@@ -96,7 +96,7 @@ func (p *process) failed() error {
 	default:
 		return nil
 	}
-	if p.killed || p.stopped && (p.err == nil || terminated(p.err)) {
+	if p.killed || (p.stopped && (p.err == nil || terminated(p.err))) {
 		return nil
 	}
 	if p.stopped {

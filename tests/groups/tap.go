@@ -115,7 +115,7 @@ func (t *tap) sending(op protocol.Op, payload []byte, list *[]event) error {
 			r.acks = []event{{Partition: a.Partition, Sequence: a.Sequence, Delivery: a.DeliveryID, Epoch: a.OwnershipEpoch}}
 		}
 		t.open[a.Partition] = slices.DeleteFunc(t.open[a.Partition], func(d delivery) bool {
-			meant := d.id == a.DeliveryID || cumulative && d.sequence <= a.Sequence && d.id < a.DeliveryID
+			meant := d.id == a.DeliveryID || (cumulative && d.sequence <= a.Sequence && d.id < a.DeliveryID)
 			if meant {
 				*list = append(*list, event{Kind: eventAcking, Partition: a.Partition, Sequence: d.sequence, Delivery: d.id, Epoch: a.OwnershipEpoch})
 			}

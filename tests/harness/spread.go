@@ -151,7 +151,7 @@ func (g *ReplicaGroup) Do(ctx context.Context, f func(*Conn) error) error {
 			err = f(c)
 			c.Close()
 		}
-		if code, refused := protocol.CodeOf(err); err == nil || refused && !code.Retriable() && code < protocol.CodeQuorumLost {
+		if code, refused := protocol.CodeOf(err); err == nil || (refused && !code.Retriable() && code < protocol.CodeQuorumLost) {
 			return err
 		}
 		select {

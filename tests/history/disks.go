@@ -131,7 +131,7 @@ func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector,
 			n := choose(g.Nodes, g.lastLeader(), s.pick)[0]
 			leads := n.ID == g.lastLeader()
 			// On a busy machine, the followers may be nearly as slow as a leader with the mild form.
-			severe := s.pick >= 3 || leads && r.plan.requires(f.replaced)
+			severe := s.pick >= 3 || (leads && r.plan.requires(f.replaced))
 			hits, err := f.inject(ctx, n, r.site.disks[n], severe, func(hit func() bool) {
 				r.fillPipelines(ctx)
 				hold()

@@ -114,7 +114,7 @@ func TestPlan_AnyLapOfSeedsFeaturesEveryDriver(t *testing.T) {
 			plain[d], spread[d] = plain[d] || !p.spread(), spread[d] || p.spread()
 		}
 		for _, d := range drivers {
-			if d.has(consumes) && (!plain[d] || d.has(spreads) && !spread[d]) {
+			if d.has(consumes) && (!plain[d] || (d.has(spreads) && !spread[d])) {
 				t.Fatalf("seeds %d to %d leave out %s: lengthen the list of topologies", first, first+lap-1, d.name)
 			}
 		}

@@ -57,7 +57,8 @@ func (o *operator) attend(ctx context.Context) {
 		dialing, cancel := context.WithTimeout(ctx, requestTimeout)
 		c, err := client.Dial(dialing, site.groups[0].follower(clientPort),
 			append(site.security.clientOptions(operatorUser), client.WithLogger(nil))...)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			continue
 		}
 		for err == nil && ctxtime.Sleep(ctx, settlePause/2) == nil {

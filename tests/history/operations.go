@@ -11,7 +11,7 @@ var (
 func (p *Plan) addOperations(d dice) {
 	for i, s := range p.steps {
 		switch {
-		case s.change != nil && s.change != noChange || s.fault.alone || s.fault == noFault:
+		case (s.change != nil && s.change != noChange) || s.fault.alone || s.fault == noFault:
 		case p.survivors != nil && !p.mayTrim() && !p.has(compaction) && d.chance(80):
 			s.change = compaction
 		case p.production && !p.has(rotation) && d.chance(30):

@@ -96,8 +96,8 @@ func interopLap(t *testing.T) []*Plan {
 			p := NewPlan(uint64(first+i), false)
 			p.dropKafkaHome()
 			lap[i] = p
-			failover = failover || p.featuredDriver().name == "js" && p.failsOverInASurge()
-			spread = spread || p.production && p.spread()
+			failover = failover || (p.featuredDriver().name == "js" && p.failsOverInASurge())
+			spread = spread || (p.production && p.spread())
 			missing = slices.DeleteFunc(missing, func(d *driver) bool { return p.production && p.producesWith(d.name) })
 		}
 		if failover && spread && len(missing) == 0 {

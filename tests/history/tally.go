@@ -125,7 +125,7 @@ func (r *run) count(e event, n int) {
 func (r *run) happened(e event) (yes bool) {
 	r.rec.update(func(h *check.History) {
 		yes = r.rec.events[e] > 0 ||
-			e == sendfileNative && h.Sendfile.Native > 0 || e == sendfileKafka && h.Sendfile.Kafka > 0
+			(e == sendfileNative && h.Sendfile.Native > 0) || (e == sendfileKafka && h.Sendfile.Kafka > 0)
 	})
 	return yes
 }

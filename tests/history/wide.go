@@ -86,7 +86,7 @@ func (r *run) provokePipelining(ctx context.Context) {
 // awaitSuccessor sends small messages until a leader with a sick disk is replaced, and the pipelining producers have
 // all their outcomes. That counts as e. Only wide plans and those that require e take the time.
 func (r *run) awaitSuccessor(ctx context.Context, g *replicaGroup, sick *node, e event) {
-	if len(g.Nodes) == 1 || !r.plan.wide && !r.plan.requires(e) {
+	if len(g.Nodes) == 1 || (!r.plan.wide && !r.plan.requires(e)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.waitFor(e))

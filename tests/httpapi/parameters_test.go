@@ -147,7 +147,8 @@ func TestAPI_NoChangeTakesAnEmptyRepeatedOrMisspelledParameter(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("%d requests to %d routes", tried, routes); routes < 18 || tried < 200 {
+	t.Logf("%d requests to %d routes", tried, routes)
+	if routes < 18 || tried < 200 {
 		t.Error("the document was not read completely")
 	}
 	for _, query := range []string{"sequence=0", "sequence=000", "key", "k%65y=", "dry_run=true&dry%5Frun=false"} {

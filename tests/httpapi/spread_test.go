@@ -80,7 +80,8 @@ func TestStats_ShowOnlyWhatTheUserMayDescribe(t *testing.T) {
 		defer c.Close()
 		for topic, want := range topics {
 			report, err := c.Request(protocol.OpStats, (&protocol.Stats{Topic: topic, Routes: true}).AppendFrame(nil))
-			if check(t, err); strings.Contains(string(report), groups[0].Addr()) != want {
+			check(t, err)
+			if strings.Contains(string(report), groups[0].Addr()) != want {
 				t.Errorf("%s asked for %q and got %s", token, topic, report)
 			}
 		}

@@ -156,15 +156,18 @@ func TestConsumerProtocol_WithTLSAndGrantsThroughAFollower(t *testing.T) {
 	check(t, reader.PollFetches(ctx).Err())
 	check(t, reader.CommitUncommittedOffsets(ctx))
 	groups, err := admin.DescribeConsumerGroups(ctx, "billing")
-	if check(t, err); len(groups["billing"].Members) != 1 {
+	check(t, err)
+	if len(groups["billing"].Members) != 1 {
 		t.Errorf("described as %+v", groups)
 	}
 	listed, err := admin.ListGroupsByType(ctx, []string{"consumer"})
-	if check(t, err); len(listed) != 1 {
+	check(t, err)
+	if len(listed) != 1 {
 		t.Errorf("listed as %+v", listed)
 	}
 	refused, err := consumerJoin("billing", "orders").RequestWith(ctx, as("admin"))
-	if check(t, err); refused.ErrorCode != kerr.GroupAuthorizationFailed.Code {
+	check(t, err)
+	if refused.ErrorCode != kerr.GroupAuthorizationFailed.Code {
 		t.Errorf("a user who may not consume got error code %d", refused.ErrorCode)
 	}
 	reader.Close()

@@ -142,7 +142,7 @@ func (p *pipeline) awaitTransaction() {
 		stable, _ := p.admin.ListCommittedOffsets(p.ctx, "out")
 		stable.Each(func(o kadm.ListedOffset) {
 			end, _ := ends.Lookup("out", o.Partition)
-			open = open || o.Err == nil && o.Offset < end.Offset
+			open = open || (o.Err == nil && o.Offset < end.Offset)
 		})
 		if !open {
 			return fmt.Errorf("the stable offsets are %v, the ends %v", stable, ends)

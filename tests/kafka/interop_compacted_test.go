@@ -114,7 +114,8 @@ func TestSoakCompactedTopicsHaveAtMostTwiceKafkasBytes(t *testing.T) {
 		check(t, err)
 		isNotice := func(line string) bool { return !strings.HasPrefix(line, "Offset:") }
 		got := slices.DeleteFunc(strings.Split(out, "\n"), isNotice)
-		if slices.Sort(got); !slices.Equal(got, all) {
+		slices.Sort(got)
+		if !slices.Equal(got, all) {
 			t.Errorf("the Java client read %d messages, which differ from Kafka's %d", len(got), len(all))
 		}
 	}

@@ -41,7 +41,8 @@ func TestSoakMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 		var positions kadm.Offsets
 		for i := range 20 {
 			r := &kgo.Record{Topic: "orders", Partition: partition, Value: fmt.Append(nil, partition, commit, i)}
-			if check(t, source.ProduceSync(p.ctx, r).FirstErr()); commit {
+			check(t, source.ProduceSync(p.ctx, r).FirstErr())
+			if commit {
 				want = append(want, string(r.Value))
 			}
 			positions.AddOffset("orders", partition, r.Offset+1, -1)
@@ -116,7 +117,8 @@ func expectValues(ctx context.Context, t *testing.T, c *kgo.Client, want []strin
 	for len(got) < len(want) && ctx.Err() == nil {
 		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
 	}
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("consumed %q, want %q", got, want)
 	}
 }

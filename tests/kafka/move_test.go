@@ -51,7 +51,8 @@ func TestTopicIDs_SurviveFinalMovesOnly(t *testing.T) {
 			t.Fatalf("after %d moves the topic id is %x, want %x", offset, id, first)
 		}
 		r, err := c.ProduceSync(b.ctx, &kgo.Record{Topic: "orders"}).First()
-		if check(t, err); r.Offset != offset {
+		check(t, err)
+		if r.Offset != offset {
 			t.Fatalf("the running producer stored offset %d, want %d", r.Offset, offset)
 		}
 	}
@@ -59,7 +60,8 @@ func TestTopicIDs_SurviveFinalMovesOnly(t *testing.T) {
 	if topicID() != first {
 		t.Error("the topic id changed with a restart")
 	}
-	if b.move(); topicID() == first {
+	b.move()
+	if topicID() == first {
 		t.Error("the topic id survived a backup that was not final, although offsets may be reused")
 	}
 }

@@ -61,7 +61,8 @@ func TestInteropShareGroup_SameScenarioAsKafka(t *testing.T) {
 			ctx, addr := longContext(t), start(t)
 			createTopic(ctx, t, kadm.NewClient(newClient(t, addr)), shareTopic, 1)
 			got, err := program.Output(ctx, addr)
-			if check(t, err); got != want {
+			check(t, err)
+			if got != want {
 				t.Errorf("the deliveries were\n%swant\n%s", got, want)
 			}
 		})

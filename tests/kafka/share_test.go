@@ -217,14 +217,16 @@ func TestShareGroup_KeepsOrderPerKeyBesideAGoWorker(t *testing.T) {
 	})
 	<-goWorks.Done()
 	shareWork(t, b.addr, func(r *kgo.Record) {
-		if shareStarted(); !work("share", r.Key, r.Value, int(r.DeliveryCount())) {
+		shareStarted()
+		if !work("share", r.Key, r.Value, int(r.DeliveryCount())) {
 			r.Ack(kgo.AckRelease)
 		}
 	})
 	b.awaitShareLag()
 	mu.Lock()
 	defer mu.Unlock()
-	if t.Log(byWorker); byWorker["Go"]+byWorker["share"] != keys*steps {
+	t.Log(byWorker)
+	if byWorker["Go"]+byWorker["share"] != keys*steps {
 		t.Errorf("the workers finished %v, want %d in all", byWorker, keys*steps)
 	}
 }

@@ -41,7 +41,8 @@ func TestSpreadTopic_IsInvalidAndOtherTopicsWork(t *testing.T) {
 		everything.SubscribedTopicRegex = new(".*")
 		w.equal(len(w.beat(everything).Assignment.Topics), 1)
 		topics, err := kadm.NewClient(newClient(t, g.Broker.KafkaAddr)).ListTopics(ctx)
-		if check(t, err); !slices.Equal(topics.Names(), []string{"plain"}) {
+		check(t, err)
+		if !slices.Equal(topics.Names(), []string{"plain"}) {
 			t.Errorf("%s lists %v", g.Name, topics.Names())
 		}
 	}

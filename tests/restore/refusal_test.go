@@ -182,7 +182,8 @@ func TestRestore_SurvivesBeingKilled(t *testing.T) {
 			}
 		}
 		cmd.Process.Kill()
-		if cmd.Wait(); cmd.ProcessState.ExitCode() > 0 {
+		cmd.Wait()
+		if cmd.ProcessState.ExitCode() > 0 {
 			t.Fatalf("the run that was to create %s failed", step)
 		}
 	}

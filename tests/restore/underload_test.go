@@ -106,7 +106,8 @@ func (tr *traffic) handle(ctx context.Context, m *client.Message) error {
 		defer tr.mu.Unlock()
 		tr.handled[at] = tr.handled[at] || confirmed
 	}
-	if note(false); at.rejected() {
+	note(false)
+	if at.rejected() {
 		return client.ErrReject
 	}
 	note(m.AckSync(ctx) == nil)

@@ -257,7 +257,8 @@ func TestReceive_StopsAtTheLimitOfReceipts(t *testing.T) {
 	for len(held) < 4096 {
 		held = append(held, p.await(p.receiveRequest(1000))...)
 	}
-	if want(t, p.pollStatus(), pb.Code_TOO_MANY_REQUESTS); len(held) != 4096 {
+	want(t, p.pollStatus(), pb.Code_TOO_MANY_REQUESTS)
+	if len(held) != 4096 {
 		t.Errorf("the consumer holds %d messages", len(held))
 	}
 	want(t, p.ack(held[:1000]...), pb.Code_OK)

@@ -39,7 +39,8 @@ type httpResult struct {
 func post(t *testing.T, addr, token, path, body string) (result httpResult) {
 	request, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr+"/api/v1/topics/"+path,
 		strings.NewReader(body))
-	if request.Header.Set("Content-Type", "application/json"); token != "" {
+	request.Header.Set("Content-Type", "application/json")
+	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	r, err := http.DefaultClient.Do(request)

@@ -42,7 +42,8 @@ func TestHungDisk_EveryGatewayCallEnds(t *testing.T) {
 		calls.Go(func() {
 			began := time.Now()
 			result, err := do()
-			if t.Logf("%s ended after %v: %v", name, time.Since(began).Round(time.Second), result); err != nil {
+			t.Logf("%s ended after %v: %v", name, time.Since(began).Round(time.Second), result)
+			if err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		})

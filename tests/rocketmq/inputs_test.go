@@ -99,7 +99,8 @@ func watchMemory(t *testing.T, b *broker, limit int64) func() {
 		after, err := b.Broker().Usage()
 		check(t, err)
 		grown := after.PeakRSS - before.PeakRSS
-		if t.Logf("the broker grew by %d MiB", grown>>20); grown > limit && !site.Race() {
+		t.Logf("the broker grew by %d MiB", grown>>20)
+		if grown > limit && !site.Race() {
 			t.Errorf("that is more than %d MiB", limit>>20)
 		}
 	}
@@ -290,7 +291,8 @@ func TestInput_ConnectionsWithoutATokenAreBounded(t *testing.T) {
 	for range 100 {
 		_ = guesser.send("guess", 0, 0, nil, true)
 	}
-	if awaitClose(t, guesser); b.metric("auth_failures_total") != before+8 {
+	awaitClose(t, guesser)
+	if b.metric("auth_failures_total") != before+8 {
 		t.Errorf("one connection had %d guesses", b.metric("auth_failures_total")-before)
 	}
 

@@ -94,7 +94,8 @@ func TestInteropClients_DoEverythingAndSurviveAFailover(t *testing.T) {
 			}
 		}
 		for _, group := range []string{"push", "simple"} {
-			if p.Await(ctx, p.Name(group), "after", 1); ctx.Err() != nil {
+			p.Await(ctx, p.Name(group), "after", 1)
+			if ctx.Err() != nil {
 				t.Errorf("%s: the %s consumer gets nothing after the failover", p.Language, group)
 			}
 		}

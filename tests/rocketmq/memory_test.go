@@ -122,7 +122,8 @@ func (c *crowd) rush(most int) (refusals int64) {
 	for _, receive := range c.receives {
 		calls.Go(func() {
 			n, refusal := receive(most)
-			if messages.Add(int64(n)); refusal != "" {
+			messages.Add(int64(n))
+			if refusal != "" {
 				refused.Add(1)
 			}
 		})

@@ -95,7 +95,8 @@ func TestMessage_ArrivesWholeThroughBothProtocols(t *testing.T) {
 		t.Errorf("a native consumer gets the key %q and %+v", m.Key, props)
 	}
 	settings, err := c.GroupSettings(t.Context(), "jobs", "workers")
-	if check(t, err); string(settings) != `{"ordered":true,"retry":"rocketmq","shared":true}` {
+	check(t, err)
+	if string(settings) != `{"ordered":true,"retry":"rocketmq","shared":true}` {
 		t.Errorf("the new group has the settings %s", settings)
 	}
 	for name, n := range map[string]int{

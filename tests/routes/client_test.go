@@ -135,7 +135,7 @@ func (l *load) finish(c *client.Client, route client.Route) {
 			}
 			var n int
 			fmt.Sscanf(string(m.Value[len(m.Key):]), "/%d", &n)
-			if before, seen := last[string(m.Key)]; seen && n != before+16 || int(at.partition) != route.KeyPartition(m.Key) {
+			if before, seen := last[string(m.Key)]; (seen && n != before+16) || int(at.partition) != route.KeyPartition(m.Key) {
 				l.t.Fatalf("%s is at %v, after number %d of its key", m.Value, at, before)
 			}
 			last[string(m.Key)] = n

@@ -99,7 +99,8 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 
 	for _, c := range []*harness.Conn{v1, following} {
 		_, err := ask(c, &protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagDelete})
-		if wantCode(t, "delete", err, protocol.CodeSpreadTopic); !strings.Contains(fmt.Sprint(err), "mortarctl") {
+		wantCode(t, "delete", err, protocol.CodeSpreadTopic)
+		if !strings.Contains(fmt.Sprint(err), "mortarctl") {
 			t.Errorf("the error does not say how to delete the topic: %v", err)
 		}
 		plain, err := c.Declare("plain", 1)
@@ -110,7 +111,8 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 
 	// Only the three accepted publishes were stored.
 	result, err := following.Publish(&protocol.Pub{TopicID: guessedID})
-	if harness.Check(t, err); result.Sequence != 4 {
+	harness.Check(t, err)
+	if result.Sequence != 4 {
 		t.Errorf("the share's next sequence is %d, want 4", result.Sequence)
 	}
 	want := stat.Spread{State: "active", Epoch: 3, ReplicaGroup: "g1", ReplicaGroups: 2, FirstPartition: 2, Partitions: 5}
@@ -157,7 +159,8 @@ func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
 
 	c := crash()
 	got, err := askRoutes(c, protocol.RouteQuery{Topic: topic})
-	if harness.Check(t, err); len(got.Routes) != 1 || !got.Routes[0].Equal(&route) {
+	harness.Check(t, err)
+	if len(got.Routes) != 1 || !got.Routes[0].Equal(&route) {
 		t.Errorf("after the crash the route is %+v, want %+v", got, route)
 	}
 	got, err = askRoutes(c, protocol.RouteQuery{Topic: protocol.DLQPrefix + "billing"})

@@ -73,7 +73,8 @@ func TestInteropScaleOut_Commands(t *testing.T) {
 		t.Errorf("the new share has the settings %s", settings)
 	}
 	created, err := share.DeclareGroup(ctx, "t", "stopped", client.GroupOptions{MaxMembers: 7}) // other settings would be a mismatch
-	if harness.Check(t, err); created {
+	harness.Check(t, err)
+	if created {
 		t.Error("the new share lacked the consumer group")
 	}
 	ctl.want("groups list", 0, "g2\tup\t1\t2\t"+groups[2].Addr())

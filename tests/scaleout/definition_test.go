@@ -56,7 +56,7 @@ func TestInteropScaleOut_AShareThatMissedAChangeIsShownAndConvergesWithoutEtcd(t
 		await.True(t, "the change is recorded", func() bool {
 			out, code := mortarmqAt(t, groups[0], line+" --timeout 1s")
 			recorded := strings.Contains(out, "the change is recorded")
-			if code != 3 || recorded && (!strings.Contains(out, `group "g1"`) || strings.Contains(out, groups[0].Addr())) {
+			if code != 3 || (recorded && (!strings.Contains(out, `group "g1"`) || strings.Contains(out, groups[0].Addr()))) {
 				t.Fatalf("%s: exit code %d:\n%s", line, code, out)
 			}
 			return recorded

@@ -94,7 +94,8 @@ func (l *load) produce(until context.Context, p *client.Producer, keyed bool) {
 		l.sent[keyed]++
 		l.mu.Unlock()
 		l.report("sending", p.SendFunc(l.t.Context(), record, func(r client.Result, err error) {
-			if l.report("publishing", err); err == nil {
+			l.report("publishing", err)
+			if err == nil {
 				l.mu.Lock()
 				defer l.mu.Unlock()
 				l.acked[message{keyed, n}] = r.Partition

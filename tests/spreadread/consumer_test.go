@@ -66,11 +66,13 @@ func TestConsumer_ChannelAcknowledgesInTheRightShare(t *testing.T) {
 		}
 		r.OK(m.Progress())
 		r.OK(m.AckSync(r.Ctx))
-		if y.Add(m.Partition, m.Sequence, m.Value); y.Count() == 60 {
+		y.Add(m.Partition, m.Sequence, m.Value)
+		if y.Count() == 60 {
 			r.OK(k.Close(r.Ctx)) // closes the channel
 		}
 	}
-	if r.AwaitAcknowledged("g", 60); retried != 3 {
+	r.AwaitAcknowledged("g", 60)
+	if retried != 3 {
 		t.Errorf("%d messages were retried, want 3", retried)
 	}
 }

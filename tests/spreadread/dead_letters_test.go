@@ -33,7 +33,8 @@ func TestDeadLetters_AreReadFromEveryReplicaGroup(t *testing.T) {
 	r.AwaitAcknowledged("g", 7)
 	for i := range uint64(3) {
 		m := <-k.Messages()
-		if r.OK(m.AckSync(r.Ctx)); m.Partition != 0 || m.Sequence != i+1 {
+		r.OK(m.AckSync(r.Ctx))
+		if m.Partition != 0 || m.Sequence != i+1 {
 			t.Errorf("consumed partition %d, sequence %d", m.Partition, m.Sequence)
 		}
 	}
@@ -50,7 +51,8 @@ func TestDeadLetters_AreReadFromEveryReplicaGroup(t *testing.T) {
 		t.Errorf("read %v by partition, want %v", read, want)
 	}
 	found, err := r.Client.Find(r.Ctx, letters, client.FindOptions{Key: []byte("k")})
-	if r.OK(err); len(found.Messages) != 7 {
+	r.OK(err)
+	if len(found.Messages) != 7 {
 		t.Errorf("found %d dead letters, want 7", len(found.Messages))
 	}
 }

@@ -73,7 +73,8 @@ func TestGroups_AdministrationInheritsInAnAddedShare(t *testing.T) {
 
 	latest := client.GroupOptions{Start: protocol.StartLatest}
 	created, err := r.Client.DeclareGroup(r.Ctx, topic, "new", latest)
-	if r.OK(err); !created {
+	r.OK(err)
+	if !created {
 		t.Error("a new group was not reported as created")
 	}
 	r.wantInherited(1, "new", 0)

@@ -92,7 +92,8 @@ func TestFind_PagesThroughAllSharesAndIsNeverPartial(t *testing.T) {
 		var got []uint16
 		for page := 0; page == 0 || opts.Continue != ""; page++ {
 			result, err := clients[page%2].Find(r.Ctx, topic, opts)
-			if r.OK(err); len(result.Messages) > limit {
+			r.OK(err)
+			if len(result.Messages) > limit {
 				t.Fatalf("%d messages with a limit of %d", len(result.Messages), limit)
 			}
 			for _, m := range result.Messages {
@@ -124,7 +125,8 @@ func TestFind_PagesThroughAllSharesAndIsNeverPartial(t *testing.T) {
 		return err
 	})
 	result, err := r.Client.Find(r.Ctx, topic, client.FindOptions{Key: []byte("k"), Partitions: []uint16{1, 3}})
-	if r.OK(err); len(result.Messages) != 6 || result.Messages[5].Partition != 3 {
+	r.OK(err)
+	if len(result.Messages) != 6 || result.Messages[5].Partition != 3 {
 		t.Errorf("in the other groups: %+v", result)
 	}
 }
@@ -135,7 +137,8 @@ func TestTrace_AsksTheShareOfThePartition(t *testing.T) {
 	_, err := r.Client.DeclareGroup(r.Ctx, topic, "g", client.GroupOptions{})
 	r.OK(err)
 	trace, err := r.Client.Trace(r.Ctx, topic, 3, 1, client.TraceOptions{})
-	if r.OK(err); len(trace.Groups) != 1 || trace.Groups[0].State != protocol.TraceWaiting {
+	r.OK(err)
+	if len(trace.Groups) != 1 || trace.Groups[0].State != protocol.TraceWaiting {
 		t.Errorf("trace: %+v", trace)
 	}
 	for partition, want := range map[uint16]error{1: client.ErrNoSuchMessage, 4: protocol.CodeUnknownPartition} {

@@ -27,7 +27,8 @@ func (r *rig) prepareEverywhere(opts client.TxProducerOptions) map[client.TxHand
 	p, handles := r.txProducer(r.Client, opts), map[client.TxHandle]bool{}
 	for ; int(partition) < r.Route.Partitions(); partition++ {
 		h, err := p.Prepare(r.Ctx, client.Record{Value: fmt.Append(nil, partition)})
-		if r.OK(err); h.Partition != partition {
+		r.OK(err)
+		if h.Partition != partition {
 			r.Fatalf("handle %v for partition %d", h, partition)
 		}
 		handles[h] = true
@@ -68,7 +69,8 @@ func TestTx_HandlesFindTheirReplicaGroup(t *testing.T) {
 	for i := range 20 {
 		key := fmt.Append(nil, "key", i)
 		h, err := older.Prepare(r.Ctx, client.Record{Key: key})
-		if r.OK(err); int(h.Partition) != r.Route.KeyPartition(key) {
+		r.OK(err)
+		if int(h.Partition) != r.Route.KeyPartition(key) {
 			t.Errorf("key %s went to partition %d, want %d", key, h.Partition, r.Route.KeyPartition(key))
 		}
 	}
@@ -100,7 +102,8 @@ func TestTx_KeylessAvoidADeadReplicaGroupAndHandlesWaitForIt(t *testing.T) {
 	p := r.txProducer(r.Client, client.TxProducerOptions{})
 	for range 20 {
 		h, err := p.Prepare(r.Ctx, client.Record{})
-		if r.OK(err); h.Partition != 0 {
+		r.OK(err)
+		if h.Partition != 0 {
 			t.Fatalf("prepared %v", h)
 		}
 	}

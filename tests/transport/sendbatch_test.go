@@ -73,7 +73,8 @@ func TestSendBatch_DamageInTransitFailsOneFrameWhichCanBeRetriedAlone(t *testing
 			if !bytes.Equal(m.Value, stored[m.Sequence]) {
 				t.Errorf("message %d is %q", m.Sequence, m.Value)
 			}
-			if delete(stored, m.Sequence); len(stored) == 0 {
+			delete(stored, m.Sequence)
+			if len(stored) == 0 {
 				stop()
 			}
 		}

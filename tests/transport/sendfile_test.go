@@ -79,7 +79,8 @@ func (r *batchRig) damage(t *testing.T, sequence uint64) {
 	check(t, err)
 	for _, path := range segments {
 		data, err := os.ReadFile(path)
-		if check(t, err); bytes.Contains(data, valueOf(sequence)) {
+		check(t, err)
+		if bytes.Contains(data, valueOf(sequence)) {
 			f, err := os.OpenFile(path, os.O_WRONLY, 0)
 			check(t, err)
 			_, err = f.WriteAt([]byte("rot"), int64(bytes.Index(data, valueOf(sequence))))

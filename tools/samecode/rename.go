@@ -27,7 +27,7 @@ func readRenames(path string) (renames, error) {
 	for i, line := range strings.Split(strings.TrimPrefix(string(text), "\uFEFF"), "\n") {
 		switch words := strings.Fields(line); {
 		case len(words) == 0 || strings.HasPrefix(words[0], "#"):
-		case len(words) != 2 || !isFile(words[0]) && !token.IsIdentifier(words[1]):
+		case len(words) != 2 || (!isFile(words[0]) && !token.IsIdentifier(words[1])):
 			return nil, fmt.Errorf("%s:%d: write an old name and a new name", path, i+1)
 		case names[words[0]] != "":
 			return nil, fmt.Errorf("%s:%d: %s is listed twice", path, i+1, words[0])
@@ -50,7 +50,7 @@ func isTest(name string) bool {
 func (r renames) inverse() map[string]string {
 	old := map[string]string{}
 	for from, to := range r {
-		if isFile(from) || isTest(from) && token.IsIdentifier(from) {
+		if isFile(from) || (isTest(from) && token.IsIdentifier(from)) {
 			old[to] = from
 		}
 	}

@@ -93,7 +93,7 @@ func TestSummary_FailsUnlessEverythingPassed(t *testing.T) {
 			skipList:      {Data: []byte(c.skips)},
 			"a/a_test.go": {Data: []byte("func TestA(t *testing.T) {}\nfunc TestSoakB(t *testing.T) {}\n")},
 		}, dir, []string{"unit"})
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
 	}

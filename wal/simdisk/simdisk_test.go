@@ -461,11 +461,13 @@ func TestDisk_DelaysAndHangsCountBesideOtherFaults(t *testing.T) {
 	for range 2 {
 		d.Submit(&ring.Op{Kind: ring.Sync, FD: fd, Done: func(op *ring.Op) { errs = append(errs, op.Err) }})
 	}
-	if d.Poll(); len(errs) != 0 {
+	d.Poll()
+	if len(errs) != 0 {
 		t.Error("a delayed operation completed at once")
 	}
 	c.now = 150
-	if d.Poll(); len(errs) != 1 || !errors.Is(errs[0], syscall.EIO) {
+	d.Poll()
+	if len(errs) != 1 || !errors.Is(errs[0], syscall.EIO) {
 		t.Errorf("after the delay: %v", errs)
 	}
 	c.now = 10_000
@@ -476,7 +478,8 @@ func TestDisk_DelaysAndHangsCountBesideOtherFaults(t *testing.T) {
 	if at, ok := d.NextDue(); !ok || at != 10_000 {
 		t.Errorf("when it hangs no longer it is due at %v, %v", at, ok)
 	}
-	if d.Poll(); len(errs) != 2 {
+	d.Poll()
+	if len(errs) != 2 {
 		t.Error("it doesn't complete when it hangs no longer")
 	}
 }

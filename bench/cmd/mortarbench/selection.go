@@ -118,7 +118,7 @@ func choosePeers(text string) (chosen []string, err error) {
 	for want := range strings.SplitSeq(text, ",") {
 		before := len(chosen)
 		for _, name := range all {
-			if name == want || strings.HasPrefix(name, want+"-") && !strings.Contains(want, "-") {
+			if name == want || (strings.HasPrefix(name, want+"-") && !strings.Contains(want, "-")) {
 				chosen = append(chosen, name)
 			}
 		}

@@ -45,13 +45,14 @@ func main() {
 	flag.Int64Var(&o.backlog, "backlog", 20000, "how many messages a round receives")
 	flag.BoolVar(&o.keep, "keep", false, "keep the data and logs")
 	flag.Parse()
-	if flag.NArg() > 1 || flag.NArg() == 1 && flag.Arg(0) != "behavior" || o.rounds < 1 || o.warmUp < 0 || o.backlog < 1 {
+	if flag.NArg() > 1 || (flag.NArg() == 1 && flag.Arg(0) != "behavior") || o.rounds < 1 || o.warmUp < 0 || o.backlog < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := run(ctx, &o)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "rocketbench:", err)
 		os.Exit(1)
 	}

@@ -172,7 +172,8 @@ func (t *trial) settle() {
 	}
 	for range 25 {
 		before := used()
-		if time.Sleep(interval); used()-before <= interval/10 {
+		time.Sleep(interval)
+		if used()-before <= interval/10 {
 			return
 		}
 	}

@@ -47,7 +47,8 @@ func main() {
 	flag.IntVar(&o.records, "records", 40_000_000, "the backlog")
 	flag.IntVar(&o.partitions, "partitions", 1, "partitions of the topic")
 	flag.DurationVar(&o.duration, "duration", 2*time.Minute, "how long to consume, unless the backlog ends sooner")
-	if flag.Parse(); flag.NArg() > 0 || o.size < 0 || o.records < 1 || o.partitions < 1 {
+	flag.Parse()
+	if flag.NArg() > 0 || o.size < 0 || o.records < 1 || o.partitions < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}

@@ -89,8 +89,8 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 		if n > 0 {
 			c.start += n
 			r := c.renewal.Load()
-			if r != nil && r.consumeResponse(op, payload) ||
-				op == protocol.OpErr && c.leaderCheck.consumeResponse(payload) {
+			if (r != nil && r.consumeResponse(op, payload)) ||
+				(op == protocol.OpErr && c.leaderCheck.consumeResponse(payload)) {
 				return protocol.OpOK, pong, nil // not skipped: after Buffered, Next must not block
 			}
 			return op, payload, nil

@@ -57,7 +57,8 @@ func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
 		{leader, errors.New("connection refused"), fenced},
 		{follower, toLeader, toLeader},
 	} {
-		if failures.add(step.addr, step.err); !errors.Is(failures.last, step.want) {
+		failures.add(step.addr, step.err)
+		if !errors.Is(failures.last, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, failures.last, step.want)
 		}
 	}

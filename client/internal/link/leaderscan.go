@@ -127,7 +127,7 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 	for addr := walk.next(); addr != "" && ln.ctx.Err() == nil; addr = walk.next() {
 		remote, err := ln.probeLeader(addr, walk.attemptTimeout())
 		// A leader at conn's own network address is another node only if conn's node still does not lead.
-		if err == nil && (remote != conn.RemoteAddr() || why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx)) {
+		if err == nil && (remote != conn.RemoteAddr() || (why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx))) {
 			walk.recordSuccess()
 			return addr
 		}

@@ -38,7 +38,8 @@ func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Dura
 	if err != nil {
 		return nil, err
 	}
-	if tokens.onAccepted(token, conn.tokenExpiry); !conn.tokenExpiry.IsZero() {
+	tokens.onAccepted(token, conn.tokenExpiry)
+	if !conn.tokenExpiry.IsZero() {
 		ctx, stop := context.WithCancel(ln.ctx)
 		r := &tokenRenewal{conn: conn, cfg: &ln.cfg, stop: stop, responses: make(chan reauthResponse, 1)}
 		r.token, r.expires = token, conn.tokenExpiry

@@ -78,19 +78,22 @@ func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
 			open("up", nil)
 		}
 		calls.Store(0)
-		if time.Sleep(10 * time.Minute); calls.Load() > 21 || ends.Load() < time.Now().Unix()+20 {
+		time.Sleep(10 * time.Minute)
+		if calls.Load() > 21 || ends.Load() < time.Now().Unix()+20 {
 			t.Errorf("%d calls in 10 minutes, and %d s are left", calls.Load(), ends.Load()-time.Now().Unix())
 		}
 		open("down", nil) // the last token is still valid
 		calls.Store(0)
-		if time.Sleep(100 * maxSourcePause); calls.Load() > 110 {
+		time.Sleep(100 * maxSourcePause)
+		if calls.Load() > 110 {
 			t.Errorf("%d calls during the outage", calls.Load())
 		}
 		open("down", down)
 		open("stale", protocol.CodeTokenExpired)
 		open("wrong", protocol.CodeAuthFailed)
 		mode.Store("up")
-		if time.Sleep(2 * maxSourcePause); ends.Load() < time.Now().Unix() {
+		time.Sleep(2 * maxSourcePause)
+		if ends.Load() < time.Now().Unix() {
 			t.Error("the open connections were not renewed after the outage")
 		}
 	})

@@ -37,7 +37,7 @@ func AddAliases(c *cobra.Command) {
 // completeAlias offers an alias only if no command's name matches, so that each command is listed once.
 func completeAlias(c *cobra.Command, args []string, prefix string) (found []string, _ cobra.ShellCompDirective) {
 	for _, child := range c.Commands() {
-		if len(args) > 0 || child.IsAvailableCommand() && strings.HasPrefix(child.Name(), prefix) {
+		if len(args) > 0 || (child.IsAvailableCommand() && strings.HasPrefix(child.Name(), prefix)) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		for _, alias := range child.Aliases {

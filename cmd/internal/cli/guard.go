@@ -64,7 +64,7 @@ func (g *Guard) Check(cmd *cobra.Command, args []string) (refusal error) {
 func (g *Guard) MayRepeat(cmd *cobra.Command, f *pflag.Flag) bool {
 	_, list := f.Value.(pflag.SliceValue)
 	return list || f.Value.Type() == "bool" || slices.Contains(g.LastWins, Path(cmd)+" --"+f.Name) ||
-		slices.Contains(g.LastWins, Path(cmd)) && f.Name != "topic" && f.Name != "group"
+		(slices.Contains(g.LastWins, Path(cmd)) && f.Name != "topic" && f.Name != "group")
 }
 
 func allFlags(cmd *cobra.Command) *pflag.FlagSet {

@@ -92,7 +92,7 @@ func TestSplitter_FindsObjectsAndTheLineOfAnError(t *testing.T) {
 		{"title\n{}", "", 1},
 	} {
 		objects, line, err := split(c.text)
-		if strings.Join(objects, "|") != c.want || errors.Is(err, ErrSyntax) != (c.badLine != 0) || c.badLine != 0 && line != c.badLine {
+		if strings.Join(objects, "|") != c.want || errors.Is(err, ErrSyntax) != (c.badLine != 0) || (c.badLine != 0 && line != c.badLine) {
 			t.Errorf("%q gives %q and %v on line %d", c.text, objects, err, line)
 		}
 	}

@@ -150,7 +150,8 @@ func newSurvivors(first wal.Sequence, keys int) *survivors {
 // add takes the range's next message. One with a null key always survives.
 func (s *survivors) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
-	if s.alive.set(i); key != nil {
+	s.alive.set(i)
+	if key != nil {
 		s.update(keyEntry{digestOf(key), i})
 	}
 }

@@ -124,7 +124,7 @@ func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
 	switch {
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
-	case len(k.kept) == 1 || intact && k.kept[0] && unpackedSize(rec) <= maxWeight: // no parcel may begin with a hole
+	case len(k.kept) == 1 || (intact && k.kept[0] && unpackedSize(rec) <= maxWeight): // no parcel may begin with a hole
 		k.appendRecord(rec, tombstone)
 		return nil
 	}
@@ -178,7 +178,7 @@ func (k *packer) endRun(source *wal.Record) {
 
 func (k *packer) appendRecord(rec *wal.Record, tombstone bool) {
 	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), unpackedSize(rec)
-	if n := len(k.drafts); n == 0 || k.parcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, weight, k.parcelBytes) {
+	if n := len(k.drafts); n == 0 || (k.parcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, weight, k.parcelBytes)) {
 		k.drafts = append(k.drafts, &draft{parcel: parcel{first: rec.Sequence}})
 	}
 	d := k.drafts[len(k.drafts)-1]

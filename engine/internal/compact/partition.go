@@ -194,7 +194,7 @@ func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bo
 	n = p.countBeforeStart()
 	for _, pc := range p.retainedParcels() {
 		total -= uint64(pc.bytes)
-		if pc.last >= needed || pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes)) {
+		if pc.last >= needed || (pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes))) {
 			break
 		}
 		n++

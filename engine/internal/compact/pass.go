@@ -202,8 +202,8 @@ func (ps *pass) mayChange(i int) bool {
 	case ps.part.hasExpiredTombstones(c.parcel):
 		return true
 	default:
-		return ps.end > ps.first && (ps.merged.messages > 0 && ps.canMerge(&ps.merged.parcel, c.parcel) ||
-			i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel))
+		return ps.end > ps.first && ((ps.merged.messages > 0 && ps.canMerge(&ps.merged.parcel, c.parcel)) ||
+			(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
 	}
 }
 
@@ -307,7 +307,8 @@ func (ps *pass) writeDraft(d *draft, old []*parcel, then func()) {
 		}
 		ps.parcelInFlight = nil
 		if err == nil && ps.stage != stageEnded {
-			if ps.part.replaceParcels(old, pc); pc != nil {
+			ps.part.replaceParcels(old, pc)
+			if pc != nil {
 				ps.store.filters.build(pc, d.records, &ps.packer.decoder)
 			}
 		}

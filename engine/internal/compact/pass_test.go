@@ -44,7 +44,8 @@ func TestPass_WorkIsLinear(t *testing.T) {
 			for _, factor := range []int{10, 40} {
 				r := newRig(t, scaledLimits)
 				ratio := float64(work(r, 1000*factor)) / float64(base)
-				if t.Logf("%d times the keys: %.1f times the bytes", factor, ratio); ratio > 1.3*float64(factor) {
+				t.Logf("%d times the keys: %.1f times the bytes", factor, ratio)
+				if ratio > 1.3*float64(factor) {
 					t.Error("that is more than linear")
 				}
 				r.verify()
@@ -118,14 +119,16 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 				if errors.Is(r.part.err, wal.ErrCorrupt) {
 					t.Fatal(r.part.err)
 				}
-				if r.verify(); r.space.Room < -1 {
+				r.verify()
+				if r.space.Room < -1 {
 					borrowed++
 				}
 			}
 			r.setRoom(port.AmpleSpace, 0)
 			r.compact()
 			r.verify()
-			if r.part.Clear(); r.store.filters.freeMessages != tinyLimits.filtered {
+			r.part.Clear()
+			if r.store.filters.freeMessages != tinyLimits.filtered {
 				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeMessages)
 			}
 			spills += r.spills
@@ -155,7 +158,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 				r.check()
 				r.settle()
 			}
-			if r.verify(); r.part.uncompactedMessages() > c.left {
+			r.verify()
+			if r.part.uncompactedMessages() > c.left {
 				t.Errorf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.err)
 			}
 		})
@@ -165,7 +169,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 		r.publish(messages, ascending)
 		r.setRoom(-1, reserve)
 		r.check()
-		if r.settle(); r.written > 0 || !errors.Is(r.part.Stall().Err, errNoSpace) {
+		r.settle()
+		if r.written > 0 || !errors.Is(r.part.Stall().Err, errNoSpace) {
 			t.Errorf("wrote %d bytes, and reports %+v", r.written, r.part.Stall())
 		}
 	})
@@ -196,7 +201,8 @@ func TestTidy_MovesAParcelThatKeepsGarbageOnAFullDisk(t *testing.T) {
 	r.setRoom(-1, 64<<10)
 	r.tidy()
 	r.settle()
-	if r.tidy(); r.logs[rigStore].First <= garbageEnd || r.space.Room == -1 {
+	r.tidy()
+	if r.logs[rigStore].First <= garbageEnd || r.space.Room == -1 {
 		t.Errorf("the store begins at %d, with garbage up to %d and %+v", r.logs[rigStore].First, garbageEnd, r.space)
 	}
 	r.verify()
@@ -211,7 +217,8 @@ func TestStore_NeverReadsTheRecordThatReusesALostOnesSequence(t *testing.T) {
 	r.logs[rigStore].Last = 0
 	r.restart()
 	r.store.writeParcel(twin, r.records[rigTopic][1], nil, false, func(error) {})
-	if r.settle(); r.logs[rigStore].Last != 1 {
+	r.settle()
+	if r.logs[rigStore].Last != 1 {
 		t.Fatal("the sequence was not reused")
 	}
 	for range 2 {

@@ -42,7 +42,7 @@ func (b spaceBudget) maxWrite() int64 { return max(b.Spare-b.Spare/8, 0) }
 
 // allows reports whether a step may write so many bytes in order to free so many.
 func (b spaceBudget) allows(written, freed int64) bool {
-	return 2*written <= b.Room || written < freed && written <= b.maxWrite()
+	return 2*written <= b.Room || (written < freed && written <= b.maxWrite())
 }
 
 // spacePlan shortens a pass to the longest part of its range that the budget allows, by a dry run of steps 2 and 3.
@@ -135,7 +135,8 @@ func (pl *spacePlan) tryEnd(end wal.Sequence) {
 // shortenPass ends the pass's range at the best end and starts step 2. It fails the pass if nothing fits.
 func (pl *spacePlan) shortenPass() {
 	ps := pl.ps
-	if pl.tryEnd(ps.end); pl.bestEnd == ps.first {
+	pl.tryEnd(ps.end)
+	if pl.bestEnd == ps.first {
 		ps.part.noSpaceEnd, ps.part.noSpaceBudget = pl.scannedEnd, pl.budget.maxWrite()
 		ps.finish(errNoSpace)
 		return

@@ -16,7 +16,8 @@ func TestPurge_HidesOnlyWhatIsCommitted(t *testing.T) {
 		var result error
 		r.refuses = func() bool { return true }
 		r.part.Purge(func(err error) { result = err })
-		if r.settle(); result == nil {
+		r.settle()
+		if result == nil {
 			t.Fatal("a refused purge has succeeded")
 		}
 		r.refuses = nil
@@ -27,10 +28,12 @@ func TestPurge_HidesOnlyWhatIsCommitted(t *testing.T) {
 
 		log := &r.logs[rigTopic]
 		oldest := log.Oldest()
-		if r.part.Purge(func(err error) { result = err }); log.Oldest() != oldest {
+		r.part.Purge(func(err error) { result = err })
+		if log.Oldest() != oldest {
 			t.Errorf("before the commit, the oldest message is %d, want %d", log.Oldest(), oldest)
 		}
-		if r.settle(); result != nil || log.Oldest() != log.First || RowCount(r) != 0 {
+		r.settle()
+		if result != nil || log.Oldest() != log.First || RowCount(r) != 0 {
 			t.Errorf("after the purge: error %v, oldest message %d, %d rows", result, log.Oldest(), RowCount(r))
 		}
 	}

@@ -77,7 +77,8 @@ func (pc *parcel) location() logread.Parcel {
 // matchesChunk reports whether the first record of c has the size and the first message that the row names.
 func (pc *parcel) matchesChunk(c *wal.Chunk) bool {
 	var rec wal.Record
-	if wal.PeekRecord(c.Bytes(), &rec); len(rec.Value) != pc.bytes {
+	wal.PeekRecord(c.Bytes(), &rec)
+	if len(rec.Value) != pc.bytes {
 		return false
 	}
 	_, err := wal.DecodeRecord(rec.Value, &rec)
@@ -139,7 +140,8 @@ func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wa
 // readWhole passes all records of a parcel to a task's then, which must not keep them.
 func (s *Store) readWhole(pc *parcel, then func(records []byte, err error)) {
 	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
-		if s.chargeBytes(pc.bytes); err == nil {
+		s.chargeBytes(pc.bytes)
+		if err == nil {
 			c, err = pc.location().Unpack(c, pc.first)
 		}
 		if err != nil {

@@ -26,7 +26,7 @@ func (s *Store) Reclaim() wal.Beginning {
 		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.offset), live+uint64(pc.bytes)
 	}
 	span, suspectBefore := s.offset-oldest, s.cfg.SuspectBefore(s.log.Stream.Topic)
-	if !s.moving && (span > 2*live || span > live && s.currentBudget().Room < 0 || found.First < suspectBefore) {
+	if !s.moving && (span > 2*live || (span > live && s.currentBudget().Room < 0) || found.First < suspectBefore) {
 		s.moving = true
 		s.enqueueTask((&parcelMover{store: s, suspectBefore: suspectBefore}).begin)
 	}
@@ -74,7 +74,7 @@ func (m *parcelMover) begin() {
 		}
 		written += int64(pc.bytes) + writeOverhead
 		freed := int64(end-m.parcels[0].offset) / s.segmentBytes * s.segmentBytes
-		if space.allows(written, freed) && (i < wanted || space.Room < 0 && freed-written > bestGain) {
+		if space.allows(written, freed) && (i < wanted || (space.Room < 0 && freed-written > bestGain)) {
 			m.movesLeft, m.freesSpace, bestGain = i+1, written < freed, freed-written
 		}
 	}
@@ -103,7 +103,7 @@ func (m *parcelMover) visitNext() {
 	for len(m.parcels) > 0 && m.reads < maxMovedPerTask {
 		pc, move := m.parcels[0], m.movesLeft > 0
 		m.parcels, m.movesLeft = m.parcels[1:], m.movesLeft-1
-		if !pc.dropped && (move || pc.recordSeq < m.suspectBefore && pc.verifiedFor != m.suspectBefore) {
+		if !pc.dropped && (move || (pc.recordSeq < m.suspectBefore && pc.verifiedFor != m.suspectBefore)) {
 			m.visit(pc, move)
 			return
 		}

@@ -135,11 +135,13 @@ func (r *rig) publish(n int, keyOf func(i int) int) {
 	for i := range n {
 		key := keyOf(i)
 		m := batch.Message{Key: fmt.Appendf(nil, "%08d", max(key, ^key))}
-		if delete(r.want, string(m.Key)); key >= 0 {
+		delete(r.want, string(m.Key))
+		if key >= 0 {
 			m.Value = fmt.Appendf(nil, "%0100d", int(r.logs[rigTopic].Last)+b.Count())
 			r.want[string(m.Key)] = string(m.Value)
 		}
-		if b.Add(&m); b.Count() == 7 || i == n-1 {
+		b.Add(&m)
+		if b.Count() == 7 || i == n-1 {
 			r.append(rigTopic, &wal.Record{Flags: wal.FlagBatch, Value: b.Finish(nil, batch.None)})
 			b.Reset()
 		}

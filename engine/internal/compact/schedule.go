@@ -134,7 +134,7 @@ func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
 // rangeDue reports whether the messages before end should be compacted.
 func (p *Partition) rangeDue(end wal.Sequence) bool {
 	return end > p.firstUncompacted() &&
-		(p.dueBySize(end) || p.dueWhenIdle(end) || p.dueByAge() && p.worthRereading(end) || p.dueByFullDisk(end))
+		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereading(end)) || p.dueByFullDisk(end))
 }
 
 // worthRereading reports whether the messages before end, or the time since the last pass, justify reading the parcels
@@ -165,7 +165,7 @@ func (p *Partition) hasExpiredTombstones(pc *parcel) bool {
 func (p *Partition) passDue() bool {
 	end := p.passLimit()
 	return p.rangeDue(end) ||
-		end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones)
+		(end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones))
 }
 
 // Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller continues with
@@ -181,7 +181,7 @@ func (p *Partition) Check(policy Policy, ready func()) {
 		p.checksToSkip--
 		return
 	}
-	if p.uncompactedMessages() > 0 && p.sampledAt != p.firstUncompacted() || p.passDue() {
+	if (p.uncompactedMessages() > 0 && p.sampledAt != p.firstUncompacted()) || p.passDue() {
 		p.pass = &pass{part: p, store: p.store, onCopied: ready}
 		p.store.enqueueTask(p.pass.begin)
 	} else {
@@ -259,7 +259,7 @@ func (p *Partition) Damage() Stall {
 // Stall returns the zero value if compaction keeps up. It has to be called at every check.
 func (p *Partition) Stall() Stall {
 	policy := &p.policy
-	due := p.dueBySize(p.log.Last+1) || policy.Strict && p.dueByAge()
+	due := p.dueBySize(p.log.Last+1) || (policy.Strict && p.dueByAge())
 	if !due || p.firstUncompacted() > p.dueLast {
 		p.dueLast, p.dueMs = 0, policy.NowMs
 	}

@@ -81,7 +81,8 @@ func (sp *spill) addTable(i int, then func()) {
 // addFromRange adds the range's next message while the key table is empty.
 func (sp *spill) addFromRange(m *message) {
 	position := uint32(m.seq - sp.survivors.first)
-	if sp.survivors.alive.set(position); m.Key != nil {
+	sp.survivors.alive.set(position)
+	if m.Key != nil {
 		sp.add(&keyEntry{digestOf(m.Key), position}).fromRange++
 	}
 }

@@ -211,13 +211,15 @@ func (s *Store) continueAfter(pause time.Duration, f func()) {
 }
 
 func (s *Store) enqueueTask(task func()) {
-	if s.tasks.Push(task); s.tasks.Len() == 1 {
+	s.tasks.Push(task)
+	if s.tasks.Len() == 1 {
 		s.continueLater(task)
 	}
 }
 
 func (s *Store) endTask() {
-	if s.tasks.Pop(); s.tasks.Len() > 0 {
+	s.tasks.Pop()
+	if s.tasks.Len() > 0 {
 		s.continueLater(*s.tasks.Front())
 	}
 }

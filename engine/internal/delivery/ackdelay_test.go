@@ -75,7 +75,8 @@ func TestFanOut_AcksShareARecordAndResponsesAWrite(t *testing.T) {
 	r.advanceTime(fanOutGap)
 	c.receive()
 	second, flushes := c.ackOldest(), c.flushes
-	if r.advanceTime(fanOutAckDelay - fanOutGap); len(r.journal.proposals) != 1 {
+	r.advanceTime(fanOutAckDelay - fanOutGap)
+	if len(r.journal.proposals) != 1 {
 		t.Fatalf("%d records are proposed, want 1", len(r.journal.proposals))
 	}
 	c.wantResponse(first, errNoResponse)
@@ -84,7 +85,8 @@ func TestFanOut_AcksShareARecordAndResponsesAWrite(t *testing.T) {
 	c.wantResponse(second, nil)
 	r.advanceTime(time.Millisecond)
 	c.receive()
-	if r.advanceTime(time.Second); c.flushes != flushes+1 {
+	r.advanceTime(time.Second)
+	if c.flushes != flushes+1 {
 		t.Fatalf("%d flushes for two responses and a message", c.flushes-flushes)
 	}
 }
@@ -97,7 +99,8 @@ func TestFanOut_ResponseLeavesWithoutAnotherMessage(t *testing.T) {
 		r.advanceTime(r.step())
 		r.commit()
 	}
-	if c.wantResponse(req, nil); c.flushes != flushes+1 || r.now-began != maxPiggybackDelay {
+	c.wantResponse(req, nil)
+	if c.flushes != flushes+1 || r.now-began != maxPiggybackDelay {
 		t.Fatalf("%d flushes after %v", c.flushes-flushes, r.now-began)
 	}
 	c.receive()
@@ -120,7 +123,8 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 			c.receive()
 		}
 		flushes := c.flushes
-		if c.wantResponse(c.ackOldest(), nil); c.flushes == flushes {
+		c.wantResponse(c.ackOldest(), nil)
+		if c.flushes == flushes {
 			t.Fatal("the response was not flushed")
 		}
 	})

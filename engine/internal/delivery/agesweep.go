@@ -177,7 +177,7 @@ func (w *ageSweep) passFresh(seq ledger.Sequence, budget *int) bool {
 // read sets the loop's currentRecord to that of seq, or returns the gap that seq is in. It returns Pending if the walk
 // has to stop: for a read, for the budget, or because the message is known to be young.
 func (w *ageSweep) read(seq ledger.Sequence, young *youngMessage, budget *int) (logread.Kind, wal.Sequence) {
-	if *budget <= 0 || seq == young.seq && !w.tooOld(young.sinceMs) {
+	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.sinceMs)) {
 		return logread.Pending, 0
 	}
 	*budget -= skipBudgetBytes

@@ -5,7 +5,8 @@ import "testing"
 func TestCheckpointBuffer_HandsOverPreparedMemoryOnce(t *testing.T) {
 	const size = minPreparedBufferBytes
 	var c checkpointBuffer
-	if c.prepare(size - 1); c.prepared != nil {
+	c.prepare(size - 1)
+	if c.prepared != nil {
 		t.Fatal("memory is prepared for a small checkpoint")
 	}
 	c.prepare(size)

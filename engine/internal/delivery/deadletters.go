@@ -219,7 +219,8 @@ func (x *deadLetterWriter) start(l *deadLetter) {
 func (x *deadLetterWriter) enqueue(l *deadLetter) {
 	l.state = deadLetterQueued
 	q := x.queueOf(l.rd.group)
-	if q.Push(l); !q.inQueuedGroups {
+	q.Push(l)
+	if !q.inQueuedGroups {
 		q.inQueuedGroups, x.queuedGroups = true, append(x.queuedGroups, l.rd.group)
 	}
 }

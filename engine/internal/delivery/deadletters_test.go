@@ -658,7 +658,8 @@ func TestLetters_GroupsTakeTurns(t *testing.T) {
 		r.round()
 		r.turn()
 		if g := (GroupStats{ID: 2}); true {
-			if r.s.GroupStats(&g); g.DLQ == 3 {
+			r.s.GroupStats(&g)
+			if g.DLQ == 3 {
 				break
 			}
 		}

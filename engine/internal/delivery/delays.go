@@ -172,7 +172,8 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 // adoptParcelsAndFireDue adopts parcels and fires due spans. It is called before a reader's next message is chosen, and
 // again when there is none.
 func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
-	if rd.adoptParcels(); rd.cur.HasSpans() && !rd.backingOff {
+	rd.adoptParcels()
+	if rd.cur.HasSpans() && !rd.backingOff {
 		t.fireDueMessages(rd)
 	}
 }

@@ -194,7 +194,8 @@ func (xs *dueIndexes) tick(real time.Duration) {
 		return
 	}
 	xs.sweepAt = real + indexSweepInterval
-	if xs.dropUnneeded(); len(xs.all) == 0 {
+	xs.dropUnneeded()
+	if len(xs.all) == 0 {
 		*xs = dueIndexes{keyBudget: xs.keyBudget}
 	}
 }
@@ -224,7 +225,8 @@ func (xs *dueIndexes) dropUnneeded() {
 
 // shrink reduces the indexes to three quarters of the budget by giving each an equal share.
 func (xs *dueIndexes) shrink() {
-	if xs.dropUnneeded(); xs.usedKeys > xs.keyBudget/4*3 {
+	xs.dropUnneeded()
+	if xs.usedKeys > xs.keyBudget/4*3 {
 		share := max(xs.keyBudget/4*3/len(xs.all), xs.keyBudget/minIndexShareDivisor, 2)
 		for _, x := range xs.all {
 			if x.scan == nil {

@@ -180,7 +180,8 @@ func (r *timerRig) runRetention(abandon bool) {
 	e.Found, e.Delayed = []wal.Beginning{{First: needed[0]}}, []wal.DelayedRange{all}
 	var found []wal.Beginning
 	r.s.KeepDelayed(e, func(b []wal.Beginning) { found = b })
-	if r.settle(); len(found) != 1 || found[0].First != needed[0] {
+	r.settle()
+	if len(found) != 1 || found[0].First != needed[0] {
 		r.t.Fatalf("the trim to %d has become %v", needed[0], found)
 	}
 	if !abandon {
@@ -325,7 +326,8 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.crash()
 	r.advanceTime(30 * 24 * time.Hour)
-	if r.settle(); len(r.groups[0].expected) != 0 {
+	r.settle()
+	if len(r.groups[0].expected) != 0 {
 		t.Errorf("%v are missing", r.groups[0].expected)
 	}
 }

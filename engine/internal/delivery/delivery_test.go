@@ -1213,7 +1213,8 @@ func TestDelivery_StatsAddUp(t *testing.T) {
 	r.s.CloseSub(s, true)
 	r.s.GroupDeleted(rigGroup)
 	ts = TopicStats{ID: rigTopic, Parts: make([]PartitionStats, 2)}
-	if r.s.TopicStats(&ts); ts.Delivered != 1 {
+	r.s.TopicStats(&ts)
+	if ts.Delivered != 1 {
 		t.Fatalf("after its group was deleted: topic %+v", ts)
 	}
 }

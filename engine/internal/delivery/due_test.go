@@ -12,7 +12,8 @@ import (
 func wantDue(t *testing.T, stats func(*GroupStats), want uint64) {
 	t.Helper()
 	g := GroupStats{ID: rigGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 1)}
-	if stats(&g); g.Due != want {
+	stats(&g)
+	if g.Due != want {
 		t.Errorf("want %d due: %+v", want, g)
 	}
 }
@@ -61,7 +62,8 @@ func TestDelayIndex_StaysBoundedAndNeverHidesADueMessage(t *testing.T) {
 	due := make([]uint64, total)
 	for seq := 1; seq < total; seq += 1 + rng.IntN(3) {
 		due[seq] = earliest + rng.Uint64N(spread)
-		if x.add(wal.Sequence(seq), due[seq], 0); len(x) > maxDelayBuckets {
+		x.add(wal.Sequence(seq), due[seq], 0)
+		if len(x) > maxDelayBuckets {
 			t.Fatalf("%d spans", len(x))
 		}
 	}

@@ -10,7 +10,8 @@ import (
 // freeze reports that nothing can be committed, or, with an empty text, that it can again.
 func (r *rig) freeze(text string) {
 	r.d.readClock()
-	if r.s.SetState(State{Epoch: r.epoch, Frozen: text}); text != "" {
+	r.s.SetState(State{Epoch: r.epoch, Frozen: text})
+	if text != "" {
 		r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
 	}
 	r.step()

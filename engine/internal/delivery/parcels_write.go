@@ -55,13 +55,15 @@ type timerStore struct {
 }
 
 func (ts *timerStore) enqueueTask(task func()) {
-	if ts.tasks.Push(task); ts.tasks.Len() == 1 {
+	ts.tasks.Push(task)
+	if ts.tasks.Len() == 1 {
 		task()
 	}
 }
 
 func (ts *timerStore) endTask() {
-	if ts.tasks.Pop(); ts.tasks.Len() > 0 {
+	ts.tasks.Pop()
+	if ts.tasks.Len() > 0 {
 		(*ts.tasks.Front())()
 	}
 }

@@ -151,7 +151,8 @@ func (reader tableReader) check(t *testing.T, trim, place, aborts string) {
 	if want := reader.expects(trim, place, aborts != noAborts); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if r.s.Close(); r.pool.InUse() != 0 || r.d.reads.Prefetched() != 0 {
+	r.s.Close()
+	if r.pool.InUse() != 0 || r.d.reads.Prefetched() != 0 {
 		t.Errorf("%d bytes are still in use, and %d count as prefetched", r.pool.InUse(), r.d.reads.Prefetched())
 	}
 }
@@ -268,7 +269,8 @@ func (r *sourceRig) commitPass() {
 // overtake commits a trim while the first reads are in flight.
 func (r *sourceRig) overtake(commit func(), stale bool) {
 	for turns := 0; len(r.store.reads) == 0; turns++ {
-		if r.advanceTime(noMemoryRetryDelay); turns == tableLast {
+		r.advanceTime(noMemoryRetryDelay)
+		if turns == tableLast {
 			r.t.Fatal("nothing is read from disk")
 		}
 		r.commit()

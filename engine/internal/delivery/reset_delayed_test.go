@@ -70,7 +70,8 @@ func (r *timerRig) drain() {
 	r.t.Helper()
 	r.advanceTime(48 * time.Hour)
 	for idle := 0; idle < 3; idle++ {
-		if r.advanceTime(noMemoryRetryDelay); r.completeReads()+r.consume()+len(r.journal.proposals) > 0 {
+		r.advanceTime(noMemoryRetryDelay)
+		if r.completeReads()+r.consume()+len(r.journal.proposals) > 0 {
 			idle = 0
 		}
 		r.commit()
@@ -142,7 +143,8 @@ func TestReset_CountsTheDelayedMessagesThatItDrops(t *testing.T) {
 	} {
 		r := newTimerRig(t)
 		for i := range 200 {
-			if r.publish(time.Duration(i%2) * time.Hour); i == 100 {
+			r.publish(time.Duration(i%2) * time.Hour)
+			if i == 100 {
 				r.settle()
 				r.runRetention(false)
 				r.s.groups[rigGroup].paused = true

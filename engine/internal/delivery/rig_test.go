@@ -332,7 +332,8 @@ func (r *rig) completeReads() int {
 }
 
 func (r *rig) complete(req *wal.ReadRequest) {
-	if r.serve(req); r.d.reads.Awaits(req) {
+	r.serve(req)
+	if r.d.reads.Awaits(req) {
 		r.d.readDone(req)
 	} else {
 		req.Done(req)

@@ -99,7 +99,8 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
-	if s.it.Close(); !more || (seen > 0 && s.endsAfterOneStep && !s.it.Undecided(s.next)) {
+	s.it.Close()
+	if !more || (seen > 0 && s.endsAfterOneStep && !s.it.Undecided(s.next)) {
 		q.end(s, nil)
 	}
 	return seen > 0

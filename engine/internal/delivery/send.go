@@ -211,7 +211,8 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 			}
 			con.setLoading(rd, rd.readFaultText == "")
 		case stopTooFewBytes:
-			if con.waitForCredit(rd, uint64(d.message.Size)); *budget <= 0 {
+			con.waitForCredit(rd, uint64(d.message.Size))
+			if *budget <= 0 {
 				return stopTurnEnded, nil
 			}
 		case stopNoCredit, stopPullLimit, stopTurnEnded:

@@ -87,7 +87,8 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 			}
 		}
 		part.Partition, part.Partitions = i, 1
-		if g.Stall.Add(part); part.Reason != "" && !part.Reason.WholeGroup() {
+		g.Stall.Add(part)
+		if part.Reason != "" && !part.Reason.WholeGroup() {
 			g.Parts[i].Stall = new(part)
 		}
 	}

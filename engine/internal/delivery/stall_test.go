@@ -13,7 +13,8 @@ import (
 func (r *rig) wantStall(reason stat.StallReason, messages uint64) stat.Stall {
 	r.t.Helper()
 	g := GroupStats{ID: jobsGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
-	if r.s.GroupStats(&g); g.Stall.Reason != reason || g.Stall.Messages != messages {
+	r.s.GroupStats(&g)
+	if g.Stall.Reason != reason || g.Stall.Messages != messages {
 		r.t.Fatalf("got %+v, want %q with %d messages", g.Stall, reason, messages)
 	}
 	return g.Stall

@@ -303,7 +303,8 @@ func (t *trace) resolveOutcome(row *traceRow) {
 	if len(row.possibleOutcomes) > 1 && !open && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered) &&
 		t.result.StoredAtMs != 0 {
 		row.Flags |= protocol.TraceFlagInferred
-		if row.ruleOut(protocol.TraceFiltered); row.Flags&protocol.TraceFlagExcluded != 0 {
+		row.ruleOut(protocol.TraceFiltered)
+		if row.Flags&protocol.TraceFlagExcluded != 0 {
 			row.possibleOutcomes = []protocol.TraceState{protocol.TraceFiltered}
 		}
 	}

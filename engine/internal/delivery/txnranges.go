@@ -83,7 +83,8 @@ func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then 
 // otherwise nil.
 func controlValue(records []byte, at wal.Sequence) []byte {
 	var rec wal.Record
-	if wal.PeekRecord(records, &rec); rec.Sequence != at || rec.Flags&wal.FlagControl == 0 {
+	wal.PeekRecord(records, &rec)
+	if rec.Sequence != at || rec.Flags&wal.FlagControl == 0 {
 		return nil
 	}
 	return rec.Value

@@ -14,7 +14,8 @@ func spendFor(senders int, delay time.Duration, published int64) []int {
 	var last time.Duration
 	frames, readyAt := make([]int, senders), make([]time.Duration, senders)
 	for now := last; now < time.Second; last, now = now, slices.Min(readyAt) {
-		if b.Observe(delay); published >= 0 {
+		b.Observe(delay)
+		if published >= 0 {
 			b.Live(now, int(published*int64(now-last)/int64(time.Second)))
 		}
 		i := slices.Index(readyAt, now)

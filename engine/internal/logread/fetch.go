@@ -372,7 +372,8 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) close(f *fetch) {
-	if f.it.Close(); f.file != nil {
+	f.it.Close()
+	if f.file != nil {
 		f.file.Release()
 	}
 	x.openCount--

@@ -17,7 +17,8 @@ func (f *Files) Empty() bool { return f.current == nil }
 
 // add retains a range that follows the current one, if there is one.
 func (f *Files) add(r *wal.FileRange) {
-	if r.Retain(); f.current == nil {
+	r.Retain()
+	if f.current == nil {
 		f.current = r
 		return
 	}

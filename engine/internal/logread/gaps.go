@@ -117,7 +117,7 @@ func (v view) allVisible(first, last wal.Sequence) bool {
 }
 
 func (v view) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || !v.uncommitted && v.part.hides(rec)
+	return rec.Flags&wal.FlagControl != 0 || (!v.uncommitted && v.part.hides(rec))
 }
 
 func (v view) visibilityKnown(seq wal.Sequence) bool {
@@ -143,8 +143,8 @@ func (v view) selectVisible(data []byte, from wal.Sequence, limit int) selection
 		size := wal.PeekRecord(data, &rec)
 		hidden := v.hides(&rec)
 		gap := hidden || rec.Sequence != s.next
-		if rec.Last() > end || hidden && !v.visibilityKnown(rec.Last()) ||
-			len(s.records) > 0 && (gap && !v.allowGaps || len(s.records)+size > limit) {
+		if rec.Last() > end || (hidden && !v.visibilityKnown(rec.Last())) ||
+			(len(s.records) > 0 && ((gap && !v.allowGaps) || len(s.records)+size > limit)) {
 			break
 		}
 		switch {

@@ -88,7 +88,8 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 	x.Step(1, 0)
 	txns.open = 0
 	x.Committed(p)
-	if x.Step(2, 0); !slices.Equal(waiting.got, []wal.Sequence{8, 9}) {
+	x.Step(2, 0)
+	if !slices.Equal(waiting.got, []wal.Sequence{8, 9}) {
 		t.Errorf("after the commit, a waiting fetch got %v", waiting.got)
 	}
 }

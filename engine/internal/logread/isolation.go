@@ -38,7 +38,7 @@ func (p *Partition) Stable() wal.Sequence {
 // hides reports whether a record, or the head of one, belongs to an aborted transaction or is a control record. It is
 // also true if that is not known, so a reader checks visibilityKnown before it skips the record.
 func (p *Partition) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || p.Transactions != nil && p.aborted(rec)
+	return rec.Flags&wal.FlagControl != 0 || (p.Transactions != nil && p.aborted(rec))
 }
 
 func (p *Partition) aborted(rec *wal.Record) bool {

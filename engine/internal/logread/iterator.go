@@ -127,7 +127,8 @@ const gatherBelow = 16 << 10
 // them.
 func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	p := it.part
-	if it.buf.release(); !p.servesFromTail(seq) {
+	it.buf.release()
+	if !p.servesFromTail(seq) {
 		return false
 	}
 	var hit Hit
@@ -207,7 +208,8 @@ func (it *Iterator) setPending(r *pendingRead) {
 
 // Close releases the iterator's memory, and cancels the callback of its read. The iterator may be used again.
 func (it *Iterator) Close() {
-	if it.buf.release(); it.pending != nil {
+	it.buf.release()
+	if it.pending != nil {
 		it.pending.then, it.pending = nil, nil
 	}
 }

@@ -112,7 +112,8 @@ func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
 
 // FileSent reads ahead of a range of Files from which records have been sent.
 func (x *Prefetcher) FileSent(file *wal.FileRange) {
-	if x.ReleaseBefore(file.Last + 1); x.Files.ahead == nil {
+	x.ReleaseBefore(file.Last + 1)
+	if x.Files.ahead == nil {
 		x.readAhead(file.Last + 1)
 	}
 }
@@ -201,7 +202,7 @@ func (x *Prefetcher) release(b *buffer) {
 // messages. Otherwise they would be read a second time, in small pieces.
 func (x *Prefetcher) Keep(hit *Hit) {
 	s, c := x.it.store, x.it.buf.chunk
-	if n := len(x.kept); c == nil || hit.Owner != Owner(c) || n > 0 && x.kept[n-1].chunk == c {
+	if n := len(x.kept); c == nil || hit.Owner != Owner(c) || (n > 0 && x.kept[n-1].chunk == c) {
 		return
 	}
 	size := int64(c.Size())

@@ -71,7 +71,8 @@ func (r *run) has(seq wal.Sequence) bool { return r.owner != nil && r.first <= s
 // at to the record found.
 func (r *run) find(at *recordMark, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
-		if r.load(at, hit); hit.Record.Last() >= seq || hit.Advance() && hit.Record.Last() >= seq {
+		r.load(at, hit)
+		if hit.Record.Last() >= seq || (hit.Advance() && hit.Record.Last() >= seq) {
 			return
 		}
 	}

@@ -38,11 +38,13 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 		var hit Hit
 		for range 200 {
 			i := rng.IntN(len(offsets))
-			if r.find(&at, wal.Sequence(i+1), &hit); len(r.data)-len(hit.Data) != offsets[i] {
+			r.find(&at, wal.Sequence(i+1), &hit)
+			if len(r.data)-len(hit.Data) != offsets[i] {
 				t.Fatalf("message %d is at %d, found at %d", i+1, offsets[i], len(r.data)-len(hit.Data))
 			}
 		}
-		if r.markBefore(r.last); len(r.marks) != (records-1)/markStride {
+		r.markBefore(r.last)
+		if len(r.marks) != (records-1)/markStride {
 			t.Fatalf("%d marks for %d records", len(r.marks), records)
 		}
 	}

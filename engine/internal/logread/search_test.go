@@ -33,7 +33,8 @@ func TestSearcher_BoundsItsQueueAndEndsEverySearchOnce(t *testing.T) {
 	reads[0].Err = errDisk
 	reads[0].Done(reads[0])
 	reads[1].Done(reads[1])
-	if turn(); len(reads) != maxRunningSearches+2 {
+	turn()
+	if len(reads) != maxRunningSearches+2 {
 		t.Fatalf("%d reads after two searches have ended", len(reads))
 	}
 

@@ -70,7 +70,7 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 			}
 			part, limit := checkSplit(t, c, r.from), min(r.req.MaxBytes, maxSplitBytes)+slack
 			consecutive := part[len(part)-1]-part[0] == uint64(len(part)-1)
-			if c.Size() > limit || len(part)*len(valueAt(0)) > limit || r.opts.untilHole && !consecutive {
+			if c.Size() > limit || len(part)*len(valueAt(0)) > limit || (r.opts.untilHole && !consecutive) {
 				t.Fatalf("a read of %d bytes got %d messages in %d bytes", r.req.MaxBytes, len(part), c.Size())
 			}
 			got, r.from = append(got, part...), c.Last()+1

@@ -92,5 +92,5 @@ func (x *Router) Submit() (runInline bool) {
 	}
 	b, barrier := x.coordinatorBatch, x.hasBarrier
 	x.coordinatorBatch, x.hasBarrier, x.requests, x.bytes = nil, false, 0, 0
-	return b != nil && x.inboxes.ToCoordinator(b, barrier) || runInline
+	return (b != nil && x.inboxes.ToCoordinator(b, barrier)) || runInline
 }

@@ -120,7 +120,8 @@ func TestRouter_KeepsTheOrderOfASingleInbox(t *testing.T) {
 						inboxes.detouring = true
 					}
 				}
-				if router.Submit(); !slices.Equal(inboxes.batches, c.want) {
+				router.Submit()
+				if !slices.Equal(inboxes.batches, c.want) {
 					t.Errorf("got %q, want %q", inboxes.batches, c.want)
 				}
 			}

@@ -50,7 +50,7 @@ func (d *Dedup) CheckEpoch(
 	}
 	for _, r := range w.recentRuns() {
 		skip := (first - (r.producerSeq - base)) & sequenceMask
-		if skip == 0 && count == r.count || w.mayBeJoined(r) && skip+count <= r.count {
+		if (skip == 0 && count == r.count) || (w.mayBeJoined(r) && skip+count <= r.count) {
 			return w, Duplicate, r.seq + wal.Sequence(skip), r.producerSeq + skip
 		}
 	}

@@ -26,7 +26,7 @@ func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
 	}
 	for i := range uint32(8) {
 		_, v, seq, _ := restored.CheckEpoch(nil, key, Position{Epoch: 3, Sequence: i * count}, count)
-		if i < 3 && v != Gap || i >= 3 && (v != Duplicate || seq != wal.Sequence(1+2*i*count)) {
+		if (i < 3 && v != Gap) || (i >= 3 && (v != Duplicate || seq != wal.Sequence(1+2*i*count))) {
 			t.Errorf("resend of batch %d: verdict %d at sequence %d", i, v, seq)
 		}
 	}
@@ -81,7 +81,7 @@ func confirms(log []storedBatch, doubt Doubt, seq wal.Sequence, count uint64) bo
 		holds := func(s Span) bool { return s.First <= uint64(b.seq) && uint64(b.seq) <= s.Last }
 		return b.seq < seq || !slices.ContainsFunc(doubt.Spans, holds)
 	})
-	return len(doubt.Spans) == 0 || len(log) > 0 && len(log) <= doubt.Batches && log[0].seq == seq && log[0].count == count
+	return len(doubt.Spans) == 0 || (len(log) > 0 && len(log) <= doubt.Batches && log[0].seq == seq && log[0].count == count)
 }
 
 func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {

@@ -29,10 +29,12 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 				x.recordWrite(i%c.shards, now-c.takes, now, c.inline)
 			}
 		}
-		if write(contentionWindowWrites, c.gap); x.exceedsWakeupCost.Load() != c.want {
+		write(contentionWindowWrites, c.gap)
+		if x.exceedsWakeupCost.Load() != c.want {
 			t.Errorf("%s: high is %t", c.name, !c.want)
 		}
-		if write(3*contentionWindowWrites, time.Millisecond); x.exceedsWakeupCost.Load() {
+		write(3*contentionWindowWrites, time.Millisecond)
+		if x.exceedsWakeupCost.Load() {
 			t.Errorf("%s: still high at low load", c.name)
 		}
 	}
@@ -43,16 +45,19 @@ func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
 	for i := range 10 * writesToEnterBacklog {
 		b.addInlineWrite(i%writesToEnterBacklog != 0)
 	}
-	if b.addShardThreadWrite(true); b.active() {
+	b.addShardThreadWrite(true)
+	if b.active() {
 		t.Fatal("short bursts count as a backlog")
 	}
 	b.addInlineWrite(true)
 	for i := range 10 * writesToExitBacklog {
-		if b.addShardThreadWrite(i%writesToExitBacklog == 0); !b.active() {
+		b.addShardThreadWrite(i%writesToExitBacklog == 0)
+		if !b.active() {
 			t.Fatalf("no backlog at write %d", i)
 		}
 	}
-	if b.addShardThreadWrite(false); b.active() {
+	b.addShardThreadWrite(false)
+	if b.active() {
 		t.Error("the backlog does not end")
 	}
 }

@@ -9,7 +9,8 @@ import (
 
 func TestPace_FollowsTheMedianAndIgnoresOneOutlier(t *testing.T) {
 	var p flushLatency
-	if p.add(time.Minute); p.get() != 0 {
+	p.add(time.Minute)
+	if p.get() != 0 {
 		t.Error("something is known from a single sample")
 	}
 	for range 150 {

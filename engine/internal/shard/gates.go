@@ -75,7 +75,8 @@ func (s *Shard) setTxnGate(g *port.Gate, open bool) {
 	switch p := s.partitionOfGate(g); {
 	case p == nil:
 	case !open:
-		if delete(p.openTxnProducers, g.Producer); len(p.openTxnProducers) == 0 {
+		delete(p.openTxnProducers, g.Producer)
+		if len(p.openTxnProducers) == 0 {
 			p.openTxnProducers = nil
 		}
 	case p.openTxnProducers == nil:

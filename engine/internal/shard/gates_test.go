@@ -23,11 +23,13 @@ func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
 		var plain, transactional appendCounter
 		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &plain}, part: s.partitionOf(1, 0)})
 		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &transactional, Transactional: true}, part: s.partitionOf(1, 0)})
-		if s.flushClients(); plain != 1 || transactional != 0 {
+		s.flushClients()
+		if plain != 1 || transactional != 0 {
 			t.Fatalf("%d plain and %d transactional appends are reported, want 1 and 0", plain, transactional)
 		}
 		release(s)
-		if s.flushClients(); transactional != 1 {
+		s.flushClients()
+		if transactional != 1 {
 			t.Errorf("%s: the append is reported %d times", name, transactional)
 		}
 	}

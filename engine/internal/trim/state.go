@@ -103,7 +103,7 @@ func (s State) planCommitted() bool { return s.Trim == s.To && s.To != s.From }
 // A leader that a majority has elected holds everything that was committed, including the parcels. A node without peers
 // needs step 1 as proof. Without that, the result can be less than Trim, and it serves the segments that it has kept.
 func (s State) LeaderFirst(elected bool) wal.Sequence {
-	if s.Prepared == s.Trim || elected && s.planCommitted() {
+	if s.Prepared == s.Trim || (elected && s.planCommitted()) {
 		return max(s.LocalFirst(), s.Trim)
 	}
 	return s.LocalFirst()
@@ -119,7 +119,7 @@ func (s State) LacksParcels(elected bool) bool {
 func (s State) IsSettled(elected bool) bool {
 	first := s.LeaderFirst(elected)
 	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim &&
-		(s.To == s.From || s.planCommitted() && first == s.Trim)
+		(s.To == s.From || (s.planCommitted() && first == s.Trim))
 }
 
 // Move is a request to raise the beginning of a partition. A field that is not above its current value has no effect.

@@ -22,7 +22,7 @@ func TestState_NoPairOfJournalsRemovesSegmentsWithoutTheirParcels(t *testing.T) 
 		for k, own := range history {
 			s := State{meta.Trim, meta.Plan, own.Receipt}
 			first := s.LeaderFirst(false)
-			if first > max(copied[k], s.Start) || first < s.LocalFirst() || i == k && first < s.Trim {
+			if first > max(copied[k], s.Start) || first < s.LocalFirst() || (i == k && first < s.Trim) {
 				t.Errorf("%+v with parcels up to %d begins at %d", s, copied[k], first)
 			}
 			// The result has to last, also when a backup takes it to a cluster.

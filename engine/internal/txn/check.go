@@ -75,7 +75,7 @@ func (t *Manager) runTimers(now time.Duration) {
 		switch _, live := t.liveTopic(&tx.scope); {
 		case !live:
 			t.decide(tx, rolledBack)
-		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks && !tx.lastCheck.inProgress(now):
+		case now >= tx.deadline || (tx.checks >= tx.schedule.MaxChecks && !tx.lastCheck.inProgress(now)):
 			tx.scheduleIn(&t.overdue, now)
 		default:
 			tx.scheduleIn(&t.timers, min(now+t.sendCheck(tx), tx.deadline))

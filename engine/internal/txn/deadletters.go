@@ -63,7 +63,7 @@ type deadLetterState struct {
 func (t *Manager) MoveLetters(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
-	case l.busy || l.step == stepPark && len(t.overdue) == 0 || t.Ledger.Unwritable() != nil:
+	case l.busy || (l.step == stepPark && len(t.overdue) == 0) || t.Ledger.Unwritable() != nil:
 		return 0
 	case now < l.retryAt:
 		return l.retryAt

@@ -23,7 +23,8 @@ type indexEntry struct {
 }
 
 func (x *listIndex) add(tx *transaction) {
-	if x.countChange(); x.entries != nil {
+	x.countChange()
+	if x.entries != nil {
 		x.entries = append(x.entries, indexEntry{tx.id, tx.key})
 	}
 }

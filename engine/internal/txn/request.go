@@ -57,7 +57,7 @@ func (t *Manager) requireTopic(r *port.Request, id uint32, incarnation uint64, p
 	}
 	topic, ok := t.Topics.Topic(uint16(id))
 	switch {
-	case !ok || id > math.MaxUint16 || incarnation != protocol.UnknownIncarnation && incarnation != topic.Incarnation:
+	case !ok || id > math.MaxUint16 || (incarnation != protocol.UnknownIncarnation && incarnation != topic.Incarnation):
 		t.refuse(r, protocol.CodeUnknownTopic,
 			"the topic was deleted or never existed; deleting a topic rolls back its pending transactions")
 	case incarnation == protocol.UnknownIncarnation && topic.RefuseStale(r.Client, r.Req, r.Op):
@@ -163,7 +163,8 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 		t.replyEnded(&w, rolledBack, 0)
 	default:
 		tx.lastCheck.recordResponse(r.Client, m.Decision, t.Clock.Now())
-		if t.addWaiter(tx, w); tx.state == pending {
+		t.addWaiter(tx, w)
+		if tx.state == pending {
 			t.decide(tx, outcome(m.Decision))
 		}
 	}

@@ -67,7 +67,8 @@ func TestTx_TheFirstDecisionWinsWhileItIsInFlight(t *testing.T) {
 	x.crash()
 	for _, req := range []uint64{commit, repeated, x.end(id, protocol.TxCommit)} {
 		var r protocol.TxEndResult
-		if x.result(req, &r); r.Sequence != 1 {
+		x.result(req, &r)
+		if r.Sequence != 1 {
 			t.Errorf("request %d: sequence %d, want 1", req, r.Sequence)
 		}
 	}
@@ -89,7 +90,8 @@ func TestTx_ARefusedCommitLeavesItPendingAndSparesTheOthers(t *testing.T) {
 	x.wantAnswer(spared, nil)
 	x.wantAnswer(refused, protocol.CodeInternal)
 	rollback := x.end(second, protocol.TxRollback)
-	if x.turn(); !x.j.queued[0].Essential {
+	x.turn()
+	if !x.j.queued[0].Essential {
 		t.Error("a rollback would be refused on a full disk")
 	}
 	x.settle()

@@ -95,7 +95,7 @@ func (t *Manager) onWriteDone(q *writeQueue, w *sharedWrite, refusal *port.Refus
 		switch {
 		case refusal == nil:
 			t.onStored(tx)
-		case refusal.Message < 0 || commits && message == refusal.Message:
+		case refusal.Message < 0 || (commits && message == refusal.Message):
 			t.revert(tx, refusal)
 		default:
 			q.Push(tx) // another transaction's partition was the cause

@@ -41,7 +41,8 @@ func (h host) Write(change kafkatxn.Write) {
 				change.Stored(refusal)
 				return
 			}
-			if change.Stored(nil); change.Ends != nil {
+			change.Stored(nil)
+			if change.Ends != nil {
 				h.Close(*change.Ends, change.Closed)
 			}
 		})

@@ -94,7 +94,8 @@ func (x *index) apply(key string, value []byte) *Partition {
 
 func (x *index) add(p *Partition, r *row) {
 	x.rangesByTopic[p.ID.Topic]++
-	if p.add(r); r.aborted {
+	p.add(r)
+	if r.aborted {
 		return
 	}
 	t := x.open[r.txn]
@@ -111,7 +112,8 @@ func (x *index) remove(p *Partition, r *row) {
 	if x.rangesByTopic[p.ID.Topic] == 0 {
 		delete(x.rangesByTopic, p.ID.Topic)
 	}
-	if p.remove(r); r.aborted {
+	p.remove(r)
+	if r.aborted {
 		return
 	}
 	t := x.open[r.txn]

@@ -110,7 +110,8 @@ func (j *journal) rowChanged(key string, value []byte) {
 		return
 	}
 	p.reader = j.reader
-	if j.partitions.Show(p); j.collector != nil && value != nil {
+	j.partitions.Show(p)
+	if j.collector != nil && value != nil {
 		j.collector.enqueue(p)
 	}
 }
@@ -258,7 +259,7 @@ func (j *journal) checkOpen(r, old *row, others int) *port.Refusal {
 	switch {
 	case !partitionExists(j.topics.Registry(), r.partition):
 		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
-	case old != nil || j.pendingTruncations > 0 || p != nil && p.hasOpen(r.txn.Producer):
+	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpen(r.txn.Producer)):
 		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
 	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)

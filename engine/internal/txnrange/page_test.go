@@ -104,7 +104,8 @@ func (x *rig) want(id int64, seq wal.Sequence, want bool, wantErr error) {
 	x.t.Helper()
 	got, err := false, errors.New("no response")
 	x.ask(id, seq, func(aborted bool, e error) { got, err = aborted, e })
-	if x.settle(); got != want || !errors.Is(err, wantErr) {
+	x.settle()
+	if got != want || !errors.Is(err, wantErr) {
 		x.t.Fatalf("producer %d at %d: aborted is %t, error %v; want %t, %v", id, seq, got, err, want, wantErr)
 	}
 }
@@ -138,7 +139,8 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 				x.posted = x.posted[1:]
 				f()
 			case n < 600:
-				if x.tick(x.now); len(x.queued) > 0 {
+				x.tick(x.now)
+				if len(x.queued) > 0 {
 					w := x.queued[0]
 					x.queued = x.queued[1:]
 					x.store(w)
@@ -150,7 +152,7 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 					if m.seq < x.rows().Floor {
 						return
 					}
-					if answers++; err != nil || aborted == commits[m.txn] || aborted && !x.rows().AnyAborted(m.seq, m.seq) {
+					if answers++; err != nil || aborted == commits[m.txn] || (aborted && !x.rows().AnyAborted(m.seq, m.seq)) {
 						t.Fatalf("seed %d: %+v is aborted: %t, error %v", seed, m, aborted, err)
 					}
 				})
@@ -167,7 +169,8 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 				x.closeRanges(o, func() { ended, open[id], busy[id] = append(ended, open[id]...), nil, false })
 			}
 		}
-		if x.settle(); x.index.abortedCount > tinyLimits.ledgerRanges || len(x.rows().windows) > tinyLimits.cacheWindows {
+		x.settle()
+		if x.index.abortedCount > tinyLimits.ledgerRanges || len(x.rows().windows) > tinyLimits.cacheWindows {
 			t.Fatalf("seed %d: %d rows and %d windows are in memory", seed, x.index.abortedCount, len(x.rows().windows))
 		}
 		for _, r := range x.rows().roots {
@@ -211,11 +214,13 @@ func TestPages_OnAFullDiskTheRowsStayAndAbortsWork(t *testing.T) {
 	if slices.ContainsFunc(x.queued, func(w *port.Write) bool { return !w.Essential }) {
 		t.Error("the abort needs free space")
 	}
-	if x.settle(); x.index.abortedCount != 6 {
+	x.settle()
+	if x.index.abortedCount != 6 {
 		t.Fatalf("%d rows, want 6", x.index.abortedCount)
 	}
 	x.now = x.tick(x.now)
-	if x.settle(); x.index.abortedCount != 0 {
+	x.settle()
+	if x.index.abortedCount != 0 {
 		t.Fatalf("%d rows remain after the pause", x.index.abortedCount)
 	}
 	x.want(100, 6, true, nil)
@@ -237,15 +242,18 @@ func TestPages_ALostPageIsAnErrorOnlyForItsMessages(t *testing.T) {
 func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
 	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
 	x.abortEach(3)
-	if x.trim(4); !x.rows().AnyControl(4, 4) {
+	x.trim(4)
+	if !x.rows().AnyControl(4, 4) {
 		t.Error("a stored page is forgotten")
 	}
-	if x.trim(5); x.rows().Restricts() || x.rows().Floor != 5 {
+	x.trim(5)
+	if x.rows().Restricts() || x.rows().Floor != 5 {
 		t.Errorf("after the trim: %+v", x.rows())
 	}
 	x.abortEach(3)
 	x.topics.Load(metadata.NewState())
-	if x.settle(); x.Table(rangeTable).Len() > 0 {
+	x.settle()
+	if x.Table(rangeTable).Len() > 0 {
 		t.Errorf("the deleted topic has left %d rows", x.Table(rangeTable).Len())
 	}
 }
@@ -264,11 +272,13 @@ func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
 	x.mustBegin(kafkatxn.Txn{}, added)
 	x.extent.Last++
 	x.end(kafkatxn.Txn{}, false)
-	if x.atLevel(feature.AbortedRanges).settle(); x.index.abortedCount != 1 { // the topic now has one partition
+	x.atLevel(feature.AbortedRanges).settle()
+	if x.index.abortedCount != 1 { // the topic now has one partition
 		t.Error("the range of the added partition is forgotten")
 	}
 	x.topics.Load(metadata.NewState())
-	if x.settle(); x.index.abortedCount != 0 {
+	x.settle()
+	if x.index.abortedCount != 0 {
 		t.Error("the range has outlived its topic")
 	}
 }

@@ -29,7 +29,8 @@ type loadRequest struct {
 }
 
 func (x *pageReader) enqueue(l loadRequest) {
-	if x.loads.Push(l); x.loads.Len() == 1 {
+	x.loads.Push(l)
+	if x.loads.Len() == 1 {
 		x.ledger.Do(x.startLoad)
 	}
 }
@@ -79,7 +80,7 @@ func (x *pageReader) finishLoad(err error) {
 // cacheWindow adds w to the cache, and evicts the oldest windows if the cache is full.
 func (x *pageReader) cacheWindow(w *window) {
 	x.cachedRanges += len(w.ranges)
-	for x.cache.Len() >= x.limits.cacheWindows || x.cache.Len() > 0 && x.cachedRanges > x.limits.cacheRanges {
+	for x.cache.Len() >= x.limits.cacheWindows || (x.cache.Len() > 0 && x.cachedRanges > x.limits.cacheRanges) {
 		old := x.cache.Pop()
 		x.cachedRanges -= len(old.ranges)
 		old.part.windows = slices.DeleteFunc(old.part.windows, func(o *window) bool { return o == old })

@@ -57,7 +57,7 @@ func (p *Partition) Load(seq wal.Sequence, then func(error)) {
 // Aborted reports whether an aborted range of a producer covers seq, which must be Loaded.
 func (p *Partition) Aborted(producerID uint64, seq wal.Sequence) bool {
 	w := p.windowOf(seq)
-	return w != nil && w.aborted(producerID, seq) || p.abortedRowAt(producerID, seq) != nil
+	return (w != nil && w.aborted(producerID, seq)) || p.abortedRowAt(producerID, seq) != nil
 }
 
 // abortedRowAt returns the aborted row of a producer that covers seq, or nil.
@@ -104,7 +104,7 @@ func (p *Partition) add(r *row) {
 		p.aborted[r.producerID()] = insertRow(p.aborted[r.producerID()], r)
 		p.abortedCount++
 		p.peakAborted = max(p.peakAborted, p.abortedCount)
-		if n := len(p.abortedSpans); p.spansStale || n > 0 && r.last < p.abortedSpans[n-1].last {
+		if n := len(p.abortedSpans); p.spansStale || (n > 0 && r.last < p.abortedSpans[n-1].last) {
 			p.spansStale = true
 		} else {
 			p.mergeSpan(span{r.first, r.last})

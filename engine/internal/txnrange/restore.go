@@ -43,7 +43,8 @@ func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn
 		if err != nil {
 			return fmt.Errorf("transactional id %q: %w", key, err)
 		}
-		if changes.Put(idTable, []byte(key), fenced); last != nil {
+		changes.Put(idTable, []byte(key), fenced)
+		if last != nil {
 			committed[*last] = true
 		}
 	}

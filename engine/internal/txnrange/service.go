@@ -112,7 +112,8 @@ func (s *Service) Do(f func(*kafkatxn.Machine)) error {
 func (s *Service) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f(); s.machine == nil {
+	f()
+	if s.machine == nil {
 		return
 	}
 	at, due := s.machine.Deadline()
@@ -137,7 +138,8 @@ func (s *Service) Tick(number int, now time.Duration) time.Duration {
 	}
 	if time.Duration(s.deadline.Load()) <= now {
 		var timedOut []string
-		if s.withLock(func() { timedOut = s.machine.Tick() }); len(timedOut) > 0 {
+		s.withLock(func() { timedOut = s.machine.Tick() })
+		if len(timedOut) > 0 {
 			s.log.Warn("aborting Kafka transactions that have timed out", logevent.KafkaTxTimedOut.Attr(),
 				"transactions", len(timedOut), "first", timedOut[0])
 		}

@@ -52,7 +52,8 @@ func FuzzIndex(f *testing.F) {
 		if r := x.rows[string(key)]; r != nil && !(bytes.Equal(r.key(), key) && bytes.Equal(r.value(), value)) {
 			t.Fatalf("%+v encodes differently", r)
 		}
-		if x.apply(string(key), nil); len(x.rows)+len(x.partitions)+len(x.open)+len(x.byAge) > 0 {
+		x.apply(string(key), nil)
+		if len(x.rows)+len(x.partitions)+len(x.open)+len(x.byAge) > 0 {
 			t.Fatalf("left behind: %+v", x)
 		}
 	})
@@ -270,16 +271,18 @@ func TestJournal_ALargeTransactionTakesSeveralWrites(t *testing.T) {
 	x.mustBegin(txn, ids[5])
 	x.extent.Last = 9
 	for _, r := range x.mustBegin(txn, ids...) {
-		if repeated := r.Partition == ids[5]; repeated && r.First != 1 || !repeated && r.First != 10 {
+		if repeated := r.Partition == ids[5]; (repeated && r.First != 1) || (!repeated && r.First != 10) {
 			t.Fatalf("got %+v", r)
 		}
 	}
 	x.extent.Last = 20
-	if x.end(txn, false); len(x.index.open) > 0 || len(x.index.rows) != len(ids) {
+	x.end(txn, false)
+	if len(x.index.open) > 0 || len(x.index.rows) != len(ids) {
 		t.Fatalf("%d transactions are open, with %d ranges", len(x.index.open), len(x.index.rows))
 	}
 	x.topics.Load(metadata.NewState())
-	if x.settle(); x.Table(rangeTable).Len() > 0 {
+	x.settle()
+	if x.Table(rangeTable).Len() > 0 {
 		t.Errorf("the deleted topic has left %d rows", x.Table(rangeTable).Len())
 	}
 }

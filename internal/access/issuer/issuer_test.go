@@ -28,7 +28,8 @@ func TestKeys_FollowRotationsAndOutlastOutagesWithFewFetches(t *testing.T) {
 		var fetches atomic.Int32
 		i := New(Config{Name: id.URL, Audience: testissuer.Audience}, nil, quiet)
 		i.Keys.fetch = func(context.Context) (keySet, error) {
-			if fetches.Add(1); id.KeysDown.Load() {
+			fetches.Add(1)
+			if id.KeysDown.Load() {
 				return keySet{}, errors.New("down")
 			}
 			keys := id.PublicKeys().Keys
@@ -38,7 +39,8 @@ func TestKeys_FollowRotationsAndOutlastOutagesWithFewFetches(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			_, err := i.Verify(token, time.Now())
-			if synctest.Wait(); !errors.Is(err, wantErr) || fetches.Load() != wantFetches {
+			synctest.Wait()
+			if !errors.Is(err, wantErr) || fetches.Load() != wantFetches {
 				t.Fatalf("got %v after %d fetches, want %v after %d", err, fetches.Load(), wantErr, wantFetches)
 			}
 		}

@@ -106,7 +106,7 @@ func (k *Keys) verify(signed *jose.JSONWebSignature) ([]byte, error) {
 	}
 	header, tried := signed.Signatures[0].Header, 0
 	for _, key := range set.keys {
-		if header.KeyID != "" && header.KeyID != key.KeyID || tried == maxTriedKeys {
+		if (header.KeyID != "" && header.KeyID != key.KeyID) || tried == maxTriedKeys {
 			continue
 		}
 		if tried++; key.Algorithm != "" && key.Algorithm != header.Algorithm {

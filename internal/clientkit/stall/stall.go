@@ -39,7 +39,7 @@ func In(ctx context.Context, c *client.Client, topic, group string, partition in
 // OfTrace returns, for each element of t.Groups, the stall that keeps the message from that group, or nil.
 func OfTrace(ctx context.Context, c *client.Client, topic string, partition int, t *client.MessageTrace) []*stat.Stall {
 	waits := func(g client.GroupTrace) bool {
-		return g.State == protocol.TraceWaiting || g.State == protocol.TraceRetrying && (g.At.IsZero() || g.Behind)
+		return g.State == protocol.TraceWaiting || (g.State == protocol.TraceRetrying && (g.At.IsZero() || g.Behind))
 	}
 	list := make([]*stat.Stall, len(t.Groups))
 	if !slices.ContainsFunc(t.Groups, waits) {

@@ -83,7 +83,7 @@ func main() {
 			fmt.Fprintln(os.Stdout, f.Trace)
 		}
 	}
-	if len(s.Failures) > 0 || s.Seeds >= coverageFrom && len(s.Missing()) > 0 {
+	if len(s.Failures) > 0 || (s.Seeds >= coverageFrom && len(s.Missing()) > 0) {
 		os.Exit(1)
 	}
 }

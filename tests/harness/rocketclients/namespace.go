@@ -67,7 +67,8 @@ func InNamespace(t *testing.T, env ...string) *Clients {
 	}
 	cmd.Env = append(append(cmd.Env, clients.Variable()), env...)
 	out, err := cmd.CombinedOutput()
-	if t.Logf("%s", out); err != nil || !regexp.MustCompile(`(?m)^--- PASS: `+t.Name()).Match(out) {
+	t.Logf("%s", out)
+	if err != nil || !regexp.MustCompile(`(?m)^--- PASS: `+t.Name()).Match(out) {
 		t.Fatalf("in its network namespace the test did not pass: %v", err)
 	}
 	return nil

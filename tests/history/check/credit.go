@@ -27,7 +27,7 @@ func (g *groupChecker) due(m *Message) Time {
 func (g *groupChecker) mayHaveExpired(m *Message, at Position, until Time) bool {
 	exposed := until - max(g.due(m), g.backloggedUntil(m, at))
 	leases := valuesSince(g.Changes, Setting{g.Name, leaseMs}, 0)
-	return len(leases) == 0 && exposed >= assumedLease || slices.ContainsFunc(leases, func(ms string) bool {
+	return (len(leases) == 0 && exposed >= assumedLease) || slices.ContainsFunc(leases, func(ms string) bool {
 		lease, err := time.ParseDuration(ms + "ms")
 		return err == nil && exposed >= lease
 	})

@@ -81,7 +81,7 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 			!g.excuse(restoredDelivery, g.deliveryUndone(j, m)) {
 			g.report(Redelivered, "%s got %s at %s, which was redriven to %s alone", j.Worker, m, j.At, e.RedrivenTo)
 		}
-	case !stored && j.At.exact() && (g.removable(m, j.At) || g.Compacted && g.ofCopy[j]):
+	case !stored && j.At.exact() && (g.removable(m, j.At) || (g.Compacted && g.ofCopy[j])):
 	case g.excuse(restoredDelivery, g.deliveryUndone(j, m)):
 	case j.At.exact() && j.At.Sequence <= g.Removed[j.At.Partition]:
 		g.report(Lost, "%s got %s at %s, which was removed against the topic's settings", j.Worker, m, j.At)

@@ -52,7 +52,7 @@ func TestCheck_AnImportKeepsEveryOffset(t *testing.T) {
 		c.change(h, &h.Import.Reads[0])
 		got := Check(h)
 		reported := len(got) == 1 && got[0].Rule == Imported && strings.HasPrefix(got[0].Text, c.want)
-		if c.want == "" && len(got) > 0 || c.want != "" && !reported {
+		if (c.want == "" && len(got) > 0) || (c.want != "" && !reported) {
 			t.Errorf("%s: got %v, want %q", name, got, c.want)
 		}
 	}

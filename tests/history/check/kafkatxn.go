@@ -41,7 +41,7 @@ func (c *checker) stableBound(p Purge) Position {
 func (c *checker) endedBefore(m *Message, t Time) bool {
 	ended := func(o *Message) bool { return o.Outcome == Confirmed && o.Answered <= t && !c.rolledBack(o) }
 	id := m.Producer.TransactionalID
-	return ended(m) || id != "" && slices.ContainsFunc(c.Messages, func(o *Message) bool {
+	return ended(m) || (id != "" && slices.ContainsFunc(c.Messages, func(o *Message) bool {
 		return o.Producer.TransactionalID == id && o.Sent > m.Sent && ended(o)
-	})
+	}))
 }

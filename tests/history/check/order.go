@@ -11,13 +11,13 @@ func (g *groupChecker) checkOrder() {
 	latest := map[lane]*Job{} // of the first successes of the messages so far, the one that ended last
 	for _, at := range g.positions.inOrder() {
 		m := g.sent[g.positions.owner[at]]
-		if m == nil || g.Shared && (m.Key == "" || m.Delay > 0) {
+		if m == nil || (g.Shared && (m.Key == "" || m.Delay > 0)) {
 			continue
 		}
 		first, success := firstJobs(g.jobsAt(m, at))
 		// Retention and compaction wait for native groups, so their order also holds among removed messages.
 		_, stored := g.entries[at]
-		if first == nil || !stored && (g.ByOffset || m.Sent <= g.Created || m.Delay > 0 || g.purged(m, at)) {
+		if first == nil || (!stored && (g.ByOffset || m.Sent <= g.Created || m.Delay > 0 || g.purged(m, at))) {
 			continue
 		}
 		in := lane{partition: at.Partition}
@@ -31,7 +31,7 @@ func (g *groupChecker) checkOrder() {
 		}
 		// The handler of a message that was given up may end at any time, and a restore may discard its dead letter.
 		if !ordered || success == nil || len(g.lettersAt(m, at)) > 0 ||
-			first != success && g.restoredBetween(first, success) {
+			(first != success && g.restoredBetween(first, success)) {
 			continue
 		}
 		if before == nil || success.Ended > before.Ended {
@@ -68,5 +68,5 @@ func (g *groupChecker) inOrder(m *Message) bool {
 		since = 0
 	}
 	values := valuesSince(g.Changes, Setting{g.Name, Ordered}, since)
-	return g.ByOffset || len(values) > 0 && !slices.Contains(values, "false")
+	return g.ByOffset || (len(values) > 0 && !slices.Contains(values, "false"))
 }

@@ -63,7 +63,7 @@ func (c *checker) promisedOnce(m *Message) bool {
 	p := m.Producer
 	renumbers := func(r *Message) bool {
 		return meanwhile(r) &&
-			(p.RenumbersAfterRefusal || p.RenumbersFirstBatches && c.firstOfItsKey(r) && !c.apart(r, m))
+			(p.RenumbersAfterRefusal || (p.RenumbersFirstBatches && c.firstOfItsKey(r) && !c.apart(r, m)))
 	}
 	return p.Once && !slices.ContainsFunc(c.refusals[p], renumbers)
 }
@@ -182,7 +182,7 @@ func (c *checker) checkProducerOrder() {
 		known := homes[key]
 		if i := slices.Index(known, at.Partition); m.Key != "" && (i < 0 || i < len(known)-1) {
 			moves := i < 0 && len(known) <= c.growthsDuring(m.Producer, m.Answered)
-			if len(known) > 0 && !c.excuse(rehashed, moves || i >= 0 && m.Producer.AsksFollowers) {
+			if len(known) > 0 && !c.excuse(rehashed, moves || (i >= 0 && m.Producer.AsksFollowers)) {
 				c.report(Reordered, "%s is at %s, but its key was in the partitions %v", m, at, known)
 			}
 			homes[key] = append(slices.DeleteFunc(known, func(p int) bool { return p == at.Partition }), at.Partition)

@@ -55,7 +55,7 @@ func TestCheck_OrderPerKeyAndRedrives(t *testing.T) {
 			e(h)
 		}
 		got := Check(h)
-		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || got[0].Rule != c.want) {
+		if (c.want == "" && len(got) > 0) || (c.want != "" && (len(got) != 1 || got[0].Rule != c.want)) {
 			t.Errorf("%s: got %v, want %q", c.name, got, c.want)
 		}
 	}

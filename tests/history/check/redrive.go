@@ -22,14 +22,14 @@ func (c *checker) isOfCopy(j *Job, g *Group) bool {
 		return e.RedrivenTo != ""
 	}
 	return slices.ContainsFunc(c.Redrives, func(r RedriveRequest) bool {
-		if r.Sent > j.Started || r.Group != g.Name && !g.ByOffset {
+		if r.Sent > j.Started || (r.Group != g.Name && !g.ByOffset) {
 			return false
 		}
 		original := func(o *Job) bool {
-			return o.At.Sequence < j.At.Sequence || c.copiesMayMove(j.ID()) && o.At.Partition != j.At.Partition
+			return o.At.Sequence < j.At.Sequence || (c.copiesMayMove(j.ID()) && o.At.Partition != j.At.Partition)
 		}
 		return c.letteredBefore(r.Group, j.ID(), j.At) ||
-			c.undone(j.At.Partition, r.Sent, r.Told) && slices.ContainsFunc(c.deliveries[j.ID()], original)
+			(c.undone(j.At.Partition, r.Sent, r.Told) && slices.ContainsFunc(c.deliveries[j.ID()], original))
 	})
 }
 

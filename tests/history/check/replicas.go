@@ -15,7 +15,7 @@ func (c *checker) checkReplica(r Replica) {
 		if _, hosted := r.Removed[e.At.Partition]; !hosted || has[e.At] || m == nil {
 			continue
 		}
-		if !c.excuse(readLater, c.removal(m, e.At, r.Removed) != noExcuse || c.Compacted && e.RedrivenTo != "") {
+		if !c.excuse(readLater, c.removal(m, e.At, r.Removed) != noExcuse || (c.Compacted && e.RedrivenTo != "")) {
 			c.report(Diverged, "%s lacks %s at %s", r.Node, m, e.At)
 		}
 	}
@@ -37,13 +37,13 @@ func (c *checker) checkReplica(r Replica) {
 func (c *checker) mayBeExtra(e Entry, end uint64) bool {
 	m := c.sent[e.ID()]
 	owner, taken := c.positions.owner[e.At]
-	if m == nil || m.Content != e.Content || !m.publishable() || taken && owner != m.ID() {
+	if m == nil || m.Content != e.Content || !m.publishable() || (taken && owner != m.ID()) {
 		return false
 	}
 	late := e.At.Sequence > max(end, c.Removed[e.At.Partition])
 	if e.RedrivenTo != "" {
 		_, inDoubt := c.redrivesSince(e.RedrivenTo, 0)
-		return c.Compacted || c.removable(m, e.At) || late && inDoubt > 0
+		return c.Compacted || c.removable(m, e.At) || (late && inDoubt > 0)
 	}
-	return c.removable(m, e.At) || late && (!c.published(m) || !c.promisedOnce(m))
+	return c.removable(m, e.At) || (late && (!c.published(m) || !c.promisedOnce(m)))
 }

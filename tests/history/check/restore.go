@@ -68,6 +68,6 @@ func (c *checker) deliveryUndone(j *Job, m *Message) bool {
 			return false
 		}
 		redrivenThen := func(q RedriveRequest) bool { return r.overlaps(q.Sent, q.Told) }
-		return r.overlaps(m.Sent, c.storedBy(m)) || c.ofCopy[j] && slices.ContainsFunc(c.Redrives, redrivenThen)
+		return r.overlaps(m.Sent, c.storedBy(m)) || (c.ofCopy[j] && slices.ContainsFunc(c.Redrives, redrivenThen))
 	})
 }

@@ -69,7 +69,8 @@ func TestFixture_ReportsACrashWithTheLog(t *testing.T) {
 	if err := f.Nodes.Launch(); err == nil {
 		t.Error("a restart hid the crash")
 	}
-	if f.end(); !strings.Contains(r.failures, "ended by itself") || !strings.Contains(r.logs, "event=") {
+	f.end()
+	if !strings.Contains(r.failures, "ended by itself") || !strings.Contains(r.logs, "event=") {
 		t.Errorf("failures: %q\nlogs: %q", r.failures, r.logs)
 	}
 }

@@ -42,7 +42,7 @@ func consumerGroupLife(r *run) {
 	r.askIn(missingGroup, g.request(&consumer{id: "stranger", epoch: 1}))
 	g.inspect()
 	for range 30 {
-		if len(g.members) == 0 || len(g.members) < g.size && r.chance(15) {
+		if len(g.members) == 0 || (len(g.members) < g.size && r.chance(15)) {
 			g.add()
 			continue
 		}

@@ -127,7 +127,7 @@ func (r *run) subscribe(g *group) (protocols []kmsg.JoinGroupRequestProtocol) {
 		subscription.Topics = append(subscription.Topics, t.name)
 	}
 	for _, name := range g.assignors {
-		if r.chance(70) || len(protocols) == 0 && name == g.assignors[len(g.assignors)-1] {
+		if r.chance(70) || (len(protocols) == 0 && name == g.assignors[len(g.assignors)-1]) {
 			p := kmsg.JoinGroupRequestProtocol{Name: name, Metadata: subscription.AppendTo(nil)}
 			protocols = append(protocols, p)
 		}
@@ -248,7 +248,8 @@ func restartWithOtherTopics(r *run) {
 		subscription := kmsg.ConsumerMemberMetadata{Topics: []string{r.topics[i].name}}
 		m.id, m.protocols = "", []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}}
 		m.join = r.send(m.client, situation, since(r, canSkipAssignment, r.joinRequest(g, m)))
-		if r.collectJoin(g, m); i == 0 {
+		r.collectJoin(g, m)
+		if i == 0 {
 			g.members = []*member{m}
 			r.sync(g, m)
 		}
@@ -371,7 +372,7 @@ func leaveGroup(r *run) {
 	everybody := r.chance(15) && !slices.ContainsFunc(g.members, func(m *member) bool { return !m.idle() })
 	for i, m := range g.members {
 		// Kafka never responds to the waiting SyncGroup of a member that leaves.
-		if everybody || m.sync == nil && len(leaving) == 0 && (i > 0 || len(g.members) <= 2) && r.chance(45) {
+		if everybody || (m.sync == nil && len(leaving) == 0 && (i > 0 || len(g.members) <= 2) && r.chance(45)) {
 			leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance})
 			if m.instance != nil && r.chance(40) {
 				leaving[len(leaving)-1].MemberID = "" // as an administrator does

@@ -267,7 +267,7 @@ func (s *suite) noteSent(req kmsg.Request) {
 // excuse reports whether a difference is listed. Between two Kafkas, only those are that the list calls arbitrary.
 func (s *suite) excuse(api, situation string, d difference) bool {
 	p := findKnown(api, situation, d)
-	if p == nil || *bothKafkaFlag && !p.arbitrary {
+	if p == nil || (*bothKafkaFlag && !p.arbitrary) {
 		return false
 	}
 	s.mu.Lock()

@@ -24,7 +24,7 @@ func offsetCommit(r *run) {
 	g := pick(r, r.groups...)
 	req, situation := anyVersion(r, kmsg.NewPtrOffsetCommitRequest()), "without membership"
 	req.Group = g.name
-	if r.chance(pick(r, 10, 85, 85)) && len(g.members)+len(g.former) > 0 || r.chance(8) {
+	if (r.chance(pick(r, 10, 85, 85)) && len(g.members)+len(g.former) > 0) || r.chance(8) {
 		var m *member
 		m, req.Generation, situation = r.speaker(g)
 		req.MemberID, req.InstanceID = m.id, m.instance
@@ -51,7 +51,8 @@ func offsetCommit(r *run) {
 		if req.Version >= memberEpochs && req.Generation >= 0 && r.describe(r.kafka, g).State == "Dead" {
 			situation = missingGroup
 		}
-		if r.askIn(situation, req); req.Generation < 0 && r.describe(r.kafka, g).State == "Dead" {
+		r.askIn(situation, req)
+		if req.Generation < 0 && r.describe(r.kafka, g).State == "Dead" {
 			r.advanceOffsetsLog()
 		}
 		r.settle(g)

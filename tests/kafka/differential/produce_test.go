@@ -137,7 +137,7 @@ func addBatch(req *kmsg.ProduceRequest, to partition, records []byte) {
 func noteStored(resp kmsg.Response, to partition, d *draft, s *stream) {
 	for _, t := range resp.(*kmsg.ProduceResponse).Topics {
 		for _, p := range t.Partitions {
-			named := t.Topic == to.topic.name || t.Topic == "" && t.TopicID == to.topic.id
+			named := t.Topic == to.topic.name || (t.Topic == "" && t.TopicID == to.topic.id)
 			if !named || p.Partition != to.index || p.ErrorCode != 0 || p.BaseOffset < to.topic.ends[to.index] {
 				continue
 			}
@@ -333,7 +333,8 @@ func produceToScratchTopic(r *run) {
 	}
 	o := pick(r, odd...)
 	to = partition{r.scratchTopic(configs[o.situation]), 0}
-	if r.produceOdd(to, o); o.situation == hugeHeader {
+	r.produceOdd(to, o)
+	if o.situation == hugeHeader {
 		req := r.fetchRequest()
 		addFetch(req, to, 0)
 		r.askIn(hugeHeader, req)

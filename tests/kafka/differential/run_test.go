@@ -144,7 +144,7 @@ func (r *run) collect(e *exchange) kmsg.Response {
 // diverges reports whether only one broker may have changed its state. Later differences would be mere consequences.
 func diverges(api string, d difference) bool {
 	outcome := strings.HasSuffix(d.field, "ErrorCode") && (d.kafka == "0" || d.ours == "0")
-	return d.field == "response" || outcome && !matches(`(Describe|List|Find|Metadata|OffsetFor).*|.*Fetch`, api)
+	return d.field == "response" || (outcome && !matches(`(Describe|List|Find|Metadata|OffsetFor).*|.*Fetch`, api))
 }
 
 func (r *run) replay() string {

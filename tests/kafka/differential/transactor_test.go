@@ -50,7 +50,7 @@ func (r *run) refresh(t *transactor) {
 			req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{t.id}}
 			d = r.look(s, req).(*kmsg.DescribeTransactionsResponse).TransactionStates[0]
 			return d.ErrorCode == kerr.TransactionalIDNotFound.Code ||
-				d.ErrorCode == 0 && !strings.HasPrefix(d.State, "Prepare")
+				(d.ErrorCode == 0 && !strings.HasPrefix(d.State, "Prepare"))
 		})
 	}
 	if d.ProducerID != t.producer || d.ProducerEpoch != t.epoch {
@@ -126,7 +126,7 @@ func (r *run) sendBatch(t *transactor, req *kmsg.ProduceRequest) {
 	} else if b.FirstSequence < next {
 		situation = repeatedInTransaction
 	}
-	verified := b.ProducerEpoch > t.epoch || b.ProducerEpoch == t.epoch && !slices.Contains(t.written, to.Partition)
+	verified := b.ProducerEpoch > t.epoch || (b.ProducerEpoch == t.epoch && !slices.Contains(t.written, to.Partition))
 	if verified && b.FirstSequence < next {
 		t.blocked = append(t.blocked, to.Partition)
 	}

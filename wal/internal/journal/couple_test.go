@@ -65,7 +65,8 @@ func TestSlowJournal_AFailedWriteFailsTheBacklog(t *testing.T) {
 		sealOne(t, w, 10)
 	}
 	j.SetSlow(false) // the backlog must still leave
-	if drain(t, d, j); len(w.flushed) != 0 || len(w.failed) != 3 {
+	drain(t, d, j)
+	if len(w.flushed) != 0 || len(w.failed) != 3 {
 		t.Errorf("flushed %v, failed %v", w.flushed, w.failed)
 	}
 }

@@ -139,10 +139,12 @@ func TestJournal_CoupledRoundsAreOneWrite(t *testing.T) {
 			}
 		}
 	}
-	if couple(10, 5000, 10); !slices.Equal(writes, []int{4 * ring.BlockSize}) {
+	couple(10, 5000, 10)
+	if !slices.Equal(writes, []int{4 * ring.BlockSize}) {
 		t.Errorf("three rounds were written as %v bytes", writes)
 	}
-	if couple(10); !slices.Equal(writes, []int{ring.BlockSize}) {
+	couple(10)
+	if !slices.Equal(writes, []int{ring.BlockSize}) {
 		t.Errorf("one round was written as %v bytes", writes)
 	}
 	for range 8 { // over the end of a file, and of the memory
@@ -491,13 +493,15 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 		}
 	}
 	for j.freeBytesForMessages() >= 120<<10/growThresholdDivisor {
-		if j.Step(now); j.grower.maker != nil {
+		j.Step(now)
+		if j.grower.maker != nil {
 			t.Fatal("another file is made though there is room")
 		}
 		w.round(3000, testStreams[2])
 	}
 	j.HoldGrowth(true)
-	if settle(); j.grower.maker != nil || j.fileCount() != 2 {
+	settle()
+	if j.grower.maker != nil || j.fileCount() != 2 {
 		t.Fatal("another file is made though the journal was told not to grow")
 	}
 	j.HoldGrowth(false)

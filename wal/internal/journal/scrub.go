@@ -75,7 +75,8 @@ func (s *Scrub) Verify(b []byte, upTo format.RoundNumber) (int64, error) {
 
 func (s *Scrub) verifyHeader(b []byte) error {
 	want := make([]byte, FileHeaderLen)
-	if s.PutHeader(want); !bytes.Equal(b, want) {
+	s.PutHeader(want)
+	if !bytes.Equal(b, want) {
 		return errHeaderChanged
 	}
 	s.firstRound = s.file.firstRound.Load()

@@ -231,7 +231,8 @@ func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 		s.endWindowAndUnwatch(number - 1)
 		return
 	}
-	if s.countPartitionBytes(r); s.windowFull(r) {
+	s.countPartitionBytes(r)
+	if s.windowFull(r) {
 		s.endWindow(number - 1)
 		s.countPartitionBytes(r)
 	}

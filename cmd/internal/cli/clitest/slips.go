@@ -27,7 +27,7 @@ type Slips struct {
 func (s Slips) Check(t *testing.T) {
 	for _, entry := range slices.Concat(s.Guard.ReadOnly, s.Guard.LastWins, s.Guard.OwnEmpty, s.OwnArguments) {
 		path, flag, hasFlag := strings.Cut(entry, " --")
-		if c, _, _ := s.Root().Find(strings.Fields(path)); cli.Path(c) != path || hasFlag && c.Flag(flag) == nil {
+		if c, _, _ := s.Root().Find(strings.Fields(path)); cli.Path(c) != path || (hasFlag && c.Flag(flag) == nil) {
 			t.Errorf("the exception %q names nothing", entry)
 		}
 	}

@@ -205,7 +205,8 @@ func TestOlderSnapshot_OfAnyRevisionDeletesNothing(t *testing.T) {
 			if i == steps {
 				snapshot = maps.Clone(w.store.records)
 			}
-			if w.step(); i == 5 {
+			w.step()
+			if i == 5 {
 				_ = w.try(func(r *Registry) (Change, error) { return r.ExtendTopic("t", "c", 0, indexed) })
 			}
 		}

@@ -148,7 +148,8 @@ func TestKafka_ReportsWhatDiffersFromTheHome(t *testing.T) {
 		edit(w.groups["a"].kafka)
 		w.settle()
 		problems := w.registry().KafkaProblems()
-		if wantText(t, problems, problem); len(problems) != min(len(problem), 1) {
+		wantText(t, problems, problem)
+		if len(problems) != min(len(problem), 1) {
 			t.Errorf("got %q, want only %q", problems, problem)
 		}
 	}

@@ -125,7 +125,7 @@ func (p *planner) adopt() []step {
 			if t := p.Topics[name]; !found && t.Route != nil {
 				best, found = t.Route.TopicRoute, true
 			}
-			if !found || held.ID == best.ID && held.Epoch > best.Epoch && held.State >= best.State {
+			if !found || (held.ID == best.ID && held.Epoch > best.Epoch && held.State >= best.State) {
 				newest[name] = held
 			}
 		}
@@ -184,7 +184,7 @@ func (p *planner) advanceTombstone(t Tombstone) step {
 	for name := range p.Groups {
 		o, ok := p.offer(name, t.Route)
 		done = done && ok && o.removal && o.refusal == nil
-		announced = announced && (ok && o.removal || !p.up(name))
+		announced = announced && ((ok && o.removal) || !p.up(name))
 	}
 	switch {
 	case done:
@@ -236,7 +236,7 @@ func (p *planner) problems(v *view) (problems []string) {
 	}
 	for _, o := range slices.SortedFunc(maps.Values(v.offers), func(a, b offer) int { return cmp.Compare(a.topic, b.topic) }) {
 		t := p.Topics[o.topic]
-		if o.refusal == nil || !o.removal && t.State() != protocol.RouteActive.String() && !t.Delete {
+		if o.refusal == nil || (!o.removal && t.State() != protocol.RouteActive.String() && !t.Delete) {
 			continue // a refused placement is reported with its topic
 		}
 		text := fmt.Sprintf("topic %q: %v", o.topic, o.refusal)

@@ -15,8 +15,8 @@ func (p *planner) adoptKafka() []step {
 	for _, name := range sortedKeys(p.Groups) {
 		status := &p.views[name].kafka.status
 		held := status.Cluster
-		trusted := held.ID == p.Kafka.ID && p.Kafka.Member(name) != nil ||
-			(held.ID == p.Kafka.ID || p.Kafka.ID == 0) && status.Self == name
+		trusted := (held.ID == p.Kafka.ID && p.Kafka.Member(name) != nil) ||
+			((held.ID == p.Kafka.ID || p.Kafka.ID == 0) && status.Self == name)
 		if trusted && held.Version > p.Kafka.Version && held.Validate() == nil {
 			return []step{step{change: putKafka(held)}.logs(slog.LevelWarn, logevent.ControlKafkaAdopted,
 				"Kafka cluster adopted from the brokers", "group", name, "version", held.Version)}
@@ -73,7 +73,7 @@ func (p *planner) secondariesHave(r *Route) bool {
 	for _, m := range p.Kafka.Secondaries() {
 		held, holds := p.heldBy(m.Group, r)
 		o, offered := p.offer(m.Group, r)
-		if holds && held.Partitions() < r.Partitions() || !holds && (!offered || o.refusal == nil) {
+		if (holds && held.Partitions() < r.Partitions()) || (!holds && (!offered || o.refusal == nil)) {
 			return false
 		}
 	}

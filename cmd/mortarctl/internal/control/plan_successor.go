@@ -24,7 +24,7 @@ func (p *planner) adoptSuccessors() (steps []step) {
 				continue
 			}
 			best, found := successors[name]
-			if (!found || best.ID == held.ID && best.Epoch < held.Epoch) && p.obstacle(registered, &held) == "" {
+			if (!found || (best.ID == held.ID && best.Epoch < held.Epoch)) && p.obstacle(registered, &held) == "" {
 				successors[name] = held
 			}
 		}

@@ -132,7 +132,7 @@ func (p *planner) readdress(r *Route, growing string) (next *Route, first string
 	first = growing
 	for i, s := range r.Shares {
 		g := p.Groups[s.Group]
-		if !p.up(s.Group) || s.ClusterID == g.ClusterID && slices.Equal(s.Addrs, g.Addrs) {
+		if !p.up(s.Group) || (s.ClusterID == g.ClusterID && slices.Equal(s.Addrs, g.Addrs)) {
 			continue
 		}
 		if s.ClusterID != g.ClusterID && r.State == protocol.RouteActive {

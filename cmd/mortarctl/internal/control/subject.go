@@ -19,7 +19,7 @@ func AboutTopic(name string) Subject {
 		unrelated := func(problem string) bool { return !strings.HasPrefix(problem, fmt.Sprintf("topic %q", name)) }
 		return r.narrow([]string{name}, func(g *Group) {
 			g.Kafka, g.Lagging = KafkaHealth{}, nil
-			if !anyGroup && !slices.Contains(needed, g.Name) || g.Health != Down {
+			if (!anyGroup && !slices.Contains(needed, g.Name)) || g.Health != Down {
 				g.Problems = slices.DeleteFunc(slices.Clone(g.Problems), unrelated)
 			}
 		})

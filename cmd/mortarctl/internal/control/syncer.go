@@ -139,7 +139,7 @@ func (s *syncer) refresh(ctx context.Context, g Group) error {
 func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 	for _, name := range sortedKeys(r.Topics) {
 		t := r.Topics[name]
-		if t.Route == nil || t.Growing != "" && t.Growing != v.group.Name {
+		if t.Route == nil || (t.Growing != "" && t.Growing != v.group.Name) {
 			continue
 		}
 		var err error

@@ -38,7 +38,7 @@ func (k *kafkaView) configure(ctx context.Context, b Broker, r *Registry, g *Gro
 	joins := m != nil && m.ClusterID == kafkahome.ID(g.ClusterID)
 	leaves := m == nil && k.status.Self != "" && held.ID == r.Kafka.ID
 	newer := held.ID == r.Kafka.ID && held.Version > r.Kafka.Version // the planner adopts those
-	if k.refusal != "" || !joins && !leaves || newer || held.Equal(&r.Kafka) {
+	if k.refusal != "" || (!joins && !leaves) || newer || held.Equal(&r.Kafka) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -74,7 +74,7 @@ func (k *kafkaView) awaitsRoutes(
 func (k *kafkaView) holdsBack(r *Registry, t *Topic, held *protocol.TopicRoute, group string) bool {
 	route := &t.Route.TopicRoute
 	// After etcd was emptied, only the group itself may know that it is the home.
-	served := r.Kafka.Serves(route) || k.status.Self == group && k.status.Cluster.Serves(route)
+	served := r.Kafka.Serves(route) || (k.status.Self == group && k.status.Cluster.Serves(route))
 	return served && route.Shares[0].Group == group && held.ID == route.ID && held.State == protocol.RouteActive &&
 		route.Partitions() > max(held.Partitions(), t.SecondariesHave)
 }

@@ -349,7 +349,7 @@ func (w *world) want(name, want string, except ...string) {
 	for _, s := range topic.Shares() {
 		got += fmt.Sprintf(" %s:%d", s.Group, s.Partitions)
 	}
-	if got != want || strings.HasPrefix(want, "active") && !topic.Announced {
+	if got != want || (strings.HasPrefix(want, "active") && !topic.Announced) {
 		w.t.Fatalf("topic %s is %q, want %q: %+v", name, got, want, topic)
 	}
 	for group := range r.Groups {

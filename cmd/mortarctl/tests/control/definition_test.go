@@ -191,7 +191,8 @@ func TestDefinition_ClientsNeedNoController(t *testing.T) {
 	r.Publish(3, 0, 1)
 	declared, joined, early := r.Tally(), r.Tally(), r.Tally()
 	created, err := r.Client.DeclareGroup(r.Ctx, topic, "declared", client.GroupOptions{Start: protocol.StartLatest})
-	if r.OK(err); !created {
+	r.OK(err)
+	if !created {
 		t.Error("the group was not reported as created")
 	}
 	r.Consume("joined", client.ConsumerOptions{Start: protocol.StartLatest}, joined.Handle)

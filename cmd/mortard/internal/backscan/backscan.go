@@ -147,7 +147,7 @@ func (s *Scanner[T]) refill(ctx context.Context) error {
 	var chunks []client.PartitionRange
 	divisible := false
 	for _, l := range s.lanes {
-		if l.starved() || l.taken && !l.exhausted() && uint64(len(l.buffered)) <= l.chunk/growth {
+		if l.starved() || (l.taken && !l.exhausted() && uint64(len(l.buffered)) <= l.chunk/growth) {
 			r := l.unread
 			l.chunk = min(l.chunk, r.Last-r.Start+1)
 			r.Start = r.Last + 1 - l.chunk
@@ -216,7 +216,7 @@ func (h *newestFirst[T]) Push(x any)   { *h = append(*h, x.(*lane[T])) }
 
 func (h newestFirst[T]) Less(i, j int) bool {
 	order := h[i].buffered[0].StoredAt.Compare(h[j].buffered[0].StoredAt)
-	return order > 0 || order == 0 && h[i].unread.Partition < h[j].unread.Partition
+	return order > 0 || (order == 0 && h[i].unread.Partition < h[j].unread.Partition)
 }
 
 func (h *newestFirst[T]) Pop() any {

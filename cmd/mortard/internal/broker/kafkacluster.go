@@ -16,7 +16,7 @@ type kafkaCluster struct{ transport *peer.Transport }
 // Peers implements kafka.Cluster. A node of the first release reports no health, and counts as current if connected.
 func (k kafkaCluster) Peers() (peers []kafka.Peer) {
 	for _, n := range k.transport.Neighbors() {
-		current := n.Legacy || n.Status != nil && n.Status.Healthy
+		current := n.Legacy || (n.Status != nil && n.Status.Healthy)
 		peers = append(peers, kafka.Peer{ID: int(n.ID) - 1, Connected: n.Connected, Current: current})
 	}
 	return peers

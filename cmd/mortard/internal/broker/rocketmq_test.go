@@ -51,7 +51,8 @@ func TestRun_RocketMQListenerNeedsLevel3(t *testing.T) {
 
 	setAutoRocketMQAddr(t, "127.0.0.1:0")
 	d := startDaemon(t, dir, "--listen-rocketmq", config.Auto)
-	if d.end(t); d.ready.RocketMQ != "" || !strings.Contains(d.stderr.String(), "rocketmq.level_too_low") {
+	d.end(t)
+	if d.ready.RocketMQ != "" || !strings.Contains(d.stderr.String(), "rocketmq.level_too_low") {
 		t.Errorf("the RocketMQ address is %q, and the log says %s", d.ready.RocketMQ, d.stderr.String())
 	}
 
@@ -72,7 +73,8 @@ func TestRun_RocketMQListenerNeedsLevel3(t *testing.T) {
 	must(err)
 	defer c.Close()
 	_, err = c.Finalize(t.Context())
-	if must(err); heartbeat().Code != pb.Code_OK {
+	must(err)
+	if heartbeat().Code != pb.Code_OK {
 		t.Errorf("at level 3 the status is %v", heartbeat())
 	}
 }

@@ -15,7 +15,7 @@ func TestValidate_AuthFile(t *testing.T) {
 		c := Default()
 		c.ListenClient, c.AuthFile = "0.0.0.0:7188", path
 		err := c.Validate()
-		if (err == nil) != (want == "") || err != nil && !(strings.HasPrefix(err.Error(), "auth_file: ") && strings.Contains(err.Error(), want)) {
+		if (err == nil) != (want == "") || (err != nil && !(strings.HasPrefix(err.Error(), "auth_file: ") && strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: got %v, want %q", path, err, want)
 		}
 	}

@@ -32,7 +32,7 @@ func TestCheckKafka(t *testing.T) {
 	} {
 		c := Default()
 		c.ListenKafka, c.KafkaAddr, c.Peers = tc.listen, tc.addr, tc.peers
-		if errs := c.checkKafka(); tc.want == "" && len(errs) > 0 || tc.want != "" && (len(errs) != 1 || !strings.Contains(errs[0].Error(), tc.want)) {
+		if errs := c.checkKafka(); (tc.want == "" && len(errs) > 0) || (tc.want != "" && (len(errs) != 1 || !strings.Contains(errs[0].Error(), tc.want))) {
 			t.Errorf("%+v: %v", tc, errs)
 		}
 	}

@@ -12,7 +12,7 @@ func TestRack_IsShortPrintableText(t *testing.T) {
 	} {
 		c := Default()
 		c.ListenClient, c.Rack = "127.0.0.1:7188", rack
-		if err := c.Validate(); (err == nil) != valid || err != nil && !strings.HasPrefix(err.Error(), "rack ") {
+		if err := c.Validate(); (err == nil) != valid || (err != nil && !strings.HasPrefix(err.Error(), "rack ")) {
 			t.Errorf("%q: %v", rack, err)
 		}
 	}

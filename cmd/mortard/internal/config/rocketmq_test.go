@@ -23,7 +23,7 @@ func TestCheckRocketMQ(t *testing.T) {
 		c := Default()
 		c.ListenRocketMQ, c.ListenKafka, c.Peers = tc.listen, AutoKafkaAddr, make([]Peer, tc.nodes)
 		errs := c.checkRocketMQ()
-		if len(errs) != min(len(tc.want), 1) || len(errs) == 1 && !strings.Contains(errs[0].Error(), tc.want) {
+		if len(errs) != min(len(tc.want), 1) || (len(errs) == 1 && !strings.Contains(errs[0].Error(), tc.want)) {
 			t.Errorf("%+v: %v", tc, errs)
 		}
 	}

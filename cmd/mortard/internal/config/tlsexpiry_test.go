@@ -52,7 +52,7 @@ func TestValidityCheck_WarnsAboutEveryCertificateInUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		v := server.Validity(now.Add(test.after))
-		if got := strings.Join(v.Warnings, "; "); !strings.HasPrefix(got, test.want) || test.want == "" && got != "" {
+		if got := strings.Join(v.Warnings, "; "); !strings.HasPrefix(got, test.want) || (test.want == "" && got != "") {
 			t.Errorf("%s: warnings %q, want %q", name, got, test.want)
 		}
 		if want := now.Add(test.expires); v.Expires.Unix() != want.Unix() {

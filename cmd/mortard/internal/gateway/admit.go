@@ -17,7 +17,8 @@ func (a *Account) Admit(messages []*client.Message, cost func(*client.Message) i
 	}
 	a.Unhold(held - n)
 	Release(messages[n:])
-	if clear(messages[n:]); n > 0 {
+	clear(messages[n:])
+	if n > 0 {
 		err = nil
 	}
 	return messages[:n], reserved, err

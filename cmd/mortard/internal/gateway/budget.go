@@ -101,7 +101,8 @@ func (b *Budget) Wait(ctx context.Context, user string, n int) error {
 func (b *Budget) Add(user string, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.add(user, n); n < 0 {
+	b.add(user, n)
+	if n < 0 {
 		b.grant()
 	}
 }

@@ -137,7 +137,8 @@ func TestExtend_CountsFromNow(t *testing.T) {
 		simulate(t, func(l *listener) {
 			receipts := l.get("g").Value
 			handle := receipts.Issue(new(delivery), lease, "")
-			if time.Sleep(lease / 2); !receipts.Extend(handle, d) {
+			time.Sleep(lease / 2)
+			if !receipts.Extend(handle, d) {
 				l.Fatal("the extension was refused")
 			}
 			l.after(d-1, 1, 1, 0)
@@ -166,7 +167,8 @@ func TestFailover_VoidsReceiptsWithoutFailingThem(t *testing.T) {
 	simulate(t, func(l *listener) {
 		receipts, m := l.get("g").Value, new(delivery)
 		handle := receipts.Issue(m, lease, "")
-		if m.ended.Store(true); receipts.Extend(handle, 2*lease) {
+		m.ended.Store(true)
+		if receipts.Extend(handle, 2*lease) {
 			l.Error("a delivery of the former leader was extended")
 		}
 		l.after(lease, 1, 0, 0)
@@ -195,10 +197,12 @@ func TestFailover_OpeningOutlivesTheCall(t *testing.T) {
 func TestRelease_ReplacesOnlyABrokenSession(t *testing.T) {
 	simulate(t, func(l *listener) {
 		s := l.get("g")
-		if s.Release(client.ErrBackpressure); l.get("g") != s {
+		s.Release(client.ErrBackpressure)
+		if l.get("g") != s {
 			l.Error("backpressure ended the session")
 		}
-		if s.Release(client.ErrUnknownTopic); l.get("g") == s || !errors.Is(<-l.finished, client.ErrUnknownTopic) {
+		s.Release(client.ErrUnknownTopic)
+		if l.get("g") == s || !errors.Is(<-l.finished, client.ErrUnknownTopic) {
 			l.Error("the session of a deleted topic was kept")
 		}
 		l.after(0, 1, 0, 0)
@@ -222,7 +226,8 @@ func TestShutdown_UsesNoAttempt(t *testing.T) {
 	simulate(t, func(l *listener) {
 		receipts := l.get("g").Value
 		receipts.Issue(new(delivery), lease, "")
-		if l.gateway.Close(); len(l.finished) != 1 {
+		l.gateway.Close()
+		if len(l.finished) != 1 {
 			l.Error("Close did not wait for the session")
 		}
 		receipts.Issue(new(delivery), lease, "") // by a call that was in progress

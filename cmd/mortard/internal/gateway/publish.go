@@ -37,7 +37,7 @@ func Publish(ctx context.Context, p *client.Producer, user string, records []cli
 		send(ctx, p, user, records, todo, outcomes)
 		todo = slices.DeleteFunc(todo, func(i int) bool { return outcomes[i].Err == nil })
 		if !errors.Is(Failure(outcomes), client.ErrNotStored) ||
-			len(todo) == len(records) && time.Now().After(giveUp) {
+			(len(todo) == len(records) && time.Now().After(giveUp)) {
 			return outcomes
 		}
 		select {

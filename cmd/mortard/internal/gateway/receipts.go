@@ -100,7 +100,8 @@ func (t *Receipts[M]) takeLocked(handle string) (none M) {
 		return none
 	}
 	r.expiry.Stop()
-	if delete(t.byHandle, handle); len(t.byHandle) == 0 {
+	delete(t.byHandle, handle)
+	if len(t.byHandle) == 0 {
 		t.byHandle = map[string]*receipt[M]{} // a map never shrinks
 	}
 	t.account.Unhold(1)

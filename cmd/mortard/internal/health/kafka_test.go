@@ -16,7 +16,7 @@ func TestHealth_WarnsOfLongKafkaTransactionsAndOfTheirLimit(t *testing.T) {
 		"cluster finalize":     {Ranges: 75, MaxRanges: 100},
 		"new ones are refused": {Ranges: 100, MaxRanges: 100},
 	} {
-		if got := strings.Join(KafkaTransactions(s), "; "); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(KafkaTransactions(s), "; "); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%+v: got %q, want %q", s, got, want)
 		}
 	}

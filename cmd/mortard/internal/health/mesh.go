@@ -110,7 +110,7 @@ func (m *Mesh) ClusterReady() (ok bool, remarks []string) {
 // reached it waits, which holds a rollout, and a node that has lost it stays in service.
 func (m *Mesh) Joined() bool {
 	return !slices.ContainsFunc(m.peers, func(p peer.Neighbor) bool {
-		return !p.Connected && (m.has(p.ID, linkUp) || m.has(p.ID, linkUnknown) && !p.Seen)
+		return !p.Connected && (m.has(p.ID, linkUp) || (m.has(p.ID, linkUnknown) && !p.Seen))
 	})
 }
 

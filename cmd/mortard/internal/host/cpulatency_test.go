@@ -26,7 +26,7 @@ func TestLatencyKeeper_AsksWhileTheBrokerIsBusyOnly(t *testing.T) {
 		last = &latencyRequest{open: &open}
 		return last, nil
 	}
-	if err := k.hold(); err != nil || open != 1 || !bytes.Equal(last.Bytes(), []byte{7, 0, 0, 0}) && !bytes.Equal(last.Bytes(), []byte{0, 0, 0, 7}) {
+	if err := k.hold(); err != nil || open != 1 || (!bytes.Equal(last.Bytes(), []byte{7, 0, 0, 0}) && !bytes.Equal(last.Bytes(), []byte{0, 0, 0, 7})) {
 		t.Fatalf("asked for % x, %d times: %v", last.Bytes(), open, err)
 	}
 	switches := int64(0)

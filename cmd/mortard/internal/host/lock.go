@@ -92,7 +92,7 @@ func (l *DirLock) CheckPresent() error {
 	if err != nil {
 		return nil //nolint:nilerr // it says nothing about the directory
 	}
-	if there, err := os.Stat(l.path); err == nil && os.SameFile(ours, there) || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if there, err := os.Stat(l.path); (err == nil && os.SameFile(ours, there)) || (err != nil && !errors.Is(err, fs.ErrNotExist)) {
 		return nil
 	}
 	return fmt.Errorf("data_dir: %s was removed or moved away while in use: the broker has exited, and messages published since then are lost; "+

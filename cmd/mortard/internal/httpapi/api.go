@@ -187,7 +187,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, refusal)
 		return
 	}
-	if a.relay.serve(w, r, who) || a.changesKafkaGroup(r) && a.relay.serveChange(w, r, who) {
+	if a.relay.serve(w, r, who) || (a.changesKafkaGroup(r) && a.relay.serveChange(w, r, who)) {
 		return
 	}
 	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))

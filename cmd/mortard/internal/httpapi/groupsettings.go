@@ -31,7 +31,7 @@ func readSettings(text json.RawMessage) (requestedSettings, error) {
 	}
 	before, hasDelays := len(fields), fields["retry_delays_ms"] != nil
 	if start, ok := fields["start"]; ok {
-		if json.Unmarshal(start, &s.start) != nil || s.start != "" && s.start != "earliest" && s.start != "latest" {
+		if json.Unmarshal(start, &s.start) != nil || (s.start != "" && s.start != "earliest" && s.start != "latest") {
 			return s, invalid("start is %.32s: use earliest or latest", start)
 		}
 		delete(fields, "start")
@@ -39,11 +39,11 @@ func readSettings(text json.RawMessage) (requestedSettings, error) {
 	ordered, broadcast := string(fields["ordered"]) == "true", string(fields["broadcast"]) == "true"
 	ordered = ordered && string(fields["shared"]) != "true" // order per key leaves attempts and retries as they are
 	attempts := string(fields["max_attempts"])
-	implied := attempts == "0" && ordered || attempts == "1" && broadcast
+	implied := (attempts == "0" && ordered) || (attempts == "1" && broadcast)
 	if implied {
 		fields["max_attempts"] = json.RawMessage("null")
 	}
-	if err := mergeRetry(fields, ordered); err != nil || len(fields) == before && !implied && !hasDelays {
+	if err := mergeRetry(fields, ordered); err != nil || (len(fields) == before && !implied && !hasDelays) {
 		return s, err
 	}
 	var err error

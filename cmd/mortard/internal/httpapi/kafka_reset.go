@@ -47,7 +47,7 @@ func (a *API) resetKafkaGroup(ctx context.Context, in *kafkaResetInput) (out kaf
 		return out, err
 	}
 	_, offsets, err := a.kafkaOffsets(ctx, &in.KafkaOffsetsPath)
-	if err != nil || offsets == nil && !in.Body.Create {
+	if err != nil || (offsets == nil && !in.Body.Create) {
 		return out, cmp.Or(err, noKafkaOffsets(&in.KafkaOffsetsPath))
 	}
 	topic, err := a.getTopic(ctx, &in.TopicPath)

@@ -138,7 +138,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 			if f.Sequence != 0 && l.Sequence > f.Sequence {
 				return dlq.Stop
 			}
-			spent := out.Scanned == maxScanned || out.Scanned > 0 && time.Now().After(deadline)
+			spent := out.Scanned == maxScanned || (out.Scanned > 0 && time.Now().After(deadline))
 			if spent || size >= maxPageBytes || len(out.Letters) == in.Limit {
 				out.Next, out.NextGroup = l.Sequence, s.ReplicaGroup
 				return dlq.Stop

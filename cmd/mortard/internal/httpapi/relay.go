@@ -157,7 +157,7 @@ func (y *relay) resolve(asked string) (int, *huma.ErrorModel) {
 		return y.Leader(), nil
 	}
 	id, err := strconv.ParseUint(asked, 10, 16)
-	if _, known := y.nodes()[int(id)]; err != nil || !known && int(id) != y.Self {
+	if _, known := y.nodes()[int(id)]; err != nil || (!known && int(id) != y.Self) {
 		return 0, problem(http.StatusUnprocessableEntity,
 			"node is %.32q: use leader, or an id from %s/cluster", asked, Prefix)
 	}
@@ -258,7 +258,7 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	}
 	method := cmp.Or(request.Method, http.MethodGet)
 	r, err := http.NewRequestWithContext(ctx, method, request.URI, bytes.NewReader(request.Body))
-	if err != nil || method != http.MethodGet && !a.changesKafkaGroup(r) {
+	if err != nil || (method != http.MethodGet && !a.changesKafkaGroup(r)) {
 		return nil, false
 	}
 	r.Header.Set("Content-Type", request.ContentType)

@@ -68,7 +68,7 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by orde
 	}
 	who := callerOf(ctx)
 	all = slices.DeleteFunc(all, func(e entry) bool {
-		return !strings.Contains(e.topic, p.Contains) && !strings.Contains(e.group, p.Contains) || !who.sees(e.topic, e.group)
+		return (!strings.Contains(e.topic, p.Contains) && !strings.Contains(e.group, p.Contains)) || !who.sees(e.topic, e.group)
 	})
 	if err := by.sortEntries(ctx, a.monitor, all, out); err != nil {
 		return out, err

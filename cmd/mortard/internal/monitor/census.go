@@ -60,7 +60,7 @@ type Census struct {
 func (c *Census) Has(name Name) bool {
 	_, topic := c.Topics[name.Topic]
 	_, group := c.Groups[name]
-	return topic && name.Group == "" || group
+	return (topic && name.Group == "") || group
 }
 
 // lifetime is how long requests share c.

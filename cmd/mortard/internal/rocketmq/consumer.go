@@ -80,7 +80,7 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 		brief, cancel := context.WithTimeout(ctx, limit)
 		_, err := sub.settingsFor(brief, c, tags)
 		cancel()
-		if err == nil || known && errors.Is(err, client.ErrBackpressure) {
+		if err == nil || (known && errors.Is(err, client.ErrBackpressure)) {
 			break // the lookup needs a connection, and a full client port must not stop a member
 		}
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {

@@ -74,7 +74,7 @@ func (g *gate) authenticate(c *conn, token string) (*access.Session, error) {
 	session, err := g.access.LoginInTurn([]byte(token), c.origin())
 	if err != nil {
 		// An outage of the issuer must not cost a consumer its connection.
-		if !c.authenticated || !errors.Is(err, access.ErrExpired) && !errors.Is(err, access.ErrKeysPending) {
+		if !c.authenticated || (!errors.Is(err, access.ErrExpired) && !errors.Is(err, access.ErrKeysPending)) {
 			c.wrongTokens++
 		}
 		g.counters.authFailures.Add(1)

@@ -29,7 +29,8 @@ func TestReadAhead_LastsOnlyWhileAWorkerDrainsABacklog(t *testing.T) {
 			if got := window.Load(); got != c.want {
 				t.Errorf("%s: the window is %d, want %d", c.name, got, c.want)
 			}
-			if time.Sleep(streakGap + 1); window.Load() != 0 {
+			time.Sleep(streakGap + 1)
+			if window.Load() != 0 {
 				t.Errorf("%s: the window outlasts the fetches", c.name)
 			}
 		})

@@ -107,7 +107,7 @@ func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any)
 			if r.err == nil && !r.noMajority {
 				return take(&r)
 			}
-			if r.err == nil || r.noMajority && errors.Is(r.err, ErrNotFound) { // another node may have it
+			if r.err == nil || (r.noMajority && errors.Is(r.err, ErrNotFound)) { // another node may have it
 				fallback = &r
 				next()
 				continue

@@ -48,7 +48,8 @@ func (c Client) Diagnostics(ctx context.Context, seconds int) ([]*NodeFiles, err
 		nodes = append(nodes, &n.NodeFiles)
 		wg.Go(func() { n.collect(ctx, seconds) })
 	}
-	if wg.Wait(); ctx.Err() != nil {
+	wg.Wait()
+	if ctx.Err() != nil {
 		return nil, invocation.ErrInterrupted
 	}
 	return nodes, nil
@@ -63,7 +64,8 @@ type nodeCollector struct {
 
 // collect leaves out pprof/cmdline and the goroutine dump with arguments, because both may contain secrets.
 func (n *nodeCollector) collect(ctx context.Context, seconds int) {
-	if n.fetch(ctx, 0, map[string]string{"health.json": "/healthz"}); len(n.Errors) > 0 {
+	n.fetch(ctx, 0, map[string]string{"health.json": "/healthz"})
+	if len(n.Errors) > 0 {
 		return
 	}
 	n.fetch(ctx, 0, map[string]string{

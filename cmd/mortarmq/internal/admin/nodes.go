@@ -67,7 +67,8 @@ func (c Client) Nodes(ctx context.Context) ([]*NodeReport, error) {
 	for i, host := range hosts {
 		wg.Go(func() { reports[i] = askNode(asking, web, host) })
 	}
-	if wg.Wait(); ctx.Err() != nil {
+	wg.Wait()
+	if ctx.Err() != nil {
 		return nil, invocation.ErrInterrupted
 	}
 	return reports, nil

@@ -143,7 +143,7 @@ func (c Client) widen(ctx context.Context, s *Report, query url.Values) (*Report
 	}
 	s.Topics = whole.Topics
 	s.Groups = append(slices.DeleteFunc(s.Groups, func(g Group) bool { return replaces(g.Topic) }), whole.Groups...)
-	if query.Has("topic") && len(s.Topics) == 0 || !query.Has("topic") && len(s.Groups)+len(s.KafkaGroups) == 0 {
+	if (query.Has("topic") && len(s.Topics) == 0) || (!query.Has("topic") && len(s.Groups)+len(s.KafkaGroups) == 0) {
 		return nil, cmp.Or(Incomplete(s.Unreachable), exit.Refusedf("%w", ErrNotFound))
 	}
 	return s, nil

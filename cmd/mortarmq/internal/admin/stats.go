@@ -117,7 +117,7 @@ func (c Client) askLeader(ctx context.Context, query url.Values) (*Report, error
 		s, err := c.leaderStats(one, query)
 		late := one.Err() != nil
 		cancel()
-		if exit.Code(err) != exit.Unreachable || !late && !errors.Is(err, errNotLeader) {
+		if exit.Code(err) != exit.Unreachable || (!late && !errors.Is(err, errNotLeader)) {
 			return s, err
 		}
 		if why == nil || errors.Is(err, errNotLeader) {

@@ -30,7 +30,7 @@ func TestLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 		f, err := Load(path)
-		if problem == "" && (err != nil || f.Find(f.Current).Server != "one") || problem != "" && (err == nil || !strings.Contains(err.Error(), problem)) {
+		if (problem == "" && (err != nil || f.Find(f.Current).Server != "one")) || (problem != "" && (err == nil || !strings.Contains(err.Error(), problem))) {
 			t.Errorf("%q: %+v, %v; want %q", text, f, err, problem)
 		}
 	}

@@ -51,7 +51,7 @@ func judgeUring(root fs.FS, probe error) Finding {
 	_, unknown := fmt.Sscanf(release, "%d.%d", &major, &minor)
 	f := Finding{Check: "io_uring", Status: Warning, Detail: fmt.Sprintf("unavailable (%v); the broker uses slower system calls", probe)}
 	switch {
-	case unknown == nil && (major < 5 || major == 5 && minor < 13):
+	case unknown == nil && (major < 5 || (major == 5 && minor < 13)):
 		f.Detail, f.Remedy = "Linux "+release+" is too old; the broker uses slower system calls", "Upgrade to Linux 5.13 or later, preferably 6.1."
 	case probe == nil:
 		f.Status, f.Detail = OK, "available on Linux "+release

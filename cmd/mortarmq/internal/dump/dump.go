@@ -231,7 +231,7 @@ func (d *dumper) finding(f wal.Finding) error {
 
 func (d *dumper) damage(f *wal.Damage) error {
 	// A stamp is empty if the disk was full.
-	if d.walked && errors.Is(f.Err, wal.ErrUnknownFormat) || volume.IsStamp(filepath.Base(d.path)) {
+	if (d.walked && errors.Is(f.Err, wal.ErrUnknownFormat)) || volume.IsStamp(filepath.Base(d.path)) {
 		d.unrelated = true
 		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
 	}

@@ -47,7 +47,7 @@ func (inv *Invocation) listedAdminHosts() ([]string, error) {
 // AdminGuessed reports whether the admin addresses are derived from --server. That includes --server on the command
 // line without --admin: MORTAR_ADMIN then belongs to the broker in MORTAR_SERVER, which is another one.
 func (inv *Invocation) AdminGuessed() bool {
-	return inv.Admin == "" || inv.Given("server") && !inv.Given("admin") && !inv.context.hasAdmin
+	return inv.Admin == "" || (inv.Given("server") && !inv.Given("admin") && !inv.context.hasAdmin)
 }
 
 // adminOfServers returns each server's default admin address: its client port plus 2. For a local server the host is

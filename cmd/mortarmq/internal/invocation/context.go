@@ -79,7 +79,7 @@ func (inv *Invocation) applyContext() error {
 		inv.tokenFile, inv.context.tokenFrom = contexts.Resolve(path, c.TokenFile), c
 		inv.context.sharingToken = f.SharingToken(c)
 	}
-	inv.tls.on = inv.tls.on || c.TLS && !inv.flags.Changed("tls")
+	inv.tls.on = inv.tls.on || (c.TLS && !inv.flags.Changed("tls"))
 	if !given("tls-ca", EnvTLSCA) {
 		inv.tls.ca = contexts.Resolve(path, c.TLSCA)
 	}

@@ -53,7 +53,7 @@ func TLSAdvice(err error) string {
 
 // open reads the files. It returns nil if TLS is off.
 func (t *tlsFlags) open(log *slog.Logger) (*credfile.ClientTLS, error) {
-	if t.off() || !t.on && t.ca == "" && t.cert == "" && t.key == "" {
+	if t.off() || (!t.on && t.ca == "" && t.cert == "" && t.key == "") {
 		return nil, nil
 	}
 	files, err := credfile.OpenClientTLS(

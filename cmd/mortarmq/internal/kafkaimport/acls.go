@@ -59,7 +59,7 @@ func (a acl) prefix() (text string, open bool) {
 func (a acl) covers(b acl) bool {
 	outer, outerOpen := a.prefix()
 	inner, innerOpen := b.prefix()
-	return outerOpen && strings.HasPrefix(inner, outer) || !innerOpen && inner == outer
+	return (outerOpen && strings.HasPrefix(inner, outer)) || (!innerOpen && inner == outer)
 }
 
 // overlaps reports whether some name matches both rules. Prefixes are either nested or disjoint.

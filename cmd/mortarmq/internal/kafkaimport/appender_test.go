@@ -29,7 +29,7 @@ type modelLog struct {
 }
 
 func (l *modelLog) takes(b rawBatch) bool {
-	return b.count() <= l.maxCount && b.intact() && (b.storable() || l.sparse && b.last()-b.first() < batch.MaxCount)
+	return b.count() <= l.maxCount && b.intact() && (b.storable() || (l.sparse && b.last()-b.first() < batch.MaxCount))
 }
 
 func (l *modelLog) produce(_ context.Context, entries []entry) ([]kmsg.ProduceResponseTopicPartition, error) {

@@ -48,7 +48,7 @@ type pendingKeys struct {
 }
 
 func (k *pendingKeys) see(m *message, extra bool) {
-	if k.overflow || m.key == nil || !extra && len(k.offsets) == 0 {
+	if k.overflow || m.key == nil || (!extra && len(k.offsets) == 0) {
 		return
 	}
 	sum := sha256.Sum256(m.key)
@@ -98,7 +98,7 @@ func (c *comparison) walk(ctx context.Context, pending *pendingKeys) error {
 	b, err := ours.next(ctx)
 	for err == nil && (a != nil || b != nil) {
 		switch {
-		case b == nil || a != nil && a.offset < b.offset:
+		case b == nil || (a != nil && a.offset < b.offset):
 			c.compared()
 			if !ours.removed(a.offset) {
 				c.report(a.offset, missingMessage, "only Kafka has this message")

@@ -64,7 +64,7 @@ func (s shape) runLength(list []message) int {
 	for ; n < len(list); n++ {
 		delta := list[n].offset - list[0].offset
 		size += list[n].size()
-		if size > maxEncodedBytes || delta >= s.offsets || delta != int64(n) && !s.sparse {
+		if size > maxEncodedBytes || delta >= s.offsets || (delta != int64(n) && !s.sparse) {
 			break
 		}
 	}

@@ -179,7 +179,7 @@ func (f *fetched) addCommitted(data []byte, aborted []abortedTransaction) error 
 		}
 		b := rawBatch(data[:size])
 		data = data[size:]
-		if size <= magicAt || !b.legacy() && !b.intact() {
+		if size <= magicAt || (!b.legacy() && !b.intact()) {
 			return errors.New("its length or checksum is wrong")
 		}
 		for len(aborted) > 0 && aborted[0].FirstOffset <= b.last() {

@@ -111,7 +111,7 @@ func (c *converter) convert() {
 	var rest []acl
 	for _, a := range c.rules {
 		switch {
-		case a.deny || a.resource == onCluster && a.operation == kmsg.ACLOperationIdempotentWrite: // needs no grant
+		case a.deny || (a.resource == onCluster && a.operation == kmsg.ACLOperationIdempotentWrite): // needs no grant
 		case a.host != everyHost:
 			c.note("left out", a, "grants cannot depend on the client's address")
 		case !validPattern(a):
@@ -171,7 +171,7 @@ func (c *converter) convertAdmin(a acl) {
 	}
 	c.grant(a, "admin", &c.user.Admin, func(d acl) bool {
 		clusterWide := d.resource == onCluster || d.is(onTopic, opRead) // a backup reads every topic
-		return d.is(onTopic, adminOperations...) || a.pattern() == "*" && clusterWide
+		return d.is(onTopic, adminOperations...) || (a.pattern() == "*" && clusterWide)
 	})
 }
 

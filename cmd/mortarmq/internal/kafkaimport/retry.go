@@ -24,7 +24,7 @@ const (
 // isPermanent reports whether repeating the request cannot help. Errors of this package say so with an exit code.
 func isPermanent(err error) bool {
 	refusal, fromBroker := errors.AsType[*kerr.Error](err)
-	return exit.HasCode(err) || fromBroker && !refusal.Retriable
+	return exit.HasCode(err) || (fromBroker && !refusal.Retriable)
 }
 
 // isRefusal is isPermanent, except for work that has given up on an outage.

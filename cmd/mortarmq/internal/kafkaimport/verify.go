@@ -236,11 +236,11 @@ type reportFunc func(p partition, offset int64, kind, detail string)
 func (s *snapshot) compareExtents(p partition, report reportFunc) {
 	ours, theirs, later := s.ours[p], s.theirs[p], s.theirsLater[p]
 	copying := s.states[p.topic] == importwire.Copying
-	if ours.start > later.start || copying && ours.start < theirs.start {
+	if ours.start > later.start || (copying && ours.start < theirs.start) {
 		report(p, ours.start, otherStart,
 			fmt.Sprintf("Kafka starts at %d, and MortarMQ at %d", later.start, ours.start))
 	}
-	if ours.end < theirs.stable || copying && ours.end > later.end {
+	if ours.end < theirs.stable || (copying && ours.end > later.end) {
 		report(p, ours.end, otherEnd, fmt.Sprintf("Kafka ends at %d, and MortarMQ at %d", later.stable, ours.end))
 	}
 }

@@ -159,7 +159,7 @@ func (in *pubInput) open() {
 		limit, in.decoded = msgjson.MaxLine, true
 	case len(in.separator) > 0:
 		limit += protocol.MaxKeyLen + len(in.separator)
-		in.decoded = in.decoded || encoding.BOM && !in.o.raw
+		in.decoded = in.decoded || (encoding.BOM && !in.o.raw)
 	}
 	if in.decoded {
 		in.lines = textio.TextLines(r, encoding, limit)

@@ -32,7 +32,7 @@ func (s *Stall) NameKey(ctx context.Context, c *client.Client, topic string) {
 
 // String returns the reason with the place that it concerns.
 func (s *Stall) String() string {
-	if s.Reason.WholeGroup() || s.Sequence == 0 && s.Partitions > 1 {
+	if s.Reason.WholeGroup() || (s.Sequence == 0 && s.Partitions > 1) {
 		return s.Detail
 	}
 	var parts []string

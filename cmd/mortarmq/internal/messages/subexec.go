@@ -122,7 +122,8 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 	}
 	if exit.HasCode(err) { // every later job would fail too, and the topic would end up dead-lettered
 		w.stop(err)
-		if w.jobs.leave(false); w.release(m) {
+		w.jobs.leave(false)
+		if w.release(m) {
 			return nil
 		}
 		return giveBack(ctx)

@@ -88,7 +88,7 @@ func TestLast_BoundsItsMemory(t *testing.T) {
 		for seq := uint64(1); seq < 10 && err == nil; seq++ {
 			_, err = k.add(client.StoredMessage{Sequence: seq, Value: make([]byte, 10_000)})
 		}
-		if (err == nil) != (want == exit.OK) || err != nil && exit.Code(err) != want {
+		if (err == nil) != (want == exit.OK) || (err != nil && exit.Code(err) != want) {
 			t.Errorf("--last %d: %v, want exit code %d", n, err, want)
 		}
 	}

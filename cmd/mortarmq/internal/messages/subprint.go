@@ -57,7 +57,8 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 			m.Fail(context.Canceled)
 			continue
 		}
-		if batch.add(m.Sequence); wanted && printed.add(m.Sequence) {
+		batch.add(m.Sequence)
+		if wanted && printed.add(m.Sequence) {
 			count++
 			s.writeErr = s.out.print(received{borrowed(b.Partition, m), b.Topic, m.Attempt})
 		}

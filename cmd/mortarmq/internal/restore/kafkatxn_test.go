@@ -41,7 +41,8 @@ func openBroker(t *testing.T, dir string, tune ...func(*engine.Options)) *broker
 }
 
 func check(t *testing.T, err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -54,7 +55,8 @@ func (b *broker) ReadDone(*engine.Read)           { b.done <- struct{}{} }
 
 func (b *broker) submit(f func(*engine.Ingress)) {
 	in := b.e.NewIngress()
-	if f(in); in.Flush() {
+	f(in)
+	if in.Flush() {
 		in.Lend()
 	}
 }

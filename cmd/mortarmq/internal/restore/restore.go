@@ -139,7 +139,8 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 		return nil, fmt.Errorf("cannot read the backup's metadata: %w; if a newer broker wrote it, upgrade mortarmq", err)
 	}
 	was := state.Origin()
-	if state.SetOrigin(originAfter(b, was)); state.Origin() != was {
+	state.SetOrigin(originAfter(b, was))
+	if state.Origin() != was {
 		meta = state.AppendSnapshot(nil)
 	}
 	states := make([]wal.ImageState, len(b.Shards))

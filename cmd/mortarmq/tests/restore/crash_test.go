@@ -58,7 +58,8 @@ func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
 		Copied int64 `json:"copied_bytes"`
 	}
 	out := harness.Run(t, mortarmq, "restore", backupDir, "--data-dir", target, "--journal-file-bytes=4MiB", "--json")
-	if harness.Check(t, json.Unmarshal([]byte(out), &result)); result.Copied != 0 {
+	harness.Check(t, json.Unmarshal([]byte(out), &result))
+	if result.Copied != 0 {
 		t.Errorf("got %s, want nothing copied again", out)
 	}
 	if got := start(target)("sub", "a", "--group", "g", "--exit-empty"); got != value+"\n" {

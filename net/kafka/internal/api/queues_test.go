@@ -28,7 +28,8 @@ func TestTransact_ARepeatedRequestDoesNotOvertakeAnEarlierOne(t *testing.T) {
 		}
 		expect := func(want ...string) {
 			t.Helper()
-			if synctest.Wait(); !slices.Equal(submitted, want) {
+			synctest.Wait()
+			if !slices.Equal(submitted, want) {
 				t.Fatalf("submitted %q, want %q", submitted, want)
 			}
 		}
@@ -46,7 +47,8 @@ func TestTransact_ARepeatedRequestDoesNotOvertakeAnEarlierOne(t *testing.T) {
 		expect("first", "other id", "second", "third")
 		finish["third"](kafkatxn.OK)
 		finish["other id"](kafkatxn.OK)
-		if synctest.Wait(); len(queues.byID) > 0 {
+		synctest.Wait()
+		if len(queues.byID) > 0 {
 			t.Errorf("queues remain: %v", queues.byID)
 		}
 	})

@@ -19,7 +19,9 @@ func Membership(v *engine.View) *kafkahome.State {
 func Secondary(v *engine.View) bool { return Membership(v).IsSecondary() }
 
 // CoordinatesNothing reports whether the node knows that another one coordinates all groups and transactions.
-func CoordinatesNothing(v *engine.View) bool { return v.Engine == nil && v.Leader >= 0 || Secondary(v) }
+func CoordinatesNothing(v *engine.View) bool {
+	return (v.Engine == nil && v.Leader >= 0) || Secondary(v)
+}
 
 // Visible reports whether Kafka clients can use a local topic.
 func Visible(r *coord.Registry, t *coord.Topic) bool {

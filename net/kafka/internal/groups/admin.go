@@ -59,7 +59,8 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group, out.ErrorCode = name, code
 		if code == 0 {
-			if s.describe(&out); req.IncludeAuthorizedOperations {
+			s.describe(&out)
+			if req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
 		}
@@ -220,7 +221,8 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
 				return retry
 			}
-			if o.removeGroup(name); g != nil {
+			o.removeGroup(name)
+			if g != nil {
 				t.discardGroup(g)
 			}
 			t.catalog.clearType(name)

@@ -168,7 +168,8 @@ func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
 	if len(rows) > 0 || epoch != before {
 		k.putRecord(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
 	}
-	if k.armTimer(g); epoch != before {
+	k.armTimer(g)
+	if epoch != before {
 		k.term.log.Info("Kafka group rebalanced", logevent.KafkaGroupRebalanced.Attr(),
 			"group", g.name, "generation", epoch, "members", g.Len(), "protocol", g.Assignor())
 	}

@@ -196,7 +196,7 @@ func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (sub
 		gone := map[partition]bool{}
 		for topic, partitions := range toDelete {
 			_, found := slices.BinarySearch(consumed, topic)
-			if subscribed[topic] = found || g != nil && g.Subscribed(topic); subscribed[topic] {
+			if subscribed[topic] = found || (g != nil && g.Subscribed(topic)); subscribed[topic] {
 				continue
 			}
 			for _, p := range partitions {

@@ -100,7 +100,7 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 	joins, assignor := req.MemberEpoch == reconcile.JoinEpoch, stringOrEmpty(req.ServerAssignor)
 	getsID := joins && req.Version == 0 && req.MemberID == ""
 	switch {
-	case !getsID && !validName(req.MemberID) || len(req.MemberID) > maxMemberIDBytes:
+	case (!getsID && !validName(req.MemberID)) || len(req.MemberID) > maxMemberIDBytes:
 		return invalidName("the member id", maxMemberIDBytes)
 	case req.InstanceID != nil && !validName(*req.InstanceID):
 		return invalidName("group.instance.id", maxNameBytes)
@@ -109,7 +109,7 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 	case req.MemberEpoch < reconcile.AwayEpoch:
 		return fail(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
 	case joins && (req.RebalanceTimeoutMillis < 0 || req.Topics == nil || len(req.Topics) > 0 ||
-		req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil):
+		(req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil)):
 		return fail(api.ErrInvalidRequest, "a join needs a rebalance timeout, a subscription and an empty assignment")
 	case req.ServerAssignor != nil && assignor != reconcile.Uniform && assignor != reconcile.Range:
 		return fail(codeUnsupportedAssignor, "group.remote.assignor is %.64q, but must be uniform or range", assignor)

@@ -37,7 +37,8 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		case s.kind != consumerType: // tools then try DescribeGroups
 			f = fail(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
 		default:
-			if s.describeConsumers(&out, s.heldTopics(c)); req.IncludeAuthorizedOperations {
+			s.describeConsumers(&out, s.heldTopics(c))
+			if req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
 		}

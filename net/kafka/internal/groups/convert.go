@@ -25,7 +25,8 @@ type currentTopics func() reconcile.Topics
 
 func refreshingTopics(c *api.Call) currentTopics {
 	return func() reconcile.Topics {
-		if c.Refresh(); !isCoordinator(&c.View) {
+		c.Refresh()
+		if !isCoordinator(&c.View) {
 			return nil
 		}
 		return topicsOf(&c.View)
@@ -134,7 +135,7 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 		h := classicHeartbeat(&stored.Join, topics)
 		var assignment kmsg.ConsumerMemberAssignment
 		assigned := len(stored.Assignment) > 0
-		if h == nil || assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0) {
+		if h == nil || (assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0)) {
 			return nil, fail(codeGroupIDNotFound, "group %q has classic members with a custom assignor; "+
 				"switch them to a standard one first, or use another group id", classic.name)
 		}

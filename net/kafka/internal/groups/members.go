@@ -79,7 +79,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		return errorReply(int16(membership.InvalidSessionTimeout))
 	}
 	invalid := func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }
-	if req.ProtocolType != "" && !validName(req.ProtocolType) || slices.ContainsFunc(req.Protocols, invalid) {
+	if (req.ProtocolType != "" && !validName(req.ProtocolType)) || slices.ContainsFunc(req.Protocols, invalid) {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	for _, p := range req.Protocols {

@@ -146,7 +146,7 @@ func (r *memberStore) awaitStored(ctx context.Context, group string) bool {
 		case <-ctx.Done():
 			return false
 		}
-		if w.err != nil && retried && w.deletes || ctx.Err() != nil {
+		if (w.err != nil && retried && w.deletes) || ctx.Err() != nil {
 			return false
 		}
 		w = r.finishWrite(group, w)

@@ -88,7 +88,8 @@ func (m *memoryTable) roster(cluster byte) *memberStore {
 func TestRoster_NoResponseWhileTheRowIsOutdated(t *testing.T) {
 	table := &memoryTable{rows: map[string][]byte{}}
 	r := table.roster(1)
-	if r.store("g", sampleSnapshot(1)); !r.awaitStored(t.Context(), "g") || table.rows["g"] == nil {
+	r.store("g", sampleSnapshot(1))
+	if !r.awaitStored(t.Context(), "g") || table.rows["g"] == nil {
 		t.Fatal("the first generation is not stored")
 	}
 	table.failPuts, table.failDeletes = true, true

@@ -71,7 +71,7 @@ func (g *mixedGroup) sync(s *membership.Sync) membership.Reply {
 	if protocol == "" {
 		protocol = m.Classic.Protocols[0]
 	}
-	if s.ProtocolType != "" && s.ProtocolType != consumerProtocol || !slices.Contains(m.Classic.Protocols, protocol) {
+	if (s.ProtocolType != "" && s.ProtocolType != consumerProtocol) || !slices.Contains(m.Classic.Protocols, protocol) {
 		return errorReply(int16(membership.InconsistentProtocol))
 	}
 	return membership.Reply{

@@ -28,7 +28,8 @@ func TestCoordinator_HasAPulseUnlessItsLockIsHeld(t *testing.T) {
 		close(views)
 		for range 100 {
 			time.Sleep(loopwatch.CheckEvery)
-			if watcher.Check(loops); watcher.Stalled() != nil {
+			watcher.Check(loops)
+			if watcher.Stalled() != nil {
 				t.Fatal("an idle coordinator is stalled")
 			}
 		}

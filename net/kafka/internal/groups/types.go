@@ -101,7 +101,7 @@ func (t *term) admitCommit(
 func (k *catalog) admitCommit(group string, from committer, commits map[partition]committedOffset) int16 {
 	m := k.member(group, from.MemberID)
 	switch {
-	case from.epoch < 0 && (k.nonEmptyGroup(group) == nil || from.transactional && from.Identity == membership.Identity{}):
+	case from.epoch < 0 && (k.nonEmptyGroup(group) == nil || (from.transactional && from.Identity == membership.Identity{})):
 		return 0
 	case m == nil && from.InstanceID != "" && k.hasClassicInstance(group, from.InstanceID):
 		return int16(reconcile.FencedInstance)

@@ -52,7 +52,7 @@ func (l *Layout) add(m *kafkahome.Member, g *Group, external bool) {
 			p.ErrorCode, p.Leader, p.LeaderEpoch = 0, id, int32(g.Epoch)
 		}
 		// It may be this replica group that is cut off, so it must not keep its clients from a silent home.
-		if online || isHome && g.Silent() && addr.Host != "" {
+		if online || (isHome && g.Silent() && addr.Host != "") {
 			broker := kmsg.MetadataResponseBroker{NodeID: id, Host: addr.Host, Port: addr.Port}
 			if n.Rack != "" {
 				broker.Rack = &n.Rack

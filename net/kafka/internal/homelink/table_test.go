@@ -101,7 +101,8 @@ func TestGroup_MustDescribeAMember(t *testing.T) {
 		if err := g.check(&members); err != nil {
 			t.Fatal(err)
 		}
-		if edit(&g); g.check(&members) == nil {
+		edit(&g)
+		if g.check(&members) == nil {
 			t.Errorf("%s is accepted", name)
 		}
 	}

@@ -120,7 +120,8 @@ func (g *Group) Heartbeat(now time.Duration, id Identity, generation int32) Code
 	if code != OK {
 		return code
 	}
-	if g.extendSession(now, m); g.state == PreparingRebalance {
+	g.extendSession(now, m)
+	if g.state == PreparingRebalance {
 		return RebalanceInProgress
 	}
 	return OK
@@ -137,7 +138,8 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 		return code
 	}
 	// Members commit before they rejoin, so PreparingRebalance is fine. After that, nobody knows its partitions until the leader syncs.
-	if g.extendSession(now, m); g.state == CompletingRebalance {
+	g.extendSession(now, m)
+	if g.state == CompletingRebalance {
 		return RebalanceInProgress
 	}
 	return OK
@@ -173,7 +175,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 		g.initialDelayEnd = 0
 	}
 	g.removeMembers(now, func(m *member) bool {
-		gone := !m.waiting() && m.sessionDeadline <= now || overdue && g.blocksPhase(m)
+		gone := (!m.waiting() && m.sessionDeadline <= now) || (overdue && g.blocksPhase(m))
 		if gone {
 			expired = append(expired, m.MemberID)
 		}
@@ -279,7 +281,7 @@ func (g *Group) replyWithError(t Ticket, memberID string, code Code) {
 
 // fits reports whether the group may grow by n bytes.
 func (g *Group) fits(n int) bool {
-	return n <= 0 || g.bytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit
+	return n <= 0 || (g.bytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit)
 }
 
 func (g *Group) addBytes(n int) {

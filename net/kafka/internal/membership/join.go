@@ -92,7 +92,7 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 // sharesProtocol reports whether j shares a protocol with all members. As in Kafka, its sender's earlier Join counts
 // too.
 func (g *Group) sharesProtocol(j *Join) bool {
-	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || len(g.members) > 0 && j.ProtocolType != g.protocolType {
+	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || (len(g.members) > 0 && j.ProtocolType != g.protocolType) {
 		return false
 	}
 	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supportedByAll(p.Name) })
@@ -129,7 +129,7 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	g.failWaiting(m, RebalanceInProgress)
 	g.updateMember(m, j)
 	// An unchanged request is a retry, except from the leader of a stable group, which rejoins when it sees new partitions.
-	if same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader) {
+	if same && (g.state == CompletingRebalance || (g.state == Stable && m != g.leader)) {
 		g.replies = append(g.replies, g.replyToJoin(now, m))
 		return
 	}

@@ -145,7 +145,7 @@ func (m *model) receive(r Reply) {
 }
 
 func (m *model) joined(p *process, r Reply) {
-	if r.Generation < m.newest || r.Protocol == "sticky" && !p.cooperative {
+	if r.Generation < m.newest || (r.Protocol == "sticky" && !p.cooperative) {
 		m.Fatalf("%v joined with %+v after generation %d", p.id, r, m.newest)
 	}
 	if protocol, known := m.protocols[r.Generation]; known && protocol != r.Protocol {
@@ -252,7 +252,7 @@ func (m *model) converge() {
 	for round := range 200 {
 		for _, p := range slices.Clone(m.processes) {
 			// The leader asks for one more rebalance, for partitions that it withheld on behalf of a member that has since crashed.
-			p.mustJoin = p.mustJoin || round == 150 && m.group.leader != nil && p.id == m.group.leader.Identity
+			p.mustJoin = p.mustJoin || (round == 150 && m.group.leader != nil && p.id == m.group.leader.Identity)
 			if !p.terminated {
 				m.act(p)
 				m.settle()
@@ -266,11 +266,12 @@ func (m *model) converge() {
 	}
 	slices.Sort(owned)
 	if n := len(m.processes); len(m.group.members) != n || len(m.open) > 0 ||
-		n > 0 && (m.group.state != Stable || len(owned) != modelPartitions || len(slices.Compact(owned)) != modelPartitions) {
+		(n > 0 && (m.group.state != Stable || len(owned) != modelPartitions || len(slices.Compact(owned)) != modelPartitions)) {
 		m.Fatalf("%d processes own %v; the group is %v with %d members", n, owned, m.group.state, len(m.group.members))
 	}
 	m.processes = nil
-	if m.pass(2 * session); !m.group.Unused() || m.group.budget.Used != 0 || m.group.Deadline() != Never {
+	m.pass(2 * session)
+	if !m.group.Unused() || m.group.budget.Used != 0 || m.group.Deadline() != Never {
 		m.Fatalf("after all sessions ended the group is %+v", m.group)
 	}
 }
@@ -285,7 +286,7 @@ func TestModel_GroupStaysSafeAndConverges(t *testing.T) {
 			}
 			for range *modelSteps {
 				switch roll, n := m.rand.IntN(100), len(m.processes); {
-				case n == 0 || roll < 2 && n < 8:
+				case n == 0 || (roll < 2 && n < 8):
 					m.start()
 				case roll < 6:
 					m.fault(m.processes[m.rand.IntN(n)])

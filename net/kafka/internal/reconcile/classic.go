@@ -109,7 +109,7 @@ func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string,
 	}
 	g.extendSession(now, m, 0)
 	available := func(p Partition) bool { return !g.held[p] }
-	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || !m.atTarget && slices.ContainsFunc(m.target, available) {
+	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || (!m.atTarget && slices.ContainsFunc(m.target, available)) {
 		return RebalanceInProgress
 	}
 	return OK

@@ -121,7 +121,7 @@ func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool)
 		}
 	}
 	hasTarget := g.targetEpoch == g.epoch && !g.restored
-	if outdated || assignor != g.Assignor() || hasTarget && !maps.Equal(topics, g.topics) {
+	if outdated || assignor != g.Assignor() || (hasTarget && !maps.Equal(topics, g.topics)) {
 		g.epoch++
 	}
 	g.topics, g.source = topics, c.Topics
@@ -182,7 +182,8 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 	}
 	if !m.atTarget {
 		// A member that never took the partitions up has no reason to report again, so this report counts too.
-		if g.revokePartitions(now, m); !g.releaseRevoked(m, h) {
+		g.revokePartitions(now, m)
+		if !g.releaseRevoked(m, h) {
 			return
 		}
 		g.grantPartitions(m)
@@ -195,7 +196,7 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 
 // releaseRevoked frees a member's revoking partitions once it reports none of them. It reports whether none are left.
 func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
-	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0) {
+	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || (h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0)) {
 		g.freePartitions(m.Revoking)
 		m.Revoking = nil
 		g.markChanged(m)

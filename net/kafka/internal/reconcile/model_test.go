@@ -73,7 +73,8 @@ func (m *model) store(crash bool) {
 		m.epoch, _ = m.group.Epochs()
 	}
 	for _, c := range changes {
-		if delete(m.stored, c.ID); c.Member != nil {
+		delete(m.stored, c.ID)
+		if c.Member != nil {
 			m.stored[c.ID] = storedCopy(c.Member)
 			m.damage(m.stored[c.ID])
 		}

@@ -6,7 +6,7 @@ type scoreHeap []scoredIndex
 type scoredIndex struct{ score, index int }
 
 func (a scoredIndex) before(b scoredIndex) bool {
-	return a.score < b.score || a.score == b.score && a.index < b.index
+	return a.score < b.score || (a.score == b.score && a.index < b.index)
 }
 
 // newScoreHeap returns a heap of the indexes below n.

@@ -56,7 +56,7 @@ func FuzzAdopt(f *testing.F) {
 		if p.Adopt(data, limits, new([]byte)) != nil {
 			return
 		}
-		if h, err := batch.ValidateStored(p.Batch, nil); err != nil || h != p.Header || h.Codec != batch.None && h.RawLen > limits.RawLen {
+		if h, err := batch.ValidateStored(p.Batch, nil); err != nil || h != p.Header || (h.Codec != batch.None && h.RawLen > limits.RawLen) {
 			t.Fatalf("adopted as %+v, validated as %+v: %v", p.Header, h, err)
 		}
 		var e Encoder

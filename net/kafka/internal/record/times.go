@@ -89,7 +89,7 @@ func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.S
 			return fmt.Errorf("%w: the batch at sequence %d has a malformed message", ErrCorrupt, rec.Sequence)
 		}
 		previous = index
-		if body = body[n:]; source == appendTime || source == producerTimeIfSet && m.TimeMs == 0 {
+		if body = body[n:]; source == appendTime || (source == producerTimeIfSet && m.TimeMs == 0) {
 			m.TimeMs = int64(rec.TimestampMs)
 		}
 		visit(rec.Sequence+wal.Sequence(index), m)

@@ -158,7 +158,8 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 					"or use 'mortarmq groups describe'", maxDescribedBytes>>20)
 			}
 			bytesLeft -= size
-			if s.describe(&out); req.IncludeAuthorizedOperations {
+			s.describe(&out)
+			if req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
 			}
 			return refusal{}

@@ -149,7 +149,7 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 	patch := map[string]*int64{}
 	for name, setting := range map[string]string{lockDuration: "lease_ms", deliveryLimit: "max_attempts"} {
 		named := slices.ContainsFunc(edits, func(e ConfigEdit) bool { return e.Name == name })
-		if c[name] != was[name] || named && c[name] != "" {
+		if c[name] != was[name] || (named && c[name] != "") {
 			if patch[setting] = nil; c.number(name) != 0 {
 				patch[setting] = new(c.number(name))
 			}
@@ -238,7 +238,7 @@ func (co *Coordinator) alterConfigs(t *term, q queueAdmin, ch ConfigChange) refu
 		return r
 	}
 	// A group without topics may get any later.
-	if len(s.topics) == 0 && !q.call.May(access.Need{Action: access.ManageCluster}) ||
+	if (len(s.topics) == 0 && !q.call.May(access.Need{Action: access.ManageCluster})) ||
 		!groups.MayAccess(q.call, access.ManageGroup, ch.Group, s.topics) {
 		return refuse(errGroupDenied.code, `this needs an admin grant for the group's topics, or for "*" without any`)
 	}

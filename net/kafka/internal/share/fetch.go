@@ -115,7 +115,8 @@ func (f *fetchRequest) serve() (r refusal) {
 		r = f.acquireRecords()
 	}
 	confirm()
-	if s.pruneTopics(); s.ctx.Err() != nil {
+	s.pruneTopics()
+	if s.ctx.Err() != nil {
 		return errNoSession
 	}
 	return r
@@ -136,7 +137,8 @@ func (f *fetchRequest) updatePartitions() refusal {
 		}
 		for _, p := range asked.Partitions {
 			id := partitionID{asked.TopicID, p.Partition}
-			if f.out.ensurePartition(id); topic != nil && p.Partition < int32(topic.Partitions) {
+			f.out.ensurePartition(id)
+			if topic != nil && p.Partition < int32(topic.Partitions) {
 				to.setInSession(p.Partition, true)
 			}
 			if r := checkPartition(topic, r, p.Partition); r.code != 0 {
@@ -201,7 +203,8 @@ func (f *fetchRequest) acquireRecords() refusal {
 	ctx, cancel := context.WithTimeout(s.ctx, f.waitTime())
 	defer cancel()
 	s.interrupt.Store(&cancel)
-	if receiveAny(ctx, all, limit.records); s.ctx.Err() == nil {
+	receiveAny(ctx, all, limit.records)
+	if s.ctx.Err() == nil {
 		f.deliver(all, limit)
 	}
 	return refusal{}

@@ -45,7 +45,7 @@ func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Top
 		return nil, errTopicDenied
 	}
 	t, code := c.Topic(name)
-	if code == api.ErrInvalidTopic || t != nil && t.Route != nil {
+	if code == api.ErrInvalidTopic || (t != nil && t.Route != nil) {
 		return nil, refuse(api.ErrInvalidTopic,
 			"%q is a spread topic, which share groups cannot consume: use a native client", name)
 	}
@@ -63,7 +63,7 @@ func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 		return errMemberID
 	case req.RackID != nil && !validID(*req.RackID):
 		return refuse(api.ErrInvalidRequest, "a rack id has 1 to %d bytes", maxIDBytes)
-	case req.MemberEpoch < finalEpoch || req.MemberEpoch == firstEpoch && len(topics) == 0:
+	case req.MemberEpoch < finalEpoch || (req.MemberEpoch == firstEpoch && len(topics) == 0):
 		return refuse(api.ErrInvalidRequest, "join with epoch 0 and at least one topic, and leave with epoch -1")
 	case len(topics) > maxTopics:
 		return errTooManyTopics

@@ -46,7 +46,7 @@ func checkRanges(ranges []ackRange, mayRenew bool) refusal {
 			return refuse(api.ErrInvalidRequest, "give one acknowledgement type, or one for each offset")
 		}
 		for _, t := range r.types {
-			if t < ackGap || t > ackRenew || t == ackRenew && !mayRenew {
+			if t < ackGap || t > ackRenew || (t == ackRenew && !mayRenew) {
 				return refuse(api.ErrInvalidRequest, "acknowledgement type %d is unknown or needs IsRenewAck", t)
 			}
 		}

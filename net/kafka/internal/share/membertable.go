@@ -114,7 +114,8 @@ func (r *memberTable) removeLocked(group, id string) {
 	}
 	if m, ok := g.members[id]; ok {
 		r.userQuotas.Release(m.user)
-		if delete(g.members, id); len(g.members) == 0 {
+		delete(g.members, id)
+		if len(g.members) == 0 {
 			delete(r.groups, group)
 		}
 	}

@@ -164,7 +164,7 @@ func (r *recall) recordLimit(f *sessionTopic) int {
 	defer r.mu.Unlock()
 	switch o := r.entries[f]; {
 	case !r.active(time.Now()):
-	case r.finalRound || o != nil && !o.recalledAt.IsZero():
+	case r.finalRound || (o != nil && !o.recalledAt.IsZero()):
 		return 0
 	case f.slowToRecall.Load():
 		return 1

@@ -39,7 +39,8 @@ func TestRecall_WaitsForLocksAndThenLapses(t *testing.T) {
 		if r.tryRegister(f, s) {
 			t.Error("a worker joined during the final round")
 		}
-		if time.Sleep(recallLifetime); !r.tryRegister(f, s) {
+		time.Sleep(recallLifetime)
+		if !r.tryRegister(f, s) {
 			t.Error("the recall outlasts a transfer that was given up")
 		}
 	})

@@ -177,7 +177,7 @@ func (s *session) findTopic(id [16]byte) *sessionTopic {
 func (s *session) pruneTopics() {
 	s.topics = slices.DeleteFunc(s.topics, func(f *sessionTopic) bool {
 		unused := !slices.Contains(f.inSession, true) && f.heldCount() == 0
-		if unused || f.recalled() && f.heldCount() == 0 {
+		if unused || (f.recalled() && f.heldCount() == 0) {
 			f.leaveQueue(workqueue.Returned)
 		} else if f.recall != nil && f.recall.mustEvict(f) {
 			f.leaveQueue(workqueue.Detached)
@@ -188,7 +188,8 @@ func (s *session) pruneTopics() {
 
 // pruneSoon interrupts a waiting fetch, which then prunes the topics. An idle session is pruned in the background.
 func (s *session) pruneSoon() {
-	if s.interruptFetch(); s.mu.TryLock() {
+	s.interruptFetch()
+	if s.mu.TryLock() {
 		go func() {
 			defer s.mu.Unlock()
 			s.pruneTopics()

@@ -201,7 +201,7 @@ func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
 		n := record.MaxAcquiredLen(&r.Stored)
 		total += n
 		stray := int(r.Partition) >= len(h.inSession) // the partition was added during this fetch
-		if stray || left.records == 0 || left.hasRecords && n > left.bytes || !r.Delivery.Active() {
+		if stray || left.records == 0 || (left.hasRecords && n > left.bytes) || !r.Delivery.Active() {
 			return false
 		}
 		*left = responseBudget{left.records - 1, left.bytes - n, true}

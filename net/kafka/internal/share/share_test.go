@@ -102,7 +102,8 @@ func TestLocks_ForgetEndedDeliveriesWhenTheyAreAcknowledged(t *testing.T) {
 			t.Error("an ended delivery was accepted")
 		}
 		time.Sleep(time.Second)
-		if w.expect(t, settled{endedDelivery{}: workqueue.Returned}); l.len() != pageLen {
+		w.expect(t, settled{endedDelivery{}: workqueue.Returned})
+		if l.len() != pageLen {
 			t.Errorf("%d locks are left, want %d", l.len(), pageLen)
 		}
 	})
@@ -129,7 +130,8 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxHoldingWait},
 			{time.Minute, 5 * time.Second}, // the lock has expired
 		} {
-			if time.Sleep(step[0]); f.waitTime() != step[1] {
+			time.Sleep(step[0])
+			if f.waitTime() != step[1] {
 				t.Errorf("after %v more the wait is %v, want %v", step[0], f.waitTime(), step[1])
 			}
 		}
@@ -155,7 +157,8 @@ func TestRoster_LimitsEachUserAndForgetsSilentMembers(t *testing.T) {
 	if want := [...]int16{codeGroupMaxSizeReached, errGroupDenied.code, 0}; got != want {
 		t.Errorf("got the codes %v, want %v", got, want)
 	}
-	if r.expire(now.Add(1)); len(r.groups) != 0 || join("a", -1) != 0 {
+	r.expire(now.Add(1))
+	if len(r.groups) != 0 || join("a", -1) != 0 {
 		t.Error("silent members still count")
 	}
 }
@@ -167,7 +170,7 @@ func TestResetAge(t *testing.T) {
 		"P999999999D": 100 * 365 * 24 * time.Hour, "": invalid, "P": invalid, "P1DT": invalid, "P1M": invalid,
 		"-PT1H": invalid, "1h": invalid,
 	} {
-		if got, ok := resetAge("by_duration:" + text); ok != (want != invalid) || ok && got != want {
+		if got, ok := resetAge("by_duration:" + text); ok != (want != invalid) || (ok && got != want) {
 			t.Errorf("%q: got %v, %v; want %v", text, got, ok, want)
 		}
 	}

@@ -26,7 +26,8 @@ func TestRetryLimiter_HalvesBatchesAsKafkaDoes(t *testing.T) {
 			_, size := l.plan(inAttempts(slices.Repeat([]uint16{uint16(i + 1)}, min(512, l.nextFetch()))...))
 			got = append(got, size)
 		}
-		if l.plan(inAttempts(1)); !slices.Equal(got, want) || l.nextFetch() != workqueue.MaxHeld {
+		l.plan(inAttempts(1))
+		if !slices.Equal(got, want) || l.nextFetch() != workqueue.MaxHeld {
 			t.Errorf("with %d attempts the sizes are %v and then %d, want %v", limit, got, l.nextFetch(), want)
 		}
 	}

@@ -80,7 +80,7 @@ func listFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kaf
 	nowMs, longerMs := now.UnixMilli(), req.DurationFilterMillis
 	return func(d kafkatxn.Description) bool {
 		return matchesFilter(states, d.State.String()) && matchesFilter(producers, d.Producer.ID) &&
-			(longerMs < 0 || d.State == kafkatxn.Ongoing && nowMs-int64(d.StartedMs) > longerMs) &&
+			(longerMs < 0 || (d.State == kafkatxn.Ongoing && nowMs-int64(d.StartedMs) > longerMs)) &&
 			(pattern == nil || pattern.FindString(d.ID) == d.ID)
 	}, true
 }

@@ -189,7 +189,8 @@ func (k *soak) history(ctx context.Context, seed uint64) (err error) {
 	if err != nil {
 		return err
 	}
-	if fmt.Fprintln(k.out, "history,", r); len(r.Violations) > 0 {
+	fmt.Fprintln(k.out, "history,", r)
+	if len(r.Violations) > 0 {
 		return fmt.Errorf("the history has %d violations", len(r.Violations))
 	}
 	return nil

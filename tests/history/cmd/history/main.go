@@ -60,7 +60,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := run(ctx, &o, os.Stdout)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "history:", err)
 		os.Exit(1)
 	}
@@ -103,7 +104,8 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if fmt.Fprintln(out, r); len(r.Violations) > 0 {
+			fmt.Fprintln(out, r)
+			if len(r.Violations) > 0 {
 				failed = append(failed, r.Plan.Seed)
 			}
 			return nil
@@ -112,7 +114,8 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 	if err := cmp.Or(runs.Wait(), ctx.Err()); err != nil {
 		return err
 	}
-	if slices.Sort(failed); len(failed) > 0 {
+	slices.Sort(failed)
+	if len(failed) > 0 {
 		return fmt.Errorf("%d of %d runs failed: seeds %v", len(failed), total, failed)
 	}
 	fmt.Fprintf(out, "all %d runs are clean\n", total)

@@ -24,7 +24,8 @@ func consumeShare(s *session) error {
 	c, err := s.kafkaClient(kgo.ShareGroup(s.options["group"]), kgo.ConsumeTopics(s.options["topic"]),
 		kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(500*time.Millisecond),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
-			if confirmed.Store(len(results) > 0 && results.Ok()); !results.Ok() {
+			confirmed.Store(len(results) > 0 && results.Ok())
+			if !results.Ok() {
 				log.Print(results.Error())
 			}
 		}))

@@ -47,7 +47,7 @@ func (t *trial) restorable(m *check.Message, at *check.Position) bool {
 
 func (t *trial) trimmable(m *check.Message, at *check.Position) bool {
 	for partition, removed := range t.Removed {
-		if at == nil && removed > 0 || at != nil && at.Partition == partition && at.Sequence <= removed {
+		if (at == nil && removed > 0) || (at != nil && at.Partition == partition && at.Sequence <= removed) {
 			return t.purgeable(m, at) || t.expirable(m)
 		}
 	}
@@ -57,7 +57,7 @@ func (t *trial) trimmable(m *check.Message, at *check.Position) bool {
 func (t *trial) purgeable(m *check.Message, at *check.Position) bool {
 	return slices.ContainsFunc(t.Purges, func(p check.Purge) bool {
 		return (p.Told == 0 || m.Sent < p.Told) &&
-			(at == nil || at.Partition == p.Before.Partition && at.Sequence < p.Before.Sequence)
+			(at == nil || (at.Partition == p.Before.Partition && at.Sequence < p.Before.Sequence))
 	})
 }
 
@@ -81,6 +81,6 @@ func (t *trial) expirable(m *check.Message) (short bool) {
 func (t *trial) compactable(m *check.Message, at *check.Position) bool {
 	return t.Compacted && m.Key != "" && slices.ContainsFunc(t.Log, func(e check.Entry) bool {
 		return e.Key == m.Key && e.RedrivenTo == "" &&
-			(at == nil || e.At.Partition == at.Partition && e.At.Sequence > at.Sequence)
+			(at == nil || (e.At.Partition == at.Partition && e.At.Sequence > at.Sequence))
 	})
 }

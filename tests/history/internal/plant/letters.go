@@ -53,7 +53,7 @@ func (t *trial) soleJobs(g *check.Group) (jobs []*check.Job) {
 			continue
 		}
 		m := t.messages[j.ID()]
-		other := func(o *check.Job) bool { return o != j && o.Group == g.Name || o.At != j.At }
+		other := func(o *check.Job) bool { return (o != j && o.Group == g.Name) || o.At != j.At }
 		lettered := func(l check.Letter) bool { return l.Group == g.Name && l.ID() == j.ID() }
 		if !slices.ContainsFunc(t.jobs[j.ID()], other) && !slices.ContainsFunc(t.Letters, lettered) &&
 			!t.restoredBetween(max(m.Sent, j.WorkerStarted), j.Started, &j.At) {
@@ -67,7 +67,7 @@ func (t *trial) soleJobs(g *check.Group) (jobs []*check.Job) {
 func (t *trial) inLine(g *check.Group, jobs []*check.Job) []*check.Job {
 	byKey := t.byKey(g)
 	return slices.DeleteFunc(slices.Clone(jobs), func(j *check.Job) bool {
-		return t.victims[j.ID()] || t.messages[j.ID()].Delay > 0 || byKey && j.Key != ""
+		return t.victims[j.ID()] || t.messages[j.ID()].Delay > 0 || (byKey && j.Key != "")
 	})
 }
 
@@ -75,8 +75,8 @@ func (t *trial) inLine(g *check.Group, jobs []*check.Job) []*check.Job {
 func (t *trial) attemptsAtRisk(g *check.Group, j *check.Job, queue []*check.Job) (attempts int) {
 	m := t.messages[j.ID()]
 	for _, d := range t.Disturbances {
-		if d.Group != "" && d.Group != g.Name || d.To < max(m.Sent, g.Started) || d.From > j.Started+clockMargin ||
-			!t.inReplicaGroup(d.ReplicaGroup, &j.At) && d.ReplicaGroup != g.Gateway {
+		if (d.Group != "" && d.Group != g.Name) || d.To < max(m.Sent, g.Started) || d.From > j.Started+clockMargin ||
+			(!t.inReplicaGroup(d.ReplicaGroup, &j.At) && d.ReplicaGroup != g.Gateway) {
 			continue
 		}
 		ahead := 0

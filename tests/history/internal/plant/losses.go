@@ -56,7 +56,7 @@ func (t *trial) loseOnFollowers() (faults []fault) {
 				kept = append(kept, e)
 				continue
 			}
-			excusable := t.compactable(t.messages[e.ID()], &e.At) || t.Compacted && e.RedrivenTo != ""
+			excusable := t.compactable(t.messages[e.ID()], &e.At) || (t.Compacted && e.RedrivenTo != "")
 			faults = append(faults, fault{check.Diverged, r.Node + " lacks " + e.ID(), excusable})
 		}
 		r.Log = kept

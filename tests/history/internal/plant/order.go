@@ -43,9 +43,9 @@ func (t *trial) stepBack() (faults []fault) {
 // interrupted reports whether something other than a transfer may have ended j's lease.
 func (t *trial) interrupted(j *check.Job) bool {
 	return slices.ContainsFunc(t.Disturbances, func(d check.Disturbance) bool {
-		ofTransfer := d.Planned || d.RoleChange && slices.ContainsFunc(t.Disturbances, func(p check.Disturbance) bool {
+		ofTransfer := d.Planned || (d.RoleChange && slices.ContainsFunc(t.Disturbances, func(p check.Disturbance) bool {
 			return p.Planned && p.ReplicaGroup == d.ReplicaGroup && p.From <= d.To && d.To <= p.To
-		})
+		}))
 		return (d.Group == "" || d.Group == j.Group) && d.To >= t.messages[j.ID()].Sent && d.From <= j.Ended &&
 			!ofTransfer
 	})
