@@ -27,7 +27,6 @@ type canceller struct {
 	marks  *cancelMarks
 	parts  *partitionTable
 	finder messageFinder
-	node   *Replica
 
 	queue       []*cancelRequest
 	activeReads int

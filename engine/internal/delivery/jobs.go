@@ -28,10 +28,13 @@ func (j *jobRequests) init(d *Loop) {
 		lockedTable: newLockedTable(book, ledger.CancelTable), parts: &d.parts,
 		incarnation: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
 	}
-	gate := jobGate{tables: &d.tables, topics: d.topics, replies: &d.responder, findPartition: d.readablePartition}
+	gate := jobGate{
+		tables: &d.tables, topics: d.topics, replies: &d.responder, node: d.s.cfg.Replica,
+		findPartition: d.readablePartition,
+	}
 	j.publisher = oncePublisher{jobGate: gate, ids: &j.ids, writingPerTopic: make(map[uint16]int)}
 	j.canceller = canceller{
-		jobGate: gate, ids: &j.ids, marks: &j.marks, parts: &d.parts, node: d.s.cfg.Replica, finder: d.messageFinder(),
+		jobGate: gate, ids: &j.ids, marks: &j.marks, parts: &d.parts, finder: d.messageFinder(),
 	}
 	j.sweepers = [...]rowSweeper{
 		{table: &j.ids.lockedTable, expired: j.ids.rowExpired, tables: &d.tables, topics: d.topics},
@@ -69,6 +72,7 @@ type jobGate struct {
 	tables  *tableWriter
 	topics  *port.Topics
 	replies *responder
+	node    *Replica
 	// findPartition is Loop.readablePartition.
 	findPartition func(Client, uint32, uint64, uint16, protocol.NodeRole) (*partition, *port.Refusal)
 }
@@ -79,6 +83,10 @@ func (g *jobGate) resolve(r *Request, f feature.Feature, topic uint32, incarnati
 ) {
 	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
 		return nil, nil, refusal
+	}
+	// A repeat is answered from the tables without a commit, and a successor may have changed them.
+	if g.node.leaseHasEnded() {
+		return nil, nil, port.Refused(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
 	}
 	if err := g.topics.FeatureLevel().Require(f); err != nil {
 		const code = protocol.CodeFeatureNotEnabled

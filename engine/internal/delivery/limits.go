@@ -99,6 +99,7 @@ func (l *queueLimiter) countLeasesOf(cur *ledger.Cursor) {
 // allowance returns how many of the wanted deliveries may start. If none may, it names the limit. It needs l.mu.
 func (l *queueLimiter) allowance(wanted int64, now time.Duration) (allowed int64, limit string) {
 	allowed = wanted
+	tokens := l.bucket.refill(now) // always, because allowsOrSetsTimer relies on filledAt
 	if l.maxInFlight > 0 {
 		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reserved)
 		if allowed <= 0 {
@@ -106,7 +107,7 @@ func (l *queueLimiter) allowance(wanted int64, now time.Duration) (allowed int64
 		}
 	}
 	if l.bucket.perMinute > 0 {
-		allowed = min(allowed, l.bucket.refill(now)-l.reserved)
+		allowed = min(allowed, tokens-l.reserved)
 		if allowed <= 0 {
 			return 0, limitRate
 		}

@@ -198,7 +198,7 @@ func (rd *groupReader) earliestDelayedJob() (job dueJob) {
 	if seq, ok := ledger.WaitlistOf(rd.cur).NextDeferred(d.leaseNow); ok && rd.holdsJob(seq) {
 		job = dueJob{seq, d.wallMs - uint64((d.leaseNow - rd.cur.Progress(seq).At).Milliseconds())}
 	}
-	if span, ok := rd.cur.DueSpan(0); ok && !span.Adopted {
+	if span, ok := rd.cur.DueSpan(0); ok && !span.Adopted && rd.holdsJob(span.Sequence(span.Next)) {
 		job = earlierJob(job, dueJob{span.Sequence(span.Next), span.Next.DueMs()})
 	}
 	return job

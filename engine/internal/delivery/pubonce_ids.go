@@ -56,19 +56,24 @@ type dedupIDs struct {
 	lockedTable
 	clock *turnTime
 	aging *Clock
+	// lost has the rows whose messages recovery did not find. They count as expired.
+	lost map[ledger.PackedKey]idRow
 }
 
 // find returns the row of an id, unless there is none or it has expired.
 func (x *dedupIDs) find(key ledger.PackedKey) (idRow, bool) {
 	value := x.Get(key)
-	if value == nil || x.rowExpired(nil, value) {
+	if value == nil || x.rowExpired(&key, value) {
 		return idRow{}, false
 	}
 	return decodeIDRow(value), true
 }
 
-func (x *dedupIDs) rowExpired(_ *ledger.PackedKey, value []byte) bool {
+func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	row := decodeIDRow(value)
+	if lost, ok := x.lost[*key]; ok && lost == row {
+		return true
+	}
 	end := row.dueMs + uint64(row.windowMs)
 	// Comparing with wallMs first avoids the call of AgingMs for most rows.
 	return end < x.clock.wallMs && end < x.aging.AgingMs(x.clock.wallMs, uint64(row.windowMs))
@@ -79,5 +84,19 @@ func (x *dedupIDs) free(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
 		value := idRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
 		w.set(&x.lockedTable, key, value[:])
+	}
+}
+
+// expireLost frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone broker.
+// Those messages were lost with their files, so publishing them again must store them.
+func (x *dedupIDs) expireLost(parts *partitionTable) {
+	x.lost = make(map[ledger.PackedKey]idRow)
+	for i := range x.Len() {
+		key, value := x.At(i)
+		topic, _ := key.Topic()
+		row, p := decodeIDRow(value), parts.get(topic, key.Partition())
+		if p == nil || (!p.damaged && row.sequence > uint64(p.Last)) {
+			x.lost[*key] = row
+		}
 	}
 }

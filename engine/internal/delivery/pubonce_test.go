@@ -185,3 +185,25 @@ func TestPubOnce_BoundsTheWaitingRequests(t *testing.T) {
 	r.app.wantResponse(r.ask(m), protocol.CodeBackpressure)
 	r.wantOutcomes(last, duplicateOf(1))
 }
+
+func TestPubOnce_ALostMessageCanBePublishedAgain(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.publishOnce("kept", 0, storedAs(1))
+	r.publishOnce("lost", 0, storedAs(2))
+	r.store.records[0], r.d.partition(rigTopic, 0).Last = r.store.records[0][:1], 1
+	r.restart()
+	r.advanceTime(time.Second)
+	r.publishOnce("kept", 0, duplicateOf(1))
+	r.publishOnce("lost", 0, storedAs(2))
+	r.pass(2 * rowSweepInterval)
+	r.publishOnce("lost", 0, duplicateOf(2))
+}
+
+func TestPubOnce_ALeaderWithoutItsLeaseReportsNoDuplicate(t *testing.T) {
+	r := newOnceRig(t, plainQueue)
+	r.publishOnce("a", 0, storedAs(1))
+	node, holdsLease := new(Replica), func() bool { return false }
+	node.HoldsLease.Store(&holdsLease)
+	r.d.jobs.publisher.node = node
+	r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeReadOnlyDegraded)
+}

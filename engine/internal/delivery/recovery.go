@@ -121,6 +121,7 @@ func (s *Service) Recovered() {
 		d.applyEffects(l)
 		if !s.cfg.Replicated {
 			d.jobs.canceller.unmarkLostMessages()
+			d.jobs.ids.expireLost(&d.parts)
 		}
 		if err := d.txns.Restore(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
