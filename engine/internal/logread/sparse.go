@@ -165,7 +165,8 @@ func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 // readsTail reports whether req asks for a part of the tail that may have sparse batches. Those records may not be in
 // a segment yet.
 func (p *Partition) readsTail(req *wal.ReadRequest) bool {
-	return req.From <= p.LastSparse && req.From >= p.First && p.InTail(req.From) && !req.ByTime && req.Keys == nil
+	bySequence := !req.ByTime && req.Keys == nil && req.Times == nil
+	return bySequence && req.From <= p.LastSparse && req.From >= p.First && p.InTail(req.From)
 }
 
 // copyTail returns the result of such a request.
