@@ -150,7 +150,7 @@ func TestCancel_ALostMessageDoesNotCancelItsSuccessor(t *testing.T) {
 func TestCancel_AFullTableRefusesUntilRetentionFreesARow(t *testing.T) {
 	r := newOnceRig(t, plainQueue)
 	r.publish(0, make([][]byte, marksPerRow)...)
-	r.fillTable(ledger.CancelTable, rigTopic, maxCancelRows-1, make([]byte, ledger.CancelValueBytes))
+	r.fillTable(ledger.CancelTable, rigTopic, 1, maxCancelRows-1, make([]byte, ledger.CancelValueBytes))
 	r.cancel("", 1, nil)
 	r.cancel("", 9, nil)
 	r.s.SetFirstSequence(rigTopic, 0, 9)

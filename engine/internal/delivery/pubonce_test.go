@@ -56,14 +56,14 @@ func TestPubOnce_HoldsAnIDUntilAWindowAfterItIsDue(t *testing.T) {
 	}
 }
 
-// fillTable adds n rows of a topic's partition 1 to a packed table.
-func (r *onceRig) fillTable(table ledger.TableID, topic uint16, n int, value []byte) {
+// fillTable adds n rows of a partition to a packed table.
+func (r *onceRig) fillTable(table ledger.TableID, topic, partition uint16, n int, value []byte) {
 	var c ledger.Changes
 	book := r.d.ledger.book
 	for i := range n {
 		var name [16]byte
 		binary.BigEndian.PutUint64(name[:], uint64(book.Packed(table).Len()+i)*marksPerRow)
-		key := ledger.NewPackedKey(topic, 0, 1, name)
+		key := ledger.NewPackedKey(topic, 0, partition, name)
 		c.Put(table, key[:], value)
 	}
 	if err := book.Apply(c.Bytes(), r.now, new(ledger.Effects)); err != nil {
@@ -74,7 +74,7 @@ func (r *onceRig) fillTable(table ledger.TableID, topic uint16, n int, value []b
 // holdIDs adds ids that expire in an hour.
 func (r *onceRig) holdIDs(topic uint16, n int) {
 	value := idRow{sequence: 1, dueMs: r.wallMs, windowMs: 3_600_000}.encode()
-	r.fillTable(ledger.DedupTable, topic, n, value[:])
+	r.fillTable(ledger.DedupTable, topic, 0, n, value[:])
 }
 
 func TestPubOnce_ASweepSparesARenewedID(t *testing.T) {
