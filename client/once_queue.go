@@ -173,6 +173,9 @@ func (r *onceRequest) onAttemptFailed(err error) bool {
 	if r.maybeStoredSince.IsZero() && !refusesAdmission(code) && !refusesPermanently(err) {
 		r.maybeStoredSince = r.sentAt
 	}
+	if share := r.queue.share; code == protocol.CodeStorageHighWatermark && !errors.Is(r.lastErr, code) {
+		share.client.cfg.Logger.Warn("publish refused", "topic", share.topic.Name, "error", err)
+	}
 	r.sentAt, r.lastErr = time.Time{}, link.MostInformative(r.lastErr, err)
 	r.queue.noteAttempt(r.lastErr)
 	r.dropEnded(err)

@@ -8,14 +8,18 @@ import (
 	"slices"
 )
 
-// The packed tables, which need feature level 6, and the sizes of their values. The host defines the values.
+// The packed tables, which need feature level 6. The host defines their values.
 const (
 	// DedupTable has the ids of messages that were published once.
-	DedupTable      TableID = 12
-	DedupValueBytes         = 21
+	DedupTable TableID = 12
 	// CancelTable has bitmaps of cancelled messages.
-	CancelTable      TableID = 13
-	CancelValueBytes         = 128
+	CancelTable TableID = 13
+)
+
+// The sizes of their values.
+const (
+	DedupValueBytes  = 21
+	CancelValueBytes = 128
 )
 
 const (

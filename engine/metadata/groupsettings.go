@@ -187,8 +187,8 @@ type groupSettingsJSON struct {
 	MaxAgeMs     int64           `json:"max_age_ms"`
 	MaxAttempts  *uint16         `json:"max_attempts"`
 	MaxMembers   int64           `json:"max_members"`
-	MaxInFlight  int64           `json:"max_in_flight"`
-	MaxRate      int64           `json:"max_rate_per_minute"`
+	MaxInFlight  float64         `json:"max_in_flight"`
+	MaxRate      float64         `json:"max_rate_per_minute"`
 	Ordered      bool            `json:"ordered"`
 	Paused       bool            `json:"paused"`
 	Retry        json.RawMessage `json:"retry"`
@@ -270,15 +270,19 @@ func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 }
 
 func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
-	if j.MaxInFlight < 0 || j.MaxInFlight > MaxInFlightLimit {
-		return fmt.Errorf("max_in_flight is %d: use 1 to %d, or 0 for no limit", j.MaxInFlight, MaxInFlightLimit)
+	if !isWholeUpTo(j.MaxInFlight, MaxInFlightLimit) {
+		return fmt.Errorf("max_in_flight is %.15g: use 1 to %d without a fraction, or 0 for no limit",
+			j.MaxInFlight, MaxInFlightLimit)
 	}
-	if j.MaxRate < 0 || j.MaxRate > MaxRateLimit {
-		return fmt.Errorf("max_rate_per_minute is %d: use 1 to %d, or 0 for no limit", j.MaxRate, MaxRateLimit)
+	if !isWholeUpTo(j.MaxRate, MaxRateLimit) {
+		return fmt.Errorf("max_rate_per_minute is %.15g: use 1 to %d without a fraction, or 0 for no limit",
+			j.MaxRate, MaxRateLimit)
 	}
 	s.MaxInFlight, s.MaxRatePerMinute = uint16(j.MaxInFlight), uint32(j.MaxRate)
 	return nil
 }
+
+func isWholeUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
 
 // optionalDuration converts a setting that is either 0 or between lo and hi.
 func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {

@@ -74,6 +74,7 @@ func TestAPI_DedupAndCancelCheckTheirInputAndGrants(t *testing.T) {
 		api.refused(cancelJob, body, invalid, text)
 	}
 	api.ok(publishOnce, `{"partition":9,"messages":[{"id":"a","value":""}]}`, "messages.0.partition=9")
+	api.refused(cancelJob, `{"id":"\ud802"}`, invalid, "surrogate")
 	worker.refused(cancelJob, `{"id":"a","partition":9}`, forbidden, "publish")
 	api.refused(cancelJob, `{"partition":9,"sequence":1}`, forbidden, "admin")
 	api.refused(cancelJob, `{"id":"other","partition":9,"sequence":1}`, http.StatusNotFound, "UNKNOWN_MESSAGE")

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
 // Parsers take an empty parameter for an omitted one, and pick one of several with the same name. A change would then
@@ -32,6 +34,10 @@ func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
 		neverNull = append(neverNull, "partition")
 	case "cancel": // without an id, a position may be that of any message
 		neverNull = append(neverNull, "id", "sequence")
+		if !msgjson.ValidUnicode(body) { // the decoder would turn it into another id
+			return problem(http.StatusUnprocessableEntity,
+				"the body has invalid UTF-8 or an unpaired surrogate: give the id as it was published")
+		}
 	}
 	return checkFields(body, neverNull, "settings", "kafka")
 }
