@@ -119,10 +119,6 @@ var knownCosts = [][3]string{
 		"librdkafka/trickle/partitions=100*", "wire",
 		"librdkafka uses no fetch session, so each of those fetches names every partition.",
 	},
-	{
-		"librdkafka/burst/linger.ms=0", "requests",
-		"librdkafka then sends whatever it has whenever it can, so the size of its batches depends on timing.",
-	},
 }
 
 func TestReferenceKafkaDifferences(t *testing.T) {
