@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -17,14 +18,18 @@ func (rd *groupReader) markOf(seq ledger.Sequence) markState {
 	return rd.loop.jobs.marks.stateOf(rd.part, seq)
 }
 
-// holdIfMarksInDoubt reports whether a reader must wait because another leader may be cancelling its messages, and then
-// schedules a wake-up. That applies to topics with ids or marks. The others are delivered even without a quorum.
-func (rd *groupReader) holdIfMarksInDoubt() bool {
+// needsLeaderLease reports whether a reader must not deliver while another node may lead. That leader could cancel its
+// messages, or allow the whole of a queue's limits too. Other readers continue without a quorum.
+func (rd *groupReader) needsLeaderLease() bool {
 	d := rd.loop
-	if key := d.jobs.marks.keyOf(rd.part, 0); d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) == 0 {
+	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
+		return true
+	}
+	if !d.jobs.hasRows() {
 		return false
 	}
-	return rd.holdWithoutLeaderLease()
+	key := d.jobs.marks.keyOf(rd.part, 0)
+	return d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) > 0
 }
 
 // holdWithoutLeaderLease reports whether another node may lead by now, and then schedules a wake-up.

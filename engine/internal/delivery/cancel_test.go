@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -133,6 +134,32 @@ func TestCancel_ALeaderWithoutAQuorumHoldsBackWhatAnotherMayCancel(t *testing.T)
 	leased = true
 	r.pass(quorumPollInterval)
 	r.wantJobs(w.fakeClient, 1)
+}
+
+func TestCancel_WithoutAQuorumOnlyGroupsThatReadAPlainLogContinue(t *testing.T) {
+	for _, c := range []struct{ shared, holdsID, continues bool }{
+		{true, false, false}, {false, true, false}, {false, false, true},
+	} {
+		r := newOnceRig(t, metadata.GroupSettings{Shared: c.shared})
+		if c.holdsID {
+			r.publishOnce("a", 0, storedAs(1))
+		} else {
+			r.publishN(0, 1, 1)
+		}
+		r.s.SetState(State{Epoch: r.epoch, Frozen: "no quorum"})
+		var member *fakeClient
+		if c.shared {
+			member = r.workers(1, 16)[0].fakeClient
+		} else {
+			member, _ = r.subscribe(jobsGroup, true, nil)
+		}
+		if !c.continues {
+			r.wantJobs(member)
+			r.s.SetState(State{Epoch: r.epoch})
+			r.pass(quorumPollInterval)
+		}
+		r.wantJobs(member, 1)
+	}
 }
 
 func TestCancel_ALostMessageDoesNotCancelItsSuccessor(t *testing.T) {

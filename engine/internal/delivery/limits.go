@@ -160,9 +160,6 @@ func sendWithinLimits(con *consumer, rd *groupReader, p *pull, most uint32, budg
 		return d.sendFrom(con, rd, p, most, budget)
 	}
 	l, creditBefore := con.workQueue.limiter, con.credit.availableCount
-	if rd.holdWithoutLeaderLease() { // a successor would allow the whole amount too
-		return stopEmpty
-	}
 	if l.maxInFlight > 0 && rd.waitForHandover() { // jobs from an earlier leader may be running uncounted
 		return stopEmpty
 	}

@@ -111,18 +111,6 @@ func TestLimits_HoldAndLeakNoSlotWhenJobsFailExpireOrLoseTheirWorkers(t *testing
 	}
 }
 
-func TestLimits_ALeaderWithoutAQuorumStartsNoJob(t *testing.T) {
-	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, MaxRatePerMinute: 60})
-	r.publishN(0, 5, 1)
-	w := r.workers(1, 10)[0]
-	r.freeze("no quorum")
-	r.advanceTime(3 * time.Second)
-	w.want(0)
-	r.freeze("")
-	r.advanceTime(quorumPollInterval)
-	w.want(1)
-}
-
 func TestSilence_ASilentMemberGetsNoJobUntilItIsHeard(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true, Lease: 2 * time.Minute})
 	workers := r.workers(2, 2)

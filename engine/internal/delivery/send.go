@@ -246,7 +246,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 	if rd.group.opts.ByKey && rd.waitForHandover() {
 		return stopEmpty
 	}
-	if d.jobs.hasRows() && rd.holdIfMarksInDoubt() {
+	if rd.needsLeaderLease() && rd.holdWithoutLeaderLease() {
 		return stopEmpty
 	}
 	floor := *budget - partitionTurnBytes
