@@ -14,7 +14,7 @@ const (
 	// cost the broker less per message.
 	bulkBacklog     = 256
 	maxBulkTurnTime = 40 * time.Millisecond
-	// A group loses its turn if its cost exceeds slowFactor times that of another.
+	// A group loses its turn if its cost exceeds slowFactor times that of one other, which is picked at random.
 	slowFactor = 2
 	// latencyFloor and backlogFloor keep the noise in small values out of a group's cost.
 	latencyFloor = 5 * time.Millisecond
@@ -193,8 +193,9 @@ func (b *balancer) turnContinues(now time.Duration) bool {
 	return now-b.turnStart < maxTurnTime && b.current.share.health.samples == b.samplesAtStart
 }
 
-// takeTurn returns an index in candidates, by smooth weighted round robin over the groups with the shortest backlogs: a fixed number of senders would
-// otherwise queue at one group while another is idle. Ties fall at random, so that producers do not all begin at one group.
+// takeTurn returns an index in candidates, by smooth weighted round robin over the groups with the shortest backlogs. A
+// fixed number of senders would otherwise queue at one group while another is idle. Ties are broken at random, so that
+// producers do not all begin at one group.
 func (b *balancer) takeTurn() int {
 	start := rand.IntN(len(b.candidates))
 	shortest := slices.MinFunc(b.candidates, func(x, y *producerSession) int { return x.backlog - y.backlog }).backlog

@@ -217,7 +217,7 @@ func (s *producerSession) transmit(e pendingFrame) {
 }
 
 // resend sends a partition's retry queue. After two failures it sends only the first frame, as a probe, because the
-// broker may keep refusing for hours.
+// broker may keep refusing for hours. A queue that needs a new producer id is always sent whole.
 func (s *producerSession) resend(part *partition) {
 	part.probing = part.failures > 1 && part.retryQueue.Len() > 1 && !part.needsNewID
 	if part.probing {

@@ -43,7 +43,7 @@ func (c *Client) changedPart(r *Route, m *protocol.Declare) definedPart {
 }
 
 // readStatus reports whether the topic has a definition, and whether the group exists. It ignores the response of a
-// follower that lacks the group, because that may lag.
+// follower that lacks the group, because that may lag, unless it is the first of the shares.
 func (p definedPart) readStatus(ctx context.Context) (defined, groupExists bool, err error) {
 	shares := p.client.ensureShareClients(p.Route)
 	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {

@@ -13,8 +13,9 @@ func outcomeOf(commit bool) State {
 	return CompleteAbort
 }
 
-// End commits or aborts the caller's transaction, and responds when all its ranges are closed. The producer keeps its
-// epoch. Repeating the last outcome succeeds, and so does aborting a transaction that has timed out. moving may be nil.
+// End commits or aborts the caller's transaction, and calls done once it has ended in all its partitions. The producer
+// keeps its epoch. Repeating the last outcome succeeds, and so does aborting a transaction that has timed out. moving,
+// unless nil, is called just before the transaction's offsets are written.
 func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
 	outcome := outcomeOf(commit)
 	switch e, repeated, code := m.entryForEnd(c); {

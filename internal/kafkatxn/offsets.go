@@ -74,8 +74,8 @@ func (m *Machine) MayStage(c Caller) Code {
 	return code
 }
 
-// Stage adds rows that are written to the table of the Kafka groups if the caller's transaction commits. It keeps
-// their values. They are Unstable as soon as Stage returns, unless it has failed.
+// Stage adds offsets to the caller's transaction. They are written to the table of the Kafka groups if it commits. The
+// rows' values are retained, not copied. Unless Stage has failed, Unstable reports their keys as soon as it returns.
 func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 	e, code := m.callerEntry(c)
 	if code == OK && !e.open && !c.Begins {

@@ -16,8 +16,8 @@ const (
 	implicitAddSince = 12
 )
 
-// checkTransactional returns 0 if the batch's producer holds the request's transactional id. It appends the partition
-// to r.partitionsToAdd if necessary.
+// checkTransactional returns 0 if the batch's producer may use and holds the request's transactional id, and the topic
+// is not spread. It appends the partition to r.partitionsToAdd if necessary.
 func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text string) {
 	c := r.c
 	if b.Topic.Route != nil { // clients abort after this code, and can begin another transaction

@@ -62,7 +62,7 @@ type Coordinator struct {
 
 	mu     sync.Mutex
 	closed bool
-	// term belongs to leadership, and is nil while there is none.
+	// term is the groups' state for the engine and epoch in leadership. It is nil unless this node is the coordinator.
 	term       *term
 	leadership leadership
 }

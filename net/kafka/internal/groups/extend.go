@@ -14,9 +14,9 @@ func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 	return groups, ok
 }
 
-// Extend commits offset 0 for a topic's readers in the partitions that it is about to gain, up to the new total.
-// Producers may find those partitions first, and a consumer without an offset may then start at their end. Extend
-// returns how many offsets it added, and reports whether all are committed. It never replaces an offset.
+// Extend prepares for a topic's growth to total partitions: for each group that reads it, it commits offset 0 in the
+// new ones. Otherwise a consumer might start at their end, and miss what producers have already written. Extend returns
+// how many offsets it added, and reports whether all are committed. It never replaces an offset.
 func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
 	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {

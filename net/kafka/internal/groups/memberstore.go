@@ -31,7 +31,7 @@ type memberStore struct {
 	// cluster is in every row. A restored backup has another id, and does not continue the groups of its original:
 	// their members would keep positions that the restored partitions may not have.
 	cluster [16]byte
-	// enabled reports whether the feature level allows rows. It may become true during the term.
+	// enabled reports whether the feature level allows storing members. It may become true while this node leads.
 	enabled func() bool
 	log     *slog.Logger
 
