@@ -99,6 +99,9 @@ def before_call(_context: HookContext, case: Case, _kwargs: dict[str, Any]) -> N
     for name, value in (case.query or {}).items():
         if isinstance(value, str) and len(quote(value, safe="", errors="replace")) > MAX_QUERY_BYTES:
             case.query[name] = value[: MAX_QUERY_BYTES // 12]  # an encoded character takes up to 12 bytes
+    if operation == "cancel":  # the document's example names this id
+        reminder = {"id": "welcome-7", "value": "hello", "delay_ms": 3_600_000}
+        broker.must("POST", "/topics/orders/messages?dedup_ms=60000", {"messages": [reminder]})
     if operation == "receive":
         broker.publish()
         # A long wait would only use up the test's time.
