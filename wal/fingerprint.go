@@ -20,6 +20,9 @@ const (
 	recordMarkLen = 8
 	// minFingerprintWindow is the smallest read that uses fingerprints. They seldom cover its first and last block.
 	minFingerprintWindow = 3 * format.IndexBlock
+	// maxRecordsPerBlock is how many records a block may have for its fingerprint to be used. Decoding more costs more
+	// than the block's checksum, and a read may need only a few of them.
+	maxRecordsPerBlock = 256
 )
 
 // hashMark returns what the record at off adds to its block's fingerprint.
@@ -129,9 +132,10 @@ func (w *segmentWindow) verifyByFingerprints(x *format.SegIndex, off int64) (int
 	return intact
 }
 
-// verifyBlock is hashBlock, but returns 0 unless the records are whole and valid, and any padding is zero.
+// verifyBlock is hashBlock, but returns 0 unless the records are few, whole and valid, and any padding is zero.
 func (w *segmentWindow) verifyBlock(off int64) (hash uint32, next int64) {
 	var r Record
+	records := 0
 	return hashBlock(off, w.end(), func(off int64) (uint64, bool) {
 		b := w.data[off-w.start:]
 		mark, _ := w.markAt(off)
@@ -139,7 +143,8 @@ func (w *segmentWindow) verifyBlock(off int64) (hash uint32, next int64) {
 			return 0, format.AllZero(b[:min(format.NextBlock(off), w.end())-off])
 		}
 		_, err := DecodeRecord(b, &r)
-		return mark, err == nil
+		records++
+		return mark, err == nil && records <= maxRecordsPerBlock
 	})
 }
 

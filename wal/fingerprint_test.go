@@ -90,3 +90,13 @@ func TestStoreRead_CatchesAValidRecordThatBelongsElsewhere(t *testing.T) {
 		t.Errorf("the read has error %v", req.Err)
 	}
 }
+
+func TestFingerprints_AreNotUsedForABlockOfManyRecords(t *testing.T) {
+	var w segmentWindow
+	for seq := range Sequence(maxRecordsPerBlock + 1) {
+		w.data = append(w.data, encodeRecord(testBatch(p0, seq+1, 1, 40))...)
+		if hash, _ := w.verifyBlock(0); (hash != 0) != (seq < maxRecordsPerBlock) {
+			t.Fatalf("%d records have the fingerprint %x", seq+1, hash)
+		}
+	}
+}
