@@ -221,6 +221,9 @@ func (d *deployment) wantReleaseRefused(i int) {
 	if d.release != oldest {
 		refusal = regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
 	}
+	if d.release.level >= feature.Import.Level { // it checks the versions of all files first
+		refusal = regexp.MustCompile(refusal.String() + `|\.mqi has format version 2, .*: upgrade`)
+	}
 	if log := d.Node(i).Log(); !refusal.MatchString(log) {
 		t.Errorf("the release did not name the newer format:\n%s", log)
 	}

@@ -63,6 +63,9 @@ func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
 		defaults := daemonDefaults(t, release)
 		next := daemonDefaults(t, current)
 		next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed
+		if next["kafka-sendfile"] == "auto" {         // like false, it verifies every fetch, so it affects only speed
+			next["kafka-sendfile"] = "false"
+		}
 		compare(t, defaults, next, 44)
 		compare(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
 	})

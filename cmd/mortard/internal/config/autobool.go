@@ -39,11 +39,3 @@ func (b *AutoBool) UnmarshalJSON(raw []byte) error {
 	}
 	return b.parse(strconv.FormatBool(v))
 }
-
-// MarshalJSON writes the explicit values as booleans.
-func (b AutoBool) MarshalJSON() ([]byte, error) {
-	if b == Auto {
-		return json.Marshal(Auto)
-	}
-	return json.Marshal(b == True)
-}

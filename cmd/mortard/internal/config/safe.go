@@ -18,7 +18,9 @@ func (c *Config) SafeSettings() map[string]any {
 	values := make(map[string]any, len(settings))
 	for _, s := range settings {
 		value := reflect.ValueOf(s.field(c)).Elem()
-		if s.safe(c) {
+		if b, ok := value.Interface().(AutoBool); ok { // programs read it as a boolean
+			values[s.key], values[s.key+"_auto"] = b == True, b == Auto
+		} else if s.safe(c) {
 			values[s.key] = value.Interface()
 		} else if value.Len() > 0 {
 			values[s.key] = "(hidden)"
