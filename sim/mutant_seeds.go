@@ -16,7 +16,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"duplicate-answered-early":    {5, 1},
 	"ledger-forgotten":            {3, 1},
 	"windows-forgotten":           {39, 1},
-	"notice-before-commit":        {794, 1},
+	"notice-before-commit":        {228, plotRuns},
 	"letter-written-twice":        {7, plotRuns},
 	"sequence-reused":             {3, 1},
 	"failed-flush-ignored":        {169, plotRuns},

@@ -37,6 +37,7 @@ const (
 	plotSickLeader
 	plotWrongClockLeads
 	plotClockJump
+	plotLostRebalance
 )
 
 const fullDuringCompaction = "full follower during compaction"
@@ -57,6 +58,7 @@ var plots = map[uint64]plot{
 	plotSickLeader:       {withoutPowerCuts, (*scenario).outlastSickLeader, 5500 * time.Millisecond},
 	plotWrongClockLeads:  {withClockFaults, (*scenario).leadWithWrongClock, 3 * time.Second},
 	plotClockJump:        {withClockFaults, (*scenario).jumpLeaderClock, 2 * time.Second},
+	plotLostRebalance:    {nil, (*scenario).loseRebalance, 5 * time.Second},
 }
 
 func (w *world) follows(plot uint64) bool { return w.seed%plotRuns == plot }
@@ -211,6 +213,25 @@ func (s *scenario) cutTransactions() {
 		s.txs.risk = 0
 		s.strikeAfter(logevent.TxDeadLetterStored, 1, 0)
 	}
+}
+
+// loseRebalance has members join and leave at a leader that is cut off, and that loses power soon afterwards.
+func (s *scenario) loseRebalance() {
+	w, g := s.w, s.groups[0]
+	g.join(s.r)
+	w.after(time.Second, func() {
+		leader, followers := s.roles()
+		for _, h := range followers {
+			w.net.block(leader.id, h.id)
+		}
+		g.members[0].leave()
+		g.join(s.r)
+		w.after(w.between(10*time.Millisecond, 100*time.Millisecond), func() {
+			leader.cutPower()
+			w.net.heal()
+			w.after(3*time.Second, leader.start)
+		})
+	})
 }
 
 // failOverPaused changes the leader while a group is paused.
