@@ -94,10 +94,10 @@ $(BIN)/etcd: tools/etcd/go.mod tools/etcd/go.sum
 	GOFLAGS= go -C tools/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
 	@touch $@
 
-# Only package ring has files that depend on the tag; `make lint` vets the others.
+# Only these packages have files that depend on the tag; `make lint` vets the others.
 build-plain: ## build every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
-	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./ring/...
+	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./ring/... ./net/client/internal/sendring
 
 run: CONFIGURED = $(MORTAR_CONFIG)$(findstring -config,$(ARGS))
 run: build ## start a broker on 127.0.0.1:7188 (WebSocket: 7192, Kafka: 9092, RocketMQ: 8081) with its data in ./data

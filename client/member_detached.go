@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
-	"github.com/mortarmq/mortarmq/internal/detached"
+	"github.com/mortarmq/mortarmq/internal/leaderless"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -32,7 +32,7 @@ type detachment struct {
 	capacityFreed     chan struct{} // signals that a delivery has ended
 
 	// backlog is nil unless the member is detached. Only the session's goroutine uses it, and sets it under the lock.
-	backlog *detached.Backlog
+	backlog *leaderless.Backlog
 	// count and bytes measure the unfinished messages. The member's lock guards them.
 	count, bytes int
 }
@@ -127,7 +127,7 @@ func (d *detachment) detach(at *readLink) error {
 		}
 	}
 	unowned := func(r protocol.UnsettledRange) bool { return !mb.ensurePartition(r.Partition).owned }
-	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, unowned))
+	d.backlog = leaderless.New(slices.DeleteFunc(result.Ranges, unowned))
 	mb.acks.supportsRanges, mb.sub.leaveSent = false, false
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/detached"
+	"github.com/mortarmq/mortarmq/internal/leaderless"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -217,13 +217,13 @@ func (s *scenario) detach() {
 		} else if err := result.Decode(payload); err != nil {
 			w.fail("malformed response to SUB with FOLLOWER: %v", err)
 		} else {
-			s.readDetached(c, detached.New(result.Ranges), map[place]bool{})
+			s.readDetached(c, leaderless.New(result.Ranges), map[place]bool{})
 		}
 	})
 }
 
 // readDetached drives a backlog as the Go client does. Its estimate of the node's clock runs far ahead, which must do no harm.
-func (s *scenario) readDetached(c *session, backlog *detached.Backlog, seen map[place]bool) {
+func (s *scenario) readDetached(c *session, backlog *leaderless.Backlog, seen map[place]bool) {
 	w := s.w
 	r, ok := backlog.Next(1 << 62)
 	if !ok || s.quiet {

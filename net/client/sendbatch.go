@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/sendring"
+	"github.com/mortarmq/mortarmq/net/client/internal/sendring"
 )
 
 // sendBatchBytes is the size at which a batch is sent, even if it has space for more connections.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
-	"github.com/mortarmq/mortarmq/internal/sendring"
+	"github.com/mortarmq/mortarmq/net/client/internal/sendring"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

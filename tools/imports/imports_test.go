@@ -95,7 +95,8 @@ var allowed = map[string]string{
 		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange",
 
 	"net/peer":                      "engine/peerwire engine/replica",
-	"net/client":                    "engine/coord",
+	"net/client":                    "engine/coord net/client/internal/sendring",
+	"net/client/internal/sendring":  "",
 	"net/admin":                     "engine engine/coord",
 	"net/kafka/internal/membership": "",
 	"net/kafka/internal/record":     "wal",
@@ -122,7 +123,7 @@ var allowed = map[string]string{
 	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
 }
 
-// pure packages do no I/O, start no goroutines and read no clock. The Makefile's ALONE lists them too.
+// pure packages do no I/O, start no goroutines and read no clock.
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
 	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",

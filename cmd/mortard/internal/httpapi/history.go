@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/stat"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/apidoc"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/apidoc"
 )
 
 // serveDocument serves the OpenAPI document in versions 3.1 and 3.0. Each form is rendered when it is first requested.

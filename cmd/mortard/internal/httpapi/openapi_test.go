@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/apidoc"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/apidoc"
 )
 
 func getDocument(t *testing.T, file string) string {
@@ -120,7 +120,7 @@ func TestOpenAPI_TypesAndDescribesEverything(t *testing.T) {
 	}
 	gaps, examined := d.gaps()
 	if len(gaps) > 0 || examined < 500 {
-		t.Errorf("of %d items:\n%s\nadd a doc tag, or an entry in cmd/mortard/internal/apidoc",
+		t.Errorf("of %d items:\n%s\nadd a doc tag, or an entry in cmd/mortard/internal/httpapi/internal/apidoc",
 			examined, strings.Join(gaps, "\n"))
 	}
 

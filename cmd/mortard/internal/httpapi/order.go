@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 

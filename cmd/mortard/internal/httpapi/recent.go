@@ -12,7 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/backscan"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/backscan"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 	"github.com/mortarmq/mortarmq/protocol"
 )

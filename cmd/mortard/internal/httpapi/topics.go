@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"

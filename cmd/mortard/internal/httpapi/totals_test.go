@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi/internal/monitor"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"

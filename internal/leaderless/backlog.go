@@ -1,6 +1,7 @@
-// Package detached tracks what is left to read for a consumer that continues without a leader. Nothing can be committed then, so the progress
-// lives here and not in the broker. The package does no I/O and has no clock: the Go client and the simulator both drive it.
-package detached
+// Package leaderless tracks what is left to read for a consumer that continues without a leader. Nothing can be
+// committed then, so the client keeps the progress. The package does no I/O and has no clock: the Go client and the
+// simulator both drive it.
+package leaderless
 
 import (
 	"github.com/mortarmq/mortarmq/internal/batch"
