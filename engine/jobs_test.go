@@ -156,7 +156,9 @@ func TestCancel_ReachesADelayedMessageWhoseSegmentIsGone(t *testing.T) {
 	if traced.Cause != protocol.TraceCancelled || traced.StoredAtMs+uint64(traced.DelayMs) != dueMs {
 		t.Errorf("got %+v, want a cancelled message that was due at %d", traced, dueMs)
 	}
-	r := newPeer(t, e).subscribe("g", topic) // without a group, retention removes the messages once they are due
+	r := newPeer(t, e).subscribe("g", topic)
+	// Retention would remove the finished messages, and with them the marks that the last trace needs.
+	p.wantResponse(p.post(settingsFrame("t", `{"retention_bytes":0}`)), nil)
 	mustClose(t, e)
 
 	setTrueTime(t, &o, 16*24*time.Hour)
