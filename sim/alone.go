@@ -25,8 +25,9 @@ const (
 	aloneRefused        = "node refuses to continue alone"
 
 	noJournalLost = -1
-	// parcelTopic is the hidden topic that holds what compaction keeps.
+	// parcelTopic and timerTopic are the hidden topics that hold what compaction and the timer store keep.
 	parcelTopic = "$compacted"
+	timerTopic  = "$timers"
 	// aloneBound exceeds the longest delay of a message.
 	aloneBound = 10 * time.Second
 	// aloneLateness is how far a node's time may be behind before it stops trusting stored due times.
@@ -42,8 +43,8 @@ type survivor struct {
 	refused map[place]error
 	// losses are those that it reported when it began to serve.
 	losses []coord.Loss
-	// lacksParcelTopic is set if its metadata ends before the creation of parcelTopic.
-	lacksParcelTopic bool
+	// lacksParcelTopic is set for a topic if the metadata ends before the creation of the hidden topic with its parcels.
+	lacksParcelTopic map[uint16]bool
 	// stored are the messages that its files have after it has served.
 	stored holdings
 }
@@ -87,7 +88,10 @@ func (v *survivor) takeStock() {
 	s, d := v.s, v.h.disk.Worst()
 	v.had = v.inSegments(d)
 	maps.Copy(v.had, v.h.deletions.replaced)
-	v.lacksParcelTopic = s.w.logs > 1 && !mentions(d, parcelTopic)
+	v.lacksParcelTopic = map[uint16]bool{
+		s.compacted.topic: s.w.logs > 1 && !mentions(d, parcelTopic),
+		s.short.topic:     s.w.logs > 1 && !mentions(d, timerTopic),
+	}
 	checked := map[uint16]bool{}
 	for _, topic := range []uint16{s.topic, s.compacted.topic, s.short.topic} {
 		// Another journal can have a topic's messages before journal 0 has its creation. Then only deletions are
@@ -158,7 +162,7 @@ func (v *survivor) missing() holdings {
 // stranded reports whether a catch-up of one journal has replaced a message with a parcel whose topic journal 0 lacks.
 // The node cannot serve it then. It must report the loss, and still have the message in a kept segment.
 func (v *survivor) stranded(m place) bool {
-	return v.lacksParcelTopic && m.topic == v.s.compacted.topic && v.stored[m] && v.reported(m)
+	return v.lacksParcelTopic[m.topic] && v.stored[m] && v.reported(m)
 }
 
 // reported reports whether the node lists a message as lost. It must still not delete it.
@@ -195,7 +199,7 @@ func (v *survivor) check() {
 			w.run(w.now+time.Second, nil)
 		}
 	}
-	if v.lacksParcelTopic && len(v.losses) > 0 {
+	if len(v.losses) > 0 {
 		v.stored = v.inSegments(v.h.disk.Worst())
 	}
 	if lost := sortedPlaces(v.missing()); len(lost) > 0 {

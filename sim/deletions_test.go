@@ -159,19 +159,20 @@ func TestContinueAlone_ExcusesAStrandedMessageOnlyIfItIsReportedAndKept(t *testi
 	const topic = 3
 	m := place{topic, 0, 6}
 	for fault, plant := range map[string]func(*survivor){
-		"":                                  func(*survivor) {},
-		"the node has the parcels' topic":   func(v *survivor) { v.lacksParcelTopic = false },
-		"the kept segment is gone":          func(v *survivor) { clear(v.stored) },
-		"no loss is reported":               func(v *survivor) { v.losses = nil },
-		"the reported loss ends too early":  func(v *survivor) { v.losses[0].Before = m.seq },
-		"the loss is in another partition":  func(v *survivor) { v.losses[0].Partition = 1 },
-		"the message's topic has no parcel": func(v *survivor) { v.s.compacted.topic = topic + 1 },
+		"":                                     func(*survivor) {},
+		"the node has the parcels' topic":      func(v *survivor) { v.lacksParcelTopic[topic] = false },
+		"the kept segment is gone":             func(v *survivor) { clear(v.stored) },
+		"no loss is reported":                  func(v *survivor) { v.losses = nil },
+		"the reported loss ends too early":     func(v *survivor) { v.losses[0].Before = m.seq },
+		"the loss is in another partition":     func(v *survivor) { v.losses[0].Partition = 1 },
+		"only another topic lacks its parcels": func(v *survivor) { v.lacksParcelTopic = map[uint16]bool{topic + 1: true} },
 	} {
 		s := &scenario{w: &world{}, created: map[uint16]string{topic: compactedTopic}}
 		s.compacted.s, s.compacted.topic = s, topic
 		v := &survivor{
-			s: s, h: &host{}, had: holdings{m: true}, stored: holdings{m: true}, lacksParcelTopic: true,
-			losses: []coord.Loss{{Topic: compactedTopic, Before: m.seq + 1}},
+			s: s, h: &host{}, had: holdings{m: true}, stored: holdings{m: true},
+			lacksParcelTopic: map[uint16]bool{topic: true},
+			losses:           []coord.Loss{{Topic: compactedTopic, Before: m.seq + 1}},
 		}
 		plant(v)
 		if missing := v.missing()[m]; missing != (fault != "") {

@@ -64,7 +64,7 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 			holes[k], lostBefore = oldest, max(lostBefore, oldest)
 		}
 		if lostBefore > s.Start && !l.hasOtherCopies() && !delivery.IsHidden(t.Name) {
-			l.salvage.lossEnds[k] = lostBefore
+			l.salvage.recordLoss(t, partition, lostBefore)
 			if !t.Settings.Compacted() && lostBefore > s.Lost { // the timer store's rows do not record a loss
 				holes[k] = lostBefore
 			}

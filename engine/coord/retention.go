@@ -159,9 +159,13 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 func (r *retention) onScanDone(e *wal.Expiry) {
 	r.pendingScans--
 	t, limits := r.meta.Topic(e.Topic), r.scannedLimits[e.Topic]
-	if t != nil { // after a lost journal, a store may have added partitions that the metadata lacks
-		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return b.Partition >= t.Partitions })
-		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return d.Partition >= t.Partitions })
+	if t != nil {
+		exempt := func(partition uint16) bool {
+			// After a lost journal, a store may have added partitions that the metadata lacks.
+			return partition >= t.Partitions || (e.KeepDelayed && r.trims.local.salvage.awaitsPurge(t, partition))
+		}
+		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return exempt(b.Partition) })
+		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return exempt(d.Partition) })
 	}
 	for rest := e.Held; len(rest) > 0; {
 		n := 1

@@ -233,3 +233,15 @@ func TestRetention_AClockThatJumpsAheadMakesNothingOld(t *testing.T) {
 		}
 	}
 }
+
+func TestRetention_SkipsAPartitionWhoseLossHasNoExpiry(t *testing.T) {
+	for unread, wantFirst := range map[string]uint64{"keep": 1, "delete": 5} {
+		a := newRetentionBench(t, unread)
+		a.publish(6)
+		a.c.trims.salvage.recordLoss(a.c.meta.Topic(1), 0, 3)
+		a.runCheck(5)
+		if first := a.c.meta.Topic(1).First(0); first != wantFirst {
+			t.Errorf("with retention_unread %q, the partition begins at %d, want %d", unread, first, wantFirst)
+		}
+	}
+}

@@ -20,10 +20,16 @@ type salvage struct {
 	// lossEnds has the sequence after each partition's lost messages. The partition and its hidden topic keep their
 	// files until its log start reaches that sequence.
 	lossEnds map[trim.Key]wal.Sequence
+	// undatedLosses marks the losses of delayed messages for which the timer store has no parcel. Nothing says when
+	// those messages would have expired, so retention must not end such a loss.
+	undatedLosses map[trim.Key]bool
 }
 
 func newSalvage(l *localTrims) salvage {
-	return salvage{trims: l, rewinds: map[trim.Key]rewind{}, lossEnds: map[trim.Key]wal.Sequence{}}
+	return salvage{
+		trims: l, rewinds: map[trim.Key]rewind{}, lossEnds: map[trim.Key]wal.Sequence{},
+		undatedLosses: map[trim.Key]bool{},
+	}
 }
 
 // rewind overrides a stored receipt with an earlier beginning.
@@ -143,6 +149,34 @@ func (v *salvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt
 	}
 	delete(v.rewinds, k)
 	return stored
+}
+
+// recordLoss makes a partition keep its files, because they may hold its lost messages before end.
+func (v *salvage) recordLoss(t *metadata.Topic, partition uint16, end wal.Sequence) {
+	k := v.trims.partitionKey(t, partition)
+	v.lossEnds[k] = end
+	v.undatedLosses[k] = !t.Settings.Compacted() && !v.hasTimerParcelBefore(k, end)
+}
+
+// hasTimerParcelBefore reports whether the timer store knows a parcel of a partition that ends before end. It ignores
+// every row while the metadata lacks its hidden topic.
+func (v *salvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
+	l := v.trims
+	if l.meta.TopicByName(delivery.TimerTopic) == nil {
+		return false
+	}
+	for row := range l.loops.ensurePaused().ParcelRows(l.place(k.Topic, k.Partition), delivery.TimerTopic) {
+		if parcelOwner(row) == k && row.Last < end {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsPurge reports whether a partition has a loss that retention must not end.
+func (v *salvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
+	k := v.trims.partitionKey(t, partition)
+	return v.lossEnds[k] != 0 && v.undatedLosses[k]
 }
 
 // keepsFiles reports whether a partition must keep its files because they may hold lost messages. That includes the
