@@ -17,7 +17,7 @@ var (
 // applyStart applies a START: it discards the cursor's open messages, spans and totals, and positions it after floor.
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.clearCursor(c)
-	c.skipTo = 0
+	c.pendingSkipEnd = 0
 	c.nextLeaseExpiry = never
 	c.book.cursorsByWakeTime.set(c, never)
 	c.book.cursorsByDeferralTime.set(c, never)
@@ -36,14 +36,15 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	}
 }
 
-// applyDeliver opens the messages of one run of a DELIVER, unless they are open already. On the leader they are, since
-// it opened them when it queued the item.
+// applyDeliver opens the messages of one run of a DELIVER, unless they are open already. On the leader they are already
+// open, because it opened them when it queued the DELIVER.
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.openSet, first+Sequence(count)-1
 	w.nextUncommittedDeliver = max(w.nextUncommittedDeliver, last+1)
 	if !w.clock.timesAreMonotonic && w.countByState[deferred] > 0 {
-		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
-			if e := w.at(pos); e.state == deferred { // the leader found it due, whatever this node's clock says
+		for pos, _ := w.find(first); pos != w.tail && w.entryAt(pos).seq <= last; pos++ {
+			// The leader has delivered the message, so it is due, whatever this node's clock says.
+			if e := w.entryAt(pos); e.state == deferred {
 				e.dueAt = 0
 			}
 		}
@@ -72,17 +73,19 @@ func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
-	// A DROP or FILTER may extend into the fresh messages if it leaves no gap. An ACK may not.
+	// A DROP or FILTER may also cover fresh messages, provided that it leaves no gap before them. An ACK may cover only
+	// messages that the cursor has opened.
 	if last >= c.openSet.nextFresh && (it.Kind == KindAck || first > c.openSet.nextFresh) {
 		return errNeverDelivered
 	}
 	var n Counts
 	if it.Kind == KindAck && c.keyOrder == nil {
-		// Fast path: ACKs in order remove messages from the front of the ring and of the runs in bulk.
+		// Fast path for ACKs that arrive in order: remove their messages in bulk from the front of the ring and from
+		// the front of the runs.
 		n.Acked = uint64(c.openSet.removeAckedPrefix(first, last)) + c.openSet.removeUnleasedRunPrefix(first, last)
 	}
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.seqAt(pos) <= last; pos++ {
-		e := c.openSet.at(pos)
+		e := c.openSet.entryAt(pos)
 		if e.state == done {
 			continue
 		}
@@ -106,7 +109,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		}
 	}
 	if last >= c.openSet.nextFresh {
-		// The rest of the run was never opened; see Skip and Pass.
+		// The rest of the run covers fresh messages, which have no entries. Skip and Pass queue such runs.
 		if passed := uint64(last - c.openSet.nextFresh + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
@@ -121,11 +124,12 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	return nil
 }
 
-// advanceNextFreshTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
+// advanceNextFreshTo moves the cursor past the fresh messages before next. If that reaches the end of a pending skip,
+// the skip is complete.
 func (c *Cursor) advanceNextFreshTo(next Sequence) {
 	c.openSet.nextFresh, c.openSet.nextUncommittedDeliver, c.lastCommittedSeq = next, next, max(c.lastCommittedSeq, next-1)
-	if next >= c.skipTo {
-		c.skipTo = 0
+	if next >= c.pendingSkipEnd {
+		c.pendingSkipEnd = 0
 	}
 }
 
@@ -140,8 +144,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		// The message is finished already.
 		return nil
 	}
-	e := r.openSet.at(pos)
-	override := f.overrides(e)
+	e := r.openSet.entryAt(pos)
+	override := f.isOverrideOf(e)
 	if f.Failures < e.failedAttempts || (f.Failures == e.failedAttempts && e.state != failing && !override) {
 		return nil // already applied: a snapshot may be newer than the record
 	}
@@ -151,7 +155,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	e.failedAttempts, e.failureReason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
 	case !r.openSet.clock.timesAreMonotonic:
-		// Keep the wall-clock time. restore converts it, and checks the attempts once the options are known.
+		// The book is still replaying records, so store the due time as a wall-clock time. Restore converts it later.
+		// Restore also checks whether attempts are left, because the group's options are not known yet.
 		r.openSet.setState(pos, waiting)
 		e.dueAt = time.Duration(f.DueMs)
 		return nil
@@ -159,7 +164,8 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		// This book did not queue the failure, so queueFailure has not set the due time.
 		e.dueAt = roundUpDeadline(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	// The group's MaxAttempts may have been lowered since the failure. An override must not turn into a dead letter.
+	// An operator's override that asks for a retry must not exhaust the message. Without the second condition it would,
+	// if the group's MaxAttempts had been lowered since the original failure.
 	if r.openSet.opts.outOfAttempts(e) && (!override || f.Reason == ReasonRejected) {
 		r.openSet.setState(pos, exhausted)
 		onExhausted(e)
@@ -169,24 +175,25 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 	return nil
 }
 
-// applyDefer applies one element of a DEFER. It changes nothing in a restored book, where Cursor.Defer has done the
-// work.
+// applyDefer applies one element of a DEFER. After Restore it changes nothing, because Cursor.Defer already deferred
+// the message when it queued the DEFER.
 func (w *openSet) applyDefer(f Deferral) error {
 	if f.Sequence >= w.nextFresh {
 		return errNeverDelivered
 	}
 	pos, ok := w.findOpen(f.Sequence)
-	if !ok || w.clock.timesAreMonotonic || w.at(pos).failedAttempts > 0 {
+	if !ok || w.clock.timesAreMonotonic || w.entryAt(pos).failedAttempts > 0 {
 		return nil
 	}
 	w.setState(pos, deferred)
 	w.mayHaveDeferred = true
-	e := w.at(pos)
+	e := w.entryAt(pos)
 	e.delayMs, e.dueAt = f.DelayMs, time.Duration(f.DueMs)
 	return nil
 }
 
-// applyExhausted parks a message. A restored book also passes it to onExhausted.
+// applyExhausted applies an EXHAUSTED: it parks the message, which means that the host may now write its dead letter.
+// After Restore, it also passes the message to onExhausted.
 func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*entry)) error {
 	if seq >= w.nextFresh {
 		return errNeverDelivered
@@ -195,7 +202,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 	if !ok {
 		return nil
 	}
-	e := w.at(pos)
+	e := w.entryAt(pos)
 	if e.failedAttempts == 0 {
 		return errNoFailure
 	}
@@ -207,14 +214,14 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 	return nil
 }
 
-// restore converts the recorded wall-clock times to monotonic ones, rebuilds the heaps, and passes exhausted and parked
-// messages to onExhausted.
-func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
+// restoreAfterReplay does the part of Book.Restore that concerns retries. It converts the recorded wall-clock times to
+// monotonic ones, rebuilds the heaps, and passes exhausted and parked messages to onExhausted.
+func (r *retryQueues) restoreAfterReplay(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
 	r.openSet.nextUncommittedDeliver = r.openSet.nextFresh
 	r.openSet.shrink()
 	r.reset()
 	for p := r.openSet.head; p != r.openSet.tail; p++ {
-		e := r.openSet.at(p)
+		e := r.openSet.entryAt(p)
 		switch e.state {
 		case waiting, deferred:
 			// The wall clock may have been stepped, so never wait longer than the original delay.
@@ -228,7 +235,8 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 				onExhausted(e)
 				continue
 			}
-			if remaining == 0 { // due, and possibly delivered since, so it no longer counts as deferred
+			// A message that is due may have been delivered already, so it no longer counts as deferred.
+			if remaining == 0 {
 				if e.failedAttempts > 0 {
 					e.delayMs = 0
 				}

@@ -8,39 +8,44 @@ import (
 
 // Book holds the cursors of the partitions of one journal, and its keyed tables.
 type Book struct {
-	// Hosted, if set, reports whether a member is a gateway, whose expired leases use no attempt.
+	// Hosted, if set, reports whether a member is a gateway, which consumes on behalf of other clients. When a
+	// gateway's lease expires, that does not count as a failed attempt.
 	Hosted func(group uint16, member uint64) bool
 
 	clock
 	cursors               map[packedKey]*Cursor
-	cursorsPerGroup       map[uint32]int // maps have no fast path for 16-bit keys
+	cursorsPerGroup       map[uint32]int // by group id, widened because Go maps are faster with 32-bit keys
 	cursorList            []*Cursor      // for iteration; sorted by key after compactAndSortCursors
 	removedCursorsInList  int            // removed cursors that are still in cursorList
 	cursorListUnsorted    bool           // cursorList is out of order
 	jitterSource          Source
-	capacity              *Room
-	cursorsByWakeTime     cursorHeap    // cursors by their next lease expiry, retry or review
-	cursorsByDeferralTime cursorHeap    // cursors by their next deferred message
+	capacity              *Room         // limits the open messages; shared with other books
+	cursorsByWakeTime     cursorHeap    // by the time of the next lease expiry, retry or retry review
+	cursorsByDeferralTime cursorHeap    // by the due time of the next deferred message
 	pendingEventQueues    []*eventQueue // queues with events for the next record, oldest first
-	freeEventQueues       []*eventQueue
-	defaultOpts           Options
+	freeEventQueues       []*eventQueue // empty queues, kept for reuse
+	defaultOpts           Options       // used by a recovered cursor until Configure
 	spanTotals            spanTotals
 	tables                [lastTableID]Table
-	packed                packedTables
+	packedTables          packedTables
 	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
 	snapshotSectionSizeHint int
 
-	endedLeases []EndedLeases // see TakeEnded
+	// endedLeases collects the leases that have ended since the last call of TakeEnded.
+	endedLeases []EndedLeases
 }
 
 // clock says how to interpret the times in a book's entries.
+//
+// Leases and retries are timed by the "lease clock", which is the now that the host passes in. The lease clock can
+// stop, for example while the process is paused. Deferred messages are timed by real time, which keeps running.
 type clock struct {
 	timesAreMonotonic bool          // Restore has run, so the times are monotonic instead of wall-clock
-	lagBehindRealTime time.Duration // how far the clock of leases and retries lags real time; see LeftOut
+	lagBehindRealTime time.Duration // how far the lease clock lags real time; see Book.LeftOut
 }
 
-// dueTime returns when a waiting or deferred message is due, on the clock of leases and retries. Deferred messages
-// store their due time in real time.
+// dueTime returns when a waiting or deferred message is due, on the lease clock. A deferred message stores its due time
+// in real time, so dueTime converts that.
 func (k *clock) dueTime(e *entry) time.Duration {
 	if e.state == deferred {
 		return e.dueAt - k.lagBehindRealTime
@@ -48,8 +53,9 @@ func (k *clock) dueTime(e *entry) time.Duration {
 	return e.dueAt
 }
 
-// NewBook returns an empty book. Fill it with Load and Apply, and call Restore before delivering from it. The books of
-// one goroutine share room. If room is nil, the book gets its own, for DefaultMaxOpen messages.
+// NewBook returns an empty book. Fill it with Load and Apply, and call Restore before delivering from it. room limits
+// the number of open messages, and all books of one goroutine share it. If room is nil, the book gets its own Room with
+// a limit of DefaultMaxOpen messages.
 func NewBook(source Source, room *Room) *Book {
 	if room == nil {
 		room = NewRoom(DefaultMaxOpen)
@@ -57,7 +63,7 @@ func NewBook(source Source, room *Room) *Book {
 	return &Book{
 		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
 		jitterSource: source, capacity: room, defaultOpts: DefaultOptions(),
-		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packed: newPackedTables(),
+		cursorsByDeferralTime: cursorHeap{kind: byDeferralTime}, packedTables: newPackedTables(),
 	}
 }
 
@@ -87,8 +93,8 @@ func (b *Book) compactAndSortCursors() {
 	}
 }
 
-// Open creates the cursor of k, which must not exist, and queues its START. The group begins after floor. The cursor
-// keeps opts.
+// Open creates the cursor of k, which must not exist, and queues its START. The group's first message is the one after
+// floor. The cursor retains the pointer opts.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
 	c.opts, c.openSet.opts = opts, opts
@@ -97,8 +103,9 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	return c
 }
 
-// Configure sets a cursor's options, and keeps opts. Call it for each recovered cursor before Restore, and whenever the
-// group's settings change. A new MaxAttempts is compared with a message's failures when it next fails, or at Restore.
+// Configure sets a cursor's options, and retains the pointer opts. Call it for each recovered cursor before Restore,
+// and whenever the group's settings change. A new MaxAttempts takes effect for a message when that message next fails,
+// or at Restore.
 func (c *Cursor) Configure(opts *Options) {
 	c.opts, c.openSet.opts = opts, opts
 	if c.book.timesAreMonotonic {
@@ -124,7 +131,7 @@ func (b *Book) insertCursor(k Key) *Cursor {
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextLeaseExpiry: never}
 	c.openSet = openSet{nextFresh: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
 		endedLeases: &b.endedLeases}
-	c.retries, c.delayed = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
+	c.retries, c.delayedSpans = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
 	b.cursors[k.packed()] = c
 	b.cursorsPerGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
@@ -170,9 +177,9 @@ func (b *Book) allocEventQueue(c *Cursor) *eventQueue {
 // Pending reports whether any queued events have yet to be written to a record.
 func (b *Book) Pending() bool { return len(b.pendingEventQueues) > 0 }
 
-// OnlyDelivers reports whether the queued events include no ACK and nothing else whose commit is awaited, and have
-// fewer than limit runs of deliveries. That leaves deliveries, deferrals, and most skips and SCHEDULEs, for which the
-// host may postpone the record until something else is queued.
+// OnlyDelivers reports whether the host may postpone the next record until something else is queued. That is the case
+// if nobody waits for the commit of the queued events, and they have fewer than limit runs of deliveries. The events
+// that nobody waits for are deliveries, deferrals, and most skips and SCHEDULEs.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.pendingEventQueues {
@@ -186,8 +193,8 @@ func (b *Book) OnlyDelivers(limit int) bool {
 	return true
 }
 
-// Deferrable reports whether the commit of the queued events holds up nothing but responses to ACKs: no delivery,
-// retry, dead letter or reset.
+// Deferrable reports whether delaying the commit of the queued events would delay only the responses to ACKs. It
+// returns false if a delivery, a retry, a dead letter or a reset waits for that commit.
 func (b *Book) Deferrable() bool {
 	return b.capacity.active.waitingCursors.minKey() == never &&
 		!slices.ContainsFunc(b.pendingEventQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
@@ -280,7 +287,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 	case KindAck, KindDrop, KindFilter:
-		wasSkipping := c.skipTo != 0
+		wasSkipping := c.pendingSkipEnd != 0
 		for i := range it.Len {
 			if err := c.applyFinished(it, i, now); err != nil {
 				return err
@@ -290,10 +297,10 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
 			fx.markReady(c)
 			if b.timesAreMonotonic {
-				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
+				b.rearmTimers(c, now) // another waiting message or suspect may now be the next to deliver
 			}
 		}
-		c.wakeIfUnblocked(fx)
+		c.markReadyIfUnblocked(fx)
 	case KindFail:
 		for i := range it.Len {
 			if err := c.retries.applyFailure(it.Failure(i), now, onExhausted); err != nil {
@@ -316,7 +323,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	case KindForget:
 		b.removeCursor(c)
 		fx.Forgotten = append(fx.Forgotten, it.Key)
-	case KindStart, KindPut, KindDelete, KindTrim: // above
+	case KindStart, KindPut, KindDelete, KindTrim: // handled at the top of this function
 	}
 	return nil
 }
@@ -345,8 +352,9 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	return next
 }
 
-// expiryUsesAttempt reports whether an expired lease counts as its worker's failure. A detached lease does not. Nor
-// does that of a gateway, which renews its leases for as long as it runs.
+// expiryUsesAttempt reports whether the expiry of holder's lease counts as a failed attempt. It does not count for a
+// detached lease, which no member holds. It does not count for a gateway either: a gateway renews its leases for as
+// long as it runs, so an expiry says nothing about the message.
 func (b *Book) expiryUsesAttempt(c *Cursor, holder uint64) bool {
 	if c.opts.ByKey && holder == NoMember {
 		return false
@@ -360,7 +368,7 @@ func (b *Book) clearCursor(c *Cursor) {
 	b.leaseRows().deleteRange(c.key, c.openSet.oldestUnfinishedSeq(), c.openSet.nextFresh)
 	c.openSet.removeAll()
 	c.retries.reset()
-	c.delayed.reset()
+	c.delayedSpans.reset()
 	c.keyOrder = nil
 }
 
@@ -381,19 +389,20 @@ func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
 	b.cursorsByDeferralTime.set(c, delay)
 }
 
-// NextTimer returns when Tick next has to check a lease, a retry or a review. That may have changed since the last
-// Tick.
+// NextTimer returns when Tick next has to check a lease, a retry or a retry review (see Options.Review). The time may
+// differ from the one that the last Tick returned.
 func (b *Book) NextTimer() (at time.Duration, ok bool) {
 	at = b.cursorsByWakeTime.minKey()
 	return at, at != never
 }
 
-// LeftOut reports real time that has passed without advancing now, as during a pause of the process. Leases and retries
-// are unaffected. Deferred messages wait by real time, so they become due that much earlier.
+// LeftOut tells the book that the duration missed has passed in real time without advancing now, for example while the
+// process was paused. Leases and retries are unaffected. Deferred messages wait by real time, so they become due that
+// much earlier.
 func (b *Book) LeftOut(missed time.Duration) { b.lagBehindRealTime += missed }
 
-// NextReal returns when Tick must be called even if the clock of leases and retries is stopped: when the next deferred
-// message is due, or a waiting cursor can be given free capacity.
+// NextReal returns when Tick must be called even if the lease clock is stopped. That is when the next deferred message
+// is due, or soon after now if a cursor waits for capacity that is already free.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	at = b.nextDeferralTime()
 	if b.capacity.canWakeWaiter() {
@@ -402,7 +411,7 @@ func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	return at, at != never
 }
 
-// nextDeferralTime returns when the next deferred message is due, on the clock of leases and retries.
+// nextDeferralTime returns when the next deferred message is due, on the lease clock.
 func (b *Book) nextDeferralTime() time.Duration {
 	if at := b.cursorsByDeferralTime.minKey(); at != never {
 		return at - b.lagBehindRealTime
@@ -416,7 +425,7 @@ func (b *Book) nextDeferralTime() time.Duration {
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.lagBehindRealTime = 0
 	for _, c := range b.Cursors() {
-		c.retries.restore(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
+		c.retries.restoreAfterReplay(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
 		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.markReadyIfRetryDue(c, now, fx)
 	}

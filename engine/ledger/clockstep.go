@@ -2,8 +2,9 @@ package ledger
 
 import "time"
 
-// FollowClockStep keeps deferred messages due at their time of day when the wall clock has stepped. After a backward
-// step none waits longer than its delay, as after Restore. Leases and retries are durations, and are unaffected.
+// FollowClockStep adjusts the deferred messages after the wall clock has jumped by step, so that each stays due at the
+// same wall-clock time. After a backward step, no message waits longer than its original delay. Leases and retries are
+// durations, so they are unaffected.
 func (b *Book) FollowClockStep(step, now time.Duration, fx *Effects) {
 	switch {
 	case !b.timesAreMonotonic: // the entries still hold wall-clock times
@@ -17,11 +18,12 @@ func (b *Book) FollowClockStep(step, now time.Duration, fx *Effects) {
 	}
 }
 
-// postponeDeferred makes each deferred message due later, but at most its delay after realNow.
+// postponeDeferred adds by to the due time of each deferred message. It caps the result at realNow plus the message's
+// original delay.
 func (r *retryQueues) postponeDeferred(by, realNow time.Duration) {
 	r.deferredHeap = r.deferredHeap[:0]
 	for pos, left := r.openSet.head, r.openSet.countByState[deferred]; left > 0; pos++ {
-		e := r.openSet.at(pos)
+		e := r.openSet.entryAt(pos)
 		if e.state != deferred {
 			continue
 		}

@@ -13,28 +13,29 @@ type Cursor struct {
 	book *Book
 	opts *Options
 
-	openSet    openSet
-	retries    retryQueues
-	delayed    delayedSpans
-	keyOrder   *keyChains  // nil unless a ByKey cursor has had open messages
-	eventQueue *eventQueue // events for the next record, nil if none
+	openSet      openSet
+	retries      retryQueues
+	delayedSpans delayedSpans
+	keyOrder     *keyChains  // nil unless a ByKey cursor has had open messages
+	eventQueue   *eventQueue // events for the next record, nil if none
 
 	lastCommittedSeq Sequence // the partition's last committed message, as the host reported it
-	skipTo           Sequence // the fresh messages below it are being skipped; 0 if none
+	pendingSkipEnd   Sequence // an uncommitted skip covers the fresh messages below this; 0 if none
 
 	finishedSinceStart    Counts // messages finished since the last START
 	finishedByThisProcess Counts // messages finished by this process; never reset
 	deliveryCount         uint64 // deliveries made by this process
-	redeliveryCount       uint64 // of those, the second and later attempts
+	redeliveryCount       uint64 // deliveries by this process that followed a failed attempt
 
-	nextLeaseExpiry         time.Duration // no lease expires before it; never if there is none
-	noLeaseExpiryBefore     time.Duration // nor before this; see Drain
+	nextLeaseExpiry         time.Duration // a lower bound of the lease deadlines; never if nothing is leased
+	noLeaseExpiryBefore     time.Duration // set by Drain: until then, even overdue leases do not expire
 	startCommitted          bool          // a START is committed
 	removed                 bool          // a FORGET is committed, and the book has removed the cursor
 	openLimitHit            bool          // a fresh message waits because too many are open
 	deferLimitHit           bool          // a fresh message waits because too many are deferred
 	pendingStartsAndForgets int           // STARTs and FORGETs that are queued or proposed
 
+	// heapSlots holds the cursor's key and position in each cursorHeap.
 	heapSlots [numHeapKinds]heapSlot
 }
 
@@ -42,8 +43,8 @@ type Cursor struct {
 type Counts struct {
 	Acked   uint64
 	Dropped uint64 // finished without an acknowledgement
-	Buried  uint64 // of Dropped, those whose EXHAUSTED was committed: they have a dead letter
-	Skipped uint64 // not for this group (see Filter), or aborted or compacted
+	Buried  uint64 // the dropped messages that were dead-lettered
+	Skipped uint64 // filtered out for this group (see Filter), aborted or compacted
 }
 
 func (n *Counts) add(m Counts) {
@@ -56,15 +57,17 @@ func (n *Counts) add(m Counts) {
 // Stats are a cursor's statistics. Acked + Dropped + Skipped + Unsettled = Last - Start always holds, because both
 // sides count only committed state. A Seek resets all but the counters of this process.
 type Stats struct {
+	// Start is the sequence after which the group began, Floor is the ack floor, and Last is the partition's last
+	// committed sequence.
 	Start, Floor, Last Sequence
-	Counts                    // since Start
-	Run                Counts // since this process started; never decreases
+	Counts                    // messages finished since Start
+	Run                Counts // messages finished since this process started; never decreases
 	Depth              uint64 // Last - Floor
 	Unsettled          uint64 // Depth minus the finished messages above the floor
 	InFlight           uint64 // leased, or acknowledged by an ACK that is not committed yet
 	Retrying           uint64 // open, and not in flight, deferred or waiting for an earlier message of its key
 	Deferred           uint64 // delayed and not delivered yet
-	Delivered, Retried uint64 // deliveries of this process and, of them, second and later attempts
+	Delivered, Retried uint64 // deliveries by this process, and how many of them were retries
 }
 
 // Key returns the cursor's key.
@@ -77,7 +80,7 @@ func (c *Cursor) Owner() Owner { return c.openSet.owner }
 func (c *Cursor) Floor() Sequence {
 	oldest := c.openSet.oldestUnfinishedSeq()
 	if c.HasSpans() {
-		oldest = min(oldest, c.delayed.spans[0].Oldest)
+		oldest = min(oldest, c.delayedSpans.spans[0].Oldest)
 	}
 	return oldest - 1
 }
@@ -88,8 +91,8 @@ func (c *Cursor) Next() Sequence { return c.openSet.nextFresh }
 // Last returns the last committed sequence that the host reported.
 func (c *Cursor) Last() Sequence { return c.lastCommittedSeq }
 
-// Recorded reports whether the cursor's START is committed and no Seek or Forget is pending. Otherwise nothing is
-// delivered, and events about deliveries have no effect.
+// Recorded reports whether the cursor's START is committed and no Seek or Forget is waiting for its commit. While it is
+// false, the cursor delivers nothing and ignores ACKs and NACKs.
 func (c *Cursor) Recorded() bool { return c.startCommitted && c.pendingStartsAndForgets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
@@ -108,7 +111,7 @@ func (c *Cursor) Stats() Stats {
 	s.Unsettled = uint64(s.Last-c.openSet.nextFresh+1) + uint64(c.openSet.openCount)
 	s.Deferred = uint64(c.openSet.countByState[deferred] + c.openSet.countByState[addingToSpan])
 	s.Retrying = uint64(c.openSet.openCount-c.Behind()) - s.InFlight - s.Deferred
-	c.delayed.addToStats(&s)
+	c.delayedSpans.addToStats(&s)
 	return s
 }
 
@@ -120,23 +123,23 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
 	for pos, left := c.openSet.head, c.openSet.countByState[deferred]; left > 0; pos++ {
-		if e := c.openSet.at(pos); e.state == deferred {
+		if e := c.openSet.entryAt(pos); e.state == deferred {
 			if left--; e.dueAt > present {
 				n++
 			}
 		}
 	}
-	return n + uint64(c.openSet.countByState[addingToSpan]) + c.delayed.estimateNotDueCount(wallMs)
+	return n + uint64(c.openSet.countByState[addingToSpan]) + c.delayedSpans.estimateNotDueCount(wallMs)
 }
 
 // Range is the consecutive messages from First to Last, inclusive.
 type Range struct{ First, Last Sequence }
 
-// Unsettled returns the messages up to last, the end of the partition, that are not committed as acknowledged or
-// dropped, in order. A span counts with its whole range.
+// Unsettled returns the ranges of the messages whose ACK or drop is not committed, in order. last is the last sequence
+// of the partition. The whole range of each span is included, even if some messages in it are finished.
 func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	for pos := c.openSet.head; pos != c.openSet.tail; pos++ {
-		if e := c.openSet.at(pos); e.state == done {
+		if e := c.openSet.entryAt(pos); e.state == done {
 			continue
 		} else if n := len(list); n > 0 && list[n-1].Last+1 == e.seq {
 			list[n-1].Last++
@@ -151,7 +154,7 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	default:
 		list = append(list, Range{c.openSet.nextFresh, last})
 	}
-	return c.delayed.unionRanges(list)
+	return c.delayedSpans.unionRanges(list)
 }
 
 // Committed records that the partition's messages up to last are committed, and reports whether an idle cursor now has
@@ -178,7 +181,8 @@ func (c *Cursor) Own(o Owner) {
 	}
 }
 
-// Disown removes the partition's owner if epoch is the current ownership epoch. The host calls Return or Lost first.
+// Disown removes the partition's owner if epoch is the current ownership epoch. The host must first end the owner's
+// leases, with Return or Lost.
 func (c *Cursor) Disown(epoch uint64) {
 	if c.openSet.owner.Epoch == epoch {
 		c.openSet.owner = Owner{}
@@ -188,7 +192,7 @@ func (c *Cursor) Disown(epoch uint64) {
 // Peek returns the next message to deliver and its attempt number: a waiting message that is due, or else the first
 // fresh one. It returns false if there is none, or if the cursor has no owner.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayed.holdsOldestOfOrderedGroup() {
+	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayedSpans.holdsOldestOfOrderedGroup() {
 		return 0, 0, false
 	}
 	if c.retries.offerSuspectsOnly {
@@ -200,7 +204,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if e := c.retries.nextDue(now); e != nil {
 		return e.seq, e.failedAttempts + 1, true
 	}
-	if c.openSet.nextFresh > c.lastCommittedSeq || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
+	if c.openSet.nextFresh > c.lastCommittedSeq || c.pendingSkipEnd != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
 		c.keyOrder.blocksNewMessages() {
 		return 0, 0, false
 	}
@@ -211,8 +215,9 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	return 0, 0, false
 }
 
-// wakeIfUnblocked reports the cursor as ready if a limit had blocked a fresh message and no longer does.
-func (c *Cursor) wakeIfUnblocked(fx *Effects) {
+// markReadyIfUnblocked adds the cursor to fx.Ready if a limit on open messages had blocked a fresh message and no
+// longer does.
+func (c *Cursor) markReadyIfUnblocked(fx *Effects) {
 	if (c.openLimitHit && c.checkCapacityOrAddWaiter(leased)) || (c.deferLimitHit && c.checkCapacityOrAddWaiter(deferred)) {
 		c.openLimitHit, c.deferLimitHit = false, false
 		fx.markReady(c)
@@ -234,23 +239,24 @@ func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 	return ok
 }
 
-// Deferrable reports whether seq, which Peek has just returned, may still have a delay to wait for: as far as the
-// cursor knows, it was neither delivered nor deferred. After a restart that includes messages that were in flight, or
-// whose DEFER was lost.
+// Deferrable reports whether the host still has to check seq, which Peek has just returned, for a delivery delay. It is
+// true if the cursor has no record of having delivered or deferred the message. After a restart, it is also true for
+// messages that were in flight, or whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
 	e := c.openSet.openEntry(seq)
 	return e == nil || (e.failedAttempts == 0 && e.delayMs == 0 && e.delivery == 0)
 }
 
-// MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the
-// cursor is reported as ready.
+// MayDefer reports whether there is capacity to defer seq, for which Deferrable must be true. If there is none, the
+// host must wait until the cursor appears in Effects.Ready.
 func (c *Cursor) MayDefer(seq Sequence) bool {
 	c.deferLimitHit = seq >= c.openSet.nextFresh && !c.checkCapacityOrAddWaiter(deferred)
 	return !c.deferLimitHit
 }
 
-// Defer makes seq, which passed MayDefer, wait for the duration left. Other messages overtake it, except in an ordered
-// group. It queues a DEFER, after a placeholder DELIVER if the message is fresh.
+// Defer makes seq wait for the duration left before it is delivered. MayDefer must have returned true for it. Later
+// messages are delivered in the meantime, except in an ordered group. Defer queues a DEFER, preceded by a placeholder
+// DELIVER if the message is fresh.
 func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duration, wallMs uint64) {
 	ms := uint32(min(max(left.Milliseconds(), 1), maxDelayMs))
 	at := roundUpDeadline(now + c.book.lagBehindRealTime + left)
@@ -259,10 +265,10 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 		c.openSet.openWithoutDelivering(c.pendingEvents(), deferred, 1, delivery)
 		pos = c.openSet.tail - 1
 	}
-	e := c.openSet.at(pos)
+	e := c.openSet.entryAt(pos)
 	e.dueAt, e.delayMs, c.openSet.mayHaveDeferred = at, ms, true
 	c.retries.enqueueAs(pos, deferred)
-	c.pendingEvents().defers = append(c.pendingEvents().defers, deferral{seq, ms, wallMs + uint64(ms)})
+	c.pendingEvents().defers = append(c.pendingEvents().defers, queuedDeferral{seq, ms, wallMs + uint64(ms)})
 	c.book.rearmTimers(c, now)
 }
 
@@ -277,7 +283,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		c.openSet.indexLease(pos)
 	} else {
 		pos = c.retries.dequeue(seq)
-		e := c.openSet.at(pos)
+		e := c.openSet.entryAt(pos)
 		if e.failedAttempts > 0 {
 			c.redeliveryCount++
 		}
@@ -301,8 +307,9 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	c.pendingEvents().addDeliver(seq, delivery, c.openSet.owner)
 }
 
-// Ack acknowledges a delivery or, with progress, renews its lease. With cumulative, it covers every lease of the
-// current owner up to seq whose delivery id is at most delivery. A shared cursor refuses cumulative ACKs.
+// Ack acknowledges a delivery. If progress is set, it renews the delivery's lease instead. If cumulative is set, it
+// applies to every lease of the current owner up to seq whose delivery id is at most delivery. A shared cursor refuses
+// cumulative ACKs.
 func (c *Cursor) Ack(
 	seq Sequence, delivery DeliveryID, epoch uint64, progress, cumulative bool, now time.Duration,
 ) Verdict {
@@ -327,7 +334,7 @@ func (c *Cursor) Ack(
 		return UnknownDelivery
 	}
 	if progress {
-		e := c.openSet.at(pos)
+		e := c.openSet.entryAt(pos)
 		e.dueAt = max(e.dueAt, roundUpDeadline(now+c.opts.Lease)) // the group's lease may have become shorter
 		return Renewed
 	}
@@ -340,8 +347,8 @@ func (c *Cursor) Ack(
 	return Settling
 }
 
-// Nack fails a delivery. With rejected the failure is permanent. Otherwise the message is retried after the backoff or,
-// with immediate, as soon as the failure is committed.
+// Nack ends a delivery as a failed attempt. If rejected is set, the message is never retried. If immediate is set, it
+// is retried as soon as the failure is committed. Otherwise it is retried after the group's backoff.
 func (c *Cursor) Nack(
 	seq Sequence, delivery DeliveryID, epoch uint64, rejected, immediate bool, now time.Duration,
 ) Verdict {
@@ -376,7 +383,8 @@ func (c *Cursor) NackAfter(seq Sequence, delivery DeliveryID, epoch uint64, dela
 	return Settling
 }
 
-// Release ends one lease without using up an attempt: the owner will not start the message.
+// Release ends one lease without counting a failed attempt. It is for a message that the owner has received but will
+// not process.
 func (c *Cursor) Release(seq Sequence, delivery DeliveryID, epoch uint64) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
@@ -385,7 +393,7 @@ func (c *Cursor) Release(seq Sequence, delivery DeliveryID, epoch uint64) Verdic
 	if !ok {
 		return UnknownDelivery
 	}
-	c.openSet.at(pos).dueAt = 0
+	c.openSet.entryAt(pos).dueAt = 0
 	c.retries.enqueue(pos)
 	return Released
 }
@@ -403,11 +411,12 @@ func (c *Cursor) checkOwnerEpoch(epoch uint64) Verdict {
 	}
 }
 
-// Drain keeps leases from expiring before until. The owner is handing the partition over and need not renew the
-// messages that it has not started; they return without using an attempt.
+// Drain keeps leases from expiring before until. The host calls it while the owner hands the partition over. The owner
+// then need not renew the leases of messages that it has not started, and those messages become available again without
+// a failed attempt.
 func (c *Cursor) Drain(until time.Duration) { c.noLeaseExpiryBefore = until }
 
-// Lost ends every lease of the owner as a failed attempt: the connection was lost with the messages in flight.
+// Lost ends every lease of the owner as a failed attempt. The host calls it when the owner's connection is lost.
 func (c *Cursor) Lost(now time.Duration) {
 	if c.openSet.countByState[leased] == 0 || !c.Recorded() {
 		return
@@ -420,7 +429,8 @@ func (c *Cursor) Lost(now time.Duration) {
 	}
 }
 
-// Return ends every lease of the owner without using up an attempt: the member left or gave the partition back.
+// Return ends every lease of the owner without counting a failed attempt. The host calls it when the member leaves or
+// gives the partition back.
 func (c *Cursor) Return() {
 	if c.openSet.countByState[leased] == 0 {
 		return
@@ -428,22 +438,22 @@ func (c *Cursor) Return() {
 	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		if c.openSet.heldByOwner(pos) {
-			c.openSet.at(pos).dueAt = 0
+			c.openSet.entryAt(pos).dueAt = 0
 			c.retries.enqueue(pos)
 		}
 	}
 }
 
-// Park queues the EXHAUSTED of an exhausted message. deadLetterEnd is the last sequence of the dead-letter topic before
-// the message is written there. Effects.Parked reports the commit. Park returns false if the message is not exhausted
-// or the cursor is not Recorded.
+// Park is the first step in dead-lettering an exhausted message: it queues the message's EXHAUSTED, whose commit is
+// reported in Effects.Parked. deadLetterEnd is the last sequence of the dead-letter topic before the message is written
+// there. Park returns false if the message is not exhausted or the cursor is not Recorded.
 func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
 	pos, ok := c.openSet.findInState(seq, exhausted)
 	if !ok || !c.Recorded() {
 		return false
 	}
 	c.openSet.setState(pos, parking)
-	c.openSet.at(pos).delivery = DeliveryID(deadLetterEnd)
+	c.openSet.entryAt(pos).delivery = DeliveryID(deadLetterEnd)
 	c.pendingEvents().exhausted = append(c.pendingEvents().exhausted, exhaustedEvent{seq, deadLetterEnd})
 	return true
 }
@@ -485,14 +495,14 @@ func (c *Cursor) Parked(seq Sequence) bool {
 	return ok && c.Recorded()
 }
 
-// Skip queues the DROP of the fresh messages before first, which are no longer stored. Nothing fresh is delivered until
-// it is committed.
+// Skip queues a DROP for the fresh messages before first, which are no longer stored. No fresh message is delivered
+// until that DROP is committed.
 func (c *Cursor) Skip(first Sequence) {
-	if first <= c.openSet.nextFresh || c.skipTo != 0 || !c.Recorded() {
+	if first <= c.openSet.nextFresh || c.pendingSkipEnd != 0 || !c.Recorded() {
 		return
 	}
 	c.CloseSpan()
-	c.skipTo = first
+	c.pendingSkipEnd = first
 	for from := c.openSet.nextFresh; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
 		c.pendingEvents().addDrop(from, uint32(n))
@@ -500,10 +510,11 @@ func (c *Cursor) Skip(first Sequence) {
 	}
 }
 
-// Discard drops an open message that retention has removed while it waits for a retry, its delay or its key.
+// Discard queues a DROP for an open message that retention has removed. It returns false unless the cursor is Recorded
+// and the message is waiting for a retry, for its delay or for an earlier message of its key.
 func (c *Cursor) Discard(seq Sequence) bool {
 	pos, ok := c.openSet.find(seq)
-	if !ok || !c.Recorded() || !c.openSet.at(pos).state.awaitsDelivery() {
+	if !ok || !c.Recorded() || !c.openSet.entryAt(pos).state.awaitsDelivery() {
 		return false
 	}
 	c.openSet.setState(pos, dropping)
@@ -512,17 +523,18 @@ func (c *Cursor) Discard(seq Sequence) bool {
 	return true
 }
 
-// Expire drops the unfinished messages before first, which are no longer stored. Those that are in flight, settling or
-// being dead-lettered stay open, so the host repeats the call until Expired reports true.
+// Expire drops the unfinished messages before first, which are no longer stored. A message stays open if it is in
+// flight, has an uncommitted outcome or is being dead-lettered. The host therefore repeats the call until Expired
+// reports true.
 func (c *Cursor) Expire(first Sequence) {
-	for pos := c.openSet.head; pos != c.openSet.tail && c.openSet.at(pos).seq < first; pos++ {
-		if c.openSet.at(pos).state.awaitsDelivery() {
-			c.Discard(c.openSet.at(pos).seq)
+	for pos := c.openSet.head; pos != c.openSet.tail && c.openSet.entryAt(pos).seq < first; pos++ {
+		if c.openSet.entryAt(pos).state.awaitsDelivery() {
+			c.Discard(c.openSet.entryAt(pos).seq)
 		}
 	}
-	// Drop the spans that end before first. A span that is still growing, is firing, or extends further is corrected
-	// when it next fires.
-	for _, s := range c.delayed.spans[:c.delayed.indexAtOrAfter(first)] {
+	// Drop the spans that end before first, by firing them with no messages. This leaves out a span that has a pending
+	// SCHEDULE or FIRE, or that reaches first. Such a span is corrected when it next fires.
+	for _, s := range c.delayedSpans.spans[:c.delayedSpans.indexAtOrAfter(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
 		}
@@ -549,15 +561,16 @@ func (c *Cursor) Truncate(last Sequence) {
 	c.Seek(last)
 }
 
-// Postpone delays a waiting message that cannot be read at the moment, so that others go first. It returns false in an
-// ordered group, and for a message whose DELIVER is not committed and may have to precede theirs.
+// Postpone delays a waiting message that cannot be read at the moment, so that other messages are delivered first. It
+// returns false in an ordered group. It also returns false if the message's DELIVER is not committed yet, because that
+// DELIVER may have to precede those of the later messages.
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	pos, ok := c.openSet.find(seq)
-	if !ok || !c.openSet.at(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
+	if !ok || !c.openSet.entryAt(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
 		seq >= c.openSet.nextUncommittedDeliver {
 		return false
 	}
-	e := c.openSet.at(pos)
+	e := c.openSet.entryAt(pos)
 	if e.state == deferred {
 		until += c.book.lagBehindRealTime
 	}
@@ -577,13 +590,13 @@ const useGroupBackoff time.Duration = math.MinInt64
 // commit.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
 	if delay == useGroupBackoff {
-		delay = c.opts.retryDelay(int(c.openSet.at(pos).failedAttempts)+1, c.book.jitterSource)
+		delay = c.opts.retryDelay(int(c.openSet.entryAt(pos).failedAttempts)+1, c.book.jitterSource)
 	}
 	if c.opts.MaxAge > 0 {
 		delay = min(delay, c.opts.MaxAge+time.Millisecond)
 	}
 	c.openSet.setState(pos, failing)
-	e := c.openSet.at(pos)
+	e := c.openSet.entryAt(pos)
 	e.dueAt = roundUpDeadline(now + delay)
 	if delay == 0 {
 		e.dueAt = 0
@@ -607,7 +620,7 @@ func (c *Cursor) expireLeases(now time.Duration) {
 				c.queueFailure(pos, ReasonExpired, useGroupBackoff, now)
 				continue
 			}
-			c.openSet.at(pos).dueAt = 0
+			c.openSet.entryAt(pos).dueAt = 0
 			c.retries.enqueue(pos)
 		}
 		c.nextLeaseExpiry = c.openSet.earliestDeadline()

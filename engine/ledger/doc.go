@@ -35,9 +35,9 @@
 // As an optimization, the newest messages may be stored as runs of consecutive sequences (runTail). In-order ACKs work
 // on the runs directly; most other operations first expand them into entries.
 //
-// The cost of a client's request is proportional to the messages that it names or changes, plus a search of the window
-// (window.find) for each at worst, and the one-time expansion of runs. A request that covers all leases also checks one
-// leaseBlock per 64 open messages (leaseIter).
+// The cost of a client's request is proportional to the number of messages that it names or changes. At worst, each of
+// them also costs a search of the window (window.find), and runs are expanded once. A request that covers all leases
+// also checks one leaseBlock per 64 open messages (leaseIter).
 //
 // # Keyed tables
 //
@@ -74,12 +74,13 @@
 // A delayed message that waits in the window is "deferred". When there are many delayed messages, most wait outside the
 // window, in spans. spanset.go describes spans, and spanset_format.go their items.
 //
-// A DELIVER opens its messages. One that is opened without being sent, to be deferred, filtered, scheduled, set aside,
-// kept by a reset or ordered by key, gets a "placeholder DELIVER", with a delivery id that no consumer receives. The
-// delivery ids of a run count up from delivery_id.
+// A DELIVER opens its messages. The delivery ids of a run count up from delivery_id. Some messages are opened without
+// being sent: those that are deferred, filtered, scheduled, set aside, kept by a reset or ordered by key. They get a
+// "placeholder DELIVER", whose delivery ids no consumer receives.
 //
-// In a FAIL, failures is the total including this one, so applying it twice does no harm. Attempt numbers are not
-// recorded: a delivery's attempt is 1 + the committed failures. override.go describes the FAIL that repeats a total.
+// In a FAIL, failures is the message's total number of failures including this one, so applying a FAIL twice does no
+// harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the committed failures. An operator's override is
+// a FAIL that leaves the total unchanged; see override.go.
 //
 // Version 3 lacks FILTER, tables and spans, version 2 also DEFER, and version 1 also members' cursors. A record is
 // written in the lowest version that has all its items.

@@ -5,10 +5,10 @@ import "bytes"
 // A consumer may attach an error text to a NACK. The latest text of each open message is a row of ErrorTable:
 //
 //	key    group u16 | topic u16 | partition u16 | seq u64
-//	value  the text; from feature level 6 on, after operatorMark if an operator has given the message up
+//	value  the text; from feature level 6 on, it follows givenUpPrefix if an operator rejected the message
 //
-// Its PUT is in the same record as the FAIL. There is no DELETE item: Apply removes the row when the message is
-// finished, its cursor is reset or removed, or newer rows fill the table.
+// The row's PUT is in the same record as the message's FAIL. No DELETE item is ever written. Instead, Apply removes the
+// row when the message is finished, when its cursor is reset or removed, or when newer rows fill the table.
 
 // ErrorTable holds the error texts of failed messages. Only the ledger changes it.
 const ErrorTable TableID = 10
@@ -34,24 +34,26 @@ func (c *Cursor) Explain(text string) {
 	}
 }
 
-// LastError returns the last committed text of an open message, or nil. The caller may keep it.
+// LastError returns the latest committed error text of an open message, or nil. The caller may keep the slice.
 func (c *Cursor) LastError(seq Sequence) []byte {
 	text, _ := FailureDetails(c, seq)
 	return text
 }
 
-// operatorMark is not valid UTF-8, so no consumer's text begins with it.
-const operatorMark = "\xff"
+// givenUpPrefix starts the error text of a message that an operator has rejected. It is not valid UTF-8, so no
+// consumer's text begins with it.
+const givenUpPrefix = "\xff"
 
-// MarkGivenUp notes that the rejection of seq, which Overrides.Reject has just queued, is an operator's. It keeps the
-// message's last text.
-func MarkGivenUp(c *Cursor, seq Sequence) { c.Explain(operatorMark + string(c.LastError(seq))) }
+// MarkGivenUp records that an operator, not a consumer, has rejected seq. Call it right after Overrides.Reject. The
+// message keeps its last error text.
+func MarkGivenUp(c *Cursor, seq Sequence) { c.Explain(givenUpPrefix + string(c.LastError(seq))) }
 
-// FailureDetails returns Cursor.LastError, and whether MarkGivenUp applies to the message.
+// FailureDetails returns the same text as Cursor.LastError, and whether an operator has rejected the message (see
+// MarkGivenUp).
 func FailureDetails(c *Cursor, seq Sequence) (text []byte, givenUp bool) {
 	key := messageKeyOf(c.key, seq)
 	text, _ = c.book.Table(ErrorTable).Get(key[:])
-	return bytes.CutPrefix(text, []byte(operatorMark))
+	return bytes.CutPrefix(text, []byte(givenUpPrefix))
 }
 
 // putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
@@ -76,7 +78,8 @@ type errorTexts struct{ *Table }
 
 func (b *Book) errorTexts() errorTexts { return errorTexts{b.Table(ErrorTable)} }
 
-// add stores a text as the newest row, and removes the oldest ones beyond the bounds.
+// add stores a text as the newest row. It then removes the oldest rows until the table is within MaxErrorRows and
+// MaxErrorBytes.
 func (t errorTexts) add(key, text []byte) {
 	t.delete(key)
 	t.put(key, text)
@@ -94,7 +97,7 @@ func (t errorTexts) deleteText(k Key, seq Sequence) {
 // deleteCursorTexts removes the texts of a cursor's open messages.
 func (t errorTexts) deleteCursorTexts(k Key, w *window) {
 	for pos := w.head; pos != w.tail && t.Len() > 0; pos++ {
-		if e := w.at(pos); e.state != done && e.failedAttempts > 0 {
+		if e := w.entryAt(pos); e.state != done && e.failedAttempts > 0 {
 			t.deleteText(k, e.seq)
 		}
 	}

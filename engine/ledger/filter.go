@@ -11,13 +11,13 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 	if seq != c.openSet.nextFresh {
 		return 1
 	}
-	return c.openSet.openableFreshCount(c.lastCommittedSeq) // in an ordered group too, since none of them is delivered
+	return c.openSet.openableFreshCount(c.lastCommittedSeq) // even in an ordered group, as none is delivered
 }
 
-// Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
-// one that Peek or the Waitlist has just returned. Fresh ones get a placeholder DELIVER and then a FILTER, so the
-// cursor continues without waiting for the commit. After a crash between the two items, the messages are simply
-// examined again.
+// Filter skips count messages that the group must not get, for example because of their tags or age. first is the
+// message that Peek or the Waitlist has just returned. Fresh messages get a placeholder DELIVER and then a FILTER, so
+// the cursor continues without waiting for the commit. If a crash loses the FILTER but not the DELIVER, the host
+// examines the messages again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
@@ -65,9 +65,9 @@ func (b *Book) loadSkippedCounts(data []byte) error {
 	return nil
 }
 
-// checkTotals checks, once a snapshot's sections are loaded, that each cursor accounts for every message that it has
-// passed.
-func (b *Book) checkTotals() error {
+// checkCursorTotals checks that each cursor's acknowledged, dropped, skipped and unfinished messages add up to the
+// number of messages since its start. It runs after a snapshot's sections are loaded.
+func (b *Book) checkCursorTotals() error {
 	for _, c := range b.Cursors() {
 		s := c.Stats()
 		left, ok := uint64(s.Last-s.Start), true

@@ -25,10 +25,10 @@ type retryHeap = container.Heap[retryItem]
 type heapKind uint8
 
 const (
-	byWakeTime      heapKind = iota // next lease expiry, retry or review, on the book's clock
+	byWakeTime      heapKind = iota // time of the next lease expiry, retry or retry review, on the lease clock
 	byDeferralTime                  // due time of the next deferred message, in real time
-	byActiveCount                   // number of active messages, while waiting for capacity
-	byDeferredCount                 // number of deferred messages, while waiting for capacity
+	byActiveCount                   // open messages that are not deferred; for cursors that wait for capacity
+	byDeferredCount                 // deferred messages; for cursors that wait for capacity
 	numHeapKinds
 )
 

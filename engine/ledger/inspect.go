@@ -27,13 +27,13 @@ func (x Inspector) Leased() iter.Seq[Sequence] {
 	}
 }
 
-// NextDue returns the first open message from a sequence on that is running, or waits for a consumer or for its key.
-// It leaves out those whose deferral or backoff has not ended. It examines at most limit messages: if ok is false, seq
-// is where to continue.
+// NextDue returns the first open message at or after from that is leased, or that waits only for a consumer or for an
+// earlier message of its key. It skips messages whose delay or backoff has not ended. It examines at most limit
+// messages. If ok is false, seq is the sequence at which to continue the search.
 func (x Inspector) NextDue(from Sequence, now time.Duration, limit int) (seq Sequence, ok bool) {
 	w := x.openSet
 	for pos, _ := w.find(from); pos < w.tail; pos++ {
-		e := w.at(pos)
+		e := w.entryAt(pos)
 		if e.state == done {
 			continue
 		}
@@ -47,7 +47,7 @@ func (x Inspector) NextDue(from Sequence, now time.Duration, limit int) (seq Seq
 	return w.nextFresh, false
 }
 
-// FailedKeyHead returns the oldest failed message for which later ones of its key wait, or 0.
+// FailedKeyHead returns the oldest message that has failed and blocks later messages of its key, or 0.
 func (x Inspector) FailedKeyHead() Sequence {
 	w := x.openSet
 	if w.countByState[keyBlocked] == 0 {

@@ -16,9 +16,9 @@ type Kept struct {
 // SeekKeeping is Seek, except that the kept messages stay unfinished. The reset is one record, so it is atomic across a
 // crash.
 //
-// It needs no item kind of its own: the cursor starts just before the first kept message and skips the others. With
-// spans, that takes one ADOPT per span. With ranges, it takes a placeholder DELIVER for each range and a DROP for each
-// gap, whose messages count as dropped.
+// SeekKeeping needs no item kind of its own. It starts the cursor just before the first kept message, and then skips
+// the messages that are not kept. If kept has spans, it writes one ADOPT per span. If kept has ranges, it writes a
+// placeholder DELIVER for each range and a DROP for each gap, and the messages in the gaps count as dropped.
 func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 	w := recordWriter{buf: []byte{recordVersion1}, maxBufBytes: math.MaxInt}
 	start := floor
@@ -34,7 +34,8 @@ func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 	c.eventQueue.encodedKeptDelayed, c.eventQueue.keptRecordVersion = w.buf[1:], w.buf[0]
 }
 
-// putKeptSpans writes an ADOPT for each span. Each advances the cursor to the following span, and the last to next.
+// putKeptSpans writes an ADOPT for each span. Each ADOPT advances the cursor to the start of the following span, and
+// the last ADOPT advances it to next.
 func (w *recordWriter) putKeptSpans(k Key, spans []Span, next Sequence) {
 	events := make([]spanEvent, len(spans))
 	for i := len(spans) - 1; i >= 0; i-- {
@@ -60,7 +61,8 @@ func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 	}
 }
 
-// Untried reports whether the cursor has reached a delayed message that still waits for its first attempt.
+// Untried reports whether the cursor has already reached the delayed message seq, and the message still waits for its
+// first attempt. dueMs is the due time in the message's record.
 func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 	if e := c.openSet.openEntry(seq); e != nil {
 		return e.failedAttempts == 0 && (e.state.awaitsDelivery() || e.state == addingToSpan)
@@ -68,7 +70,8 @@ func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 	return c.Scheduled(seq, dueMs)
 }
 
-// Expired reports whether Expire(first) has nothing left to do. A span that reaches beyond first does not count.
+// Expired reports whether Expire(first) has nothing left to drop. It ignores a span that ends at or after first, even
+// if the span begins earlier.
 func (c *Cursor) Expired(first Sequence) bool {
-	return c.Recorded() && c.openSet.oldestUnfinishedSeq() >= first && (!c.HasSpans() || c.delayed.spans[0].Last >= first)
+	return c.Recorded() && c.openSet.oldestUnfinishedSeq() >= first && (!c.HasSpans() || c.delayedSpans.spans[0].Last >= first)
 }

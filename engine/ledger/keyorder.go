@@ -6,16 +6,17 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// With Options.ByKey, a message is delivered only when every earlier message with its key is finished and that is
-// committed. The host supplies the keys:
+// With Options.ByKey, a message is delivered only after a committed record has finished every earlier message with the
+// same key. The ledger does not read messages, so the host supplies their keys through two methods:
 //
-//	Admit  opens a fresh message without delivering it. It waits like a retry that is due, or is keyBlocked.
+//	Admit  opens a fresh message without delivering it. The message is then either due at once or keyBlocked.
 //	Learn  supplies the key of a message that Restore found open. Until then that message is keyBlocked too.
 //
 // Keys are never persisted. An admitted message gets a placeholder DELIVER, so the records and snapshots are the same
 // as for any work queue.
 
-// MaxBehind is how many messages of a partition may wait for an earlier one of their key. At the bound fresh ones wait.
+// MaxBehind is how many messages of a partition may wait for an earlier message of their key. At this limit, the cursor
+// opens no more fresh messages.
 const MaxBehind = 1 << 14
 
 // KeyHash identifies a message's key. Keys with the same hash are ordered as one key.
@@ -96,13 +97,13 @@ func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (fre
 		c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 	}
 	c.openSet.openWithoutDelivering(c.pendingEvents(), keyBlocked, 1, delivery)
-	return c.keyOrder.appendToChain(c.openSet.nextFresh-1, key) && c.keyOrder.unblock(c.openSet.tail-1, now)
+	return c.keyOrder.appendToChain(c.openSet.nextFresh-1, key) && c.keyOrder.tryUnblock(c.openSet.tail-1, now)
 }
 
-// unblock makes the message at pos deliverable if it is keyBlocked, and reports whether it was. The message queues up
-// after the retries that were due earlier.
-func (k *keyChains) unblock(pos uint64, now time.Duration) bool {
-	e := k.openSet.at(pos)
+// tryUnblock makes the message at pos deliverable if it is keyBlocked, and reports whether it was keyBlocked. The
+// message is queued after the retries that became due earlier.
+func (k *keyChains) tryUnblock(pos uint64, now time.Duration) bool {
+	e := k.openSet.entryAt(pos)
 	if e.state != keyBlocked {
 		return false
 	}
@@ -114,7 +115,7 @@ func (k *keyChains) unblock(pos uint64, now time.Duration) bool {
 // finishAndUnblockNext removes a message from its chain. If it was the oldest, the next one is unblocked.
 func (k *keyChains) finishAndUnblockNext(seq Sequence, now time.Duration) {
 	if pos, ok := k.openSet.find(k.removeFromChain(seq)); ok {
-		k.unblock(pos, now)
+		k.tryUnblock(pos, now)
 	}
 }
 
@@ -125,7 +126,7 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 		return nil
 	}
 	for pos := w.head; pos != w.tail; pos++ {
-		if w.at(pos).state == waiting {
+		if w.entryAt(pos).state == waiting {
 			w.setState(pos, keyBlocked)
 		}
 	}
@@ -133,17 +134,17 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldestUnfinishedSeq(), unknownKeysEnd: w.nextFresh}
 }
 
-// Unread returns the oldest open message whose key the host has yet to supply with Learn. That includes messages that
-// are being dead-lettered, but not deferred ones, which are exempt from ordering.
-func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keyOrder.seekUnknownKey() }
+// Unread returns the oldest open message whose key the host has yet to read and supply with Learn. Messages that are
+// being dead-lettered need their key too. Deferred messages do not, because they are exempt from ordering.
+func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keyOrder.advanceToUnknownKey() }
 
-// seekUnknownKey implements Unread, and advances unknownKeysFrom to its result. k may be nil.
-func (k *keyChains) seekUnknownKey() (seq Sequence, ok bool) {
+// advanceToUnknownKey implements Unread, and advances unknownKeysFrom to its result. k may be nil.
+func (k *keyChains) advanceToUnknownKey() (seq Sequence, ok bool) {
 	if k == nil || k.unknownKeysFrom >= k.unknownKeysEnd {
 		return 0, false
 	}
-	for pos, _ := k.openSet.find(k.unknownKeysFrom); pos != k.openSet.tail && k.openSet.at(pos).seq < k.unknownKeysEnd; pos++ {
-		if e := k.openSet.at(pos); e.state != done && e.state != deferred {
+	for pos, _ := k.openSet.find(k.unknownKeysFrom); pos != k.openSet.tail && k.openSet.entryAt(pos).seq < k.unknownKeysEnd; pos++ {
+		if e := k.openSet.entryAt(pos); e.state != done && e.state != deferred {
 			k.unknownKeysFrom = e.seq
 			return e.seq, true
 		}
@@ -163,7 +164,7 @@ func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
 func (k *keyChains) learnKey(seq Sequence, key KeyHash, now time.Duration) bool {
 	k.unknownKeysFrom = seq + 1
 	pos, _ := k.openSet.find(seq)
-	return k.appendToChain(seq, key) && k.unblock(pos, now)
+	return k.appendToChain(seq, key) && k.tryUnblock(pos, now)
 }
 
 // blocksNewMessages reports whether fresh messages must wait, because keys are unknown or too many messages are
@@ -172,7 +173,7 @@ func (k *keyChains) blocksNewMessages() bool {
 	if k == nil {
 		return false
 	}
-	_, unread := k.seekUnknownKey()
+	_, unread := k.advanceToUnknownKey()
 	return unread || k.openSet.countByState[keyBlocked] >= MaxBehind ||
 		(k.openSet.countByState[keyBlocked] > 0 && mutant.Is("key-blocks-partition"))
 }
@@ -183,22 +184,24 @@ func (c *Cursor) Behind() int { return int(c.openSet.countByState[keyBlocked]) }
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
 func (c *Cursor) Waiting() int { return int(c.openSet.countByState[waiting]) }
 
-// FreeRun returns how many admitted messages, up to limit, TakeRun may take from seq on, which Peek has just returned.
-// The result is at least 1. If it is more, they are all on their first attempt.
+// FreeRun returns how many consecutive admitted messages TakeRun may deliver at once, starting at seq, which Peek has
+// just returned. The result is at least 1, and otherwise at most limit. If it is more than 1, all those messages are on
+// their first attempt.
 func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	for pos, _ := c.openSet.find(seq); pos != c.openSet.tail && n < limit; pos, n = pos+1, n+1 {
-		if e := c.openSet.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failedAttempts > 0 || e.delayMs > 0 {
+		if e := c.openSet.entryAt(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failedAttempts > 0 || e.delayMs > 0 {
 			break
 		}
 	}
 	return max(n, 1)
 }
 
-// leaseUnblocked leases n messages of a FreeRun. The caller must follow it with Take, which sets the timers.
+// leaseUnblocked leases n consecutive messages that FreeRun has found deliverable, and queues their DELIVER. It sets no
+// timers, so the caller must deliver the next message with Take, which does.
 func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
 	pos, _ := r.openSet.find(first)
 	for i := range uint64(n) {
-		e := r.openSet.at(pos + i)
+		e := r.openSet.entryAt(pos + i)
 		if len(r.waitingHeap) > 0 && r.waitingHeap[0].seq == e.seq {
 			r.waitingHeap.Pop()
 		}

@@ -10,10 +10,11 @@ import (
 const leaseBlockSize = 64
 
 // leaseBlock summarizes the leases in adjacent ring slots, so that a few leases can be found among many open messages
-// without visiting each. That must be cheap, because a client can trigger the search as often as it likes.
+// without visiting each message. The search must be cheap, because a client can trigger it as often as it likes.
 type leaseBlock struct {
 	leasedBits uint64 // bit i is set if the block's slot i is leased
-	// Lower bounds over the leased entries. recomputeLeaseBlockBounds makes them exact.
+	// minDelivery and minDeadline are lower bounds of the delivery ids and deadlines of the leased entries.
+	// recomputeLeaseBlockBounds makes them exact.
 	minDelivery DeliveryID
 	minDeadline time.Duration
 }
@@ -60,9 +61,9 @@ func (w *window) earliestDeadline() time.Duration {
 }
 
 // leaseIter iterates, in sequence order, over the leased entries before position end whose delivery id and deadline are
-// at most maxDelivery and maxDeadline. It costs one step per result and one per block. A block that it has searched
-// gets exact bounds, so that a fruitless search is not repeated. During the iteration the caller may change the entry
-// that next has returned, and nothing else in the window.
+// at most maxDelivery and maxDeadline. It costs one step per result and one per leaseBlock. It recomputes the bounds of
+// each block that it searches, so that later iterators can skip a block without a match. During the iteration the
+// caller may change the entry that next has returned, and nothing else in the window.
 type leaseIter struct {
 	window            *window
 	pos, end          uint64

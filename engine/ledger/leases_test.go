@@ -84,12 +84,12 @@ func TestLeases_IteratorMatchesLinearScan(t *testing.T) {
 		w.tail = w.head
 		for range rnd.IntN(len(w.ring) + 1) {
 			w.push(entry{seq: Sequence(w.tail), delivery: DeliveryID(rnd.IntN(100)), dueAt: time.Duration(rnd.IntN(100)), state: entryState(rnd.IntN(2))})
-			if p := w.tail - 1; w.at(p).state == leased {
+			if p := w.tail - 1; w.entryAt(p).state == leased {
 				w.indexLease(p)
 			}
 		}
 		for p := w.head; p != w.tail; p++ { // end some leases, so that the blocks' bounds are not exact
-			if e := w.at(p); e.state == leased && rnd.IntN(3) == 0 {
+			if e := w.entryAt(p); e.state == leased && rnd.IntN(3) == 0 {
 				w.unindexLease(p)
 				e.state = done
 			}
@@ -111,7 +111,7 @@ func TestLeases_IteratorMatchesLinearScan(t *testing.T) {
 // scanLeases finds, by a linear scan, what leaseIter must return.
 func scanLeases(w *window, end uint64, delivery DeliveryID, until time.Duration) (all []uint64) {
 	for p := w.head; p < end; p++ {
-		if e := w.at(p); e.state == leased && e.delivery <= delivery && e.dueAt <= until {
+		if e := w.entryAt(p); e.state == leased && e.delivery <= delivery && e.dueAt <= until {
 			all = append(all, p)
 		}
 	}
@@ -125,7 +125,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 		seq, id := Sequence(0), DeliveryID(0)
 		lease := func(p uint64) {
 			id++
-			e := w.at(p)
+			e := w.entryAt(p)
 			e.delivery, e.dueAt, e.state = id, time.Duration(rnd.IntN(1000)), leased
 			w.indexLease(p)
 		}
@@ -148,10 +148,10 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 					some = w.head
 				}
 				for p := some; p < min(w.tail, some+uint64(rnd.IntN(100))); p++ {
-					if w.at(p).state == leased {
+					if w.entryAt(p).state == leased {
 						w.unindexLease(p)
 					}
-					if w.at(p).state != done {
+					if w.entryAt(p).state != done {
 						w.markDone(p)
 					}
 				}
@@ -159,7 +159,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 			case k < 16:
 				w.shrink()
 			case k < 17:
-				if some < w.tail && w.at(some).state == waiting {
+				if some < w.tail && w.entryAt(some).state == waiting {
 					lease(some)
 				}
 			default:
@@ -179,7 +179,7 @@ func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 				for p, ok := l.next(); ok; p, ok = l.next() {
 					if got = append(got, p); ends {
 						w.unindexLease(p)
-						w.at(p).state = waiting
+						w.entryAt(p).state = waiting
 					}
 				}
 				if !slices.Equal(got, want) {

@@ -16,11 +16,12 @@ type DeliveryID uint64
 // Key names a cursor.
 type Key struct {
 	Group, Topic, Partition uint16
-	// Member owns the cursor in a broadcast group. It is 0 in other groups, whose members share the cursors.
+	// Member is the id of the member that owns the cursor in a broadcast group. It is 0 in other groups, whose members
+	// share the cursors.
 	Member uint64
 }
 
-// packedKey is a Key without padding, which a map hashes in one step.
+// packedKey is a Key in a form without struct padding, so that a map can hash it as one block of memory.
 type packedKey [2]uint64
 
 func (k Key) packed() packedKey {
@@ -98,7 +99,8 @@ const (
 	// maxOpenPerCursor bounds Options.MaxOpen and what recovery accepts.
 	maxOpenPerCursor = 1 << 20
 	// MaxDeferred is how many messages of one cursor may be deferred, that is, wait in its window for their delay. At
-	// the limit, the next delayed message blocks the fresh ones. Room limits the total over all cursors.
+	// this limit the cursor stops at the next delayed message, which holds up all fresh messages after it. Room limits
+	// the total over all cursors.
 	MaxDeferred = maxOpenPerCursor / 2
 	// maxFailedAttempts is where the count of failed attempts saturates. The protocol's attempt field has 16 bits.
 	maxFailedAttempts = 1<<16 - 2
@@ -130,11 +132,12 @@ type Options struct {
 	Shared bool
 	// ByKey, with Shared and without Ordered, orders the messages of each key; see Cursor.Admit.
 	ByKey bool
-	// SuspectsApart makes a cursor that has an owner offer suspects only on request, as a shared cursor does; see
-	// Cursor.SelectForSuspects.
+	// SuspectsApart makes a cursor that is not shared offer its suspect messages only after Cursor.SelectForSuspects. A
+	// shared cursor always does that. suspects.go explains suspect messages.
 	SuspectsApart bool
-	// Review makes the host check each failed message that waits for a retry. One that the group no longer wants can
-	// then be skipped at once, instead of blocking others until its retry is due. See Waitlist.NextReview.
+	// Review makes the host check, for each failed message that waits for a retry, whether the group still wants it.
+	// That check is a "retry review". An unwanted message can then be skipped at once, instead of blocking others until
+	// its retry is due. See Waitlist.NextReview.
 	Review bool
 	// MaxOpen limits the messages per partition that are open and not deferred. At the limit, fresh ones wait. Each
 	// needs about 50 bytes of memory. Room limits the total over all cursors.
@@ -177,7 +180,7 @@ func (o *Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Fixed makes failed messages wait exactly the given delays, without jitter; the last one repeats. It keeps the slice,
+// Fixed sets a backoff of exactly the given delays, without jitter. The last delay repeats. Fixed retains the slice,
 // which must not be empty.
 func (o *Options) Fixed(delays []time.Duration) {
 	o.Backoff, o.JitterPercent, o.MaxDelay = delays, 0, deadlineQuantum
@@ -217,8 +220,9 @@ type Exhausted struct {
 	Reason   Reason // of the last failure
 }
 
-// Parked is a message whose EXHAUSTED is committed. The host may now write its dead letter, unless the dead-letter
-// topic already has it after sequence Letters, and then calls Drop.
+// Parked is a message whose EXHAUSTED is committed, so the host may now write its dead letter and then call Drop.
+// Letters is the last sequence that the dead-letter topic had when Park was called. If the topic already has the dead
+// letter after that sequence, the host must not write it again.
 type Parked struct {
 	Cursor   *Cursor
 	Sequence Sequence

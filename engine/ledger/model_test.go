@@ -593,7 +593,7 @@ func wouldOffer(c *Cursor, now time.Duration) bool {
 	if e := c.retries.nextEntryToOffer(); e != nil && c.book.dueTime(e) <= now {
 		return true
 	}
-	return c.openSet.nextFresh <= c.lastCommittedSeq && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
+	return c.openSet.nextFresh <= c.lastCommittedSeq && c.pendingSkipEnd == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
 		c.openSet.nonDeferredCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
 }
 
@@ -654,7 +654,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 	}
 	marked := make([]uint64, len(win.leaseBlocks))
 	for p := win.head; p != win.tail; p++ {
-		e := win.at(p)
+		e := win.entryAt(p)
 		counts[e.state]++
 		if e.state == done {
 			continue

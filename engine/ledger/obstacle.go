@@ -16,20 +16,21 @@ const (
 	ObstacleLease                      // everything that can be delivered is in flight
 )
 
-// FindObstacle returns what a cursor with unfinished messages waits for, and the message concerned or 0. known is the
-// message that an earlier call returned with ObstacleKey, or 0; passing it can save a search. A call can cost a pass
-// over the open messages.
+// FindObstacle returns what a cursor with unfinished messages is waiting for. It also returns the message that causes
+// the wait, or 0. known is the message that an earlier call returned with ObstacleKey, or 0; passing it can save a
+// search. A call can cost a pass over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
 	w := &c.openSet
 	fresh := w.nextFresh <= c.lastCommittedSeq
-	if _, unread := c.keyOrder.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
+	// Unknown keys are no obstacle, because the host reads them as soon as a consumer asks for messages.
+	if _, unread := c.keyOrder.advanceToUnknownKey(); unread {
 		return ObstacleNone, 0
 	}
 	switch {
-	case c.delayed.holdsOldestOfOrderedGroup():
+	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return ObstacleDelay, 0
 	case c.opts.Ordered && w.openCount > 0:
-		e := w.at(w.head)
+		e := w.entryAt(w.head)
 		return obstacleOf(w, e, now), e.seq
 	case fresh && !c.openLimitHit && !c.deferLimitHit && !c.keyOrder.blocksNewMessages():
 		return ObstacleNone, 0
@@ -78,8 +79,8 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 	}
 }
 
-// scanObstacles returns the oldest open message with each obstacle, and the oldest failed one that blocks its key. It
-// stops at a message that is ready.
+// scanObstacles returns the oldest open message for each kind of obstacle. It also returns the oldest failed message
+// that blocks later messages of its key. The scan stops at the first message that is ready for delivery.
 func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
 	w := &c.openSet
 	for pos, end := w.head, w.ringEnd(); pos != end && first[ObstacleNone] == 0; pos++ {
@@ -94,8 +95,8 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 			failedKey = e.seq
 		}
 	}
-	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // runs are in flight
-		first[ObstacleLease] = w.runTail.first
+	if first[ObstacleLease] == 0 && w.runTail.messageCount > 0 { // messages in runs are in flight
+		first[ObstacleLease] = w.runTail.firstSeq
 	}
 	return first, failedKey
 }

@@ -7,18 +7,18 @@ import "time"
 type openSet struct {
 	window
 	countByState           [droppingParked + 1]int32 // open entries by state
-	initialAckFloor        Sequence                  // the floor at which the group began
+	initialAckFloor        Sequence                  // the ack floor at the cursor's last START
 	nextFresh              Sequence                  // the first fresh sequence
-	nextUncommittedDeliver Sequence                  // in a restored book, the lowest sequence whose DELIVER is not committed
-	owner                  Owner                     // gets the new leases
+	nextUncommittedDeliver Sequence                  // after Restore, the first message with no committed DELIVER
+	owner                  Owner                     // the member that new leases are given to
 	group                  uint16
 	mayHaveDeferred        bool // an open message may have been deferred, even if it is due by now
 
-	opts        *Options
-	clock       *clock
-	capacity    *Room
-	endedLeases *[]EndedLeases
-	leaseTotal  Counter // may be nil; see CountLeasesIn
+	opts             *Options
+	clock            *clock
+	capacity         *Room          // the book's limit on open messages
+	endedLeases      *[]EndedLeases // points to Book.endedLeases
+	hostLeaseCounter Counter        // may be nil; see CountLeasesIn
 }
 
 // add opens a message after all others.
@@ -47,8 +47,8 @@ func (w *openSet) remove(pos uint64) {
 func (w *openSet) adjustStateCount(s entryState, n int) {
 	w.capacity.quotaFor(s).openCount += n
 	w.countByState[s] += int32(n)
-	if w.leaseTotal != nil && s == leased {
-		w.leaseTotal.Add(int64(n))
+	if w.hostLeaseCounter != nil && s == leased {
+		w.hostLeaseCounter.Add(int64(n))
 	}
 	if w.countByState[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
@@ -57,7 +57,7 @@ func (w *openSet) adjustStateCount(s entryState, n int) {
 
 // removeFromStateCount removes the entry at pos from the count of its state, and ends its lease if it has one.
 func (w *openSet) removeFromStateCount(pos uint64) {
-	s := w.at(pos).state
+	s := w.entryAt(pos).state
 	w.adjustStateCount(s, -1)
 	if s == leased {
 		w.unindexLease(pos)
@@ -84,13 +84,13 @@ func (w *openSet) removeAll() {
 // findInState returns the position of seq if it is in state s.
 func (w *openSet) findInState(seq Sequence, s entryState) (pos uint64, ok bool) {
 	pos, ok = w.find(seq)
-	return pos, ok && w.at(pos).state == s
+	return pos, ok && w.entryAt(pos).state == s
 }
 
 // findOwnedLease returns the position of seq if it is leased to the current owner under the given delivery id.
 func (w *openSet) findOwnedLease(seq Sequence, delivery DeliveryID) (pos uint64, ok bool) {
 	pos, ok = w.find(seq)
-	return pos, ok && w.at(pos).state == leased && w.ringEntry(pos).delivery == delivery && w.heldByOwner(pos)
+	return pos, ok && w.entryAt(pos).state == leased && w.ringEntry(pos).delivery == delivery && w.heldByOwner(pos)
 }
 
 // oldestUnfinishedSeq returns the lowest sequence that is open or fresh.
@@ -104,11 +104,11 @@ func (w *openSet) oldestUnfinishedSeq() Sequence {
 // nonDeferredCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.
 func (w *openSet) nonDeferredCount() int { return w.openCount - int(w.countByState[deferred]) }
 
-// remainingOpenCapacity returns how many messages may be opened at once. The caller has checked the capacity for the
-// first.
+// remainingOpenCapacity returns how many messages may be opened at once. The result is at least 1, because the caller
+// has already checked the capacity for the first message.
 func (w *openSet) remainingOpenCapacity() int {
-	// Each opened message raises the cursor's count and lowers the free capacity, so only half the difference is
-	// usable.
+	// The Room lets a cursor open messages while its own count is below the free capacity. Each opened message raises
+	// the count and also lowers the free capacity, so only half of the difference between the two is usable.
 	active, q := w.nonDeferredCount(), &w.capacity.active
 	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.maxOpenCount-q.openCount-active)/2)))
 }
@@ -133,7 +133,7 @@ func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration)
 	if _, ok := l.next(); !ok {
 		return UnknownDelivery
 	}
-	l = w.iterLeases(end, delivery, until-1) // leaves out those that were renewed within this quantum
+	l = w.iterLeases(end, delivery, until-1) // skips the leases that already last until then
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		w.ringEntry(pos).dueAt = until
 	}
@@ -149,16 +149,17 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		verdict = Settling
 	}
 	// Acknowledge the leases that are stored as runs without expanding them.
-	for t := &w.runTail; w.firstLeaseRunPos() < end && t.leases.Front().firstDelivery <= delivery; verdict = Settling {
+	for t := &w.runTail; w.firstLeaseRunPos() < end && t.leaseRuns.Front().firstDelivery <= delivery; verdict = Settling {
 		pos := w.firstLeaseRunPos()
-		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leases.Front().firstDelivery)) + 1)
-		w.queueAcked(events(), w.seqAt(pos), int(n))
+		n := t.ackFromFirstLeaseRun(min(end-1-pos, uint64(delivery-t.leaseRuns.Front().firstDelivery)) + 1)
+		w.countAndQueueAcks(events(), w.seqAt(pos), int(n))
 	}
 	return verdict
 }
 
-// queueAcked updates the counts for n of the owner's messages that went from leased to acking, and queues their ACK.
-func (w *openSet) queueAcked(q *eventQueue, first Sequence, n int) {
+// countAndQueueAcks updates the counts for n of the owner's messages that went from leased to acking, and queues their
+// ACK.
+func (w *openSet) countAndQueueAcks(q *eventQueue, first Sequence, n int) {
 	w.adjustStateCount(leased, -n)
 	w.adjustStateCount(acking, n)
 	w.noteEndedLeases(w.owner.Member, n)

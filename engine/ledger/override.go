@@ -6,20 +6,21 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// An operator can end a message's wait for its retry, so that it is retried or dead-lettered at once. The record of
-// such an "override" is a FAIL without a delay that repeats the message's count of failures, so it uses no attempt.
-// Releases before feature level 5 take that for a duplicate and ignore it.
+// An operator can end a message's wait for its retry, so that the message is retried or dead-lettered at once. This is
+// called an "override". It is recorded as a FAIL that has no delay and repeats the message's current count of failures,
+// so it uses no attempt. Releases before feature level 5 treat such a FAIL as a duplicate and ignore it.
 
-// Overrides finds and overrides the retries of a cursor in a restored book.
+// Overrides lets an operator list the failed messages of a cursor, and retry or reject them at once. The book must be
+// restored.
 type Overrides struct {
-	openSet  *openSet
-	keyOrder *keyChains // may be nil
-	events   func() *eventQueue
-	recorded bool // if not, the open messages are about to be discarded
-	hasFresh bool
+	openSet          *openSet
+	keyOrder         *keyChains // may be nil
+	pendingEvents    func() *eventQueue
+	cursorRecorded   bool // Cursor.Recorded; if false, the open messages are about to be discarded
+	hasFreshMessages bool
 }
 
-// OverridesOf returns the overrides of c. They are valid until c changes in another way.
+// OverridesOf returns the Overrides for c. The result is valid until something other than its own methods changes c.
 func OverridesOf(c *Cursor) Overrides {
 	return Overrides{&c.openSet, c.keyOrder, c.pendingEvents, c.Recorded(), c.Next() <= c.Last()}
 }
@@ -46,7 +47,8 @@ func standingOf(e *entry) Standing {
 	case e.state == acking, e.state == failing:
 		return OutcomePending
 	case e.failedAttempts > 0 && e.state.awaitsDelivery():
-		// It may be keyBlocked until its key is read. Having been delivered, it is the oldest of its key all the same.
+		// After Restore, a failed message is keyBlocked until the host has read its key. It can still be overridden: it
+		// has been delivered before, so it is the oldest open message of its key.
 		return AwaitsRetry
 	default:
 		return NotRetrying
@@ -55,7 +57,7 @@ func standingOf(e *entry) Standing {
 
 // Standing returns the standing of one message.
 func (o Overrides) Standing(seq Sequence) Standing {
-	if e := o.openSet.openEntry(seq); e != nil && o.recorded {
+	if e := o.openSet.openEntry(seq); e != nil && o.cursorRecorded {
 		return standingOf(e)
 	}
 	return NotRetrying
@@ -65,7 +67,7 @@ func (o Overrides) Standing(seq Sequence) Standing {
 func (o Overrides) Failed() iter.Seq2[Sequence, Standing] {
 	return func(yield func(Sequence, Standing) bool) {
 		w := o.openSet
-		for pos, end := w.head, w.ringEnd(); pos != end && o.recorded; pos++ { // runs have no failures
+		for pos, end := w.head, w.ringEnd(); pos != end && o.cursorRecorded; pos++ { // runs have no failures
 			if e := w.ringEntry(pos); (e.failedAttempts > 0 || e.state == failing) && !yield(e.seq, standingOf(e)) {
 				return
 			}
@@ -76,21 +78,21 @@ func (o Overrides) Failed() iter.Seq2[Sequence, Standing] {
 // BlocksOthers reports whether later messages wait for seq because of the group's order.
 func (o Overrides) BlocksOthers(seq Sequence) bool {
 	if o.openSet.opts.Ordered {
-		return o.openSet.openCount > 1 || o.hasFresh
+		return o.openSet.openCount > 1 || o.hasFreshMessages
 	}
 	return o.keyOrder != nil && o.keyOrder.blocksOthers(seq)
 }
 
 // Retry queues the override that makes a message due. Its standing must be AwaitsRetry.
-func (o Overrides) Retry(seq Sequence) { o.queue(seq, o.openSet.openEntry(seq).failureReason) }
+func (o Overrides) Retry(seq Sequence) { o.queueOverride(seq, o.openSet.openEntry(seq).failureReason) }
 
 // Reject queues the override that exhausts a message. Its standing must be AwaitsRetry or WithConsumer. In the latter
 // case the lease ends as a failed attempt.
-func (o Overrides) Reject(seq Sequence) { o.queue(seq, ReasonRejected) }
+func (o Overrides) Reject(seq Sequence) { o.queueOverride(seq, ReasonRejected) }
 
-func (o Overrides) queue(seq Sequence, reason Reason) {
+func (o Overrides) queueOverride(seq Sequence, reason Reason) {
 	pos, _ := o.openSet.findOpen(seq)
-	e := o.openSet.at(pos)
+	e := o.openSet.entryAt(pos)
 	f := failure{seq: seq, failedAttempts: e.failedAttempts, reason: reason}
 	if e.state == leased {
 		f.failedAttempts = min(f.failedAttempts+1, maxFailedAttempts)
@@ -98,22 +100,25 @@ func (o Overrides) queue(seq Sequence, reason Reason) {
 	keepsDueTime := e.state != leased && reason == ReasonRejected
 	o.openSet.setState(pos, failing)
 	if keepsDueTime {
-		e.delivery = pendingRejection
+		e.delivery = pendingRejectionMarker
 	} else {
 		e.dueAt, e.delivery = 0, 0
 	}
-	q := o.events()
+	q := o.pendingEvents()
 	q.fails = append(q.fails, f)
 }
 
-// pendingRejection stands in for the delivery of a message that waited for its retry, until its rejection commits. A
-// snapshot can outlive a rejection that never commits, so it must still have the retry's due time.
-const pendingRejection = ^DeliveryID(0)
+// pendingRejectionMarker is a value of the delivery field of an entry. It marks a message that was waiting for its
+// retry when an operator rejected it, until that rejection is committed. The rejection may never commit, so a snapshot
+// that is taken meanwhile must still contain the retry's due time.
+const pendingRejectionMarker = ^DeliveryID(0)
 
-func (e *entry) awaitsRejection() bool { return e.state == failing && e.delivery == pendingRejection }
+func (e *entry) awaitsRejection() bool {
+	return e.state == failing && e.delivery == pendingRejectionMarker
+}
 
-// overrides reports whether f is an override of e.
-func (f *Failure) overrides(e *entry) bool {
+// isOverrideOf reports whether f is an operator's override of the retry of e, instead of a new failure.
+func (f *Failure) isOverrideOf(e *entry) bool {
 	return f.Failures == e.failedAttempts && f.DelayMs == 0 && (e.state == waiting || e.state == failing) &&
 		!mutant.Is("override-forgotten")
 }

@@ -10,13 +10,13 @@ import (
 
 // The packed tables, which need feature level 6. The host defines their values.
 const (
-	// DedupTable has the ids of messages that were published once.
+	// DedupTable holds the ids of the messages that were published with deduplication ("publish once").
 	DedupTable TableID = 12
 	// CancelTable has bitmaps of cancelled messages.
 	CancelTable TableID = 13
 )
 
-// The sizes of their values.
+// The sizes of the values in DedupTable and CancelTable.
 const (
 	DedupValueBytes  = 21
 	CancelValueBytes = 128
@@ -24,10 +24,10 @@ const (
 
 const (
 	packedKeyBytes   = 2 + 8 + 2 + 16
-	packedTopicBytes = 2 + 8
+	topicPrefixBytes = 2 + 8
 	// rowsPerPage is small, because the first change of a page after a snapshot copies it.
 	rowsPerPage = 64
-	// packedSectionTag is the last section of a snapshot.
+	// packedSectionTag is the tag of the snapshot section that holds the packed tables. It is the last section.
 	packedSectionTag = 5
 )
 
@@ -55,10 +55,10 @@ func (k *PackedKey) Topic() (id uint16, incarnation uint64) {
 // Partition returns the row's partition.
 func (k *PackedKey) Partition() uint16 { return binary.BigEndian.Uint16(k[10:]) }
 
-// Name returns what tells the rows of one partition apart. It aliases k.
+// Name returns the part of the key that distinguishes the rows of one partition. The result aliases k.
 func (k *PackedKey) Name() []byte { return k[12:] }
 
-func (k *PackedKey) topicPrefix() [packedTopicBytes]byte { return [packedTopicBytes]byte(k[:]) }
+func (k *PackedKey) topicPrefix() [topicPrefixBytes]byte { return [topicPrefixBytes]byte(k[:]) }
 
 // PackedTable is a keyed table for very many rows of one size. Like a Table it holds only committed state, and a
 // Changes record modifies it. The host limits its size.
@@ -70,12 +70,12 @@ type PackedTable struct {
 	rowBytes     int
 	pages        []rowPage
 	indexByKey   map[PackedKey]int32
-	rowsPerTopic map[[packedTopicBytes]byte]int
+	rowsPerTopic map[[topicPrefixBytes]byte]int
 }
 
 type rowPage struct {
-	data   []byte
-	shared bool // a snapshot refers to data
+	data               []byte
+	sharedWithSnapshot bool // a snapshot refers to data
 }
 
 // packedTables are a book's packed tables, from DedupTable on.
@@ -90,11 +90,11 @@ func (b *Book) Packed(id TableID) *PackedTable {
 	if id != DedupTable && id != CancelTable {
 		return nil
 	}
-	return &b.packed[id-DedupTable]
+	return &b.packedTables[id-DedupTable]
 }
 
 // PackedBytes returns the size of the rows of all packed tables.
-func (b *Book) PackedBytes() int { return b.packed[0].Bytes() + b.packed[1].Bytes() }
+func (b *Book) PackedBytes() int { return b.packedTables[0].Bytes() + b.packedTables[1].Bytes() }
 
 // Len returns the number of rows.
 func (t *PackedTable) Len() int { return len(t.indexByKey) }
@@ -114,8 +114,8 @@ func (t *PackedTable) Get(key PackedKey) []byte {
 	return t.row(int(i))[packedKeyBytes:]
 }
 
-// At returns row i, which the caller borrows until the table changes. Rows move only towards 0, so a walk from the last
-// row to the first misses none, even if the table changes meanwhile.
+// At returns row i, which the caller borrows until the table changes. A deletion only ever moves a row to a lower
+// index. A walk from the last row to the first therefore misses no row, even if the table changes meanwhile.
 func (t *PackedTable) At(i int) (key *PackedKey, value []byte) {
 	row := t.row(i)
 	return (*PackedKey)(row), row[packedKeyBytes:]
@@ -126,7 +126,7 @@ func (t *PackedTable) row(i int) []byte {
 }
 
 func (t *PackedTable) writableRow(i int) []byte {
-	if page := &t.pages[i/rowsPerPage]; page.shared {
+	if page := &t.pages[i/rowsPerPage]; page.sharedWithSnapshot {
 		*page = rowPage{data: bytes.Clone(page.data)}
 	}
 	return t.row(i)
@@ -148,7 +148,7 @@ func (t *PackedTable) apply(kind Kind, c *RowChange) error {
 
 func (t *PackedTable) put(key PackedKey, value []byte) {
 	if t.indexByKey == nil {
-		t.indexByKey, t.rowsPerTopic = make(map[PackedKey]int32), make(map[[packedTopicBytes]byte]int)
+		t.indexByKey, t.rowsPerTopic = make(map[PackedKey]int32), make(map[[topicPrefixBytes]byte]int)
 	}
 	i, ok := t.indexByKey[key]
 	if !ok {
@@ -171,7 +171,7 @@ func (t *PackedTable) delete(key PackedKey) {
 	}
 	last := t.Len() - 1
 	if last == 0 {
-		*t = PackedTable{rowBytes: t.rowBytes} // maps never shrink
+		*t = PackedTable{rowBytes: t.rowBytes} // release the maps, since Go maps never shrink
 		return
 	}
 	moved := t.row(last)
@@ -188,11 +188,12 @@ func (t *PackedTable) delete(key PackedKey) {
 	}
 }
 
-// shareSection returns the snapshot's section in parts that never change, or nil if there are no rows. Its body has,
-// for each table that has rows and in the order of the ids:
+// shareSnapshotSection returns the snapshot section of the packed tables as a list of byte slices, or nil if there are
+// no rows. It marks the pages as shared, so the slices never change. For each table that has rows, in the order of the
+// ids, the section's body has:
 //
 //	table u8 | rows u32, then for each row: key | value
-func (p *packedTables) shareSection() [][]byte {
+func (p *packedTables) shareSnapshotSection() [][]byte {
 	pages := len(p[0].pages) + len(p[1].pages)
 	if pages == 0 {
 		return nil
@@ -207,7 +208,7 @@ func (p *packedTables) shareSection() [][]byte {
 		parts = append(parts, header)
 		bodyBytes += len(header) + t.Bytes()
 		for n := range t.pages {
-			t.pages[n].shared = true
+			t.pages[n].sharedWithSnapshot = true
 			parts = append(parts, t.pages[n].data[:min(rowsPerPage, t.Len()-n*rowsPerPage)*t.rowBytes])
 		}
 	}

@@ -2,12 +2,12 @@ package ledger
 
 import "math"
 
-// Pass skips a gap of aborted or compacted messages, from the fresh one that Peek has just returned up to, but
-// excluding, first. Unlike Filter it opens no entries and queues a FILTER without a DELIVER, which needs feature
-// level 3. No fresh message is delivered until that FILTER is committed.
+// Pass skips a gap of aborted or compacted messages. The gap begins at the fresh message that Peek has just returned,
+// and ends just before first. Unlike Filter, Pass opens no entries: it queues a FILTER without a DELIVER, which needs
+// feature level 3. No fresh message is delivered until that FILTER is committed.
 func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
-	c.skipTo = first
+	c.pendingSkipEnd = first
 	q := c.pendingEvents()
 	for from := c.openSet.nextFresh; from < first; {
 		n := min(first-from, math.MaxUint32)

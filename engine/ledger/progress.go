@@ -7,13 +7,13 @@ type Stage uint8
 
 // The stages of a message.
 const (
-	StageBefore    Stage = iota // the cursor was started or moved past it
+	StageBefore    Stage = iota // the cursor was created at, or reset to, a later position
 	StagePending                // not leased and never failed; its delay may not have expired
 	StageLeased                 // it is in flight, or its ACK is not committed yet
 	StageRetrying               // an attempt has failed
 	StageExhausted              // it is out of attempts and not finished yet
 	StageDropping               // it is being finished without an ACK or a dead letter
-	StageDone                   // the ledger keeps only totals of finished messages; see Stats
+	StageDone                   // it is finished; the ledger does not remember how (see Stats for totals)
 )
 
 // Progress is what a cursor knows of one message.
@@ -67,6 +67,7 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	return p
 }
 
-// Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or
-// a reset skipped them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
-func (c *Cursor) Absent() uint64 { return c.delayed.seqsSkippedByAdopt }
+// Absent returns how many sequences the cursor has passed since its start without counting them in any total. These are
+// messages that retention had removed (see Adopt) or that a reset skipped (see SeekKeeping). Progress reports them as
+// StageDone.
+func (c *Cursor) Absent() uint64 { return c.delayedSpans.seqsSkippedByAdopt }

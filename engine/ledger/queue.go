@@ -20,7 +20,7 @@ type deliverRun struct {
 	owner    Owner
 }
 
-// failure is a queued element of a FAIL.
+// failure is one failed attempt that waits to be written into a FAIL.
 type failure struct {
 	seq            Sequence
 	failedAttempts uint16
@@ -28,8 +28,8 @@ type failure struct {
 	delayMs        uint32
 }
 
-// deferral is a queued element of a DEFER.
-type deferral struct {
+// queuedDeferral is one deferred message that waits to be written into a DEFER.
+type queuedDeferral struct {
 	seq     Sequence
 	delayMs uint32
 	dueMs   uint64 // wall-clock due time, independent of when the record is written
@@ -46,16 +46,17 @@ type eventQueue struct {
 	forgetQueued  bool
 	startAckFloor Sequence
 	delivers      []deliverRun
-	defers        []deferral // their DELIVER is in delivers or in an earlier record
+	defers        []queuedDeferral // their DELIVER is in delivers or in an earlier record
 	acks          []seqRun
-	skips         []seqRun
+	skips         []seqRun // written as a FILTER
 	drops         []seqRun
 	fails         []failure
 	failsWithText []failureWithText
 	exhausted     []exhaustedEvent
 	spanEvents    []spanEvent
-	savedLeases   []savedLease
-	// encodedKeptDelayed are encoded items that follow the START in its record; see SeekKeeping.
+	savedLeases   []queuedLeaseRow
+	// encodedKeptDelayed holds the encoded items with which SeekKeeping keeps delayed messages. They must be in the
+	// same record as the START. keptRecordVersion is the record version that they need.
 	encodedKeptDelayed []byte
 	keptRecordVersion  byte
 }
@@ -71,7 +72,7 @@ func (q *eventQueue) reset() {
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 	return q.startQueued || q.forgetQueued || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
-		len(q.savedLeases) > 0 || (c.skipTo != 0 && len(q.skips) > 0) ||
+		len(q.savedLeases) > 0 || (c.pendingSkipEnd != 0 && len(q.skips) > 0) ||
 		(len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.acks) > 0 && len(c.retries.suspectHeap) > 0) ||
 		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.needsPromptCommit)))

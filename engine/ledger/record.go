@@ -66,13 +66,14 @@ const (
 	deferElementBytes   = 8 + 4 + 8
 )
 
-// Item is one decoded item. Elements are read with Run, Delivery and Failure; they alias the record.
+// Item is one decoded item of a record. A comment that names kinds says which kinds use the field. Run, Delivery,
+// Failure and Deferral read the item's elements directly from the record's bytes.
 type Item struct {
 	Kind  Kind
 	Key   Key
 	Floor Sequence // START
 	Owner Owner    // DELIVER
-	// LeaseUntilMs is DELIVER's wall-clock deadline.
+	// LeaseUntilMs is the deadline of a DELIVER's leases, in Unix milliseconds.
 	LeaseUntilMs uint64
 	Seq, Letters Sequence    // EXHAUSTED
 	Row          RowChange   // PUT, DELETE and TRIM, which have no Key
@@ -100,10 +101,10 @@ func (it *Item) Delivery(i int) DeliveryID {
 // Failure is an element of a FAIL.
 type Failure struct {
 	Sequence Sequence
-	Failures uint16 // in total, with this one
+	Failures uint16 // the message's total number of failures, including this one
 	Reason   Reason
-	DelayMs  uint32 // before the next attempt
-	DueMs    uint64 // its wall-clock time
+	DelayMs  uint32 // the delay before the next attempt
+	DueMs    uint64 // when the next attempt is due, in Unix milliseconds
 }
 
 // Failure returns element i of a FAIL.
@@ -122,7 +123,7 @@ func (it *Item) Failure(i int) Failure {
 type Deferral struct {
 	Sequence Sequence
 	DelayMs  uint32 // the remaining delay when the cursor reached the message
-	DueMs    uint64 // the wall-clock time at which that ends
+	DueMs    uint64 // when the delay ends, in Unix milliseconds
 }
 
 // Deferral returns element i of a DEFER.
@@ -134,7 +135,7 @@ func (it *Item) Deferral(i int) Deferral {
 
 // Decoder reads the items of one record. It allocates nothing.
 type Decoder struct {
-	rest    []byte
+	unread  []byte
 	err     error
 	version byte
 }
@@ -150,30 +151,30 @@ func NewDecoder(value []byte) Decoder {
 	case len(value) == 1:
 		return Decoder{err: fmt.Errorf("%w: no items", ErrRecord)}
 	}
-	return Decoder{rest: value[1:], version: value[0]}
+	return Decoder{unread: value[1:], version: value[0]}
 }
 
 // Err returns the decoding error, or nil if there was none.
 func (d *Decoder) Err() error { return d.err }
 
-func (d *Decoder) fail(it *Item, what string) bool {
+func (d *Decoder) failItem(it *Item, what string) bool {
 	d.err = fmt.Errorf("%w: %s item of %s: %s", ErrRecord, it.Kind, it.Key, what)
 	return false
 }
 
 // Next reads the next item and checks all of it. It returns false at the end and at an error.
 func (d *Decoder) Next(it *Item) bool {
-	if d.err != nil || len(d.rest) == 0 {
+	if d.err != nil || len(d.unread) == 0 {
 		return false
 	}
-	if d.version >= recordVersion4 && Kind(d.rest[0]).OfTable() {
+	if d.version >= recordVersion4 && Kind(d.unread[0]).OfTable() {
 		return d.readRowChange(it)
 	}
-	if len(d.rest) < itemHeaderBytes {
+	if len(d.unread) < itemHeaderBytes {
 		d.err = fmt.Errorf("%w: ends within an item's header", ErrRecord)
 		return false
 	}
-	b := d.rest
+	b := d.unread
 	*it = Item{Kind: Kind(b[0]), Key: Key{
 		Group: binary.BigEndian.Uint16(b[1:]), Topic: binary.BigEndian.Uint16(b[3:]),
 		Partition: binary.BigEndian.Uint16(b[5:]),
@@ -182,11 +183,11 @@ func (d *Decoder) Next(it *Item) bool {
 	if d.version >= recordVersion2 && it.Kind&memberKindFlag != 0 {
 		it.Kind &^= memberKindFlag
 		if len(b) < 8 {
-			return d.fail(it, "ends within its header")
+			return d.failItem(it, "ends within its header")
 		}
 		it.Key.Member = binary.BigEndian.Uint64(b)
 		if it.Key.Member == 0 {
-			return d.fail(it, "is of member 0")
+			return d.failItem(it, "is of member 0")
 		}
 		b = b[8:]
 	}
@@ -198,17 +199,17 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 	switch it.Kind {
 	case KindStart:
 		if len(b) < 8 {
-			return d.fail(it, "ends early")
+			return d.failItem(it, "ends early")
 		}
 		it.Floor = Sequence(binary.BigEndian.Uint64(b))
 		if it.Floor > maxSequence {
-			return d.fail(it, "floor out of range")
+			return d.failItem(it, "floor out of range")
 		}
-		d.rest = b[8:]
+		d.unread = b[8:]
 		return true
 	case KindDeliver:
 		if len(b) < 24 {
-			return d.fail(it, "ends early")
+			return d.failItem(it, "ends early")
 		}
 		it.Owner = Owner{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
@@ -219,29 +220,29 @@ func (d *Decoder) readBody(it *Item, b []byte) bool {
 		return d.readSpanItem(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
-			return d.fail(it, "is of a newer format version than its record")
+			return d.failItem(it, "is of a newer format version than its record")
 		}
 		return d.readElements(it, b, runElementBytes)
 	case KindFail:
 		return d.readElements(it, b, failElementBytes)
 	case KindExhausted:
 		if len(b) < 16 {
-			return d.fail(it, "ends early")
+			return d.failItem(it, "ends early")
 		}
 		it.Seq = Sequence(binary.BigEndian.Uint64(b))
 		it.Letters = Sequence(binary.BigEndian.Uint64(b[8:]))
-		d.rest = b[16:]
+		d.unread = b[16:]
 		return true
 	case KindForget:
-		d.rest = b
+		d.unread = b
 		return true
 	case KindDefer:
 		if d.version < recordVersion3 {
-			return d.fail(it, "is of a newer format version than its record")
+			return d.failItem(it, "is of a newer format version than its record")
 		}
 		return d.readElements(it, b, deferElementBytes)
 	default:
-		return d.fail(it, "unknown kind")
+		return d.failItem(it, "unknown kind")
 	}
 }
 
@@ -251,18 +252,18 @@ const maxSequence = 1<<63 - 1
 // readElements reads a count and that many elements of the given size, and validates them.
 func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	if len(b) < 4 {
-		return d.fail(it, "ends early")
+		return d.failItem(it, "ends early")
 	}
 	n := uint64(binary.BigEndian.Uint32(b))
 	b = b[4:]
 	if n == 0 {
-		return d.fail(it, "has no elements")
+		return d.failItem(it, "has no elements")
 	}
 	if n*uint64(size) > uint64(len(b)) {
-		return d.fail(it, "ends early")
+		return d.failItem(it, "ends early")
 	}
 	it.Len = int(n)
-	it.encodedElements, d.rest = b[:it.Len*size], b[it.Len*size:]
+	it.encodedElements, d.unread = b[:it.Len*size], b[it.Len*size:]
 	switch it.Kind {
 	case KindFail:
 		return d.checkFailures(it)
@@ -274,11 +275,11 @@ func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	for i := range it.Len {
 		first, count := it.Run(i)
 		if first == 0 || count == 0 || first > maxSequence {
-			return d.fail(it, "run out of range")
+			return d.failItem(it, "run out of range")
 		}
 		if it.Kind != KindDeliver {
 			if first <= prev {
-				return d.fail(it, "runs out of order")
+				return d.failItem(it, "runs out of order")
 			}
 			prev = first + Sequence(count) - 1
 		}
@@ -292,11 +293,11 @@ func (d *Decoder) checkFailures(it *Item) bool {
 		f := it.Failure(i)
 		switch {
 		case f.Sequence <= prev || f.Sequence > maxSequence:
-			return d.fail(it, "sequences out of order")
+			return d.failItem(it, "sequences out of order")
 		case f.Failures == 0 || f.Failures > maxFailedAttempts:
-			return d.fail(it, "failures out of range")
+			return d.failItem(it, "failures out of range")
 		case f.Reason < ReasonNack || f.Reason > ReasonRejected:
-			return d.fail(it, "unknown reason")
+			return d.failItem(it, "unknown reason")
 		}
 		prev = f.Sequence
 	}
@@ -308,18 +309,18 @@ func (d *Decoder) checkDeferrals(it *Item) bool {
 	for i := range it.Len {
 		f := it.Deferral(i)
 		if f.Sequence <= prev || f.Sequence > maxSequence {
-			return d.fail(it, "sequences out of order")
+			return d.failItem(it, "sequences out of order")
 		}
 		if f.DelayMs == 0 || f.DueMs > maxSequence {
-			return d.fail(it, "delay out of range")
+			return d.failItem(it, "delay out of range")
 		}
 		prev = f.Sequence
 	}
 	return true
 }
 
-// recordWriter appends items to a record until buf reaches limit bytes. The record begins with its version byte at
-// buf[start], which is raised when an item needs a newer format.
+// recordWriter appends items to a record until buf has maxBufBytes bytes. The record begins with its version byte, at
+// buf[recordOffset]. The writer raises that version when an item needs a newer format.
 type recordWriter struct {
 	buf          []byte
 	recordOffset int
@@ -327,8 +328,8 @@ type recordWriter struct {
 	wallMs       uint64
 }
 
-// elementsThatFit returns how many elements of the given size still fit after fixed bytes. For size 0, it returns 1 if
-// the fixed bytes fit.
+// elementsThatFit returns how many elements of size bytes still fit into the record after a header of fixed bytes. If
+// size is 0, it returns 1 if the header fits and 0 if it does not.
 func (w *recordWriter) elementsThatFit(fixed, size int) int {
 	left := w.maxBufBytes - len(w.buf) - fixed
 	if left < 0 {
@@ -480,7 +481,7 @@ func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 	return len(*list) == 0
 }
 
-func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
+func (w *recordWriter) putDeferrals(c *Cursor, list *[]queuedDeferral) bool {
 	if len(*list) == 0 {
 		return true
 	}
@@ -488,7 +489,7 @@ func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 	if n == 0 {
 		return false
 	}
-	slices.SortFunc(*list, func(a, b deferral) int { return cmp.Compare(a.seq, b.seq) })
+	slices.SortFunc(*list, func(a, b queuedDeferral) int { return cmp.Compare(a.seq, b.seq) })
 	w.putHeader(KindDefer, c.key)
 	w.buf[w.recordOffset] = max(w.buf[w.recordOffset], recordVersion3)
 	w.putUint32(uint32(n))
@@ -496,7 +497,9 @@ func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 		w.putUint64(uint64(f.seq))
 		w.putUint32(f.delayMs)
 		if e := c.openSet.openEntry(f.seq); e != nil && e.state != deferred {
-			f.dueMs = 0 // it was delivered meanwhile; that DELIVER precedes this item, which must not defer it again
+			// The message was delivered after it was deferred. That DELIVER precedes this DEFER in the ledger, so
+			// record the message as due, or a replay would defer it again.
+			f.dueMs = 0
 		}
 		w.putUint64(f.dueMs)
 	}

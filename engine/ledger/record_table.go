@@ -22,7 +22,7 @@ func (k Kind) OfTable() bool { return k >= KindPut && k <= KindTrim }
 type RowChange struct {
 	Table      TableID
 	Key, Value []byte
-	Keep       int // TRIM
+	Keep       int // for a TRIM, the number of newest rows to keep
 }
 
 // Changes builds one ledger record of changes to keyed tables. They are applied together and in order. The zero value
@@ -32,7 +32,8 @@ type Changes struct {
 	reservedGrowth [lastTableID]tableGrowth
 }
 
-// Put sets the value of a key, and copies both. Afterwards the value is at the very end of Bytes.
+// Put adds a change that sets the value of a key. It copies key and value. Right after the call, the value is the last
+// part of the slice that Bytes returns.
 func (c *Changes) Put(table TableID, key, value []byte) {
 	c.beginKeyedItem(KindPut, table, key)
 	c.buf = append(binary.BigEndian.AppendUint32(c.buf, uint32(len(value))), value...)
@@ -76,8 +77,8 @@ func (c *Changes) beginKeyedItem(kind Kind, table TableID, key []byte) {
 
 // readRowChange reads a PUT, DELETE or TRIM.
 func (d *Decoder) readRowChange(it *Item) bool {
-	*it = Item{Kind: Kind(d.rest[0])}
-	b, r := d.rest[1:], &it.Row
+	*it = Item{Kind: Kind(d.unread[0])}
+	b, r := d.unread[1:], &it.Row
 	ok := len(b) > 0 && TableID(b[0]).Valid()
 	if ok {
 		r.Table, b = TableID(b[0]), b[1:]
@@ -95,7 +96,7 @@ func (d *Decoder) readRowChange(it *Item) bool {
 	if !ok {
 		d.err = fmt.Errorf("%w: %s item of table %d is truncated or out of range", ErrRecord, it.Kind, r.Table)
 	}
-	d.rest = b
+	d.unread = b
 	return ok
 }
 

@@ -63,7 +63,7 @@ func TestRecord_BytesAreFrozen(t *testing.T) {
 // bookWithDeferrals is bookWithEveryKind with deferred messages.
 func bookWithDeferrals(member uint64) *Book {
 	b := bookWithEveryKind(member)
-	b.pendingEventQueues[0].defers = []deferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
+	b.pendingEventQueues[0].defers = []queuedDeferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
 	return b
 }
 
@@ -195,7 +195,7 @@ func everyTruncation(t *testing.T, value []byte) {
 	ends := map[int]bool{}
 	var it Item
 	for d := NewDecoder(value); d.Next(&it); {
-		ends[len(value)-len(d.rest)] = true
+		ends[len(value)-len(d.unread)] = true
 	}
 	for n := range value {
 		d := NewDecoder(value[:n])

@@ -2,14 +2,15 @@ package ledger
 
 import "time"
 
-// Resume leases a message to the selected member of a shared cursor, which received it from an earlier leader. It
-// refuses if the message is finished, is leased to another, or is known to wait for an earlier one of its key.
+// Resume gives the selected member of a shared cursor a new lease on a message that an earlier leader delivered to that
+// member. Resume refuses if the message is finished, is leased to another member, or is known to wait for an earlier
+// message of its key.
 func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now time.Duration) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.skipTo == 0 &&
-		!c.delayed.holdsOldestOfOrderedGroup() &&
+	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommittedSeq && c.pendingSkipEnd == 0 &&
+		!c.delayedSpans.holdsOldestOfOrderedGroup() &&
 		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommittedSeq) {
 		c.CloseSpan()
 		if c.keyOrder == nil {
@@ -22,7 +23,7 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 		pos, ok = c.openSet.findInState(seq, keyBlocked) // it was delivered, so it is the oldest of its key
 	}
 	if !ok {
-		pos, ok = findResumable(c, seq, c.openSet.owner.Member)
+		pos, ok = findResumableLease(c, seq, c.openSet.owner.Member)
 	}
 	if !ok {
 		return UnknownDelivery
@@ -32,18 +33,20 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	return Renewed
 }
 
-// openWithUnknownKeysUpTo opens the fresh messages up to seq with unknown keys, as Restore would have. A delivery does
-// not wait for its record, so the earlier leader's last ones may be missing from the ledger.
+// openWithUnknownKeysUpTo opens the fresh messages up to seq and marks their keys as unknown, as Restore does for open
+// messages. Resume needs this because a message is sent before its DELIVER is committed, so the ledger may lack the
+// earlier leader's last deliveries.
 func (k *keyChains) openWithUnknownKeysUpTo(seq Sequence, q *eventQueue) {
-	if _, unread := k.seekUnknownKey(); !unread {
+	if _, unread := k.advanceToUnknownKey(); !unread {
 		k.unknownKeysFrom = k.openSet.nextFresh
 	}
 	k.openSet.openWithoutDelivering(q, keyBlocked, int(seq-k.openSet.nextFresh)+1, 0)
 	k.unknownKeysEnd = k.openSet.nextFresh
 }
 
-// Lose fails one delivery that a member, such as a gateway, had passed on to a worker that has vanished. With timedOut
-// it counts as an expired lease and the retry is due at once; otherwise it counts as a lost connection.
+// Lose ends one delivery as a failed attempt. It is for a member, such as a gateway, that passed the message on to a
+// worker and has lost that worker. If timedOut is set, the failure counts as an expired lease and the retry is due at
+// once. Otherwise it counts as a lost connection.
 func (c *Cursor) Lose(seq Sequence, delivery DeliveryID, epoch uint64, timedOut bool, now time.Duration) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v

@@ -7,16 +7,16 @@ import (
 )
 
 // retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
-// stale item in a heap, which pruneAndPeek and dropStale discard.
+// stale item in a heap, which pruneAndPeek and dropStaleItems discard.
 type retryQueues struct {
 	openSet              *openSet
 	waitingHeap          retryHeap // failed, returned, unblocked or fired messages
-	suspectHeap          retryHeap // suspects that reached the front of waitingHeap; see also SetAside
+	suspectHeap          retryHeap // suspects moved here from waitingHeap, and messages from SetAside
 	deferredHeap         retryHeap // deferred messages, which wait by real time
 	lastDeliveredSuspect Sequence  // the suspect that was delivered last
 	// retryReviewHeap holds the times at which the host checks failed messages; see Options.Review.
 	retryReviewHeap retryHeap
-	// offerSuspectsOnly is set from SelectForSuspects to the next Select.
+	// offerSuspectsOnly makes Peek return only suspect messages. SelectForSuspects sets it, and Select clears it.
 	offerSuspectsOnly bool
 }
 
@@ -45,7 +45,7 @@ func (r *retryQueues) nextEntryToOffer() *entry {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state.awaitsDueTime() && !(w.opts.deliversSuspectsSeparately() && w.opts.isSuspect(e)) {
+		if e := w.entryAt(w.head); e.state.awaitsDueTime() && !(w.opts.deliversSuspectsSeparately() && w.opts.isSuspect(e)) {
 			return e
 		}
 		return nil
@@ -57,8 +57,9 @@ func (r *retryQueues) nextEntryToOffer() *entry {
 	return e
 }
 
-// firstWaiting returns the earliest waiting entry, or nil, and moves suspects at the front of waitingHeap to
-// suspectHeap. It returns a suspect only if suspects are not separated and no other one is in flight.
+// firstWaiting returns the waiting entry that is due first, or nil. It moves any suspects at the front of waitingHeap
+// to suspectHeap. It returns a suspect only if the cursor does not deliver suspects separately, and no other suspect is
+// in flight.
 func (r *retryQueues) firstWaiting() *entry {
 	e := r.pruneAndPeek(&r.waitingHeap)
 	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
@@ -93,7 +94,7 @@ func (r *retryQueues) enqueue(pos uint64) { r.enqueueAs(pos, waiting) }
 // are stale, which bounds their size.
 func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 	r.openSet.setState(pos, s)
-	e := r.openSet.at(pos)
+	e := r.openSet.entryAt(pos)
 	h := &r.waitingHeap
 	if s == deferred {
 		h = &r.deferredHeap
@@ -103,14 +104,14 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 	}
 	h.Push(retryItem{e.dueAt, e.seq})
 	if len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
-		r.dropStale(&r.waitingHeap)
-		r.dropStale(&r.suspectHeap)
-		r.dropStale(&r.deferredHeap)
+		r.dropStaleItems(&r.waitingHeap)
+		r.dropStaleItems(&r.suspectHeap)
+		r.dropStaleItems(&r.deferredHeap)
 	}
 }
 
-// dropStale removes stale and duplicate items from h. It leaves h sorted, which is a valid heap.
-func (r *retryQueues) dropStale(h *retryHeap) {
+// dropStaleItems removes stale and duplicate items from h. It leaves h sorted, which is a valid heap.
+func (r *retryQueues) dropStaleItems(h *retryHeap) {
 	slices.SortFunc(*h, func(a, b retryItem) int { return cmp.Or(cmp.Compare(a.dueAt, b.dueAt), cmp.Compare(a.seq, b.seq)) })
 	*h = slices.DeleteFunc(slices.Compact(*h), func(x retryItem) bool {
 		e := r.openSet.openEntry(x.seq)
@@ -121,7 +122,7 @@ func (r *retryQueues) dropStale(h *retryHeap) {
 // dequeue removes a waiting message, which Peek has just returned, from its heap and returns its position.
 func (r *retryQueues) dequeue(seq Sequence) uint64 {
 	pos, ok := r.openSet.findOpen(seq)
-	if !ok || !r.openSet.at(pos).state.awaitsDueTime() {
+	if !ok || !r.openSet.entryAt(pos).state.awaitsDueTime() {
 		panic("ledger: Take of a message that Peek did not return") // a bug in the host; no client can cause it
 	}
 	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectHeap, &r.deferredHeap} {
@@ -132,16 +133,17 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 	return pos
 }
 
-// enqueueDueNow makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
-// restore rebuilds the heaps.
+// enqueueDueNow queues a waiting message for immediate delivery. It is for a message that Apply has just opened. Before
+// Restore it does nothing, because Restore rebuilds the heaps.
 func (r *retryQueues) enqueueDueNow(seq Sequence) {
 	if r.openSet.clock.timesAreMonotonic {
 		r.waitingHeap.Push(retryItem{0, seq})
 	}
 }
 
-// nextDeadlines returns the time of the next retry or review, and the real time of the next deferred message. A heap
-// whose first message is due already sets no deadline. Either result may be never.
+// nextDeadlines returns the cursor's two timer deadlines. wake is the time of the next retry or retry review, on the
+// lease clock. delay is when the next deferred message is due, in real time. A heap whose first message is already due
+// contributes no deadline. A result is never if there is no such deadline.
 func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duration) {
 	wake, delay = never, never
 	var nextRetry, nextDeferred *entry

@@ -12,9 +12,10 @@ const minOpenPerCursor = 16
 // Room limits the open messages of all cursors of the books that share it, and thereby the ledger's memory. It has two
 // quotas of the same size: one for deferred messages, and one for all others, the "active" ones.
 //
-// A cursor may open a fresh message only while it has fewer of that kind than the quota has free, or fewer than
-// minOpenPerCursor. However many cursors are at their limit, capacity therefore remains for the next one. (These are
-// the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with a factor of 1.)
+// A cursor may open a fresh message only while its own count in the quota is below the quota's free capacity, or below
+// minOpenPerCursor. Some capacity therefore always remains for one more cursor, however many cursors are at their
+// limit. (These are the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with
+// a factor of 1.)
 //
 // A Room belongs to the goroutine of its books.
 type Room struct{ active, deferred openQuota }
@@ -46,13 +47,14 @@ func (r *Room) quotaFor(s entryState) *openQuota {
 // wait than one call of wakeWaiters wakes.
 func (r *Room) canWakeWaiter() bool { return r.active.canWakeWaiter() || r.deferred.canWakeWaiter() }
 
-// wakeWaiters reports as many waiting cursors as ready as there is capacity for.
+// wakeWaiters adds waiting cursors to fx.Ready, as far as the free capacity of each quota allows.
 func (r *Room) wakeWaiters(fx *Effects) {
 	r.active.wakeWaiters(fx)
 	r.deferred.wakeWaiters(fx)
 }
 
-// cursorLimit returns how many messages a cursor whose own limit is n may have open at present.
+// cursorLimit returns how many messages one cursor may have open in this quota at present. n is the cursor's own limit,
+// which the result never exceeds.
 func (q *openQuota) cursorLimit(n int) int {
 	return min(n, max(minOpenPerCursor, q.maxOpenCount-q.openCount))
 }
@@ -64,8 +66,8 @@ func (q *openQuota) canWakeWaiter() bool {
 	return int(q.waitingCursors.minKey()) < max(minOpenPerCursor, q.maxOpenCount-q.openCount)
 }
 
-// wakeWaiters reports as many waiting cursors as ready as there is capacity for if each opens one message. Those with
-// the fewest open messages come first.
+// wakeWaiters adds waiting cursors to fx.Ready until the free capacity is used up, assuming that each cursor will open
+// one message. The cursors with the fewest open messages come first.
 func (q *openQuota) wakeWaiters(fx *Effects) {
 	for left := q.maxOpenCount - q.openCount; int(q.waitingCursors.minKey()) < max(minOpenPerCursor, left); left-- {
 		c := q.waitingCursors.items[0].cursor

@@ -14,8 +14,8 @@ func (c *Cursor) FreshRoom() int {
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runTail.messageCount > 0)) {
-		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
-		// it would expand them.
+		// Store the fresh messages as one run with one lease, which needs no entries. A single message is stored as a
+		// run too if there are runs already, because adding an entry after them would expand them all.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
 		c.openSet.openFreshRun(leased, leaseRun{uint64(count), delivery, until})
 		c.deliveryCount += uint64(count)
@@ -39,16 +39,17 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// leaseBlockEntries returns the entries from pos to the end of its leaseBlock, but none from end on. It also returns
-// that block and the mask of their bits in it.
+// leaseBlockEntries returns the entries from position pos up to position end or the end of pos's leaseBlock, whichever
+// comes first. It also returns that block, and a mask with the bits of those entries in leasedBits.
 func (w *window) leaseBlockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
 	slot := pos & uint64(len(w.ring)-1)
 	n := min(end-pos, leaseBlockSize-slot%leaseBlockSize, uint64(len(w.ring))-slot)
 	return w.ring[slot : slot+n], &w.leaseBlocks[slot/leaseBlockSize], (1<<n - 1) << (slot % leaseBlockSize)
 }
 
-// ackLeasedPrefix marks consecutive messages as acking, up to the first that is not leased under the expected delivery
-// id. It returns their number, which the caller must pass to queueAcked.
+// ackLeasedPrefix moves up to count consecutive messages, starting at first, to the state acking. It stops at a message
+// that is not leased under the expected delivery id. It returns how many it moved, and the caller must pass that number
+// to countAndQueueAcks.
 func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID) (n int) {
 	start, ok := w.find(first)
 	if !ok || w.opts.Shared {
@@ -73,16 +74,17 @@ func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID
 		m.leasedBits &^= mask
 		n += i
 	}
-	for t := &w.runTail; n < count && t.leases.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
-		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leases.Front().firstDelivery != delivery+DeliveryID(n) {
+	for t := &w.runTail; n < count && t.leaseRuns.Len() > 0; n += int(t.ackFromFirstLeaseRun(uint64(count - n))) {
+		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leaseRuns.Front().firstDelivery != delivery+DeliveryID(n) {
 			break
 		}
 	}
 	return n
 }
 
-// removeAckedPrefix removes the acknowledged messages from first to last at the front of the window, and returns their
-// number. It stops at one that has ever failed, which may have an error text to remove.
+// removeAckedPrefix removes acknowledged messages from the front of the window, as long as they are between first and
+// last. It returns how many it removed. It stops at a message that has ever failed, because the caller may have to
+// delete that message's error text.
 func (w *openSet) removeAckedPrefix(first, last Sequence) int {
 	start, end := w.head, w.ringEnd()
 	if start == end || w.ringEntry(start).seq < first {
@@ -112,7 +114,7 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 		return 0
 	}
 	if acked = c.openSet.ackLeasedPrefix(first, count, delivery); acked > 0 {
-		c.openSet.queueAcked(c.pendingEvents(), first, acked)
+		c.openSet.countAndQueueAcks(c.pendingEvents(), first, acked)
 	}
 	for i := acked; i < count && first+Sequence(i) < c.openSet.nextFresh && c.openSet.countByState[leased] > 0; i++ {
 		if pos, ok := c.openSet.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {

@@ -12,7 +12,7 @@ import (
 func leasedSequences(c *Cursor) (list []Sequence) {
 	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		list = append(list, c.openSet.at(pos).seq)
+		list = append(list, c.openSet.entryAt(pos).seq)
 	}
 	return list
 }

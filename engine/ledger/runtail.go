@@ -6,22 +6,23 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// runTail holds a window's newest messages as runs, so a batch that is delivered, acknowledged and committed in order
-// costs the same whatever its size. These messages are consecutive and on their first attempt. They have positions, but
-// no entries until window.at or window.iterLeases needs them.
+// runTail holds a window's newest messages as runs of consecutive sequences, instead of one entry each. A batch that is
+// delivered, acknowledged and committed in order then costs the same whatever its size. All these messages are on their
+// first attempt. They have positions in the window, but get entries only when window.entryAt or window.iterLeases needs
+// them.
 //
 //	head            ringEnd       firstLeaseRunPos             tail
 //	| ring entries  | unleased    | lease run | lease run | ... |
 type runTail struct {
-	first        Sequence
+	firstSeq     Sequence
 	messageCount uint64
 	// unleasedPrefixLen counts the leading messages without a lease. Their state is acking, or waiting before Restore.
 	unleasedPrefixLen uint64
 	unleasedState     entryState
-	leases            container.Deque[leaseRun]
+	leaseRuns         container.Deque[leaseRun]
 }
 
-// leaseRun is one lease of messages with consecutive delivery ids.
+// leaseRun is a run of leased messages that have consecutive delivery ids and the same deadline.
 type leaseRun struct {
 	count         uint64
 	firstDelivery DeliveryID
@@ -37,7 +38,7 @@ func (w *window) firstLeaseRunPos() uint64 { return w.ringEnd() + w.runTail.unle
 // seqAt returns the sequence at pos without expanding a run.
 func (w *window) seqAt(pos uint64) Sequence {
 	if end := w.ringEnd(); pos >= end {
-		return w.runTail.first + Sequence(pos-end)
+		return w.runTail.firstSeq + Sequence(pos-end)
 	}
 	return w.ringEntry(pos).seq
 }
@@ -47,13 +48,13 @@ func (w *window) expandRuns(pos uint64) {
 	for t := &w.runTail; t.messageCount > 0 && w.ringEnd() <= pos; {
 		r, s, step := leaseRun{count: t.unleasedPrefixLen}, t.unleasedState, DeliveryID(0)
 		if t.unleasedPrefixLen == 0 {
-			r, s, step = t.leases.Take(), leased, 1
+			r, s, step = t.leaseRuns.Take(), leased, 1
 		}
 		if r.count == 0 || r.count > t.messageCount {
 			panic("ledger: the runs of a window do not add up to its messages")
 		}
-		w.reserve(int(r.count))
-		seq := t.first
+		w.ensureRingCapacity(int(r.count))
+		seq := t.firstSeq
 		for from, end := w.ringEnd(), w.ringEnd()+r.count; from < end; {
 			entries, m, mask := w.leaseBlockEntries(from, end)
 			for i := range entries {
@@ -66,19 +67,19 @@ func (w *window) expandRuns(pos uint64) {
 			}
 			from += uint64(len(entries))
 		}
-		t.first, t.messageCount, t.unleasedPrefixLen = seq, t.messageCount-r.count, 0
+		t.firstSeq, t.messageCount, t.unleasedPrefixLen = seq, t.messageCount-r.count, 0
 	}
 }
 
 // openFreshRun opens the next r.count fresh messages as leased or, before Restore, as waiting.
 func (w *openSet) openFreshRun(s entryState, r leaseRun) {
 	t := &w.runTail
-	if t.first+Sequence(t.messageCount) != w.nextFresh { // the new run does not directly follow the existing ones
+	if t.firstSeq+Sequence(t.messageCount) != w.nextFresh { // the new run does not directly follow the existing ones
 		w.expandRuns(w.tail)
-		t.first = w.nextFresh
+		t.firstSeq = w.nextFresh
 	}
 	if s == leased {
-		t.leases.Push(r)
+		t.leaseRuns.Push(r)
 	} else {
 		t.unleasedPrefixLen, t.unleasedState = t.unleasedPrefixLen+r.count, s
 	}
@@ -89,11 +90,11 @@ func (w *openSet) openFreshRun(s entryState, r leaseRun) {
 
 // ackFromFirstLeaseRun acknowledges up to limit messages of the first lease run, and returns their number.
 func (t *runTail) ackFromFirstLeaseRun(limit uint64) uint64 {
-	r := t.leases.Front()
+	r := t.leaseRuns.Front()
 	n := min(limit, r.count)
 	r.count, r.firstDelivery = r.count-n, r.firstDelivery+DeliveryID(n)
 	if r.count == 0 {
-		t.leases.Take()
+		t.leaseRuns.Take()
 	}
 	t.unleasedPrefixLen, t.unleasedState = t.unleasedPrefixLen+n, acking
 	return n
@@ -103,11 +104,11 @@ func (t *runTail) ackFromFirstLeaseRun(limit uint64) uint64 {
 // number.
 func (w *openSet) removeUnleasedRunPrefix(first, last Sequence) uint64 {
 	t := &w.runTail
-	if t.unleasedPrefixLen == 0 || t.first < first || t.first > last {
+	if t.unleasedPrefixLen == 0 || t.firstSeq < first || t.firstSeq > last {
 		return 0
 	}
-	n := min(t.unleasedPrefixLen, uint64(last-t.first)+1)
-	t.first, t.messageCount, t.unleasedPrefixLen = t.first+Sequence(n), t.messageCount-n, t.unleasedPrefixLen-n
+	n := min(t.unleasedPrefixLen, uint64(last-t.firstSeq)+1)
+	t.firstSeq, t.messageCount, t.unleasedPrefixLen = t.firstSeq+Sequence(n), t.messageCount-n, t.unleasedPrefixLen-n
 	w.tail, w.openCount = w.tail-n, w.openCount-int(n)
 	w.adjustStateCount(t.unleasedState, -int(n))
 	return n

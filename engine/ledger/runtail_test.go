@@ -14,12 +14,12 @@ import (
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
 func openEntries(c *Cursor) (list []entry) {
 	w := c.openSet.window
-	w.ring, w.leaseBlocks, w.runTail.leases = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
-	for i := range c.openSet.runTail.leases.Len() {
-		w.runTail.leases.Push(*c.openSet.runTail.leases.At(i))
+	w.ring, w.leaseBlocks, w.runTail.leaseRuns = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
+	for i := range c.openSet.runTail.leaseRuns.Len() {
+		w.runTail.leaseRuns.Push(*c.openSet.runTail.leaseRuns.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
-		e := *w.at(pos)
+		e := *w.entryAt(pos)
 		if e.state == acking {
 			e.delivery, e.dueAt = 0, 0 // a lease that has ended is never read
 		}

@@ -5,18 +5,20 @@ import (
 	"time"
 )
 
-// Leases are volatile, but the host of a ByKey cursor saves them before a planned change, so that running jobs keep
-// their keys. Restore turns each saved lease into a "detached" one, which no member holds. A member can also detach a
-// lease before it leaves. A detached lease lasts until one of these happens:
+// Leases normally exist only in memory. Before a planned stop or change of leader, the host saves the leases of a
+// ByKey cursor in the ledger, so that messages which are still being processed keep blocking their keys. Restore turns
+// each saved lease into a "detached" one, which no member holds. A member can also detach a lease before it leaves. A
+// detached lease lasts until one of these happens:
 //
-//   - The member that held it resumes it, or is back without it.
+//   - The member that held it resumes it, or returns and does not resume it.
 //   - Somebody who has its token acknowledges or fails the message.
 //   - It expires. That uses no attempt, since the worker may have had no way to respond.
 
 // NoMember is the holder of a detached lease.
 const NoMember = 0
 
-// DetachedOwner is the owner that SavedLeases.Claim selects.
+// DetachedOwner is the pseudo-owner on whose behalf the host acknowledges or fails a message with a detached lease.
+// SavedLeases.Claim selects it.
 var DetachedOwner = Owner{Member: NoMember, Epoch: 1}
 
 // LeaseToken is the secret with which a detached lease is claimed. The zero value claims nothing.
@@ -34,7 +36,7 @@ func SavedLeasesOf(c *Cursor, now time.Duration, wallMs uint64) SavedLeases {
 	return SavedLeases{c, now, wallMs}
 }
 
-// SaveAll queues a row for each lease that a member holds, and returns their number.
+// SaveAll queues a LeaseTable row for each lease that a member holds, and returns the number of rows.
 func (s SavedLeases) SaveAll() (n int) {
 	w := &s.cursor.openSet
 	if w.countByState[leased] == 0 || !s.cursor.Recorded() {
@@ -43,20 +45,21 @@ func (s SavedLeases) SaveAll() (n int) {
 	l := w.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		if w.leaseHolder(pos) != NoMember { // a detached lease has its row already
-			s.queueRow(pos, LeaseToken{})
+			s.queueLeaseRow(pos, LeaseToken{})
 			n++
 		}
 	}
 	return n
 }
 
-// Save queues a row for a lease that a member has just renewed or resumed.
+// Save queues a LeaseTable row for a lease that a member has just renewed or resumed.
 func (s SavedLeases) Save(seq Sequence) {
 	pos, _ := s.cursor.openSet.find(seq)
-	s.queueRow(pos, LeaseToken{})
+	s.queueLeaseRow(pos, LeaseToken{})
 }
 
-// Detach takes a lease from the selected owner, makes it expire after left, and queues its row.
+// Detach turns a lease of the selected owner into a detached lease that expires after the duration left. It queues a
+// LeaseTable row with token, which a client must present to claim the lease.
 func (s SavedLeases) Detach(
 	seq Sequence, delivery DeliveryID, epoch uint64, left time.Duration, token LeaseToken,
 ) Verdict {
@@ -67,51 +70,52 @@ func (s SavedLeases) Detach(
 	if !ok {
 		return UnknownDelivery
 	}
-	s.startDetached(pos, left)
-	s.queueRow(pos, token)
+	s.startDetachedLease(pos, left)
+	s.queueLeaseRow(pos, token)
 	return Settling
 }
 
-// Claim selects DetachedOwner if seq has a detached lease with this token, and returns its delivery id.
+// Claim checks that seq has a detached lease with this token. If it has, Claim selects DetachedOwner and returns the
+// lease's delivery id, so that the host can call Ack or Nack.
 func (s SavedLeases) Claim(seq Sequence, token LeaseToken) (_ DeliveryID, ok bool) {
-	pos, row, ok := findDetached(s.cursor, seq)
+	pos, row, ok := findDetachedLease(s.cursor, seq)
 	if !ok || token == (LeaseToken{}) || subtle.ConstantTimeCompare(token[:], row.token[:]) == 0 {
 		return 0, false
 	}
 	s.cursor.Select(DetachedOwner)
-	return s.cursor.openSet.at(pos).delivery, true
+	return s.cursor.openSet.entryAt(pos).delivery, true
 }
 
 // Release ends the lease of seq without using an attempt, if it still waits for this member to resume it.
 func (s SavedLeases) Release(seq Sequence, member uint64) bool {
-	pos, ok := findResumable(s.cursor, seq, member)
+	pos, ok := findResumableLease(s.cursor, seq, member)
 	if ok {
-		s.cursor.openSet.at(pos).dueAt = 0
+		s.cursor.openSet.entryAt(pos).dueAt = 0
 		s.cursor.retries.enqueue(pos)
 	}
 	return ok
 }
 
-func (s SavedLeases) queueRow(pos uint64, token LeaseToken) {
+func (s SavedLeases) queueLeaseRow(pos uint64, token LeaseToken) {
 	w, q := &s.cursor.openSet, s.cursor.pendingEvents()
-	e := w.at(pos)
+	e := w.entryAt(pos)
 	leftMs := uint32(min(max((e.dueAt-s.now).Milliseconds(), 0), maxDelayMs))
-	row := leaseRow{member: w.leaseHolder(pos), untilMs: s.wallMs + uint64(leftMs), leftMs: leftMs, token: token}
-	q.savedLeases = append(q.savedLeases, savedLease{e.seq, e.delivery, row})
+	row := leaseRow{member: w.leaseHolder(pos), deadlineUnixMs: s.wallMs + uint64(leftMs), remainingMs: leftMs, token: token}
+	q.savedLeases = append(q.savedLeases, queuedLeaseRow{e.seq, e.delivery, row})
 }
 
-// startDetached puts the entry at pos under a detached lease, in place of any lease that it has.
-func (s SavedLeases) startDetached(pos uint64, left time.Duration) {
+// startDetachedLease puts the entry at pos under a detached lease, in place of any lease that it has.
+func (s SavedLeases) startDetachedLease(pos uint64, left time.Duration) {
 	c, until := s.cursor, roundUpDeadline(s.now+left)
-	c.openSet.at(pos).dueAt = until
+	c.openSet.entryAt(pos).dueAt = until
 	c.openSet.setState(pos, leased)
 	c.openSet.setLeaseHolder(pos, NoMember)
 	c.nextLeaseExpiry = min(c.nextLeaseExpiry, until)
 	c.book.cursorsByWakeTime.lowerKey(c, until)
 }
 
-// findDetached returns the position and the committed row of seq, if it has a detached lease.
-func findDetached(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bool) {
+// findDetachedLease returns the position and the committed row of seq, if it has a detached lease.
+func findDetachedLease(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bool) {
 	pos, ok = c.openSet.findInState(seq, leased)
 	if !ok || c.openSet.leaseHolder(pos) != NoMember {
 		return 0, row, false
@@ -120,32 +124,35 @@ func findDetached(c *Cursor, seq Sequence) (pos uint64, row leaseRow, ok bool) {
 	return pos, row, ok
 }
 
-// findResumable returns the position of seq, if it has a detached lease that was saved for the member.
-func findResumable(c *Cursor, seq Sequence, member uint64) (pos uint64, ok bool) {
-	pos, row, ok := findDetached(c, seq)
+// findResumableLease returns the position of seq, if it has a detached lease that was saved for the member.
+func findResumableLease(c *Cursor, seq Sequence, member uint64) (pos uint64, ok bool) {
+	pos, row, ok := findDetachedLease(c, seq)
 	return pos, ok && row.member == member
 }
 
-// RestoredLease is a saved lease that Restore has found running. Member may resume it, unless that is NoMember.
+// RestoredLease is a saved lease that had not expired at Restore. Member is the member that may resume it, or NoMember
+// if no member may.
 type RestoredLease struct {
 	Key      Key
 	Sequence Sequence
 	Member   uint64
 }
 
-// restoreLeases gives the saved leases the rest of their time.
+// restoreLeases turns each saved lease that has not expired into a detached lease for its remaining time.
 func (b *Book) restoreLeases(now time.Duration, wallMs uint64, fx *Effects) {
 	for key, value := range b.leaseRows().All() {
 		k, seq := parseMessageKey(key)
 		row, ok := decodeLeaseRow(value)
 		c := b.Cursor(k)
-		if !ok || c == nil || !c.opts.ByKey || row.untilMs <= wallMs {
+		if !ok || c == nil || !c.opts.ByKey || row.deadlineUnixMs <= wallMs {
 			continue
 		}
-		// Its key is not known yet. Having been delivered, it is the oldest of that key.
+		// The message is keyBlocked only because Restore does not know its key yet. It may be leased all the same: it
+		// has been delivered before, so it is the oldest open message of its key.
 		if pos, ok := c.openSet.findInState(seq, keyBlocked); ok {
-			leftMs := min(row.untilMs-wallMs, uint64(row.leftMs)) // the wall clock may have been stepped back
-			SavedLeasesOf(c, now, wallMs).startDetached(pos, time.Duration(leftMs)*time.Millisecond)
+			// The wall clock may have been stepped back, so never grant more time than the lease had when it was saved.
+			leftMs := min(row.deadlineUnixMs-wallMs, uint64(row.remainingMs))
+			SavedLeasesOf(c, now, wallMs).startDetachedLease(pos, time.Duration(leftMs)*time.Millisecond)
 			fx.RestoredLeases = append(fx.RestoredLeases, RestoredLease{k, seq, row.member})
 		}
 	}

@@ -7,8 +7,9 @@ import "encoding/binary"
 //	key    group u16 | topic u16 | partition u16 | seq u64
 //	value  member u64 | until_ms u64 | left_ms u32 | token [16]
 //
-// Its PUT follows the message's DELIVER. There is no DELETE item: Apply removes the row when the message is delivered
-// again, fails or is finished, when its cursor is reset or removed, and when newer rows fill the table.
+// The row's PUT follows the message's DELIVER. No DELETE item is ever written. Instead, Apply removes the row when the
+// message is delivered again, fails or is finished, when its cursor is reset or removed, and when newer rows fill the
+// table.
 
 // LeaseTable holds the saved leases, from feature level 6 on. Only the ledger changes it.
 const LeaseTable TableID = 16
@@ -20,16 +21,16 @@ const (
 )
 
 type leaseRow struct {
-	member  uint64 // who may resume the lease, or NoMember
-	untilMs uint64 // its wall-clock deadline
-	leftMs  uint32 // the time until then when it was saved
-	token   LeaseToken
+	member         uint64 // who may resume the lease, or NoMember
+	deadlineUnixMs uint64 // when the lease expires
+	remainingMs    uint32 // how long the lease had left when it was saved
+	token          LeaseToken
 }
 
 func (r *leaseRow) appendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.member)
-	dst = binary.BigEndian.AppendUint64(dst, r.untilMs)
-	return append(binary.BigEndian.AppendUint32(dst, r.leftMs), r.token[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, r.deadlineUnixMs)
+	return append(binary.BigEndian.AppendUint32(dst, r.remainingMs), r.token[:]...)
 }
 
 func decodeLeaseRow(b []byte) (_ leaseRow, ok bool) {
@@ -40,15 +41,15 @@ func decodeLeaseRow(b []byte) (_ leaseRow, ok bool) {
 	return leaseRow{be.Uint64(b), be.Uint64(b[8:]), be.Uint32(b[16:]), LeaseToken(b[20:])}, true
 }
 
-// savedLease is a queued row.
-type savedLease struct {
+// queuedLeaseRow is a LeaseTable row that waits to be written to a record.
+type queuedLeaseRow struct {
 	seq      Sequence
 	delivery DeliveryID
 	row      leaseRow
 }
 
 // putSavedLeases writes the rows of the leases that have not ended meanwhile, and reports whether all of them fit.
-func (w *recordWriter) putSavedLeases(c *Cursor, list *[]savedLease) bool {
+func (w *recordWriter) putSavedLeases(c *Cursor, list *[]queuedLeaseRow) bool {
 	for i, s := range *list {
 		if w.elementsThatFit(messageRowHeaderBytes+leaseRowBytes, 0) == 0 {
 			*list = dropFront(*list, i)
@@ -74,7 +75,7 @@ func (t leaseRows) find(k Key, seq Sequence) (_ leaseRow, ok bool) {
 	return decodeLeaseRow(value)
 }
 
-// add stores a row, and removes the oldest one beyond the bound.
+// add stores a row. If the table then exceeds maxLeaseRows, it removes the oldest row.
 func (t leaseRows) add(key, value []byte) {
 	t.put(key, value)
 	if t.Len() > maxLeaseRows {

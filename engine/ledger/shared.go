@@ -2,9 +2,9 @@ package ledger
 
 import "iter"
 
-// A shared cursor, that of a work queue, has no fixed owner. Each lease belongs to the member that was selected when it
-// was taken. Like leases, their holders are kept only in memory, so a shared cursor has the same records and snapshots
-// as any other.
+// A shared cursor is the cursor of a work queue. It has no fixed owner: each lease belongs to the member that was
+// selected (see Select) when the message was delivered. The lease holders are kept only in memory, so a shared cursor
+// has the same records and snapshots as any other.
 
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
 // ends no lease.
@@ -13,14 +13,14 @@ func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.offerSuspectsOnly 
 // Counter is a number that the host keeps, such as an *atomic.Int64.
 type Counter interface{ Add(delta int64) int64 }
 
-// CountLeasesIn adds the leases of c to total, and keeps it current from now on. The cursors of several books may share
-// a total. With nil, the counting ends.
+// CountLeasesIn adds the current number of leases of c to total, and updates total whenever a lease of c starts or
+// ends. The cursors of several books may share a total. A nil total ends the updates.
 func CountLeasesIn(c *Cursor, total Counter) {
 	w := &c.openSet
-	if total != nil && total != w.leaseTotal {
+	if total != nil && total != w.hostLeaseCounter {
 		total.Add(int64(w.countByState[leased]))
 	}
-	w.leaseTotal = total
+	w.hostLeaseCounter = total
 }
 
 // heldByOwner reports whether the lease at pos belongs to the current owner.
@@ -36,7 +36,7 @@ func (w *openSet) leaseHolder(pos uint64) uint64 {
 
 // Holder returns the member that has a message in flight.
 func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
-	if pos, ok := c.openSet.find(seq); ok && (c.openSet.at(pos).state == leased || c.openSet.at(pos).state == acking) {
+	if pos, ok := c.openSet.find(seq); ok && (c.openSet.entryAt(pos).state == leased || c.openSet.entryAt(pos).state == acking) {
 		return c.openSet.leaseHolder(pos), true
 	}
 	return 0, false

@@ -31,7 +31,8 @@ const (
 )
 
 // AppendSnapshot appends the state that results from the records committed so far. A message whose DELIVER is not
-// committed yet is fresh in the snapshot: if that DELIVER were lost, the log would have a gap before the next one.
+// committed yet counts as fresh in the snapshot. If the snapshot listed the message and its DELIVER were then lost, the
+// log would have a gap before the next DELIVER.
 func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []byte {
 	dst, shared := b.SplitSnapshot(dst, now, wallMs)
 	size := 0
@@ -45,10 +46,10 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	return dst
 }
 
-// SplitSnapshot is AppendSnapshot without the cost of copying the packed tables. The snapshot is head, followed by the
-// parts in shared. Those never change, so any goroutine may read them.
+// SplitSnapshot is AppendSnapshot without the cost of copying the packed tables. The snapshot consists of head,
+// followed by the slices in shared. The slices in shared never change, so any goroutine may read them.
 func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head []byte, shared [][]byte) {
-	shared = b.packed.shareSection()
+	shared = b.packedTables.shareSnapshotSection()
 	all := b.Cursors()
 	version := byte(2)
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
@@ -88,9 +89,9 @@ func (b *Book) SplitSnapshot(dst []byte, now time.Duration, wallMs uint64) (head
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Buried)
 		openCountOffset := len(dst)
 		dst = binary.BigEndian.AppendUint32(dst, 0)
-		for p := c.openSet.head; p != c.openSet.tail && c.openSet.at(p).seq < next; p++ {
-			if e := c.openSet.at(p); e.state != done {
-				dst = e.appendTo(dst, &b.clock, now, wallMs)
+		for p := c.openSet.head; p != c.openSet.tail && c.openSet.entryAt(p).seq < next; p++ {
+			if e := c.openSet.entryAt(p); e.state != done {
+				dst = e.appendToSnapshot(dst, &b.clock, now, wallMs)
 			}
 		}
 		binary.BigEndian.PutUint32(dst[openCountOffset:], uint32((len(dst)-openCountOffset-4)/snapshotEntryBytes))
@@ -115,16 +116,16 @@ func (w *openSet) scanForDeferred() bool {
 		return false
 	}
 	next := w.firstUncommittedDeliver()
-	for p := w.head; p != w.tail && w.at(p).seq < next; p++ {
-		if w.at(p).wasDeferred() {
+	for p := w.head; p != w.tail && w.entryAt(p).seq < next; p++ {
+		if w.entryAt(p).wasDeferred() {
 			return true
 		}
 	}
 	return false
 }
 
-// appendTo appends the entry in the snapshot format, with its due time converted to the wall clock.
-func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
+// appendToSnapshot appends the entry in the snapshot format, with its due time converted to the wall clock.
+func (e *entry) appendToSnapshot(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.seq))
 	dst = binary.BigEndian.AppendUint16(dst, e.failedAttempts)
 	var (
@@ -195,7 +196,7 @@ func (b *Book) Load(data []byte) error {
 		}
 		c := b.insertCursor(k)
 		var err error
-		if data, err = c.openSet.load(data, version, &c.finishedSinceStart); err != nil {
+		if data, err = c.openSet.loadFromSnapshot(data, version, &c.finishedSinceStart); err != nil {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
 		c.startCommitted, c.lastCommittedSeq = true, c.openSet.nextFresh-1
@@ -205,7 +206,7 @@ func (b *Book) Load(data []byte) error {
 		if data, err = b.loadSections(data); err != nil {
 			return err
 		}
-		if err = b.checkTotals(); err != nil {
+		if err = b.checkCursorTotals(); err != nil {
 			return err
 		}
 	}
@@ -215,8 +216,8 @@ func (b *Book) Load(data []byte) error {
 	return nil
 }
 
-// load reads a cursor's positions and open messages, and its totals into n. It returns the rest of data.
-func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
+// loadFromSnapshot reads a cursor's positions and open messages, and its totals into n. It returns the rest of data.
+func (w *openSet) loadFromSnapshot(data []byte, version byte, n *Counts) ([]byte, error) {
 	w.initialAckFloor = Sequence(binary.BigEndian.Uint64(data))
 	w.nextFresh = Sequence(binary.BigEndian.Uint64(data[8:]))
 	n.Acked = binary.BigEndian.Uint64(data[16:])
@@ -236,7 +237,7 @@ func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(w.nextFresh) || n.Dropped > uint64(w.nextFresh) ||
 		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.nextFresh-w.initialAckFloor-1)):
-		// Sections add to the totals, so checkTotals verifies the sum for a snapshot that has them.
+		// Sections add to the totals, so checkCursorTotals verifies the sum for a snapshot that has them.
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
 			n.Acked, n.Dropped, open, w.nextFresh-w.initialAckFloor-1)
 	case n.Buried > n.Dropped:

@@ -9,17 +9,18 @@ const (
 	spanOffsetBits = 22
 	// MaxSpanWidth is how many sequences a span may cover.
 	MaxSpanWidth = 1 << spanOffsetBits
-	// LastTurn is later than the turn of any message.
+	// LastTurn sorts after the Turn of every message.
 	LastTurn = ^Turn(0)
-	// maxDueMs is in the year 2109. Later due times count as this one.
+	// maxDueMs is the latest due time that fits into a Turn, in the year 2109. Later due times are clamped to it.
 	maxDueMs = 1<<(64-spanOffsetBits) - 2
 )
 
 // DueMs returns the due time in Unix milliseconds.
 func (t Turn) DueMs() uint64 { return uint64(t >> spanOffsetBits) }
 
-// Span represents the delayed messages in a range of a partition that a cursor has passed without delivering them. It
-// does not list them: they are the delayed records from Oldest to Last whose turn is Next or later.
+// Span represents the delayed messages in a range of a partition that a cursor has passed without delivering them. A
+// span does not list its messages. They are defined as the delayed records from Oldest to Last whose Turn is at least
+// Next.
 type Span struct {
 	First, Last Sequence
 	// Oldest is the lowest sequence and Next the lowest Turn among the span's messages. Both are only lower bounds
@@ -52,15 +53,15 @@ func (s *Span) merge(part *Span) {
 	s.LastDueMs, s.StoredMs = max(s.LastDueMs, part.LastDueMs), max(s.StoredMs, part.StoredMs)
 }
 
-// Turn returns the turn of a message in the span's range.
+// Turn returns the sort key of the message seq, which is in the span's range and is due at dueMs.
 func (s *Span) Turn(seq Sequence, dueMs uint64) Turn {
 	return Turn(min(dueMs, maxDueMs)<<spanOffsetBits) | Turn(seq-s.First)
 }
 
-// Sequence returns the sequence of the message whose turn is t.
+// Sequence returns the sequence of the message whose sort key is t.
 func (s *Span) Sequence(t Turn) Sequence { return s.First + Sequence(t&(MaxSpanWidth-1)) }
 
-// Holds reports whether a delayed message is one of the span's.
+// Holds reports whether the delayed message seq, which is due at dueMs, still waits in the span.
 func (s *Span) Holds(seq Sequence, dueMs uint64) bool {
 	return s.Oldest <= seq && seq <= s.Last && s.Turn(seq, dueMs) >= s.Next
 }

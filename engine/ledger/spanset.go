@@ -9,12 +9,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// A deferred message costs an entry in the window of every group. When there are many, the host keeps them in spans
-// instead:
+// Each deferred message needs an entry in the window of every consumer group. When there are many delayed messages, the
+// host keeps them in spans instead, which need no entries. Three kinds of items change spans:
 //
 //	SCHEDULE  moves fresh messages into a span. A DELIVER opens them, and they leave the window at the commit.
 //	FIRE      moves messages from a span back into the window, where they are offered at once.
-//	ADOPT     skips messages that retention has removed, and adds a span for the delayed ones that it has kept.
+//	ADOPT     skips messages that retention has removed, and adds a span for the delayed ones that are still stored.
 //
 // Spans change only in Apply, so they are the same on every node.
 
@@ -33,8 +33,8 @@ type spanTotals struct {
 	firedScratch           []Sequence // reused by openFiredMessages
 }
 
-// ScheduledSinceSnapshot returns how many messages were added to spans since AppendSnapshot. Their records are small,
-// but replaying them costs time for each message.
+// ScheduledSinceSnapshot returns how many messages were added to spans since the last AppendSnapshot. The size of the
+// ledger understates their cost: a SCHEDULE is small, but replaying it takes time for each of its messages.
 func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduledSinceSnapshot }
 
 // delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
@@ -42,21 +42,21 @@ type delayedSpans struct {
 	openSet *openSet
 	totals  *spanTotals
 
-	spans        []*spanEntry               // disjoint, by sequence
-	byDue        container.Heap[*spanEntry] // the spans without a pending FIRE
-	messageCount uint64                     // messages in all spans
+	spans          []*spanEntry               // disjoint, by sequence
+	spansByDueTime container.Heap[*spanEntry] // the spans without a pending FIRE
+	messageCount   uint64                     // messages in all spans
 	// seqsSkippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
 	seqsSkippedByAdopt uint64
 	pendingFires       int // FIREs that are queued or proposed
 
-	// growingSpanFirst is the First of the open span, to which fresh messages are added, or 0. That span must get every
-	// delayed message up to growingSpanMaxSeq that is due at growingSpanMinDueMs or later, which is why it needs no
-	// list of them.
+	// The growing span, which the exported methods call the open span, is the one that fresh messages are added to.
+	// growingSpanFirst is its First, or 0 if there is none. It must get every delayed message up to growingSpanMaxSeq
+	// that is due at growingSpanMinDueMs or later. That rule lets a span identify its messages without listing them.
 	growingSpanFirst, growingSpanMaxSeq Sequence
 	growingSpanMinDueMs                 uint64
 }
 
-// spanEntry is a span with its position in delayedSpans.byDue.
+// spanEntry is a span with its position in delayedSpans.spansByDueTime.
 type spanEntry struct {
 	Span
 	heapIndex int // 1-based; 0 while a FIRE is pending
@@ -87,14 +87,14 @@ func (t *delayedSpans) reset() {
 }
 
 // HasSpans reports whether any message waits in a span.
-func (c *Cursor) HasSpans() bool { return len(c.delayed.spans) > 0 }
+func (c *Cursor) HasSpans() bool { return len(c.delayedSpans.spans) > 0 }
 
 // Spans returns the number of spans.
-func (c *Cursor) Spans() int { return len(c.delayed.spans) }
+func (c *Cursor) Spans() int { return len(c.delayedSpans.spans) }
 
 // SpanAt returns the span whose range contains seq.
 func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
-	if s := c.delayed.spanAt(seq); s != nil {
+	if s := c.delayedSpans.spanAt(seq); s != nil {
 		return s.Span, true
 	}
 	return Span{}, false
@@ -102,7 +102,7 @@ func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
 
 // Scheduled reports whether a delayed message waits in a span. dueMs is from its record.
 func (c *Cursor) Scheduled(seq Sequence, dueMs uint64) bool {
-	s := c.delayed.spanAt(seq)
+	s := c.delayedSpans.spanAt(seq)
 	return s != nil && s.Holds(seq, dueMs)
 }
 
@@ -113,20 +113,21 @@ func (c *Cursor) Holds(seq Sequence, dueMs uint64) bool {
 
 // MayHold reports whether any message from first to last is open or may wait in a span.
 func (c *Cursor) MayHold(first, last Sequence) bool {
-	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.at(pos).seq <= last; pos++ {
-		if c.openSet.at(pos).state != done {
+	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.entryAt(pos).seq <= last; pos++ {
+		if c.openSet.entryAt(pos).state != done {
 			return true
 		}
 	}
-	i := c.delayed.indexAtOrAfter(first)
-	return i < len(c.delayed.spans) && c.delayed.spans[i].Oldest <= last
+	i := c.delayedSpans.indexAtOrAfter(first)
+	return i < len(c.delayedSpans.spans) && c.delayedSpans.spans[i].Oldest <= last
 }
 
-// Needs returns the oldest unfinished message that retention must keep in the partition, which begins at first. It
-// ignores deferred messages and those in spans, which the host can move to the timer store.
+// Needs returns the oldest unfinished message that retention must keep in the partition's segments. first is the
+// partition's first stored sequence. Needs ignores deferred messages and messages in spans, because the host can move
+// those to the timer store.
 func (c *Cursor) Needs(first Sequence) Sequence {
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail; pos++ {
-		if e := c.openSet.at(pos); e.state != done && e.state != deferred {
+		if e := c.openSet.entryAt(pos); e.state != done && e.state != deferred {
 			return e.seq
 		}
 	}
@@ -138,11 +139,11 @@ func (c *Cursor) Resident() (own, all int) {
 	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.openCount
 }
 
-// OpenSpan begins a span with the next fresh message. Until it is closed, the host has to Schedule every fresh delayed
-// message for which SpanTakes is true. The span ends with until at the latest. OpenSpan reports false if the cursor
-// cannot have another span.
+// OpenSpan begins a new span at the next fresh message. Until the span is closed, the host must Schedule every fresh
+// delayed message for which SpanTakes is true. The span takes messages up to the sequence until that are due at
+// minDueMs or later. OpenSpan returns false if the cursor cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
-	return c.delayed.startGrowingSpan(until, minDueMs)
+	return c.delayedSpans.startGrowingSpan(until, minDueMs)
 }
 
 func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
@@ -154,20 +155,20 @@ func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
 }
 
 // CloseSpan ends the open span, if there is one.
-func (c *Cursor) CloseSpan() { c.delayed.growingSpanFirst = 0 }
+func (c *Cursor) CloseSpan() { c.delayedSpans.growingSpanFirst = 0 }
 
 // SpanTakes reports whether the next fresh message, which is delayed, belongs to the open span.
-func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayed.growingSpanAccepts(dueMs) }
+func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayedSpans.growingSpanAccepts(dueMs) }
 
 func (t *delayedSpans) growingSpanAccepts(dueMs uint64) bool {
 	return t.growingSpanFirst != 0 && t.openSet.nextFresh <= t.growingSpanMaxSeq && dueMs >= t.growingSpanMinDueMs
 }
 
-// Schedule adds the next fresh message, for which SpanTakes is true, to the open span, with up to count-1 more of the
-// same record. Like TakeRun it must stay within FreshRoom. It returns how many it added, each of which uses a delivery
-// id for its placeholder DELIVER.
+// Schedule adds up to count fresh messages of one record to the open span. SpanTakes must be true for the first of
+// them, and count must not exceed FreshRoom. Schedule returns how many messages it added. Each of them uses one
+// delivery id, counting up from delivery, for its placeholder DELIVER.
 func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	return c.delayed.addFreshToGrowingSpan(c.pendingEvents(), count, delivery, storedMs, dueMs)
+	return c.delayedSpans.addFreshToGrowingSpan(c.pendingEvents(), count, delivery, storedMs, dueMs)
 }
 
 func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
@@ -189,21 +190,22 @@ func (t *delayedSpans) addFreshToGrowingSpan(q *eventQueue, count int, delivery 
 // DueSpan returns element i of the heap of spans by due time. Element 0 is due first, and either 1 or 2 is due second.
 // Spans with a pending FIRE are not in the heap.
 func (c *Cursor) DueSpan(i int) (Span, bool) {
-	if i >= len(c.delayed.byDue) {
+	if i >= len(c.delayedSpans.spansByDueTime) {
 		return Span{}, false
 	}
-	return c.delayed.byDue[i].Span, true
+	return c.delayedSpans.spansByDueTime[i].Span, true
 }
 
 // NewestSpan returns the span with the highest sequences. The cursor must have one.
-func (c *Cursor) NewestSpan() Span { return c.delayed.spans[len(c.delayed.spans)-1].Span }
+func (c *Cursor) NewestSpan() Span { return c.delayedSpans.spans[len(c.delayedSpans.spans)-1].Span }
 
-// BlockingSpan returns the span that an ordered group waits for: it has the oldest unfinished message.
+// BlockingSpan returns the span that holds the oldest unfinished message of an ordered group. The group delivers
+// nothing until that message is fired. The result is false if there is no such span.
 func (c *Cursor) BlockingSpan() (Span, bool) {
-	if !c.delayed.holdsOldestOfOrderedGroup() {
+	if !c.delayedSpans.holdsOldestOfOrderedGroup() {
 		return Span{}, false
 	}
-	return c.delayed.spans[0].Span, true
+	return c.delayedSpans.spans[0].Span, true
 }
 
 // holdsOldestOfOrderedGroup reports whether the group is ordered and its oldest unfinished message is in a span.
@@ -212,29 +214,29 @@ func (t *delayedSpans) holdsOldestOfOrderedGroup() bool {
 }
 
 // Growing reports whether messages may still be added to a span.
-func (c *Cursor) Growing(s *Span) bool { return c.delayed.isGrowing(s) }
+func (c *Cursor) Growing(s *Span) bool { return c.delayedSpans.isGrowing(s) }
 
 func (t *delayedSpans) isGrowing(s *Span) bool {
 	return t.growingSpanFirst == s.First || (t.openSet.countByState[addingToSpan] > 0 && t.spans[len(t.spans)-1].First == s.First)
 }
 
-// Seal closes s if it is the open span, and reports whether its extent is final. If not, a SCHEDULE is pending, whose
-// commit reports the cursor as ready.
+// Seal closes s if it is the open span, and reports whether no more messages will be added to s. A false result means
+// that a SCHEDULE is still uncommitted. Its commit adds the cursor to Effects.Ready.
 func (c *Cursor) Seal(s *Span) bool {
-	if c.delayed.growingSpanFirst == s.First {
+	if c.delayedSpans.growingSpanFirst == s.First {
 		c.CloseSpan()
 	}
 	return !c.Growing(s)
 }
 
-// FireRoom returns how many messages may be fired now. It is 0 while a FIRE is uncommitted. An ordered group may fire
-// only the span that it waits for. Any other group may not fire while an open message is due for delivery or the window
-// is full.
+// FireRoom returns how many messages Fire may move from a span into the window now. It is 0 while an earlier FIRE is
+// uncommitted. In an ordered group, it is 0 unless there is a BlockingSpan. In any other group, it is 0 while an open
+// message is due for delivery or the window is full.
 func (c *Cursor) FireRoom(now time.Duration) int {
 	switch {
-	case !c.Recorded() || c.delayed.pendingFires > 0:
+	case !c.Recorded() || c.delayedSpans.pendingFires > 0:
 		return 0
-	case c.delayed.holdsOldestOfOrderedGroup():
+	case c.delayedSpans.holdsOldestOfOrderedGroup():
 		return MaxFired
 	case c.opts.Ordered || c.openSet.openCount >= maxOpenPerCursor/4*3 || c.retries.nextDue(now) != nil:
 		return 0
@@ -245,15 +247,16 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 	return min(MaxFired, c.openSet.remainingOpenCapacity())
 }
 
-// Fire queues the move of up to MaxFired messages, in ascending order, from a sealed span into the window. oldest and
-// next describe the messages that remain. If oldest is 0 the span ends, and any further messages that it counted are
-// dropped. Fire returns false if the span has changed since the host read it.
+// Fire queues a FIRE, which moves the messages in fired from a sealed span into the window. fired is ascending and has
+// at most MaxFired elements. was is the span as the host read it, and Fire returns false if the span has changed since.
+// oldest and next are the span's new Oldest and Next. If oldest is 0, the span ends, and any messages that it still
+// counted are dropped.
 func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) bool {
-	if !c.Recorded() || !c.delayed.tryMarkFirePending(was) {
+	if !c.Recorded() || !c.delayedSpans.tryMarkFirePending(was) {
 		return false
 	}
 	q := c.pendingEvents()
-	q.spanEvents = append(q.spanEvents, fireEvent(was, fired, oldest, next))
+	q.spanEvents = append(q.spanEvents, newFireEvent(was, fired, oldest, next))
 	return true
 }
 
@@ -264,12 +267,12 @@ func (t *delayedSpans) tryMarkFirePending(was *Span) bool {
 	if s == nil || s.Span != *was || s.heapIndex == 0 {
 		return false
 	}
-	t.byDue.Remove(s.heapIndex - 1)
+	t.spansByDueTime.Remove(s.heapIndex - 1)
 	t.pendingFires++
 	return true
 }
 
-func fireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEvent {
+func newFireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEvent {
 	ev := spanEvent{kind: KindFire, TimerChange: TimerChange{Span: *s}}
 	ev.Span.Count = 0
 	if oldest != 0 && int(s.Count) > len(fired) {
@@ -282,17 +285,17 @@ func fireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEvent 
 }
 
 // Skipping reports whether a Skip, a Pass or an Adopt is waiting for its commit.
-func (c *Cursor) Skipping() bool { return c.skipTo != 0 }
+func (c *Cursor) Skipping() bool { return c.pendingSkipEnd != 0 }
 
-// Adopt queues a skip over the fresh messages before first, which retention has removed. kept are the delayed messages
-// among them that are still stored, in order; the others count toward none of the cursor's totals. Nothing fresh is
-// delivered until the skip is committed.
+// Adopt queues a skip over the fresh messages before first, which retention has removed. kept lists, in order, the
+// spans of the delayed messages among them that are still stored. The cursor takes over those spans. The other skipped
+// messages count toward none of its totals. No fresh message is delivered until the skip is committed.
 func (c *Cursor) Adopt(kept []Span, first Sequence) {
-	if first <= c.openSet.nextFresh || c.skipTo != 0 || !c.Recorded() || len(kept) == 0 {
+	if first <= c.openSet.nextFresh || c.pendingSkipEnd != 0 || !c.Recorded() || len(kept) == 0 {
 		return
 	}
 	c.CloseSpan()
-	c.skipTo = first
+	c.pendingSkipEnd = first
 	from, q := c.openSet.nextFresh, c.pendingEvents()
 	for i, s := range kept {
 		to := s.Last + 1

@@ -7,31 +7,31 @@ import (
 )
 
 var (
-	errSpanOrder   = errors.New("its span is missing or overlaps another")
-	errSpanCount   = errors.New("its messages do not fit its span")
-	errNotOpen     = errors.New("the message is not open")
-	errAlreadyOpen = errors.New("the message is open already")
+	errSpanMissingOrOverlaps = errors.New("its span is missing or overlaps another")
+	errSpanCountMismatch     = errors.New("its messages do not fit its span")
+	errNotOpen               = errors.New("the message is not open")
+	errAlreadyOpen           = errors.New("the message is open already")
 )
 
 // applySpanItem applies a SCHEDULE, FIRE or ADOPT.
 func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err error) {
 	switch it.Kind {
 	case KindSchedule:
-		err = c.delayed.applySchedule(it)
+		err = c.delayedSpans.applySchedule(it)
 	case KindFire:
 		var dropped uint64
-		dropped, err = c.delayed.applyFire(it, &c.retries)
+		dropped, err = c.delayedSpans.applyFire(it, &c.retries)
 		c.finishedSinceStart.Dropped += dropped
 		if c.book.timesAreMonotonic {
 			c.finishedByThisProcess.Dropped += dropped
 		}
 	default:
-		if err = c.delayed.applyAdopt(&it.Timers); err == nil {
+		if err = c.delayedSpans.applyAdopt(&it.Timers); err == nil {
 			c.advanceNextFreshTo(it.Timers.To)
 		}
 	}
 	if err == nil && c.book.timesAreMonotonic {
-		c.wakeIfUnblocked(fx)
+		c.markReadyIfUnblocked(fx)
 		fx.markReady(c)
 		c.book.rearmTimers(c, now)
 	}
@@ -45,13 +45,13 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 		return errNeverDelivered
 	}
 	if it.messageCount() != uint64(part.Count) {
-		return errSpanCount
+		return errSpanCountMismatch
 	}
 	for i := range it.Len {
 		first, count := it.Run(i)
 		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			if pos == t.openSet.tail || t.openSet.at(pos).seq != seq || t.openSet.at(pos).state == done {
+			if pos == t.openSet.tail || t.openSet.entryAt(pos).seq != seq || t.openSet.entryAt(pos).state == done {
 				return errNotOpen
 			}
 			t.openSet.remove(pos)
@@ -65,11 +65,11 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 	}
 	s := t.spans[n-1]
 	if part.Oldest <= s.Last || s.heapIndex == 0 {
-		return errSpanOrder
+		return errSpanMissingOrOverlaps
 	}
 	s.merge(part)
 	t.messageCount += uint64(part.Count)
-	t.byDue.Fix(s.heapIndex - 1)
+	t.spansByDueTime.Fix(s.heapIndex - 1)
 	return nil
 }
 
@@ -77,26 +77,27 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 func (t *delayedSpans) appendSpan(added *Span) error {
 	if n := len(t.spans); added.Count == 0 || added.First <= t.openSet.initialAckFloor ||
 		(n > 0 && t.spans[n-1].Last >= added.First) {
-		return errSpanOrder
+		return errSpanMissingOrOverlaps
 	}
 	s := &spanEntry{Span: *added}
 	t.spans = append(t.spans, s)
-	t.byDue.Push(s)
+	t.spansByDueTime.Push(s)
 	t.messageCount += uint64(s.Count)
 	t.totals.spanCount++
 	return nil
 }
 
-// applyFire moves messages from a span into the window and r. It returns how many further messages the span had counted
-// that are dropped because they are no longer stored.
+// applyFire moves the messages of a FIRE from their span into the window, and queues them in r for delivery. If the
+// FIRE ends a span that counted more messages, those are no longer stored, and applyFire returns their number as
+// dropped.
 func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err error) {
 	rest, fired := &it.Timers.Span, it.messageCount()
 	s := t.spanAt(rest.First)
 	switch {
 	case s == nil || s.First != rest.First || s.Last != rest.Last:
-		return 0, errSpanOrder
+		return 0, errSpanMissingOrOverlaps
 	case fired > MaxFired || fired > uint64(s.Count) || (rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired):
-		return 0, errSpanCount
+		return 0, errSpanCountMismatch
 	case t.openSet.openCount+int(fired) > maxOpenPerCursor:
 		return 0, errTooManyOpen
 	}
@@ -111,11 +112,11 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	if s.heapIndex == 0 {
 		t.pendingFires--
 	} else {
-		t.byDue.Remove(s.heapIndex - 1)
+		t.spansByDueTime.Remove(s.heapIndex - 1)
 	}
 	if rest.Count > 0 {
 		s.Oldest, s.Next, s.Count = rest.Oldest, rest.Next, rest.Count
-		t.byDue.Push(s)
+		t.spansByDueTime.Push(s)
 		return dropped, nil
 	}
 	i := t.indexAtOrAfter(s.First)
@@ -132,7 +133,7 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 		for seq := first; seq < first+Sequence(count); seq++ {
 			if pos, found := t.openSet.find(seq); !found {
 				missing = append(missing, seq)
-			} else if t.openSet.at(pos).state != done {
+			} else if t.openSet.entryAt(pos).state != done {
 				return errAlreadyOpen
 			}
 		}
@@ -143,7 +144,7 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 		first, count := it.Run(i)
 		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			*t.openSet.at(pos) = entry{seq: seq, state: waiting}
+			*t.openSet.entryAt(pos) = entry{seq: seq, state: waiting}
 			t.openSet.openCount++
 			t.openSet.adjustStateCount(waiting, 1)
 			r.enqueueDueNow(seq)
@@ -156,12 +157,12 @@ func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
 // lowest of them.
 func (w *window) insertHoles(seqs []Sequence) {
 	w.expandRuns(w.tail)
-	w.reserve(len(seqs))
+	w.ensureRingCapacity(len(seqs))
 	from := w.tail
 	w.tail += uint64(len(seqs))
 	for to := w.tail - 1; len(seqs) > 0; to-- {
-		if seq := seqs[len(seqs)-1]; from == w.head || w.at(from-1).seq < seq {
-			*w.at(to) = entry{seq: seq}
+		if seq := seqs[len(seqs)-1]; from == w.head || w.entryAt(from-1).seq < seq {
+			*w.entryAt(to) = entry{seq: seq}
 			seqs = seqs[:len(seqs)-1]
 			continue
 		}

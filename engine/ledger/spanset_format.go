@@ -25,7 +25,7 @@ const SpanBytes = 6*8 + 4 + 1
 // TimerChange is the body of a SCHEDULE, FIRE or ADOPT, without its runs.
 type TimerChange struct {
 	Span     Span
-	From, To Sequence // ADOPT
+	From, To Sequence // for an ADOPT, the first fresh sequence before and after it
 }
 
 // spanEvent is a queued SCHEDULE, FIRE or ADOPT.
@@ -66,7 +66,8 @@ func (s *Span) Decode(b []byte) bool {
 	return b[52] <= 1 && s.valid()
 }
 
-// putSpanEvents writes whole items, and reports whether all of them fit.
+// putSpanEvents moves as many events as fit from list into the record, and reports whether list is now empty. It never
+// splits an event between records.
 func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
@@ -99,29 +100,29 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	ch := &it.Timers
 	if d.version < recordVersion4 {
-		return d.fail(it, "is of a newer format version than its record")
+		return d.failItem(it, "is of a newer format version than its record")
 	}
 	if len(b) < SpanBytes+4 || (it.Kind == KindAdopt && len(b) < SpanBytes+16) {
-		return d.fail(it, "ends early")
+		return d.failItem(it, "ends early")
 	}
 	if !ch.Span.Decode(b) {
-		return d.fail(it, "span out of range")
+		return d.failItem(it, "span out of range")
 	}
 	b = b[SpanBytes:]
 	switch {
 	case it.Kind == KindAdopt:
-		ch.From, ch.To, d.rest = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
+		ch.From, ch.To, d.unread = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
 		return (ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence) ||
-			d.fail(it, "span outside its range")
+			d.failItem(it, "span outside its range")
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
-		d.rest = b[4:]
+		d.unread = b[4:]
 		return true
 	case !d.readElements(it, b, runElementBytes):
 		return false
 	}
 	first, _ := it.Run(0)
 	last, count := it.Run(it.Len - 1)
-	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.fail(it, "messages outside its span")
+	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.failItem(it, "messages outside its span")
 }
 
 // messageCount returns the number of messages in the item's runs.
@@ -141,7 +142,7 @@ const spansHeaderBytes = 3*2 + 8 + 8 + 4
 func (b *Book) appendSpans(dst []byte) []byte {
 	b.spanTotals.scheduledSinceSnapshot = 0
 	for _, c := range b.Cursors() {
-		t := &c.delayed
+		t := &c.delayedSpans
 		if len(t.spans) == 0 && t.seqsSkippedByAdopt == 0 {
 			continue
 		}
@@ -168,10 +169,10 @@ func (b *Book) loadSpans(data []byte) error {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[spansHeaderBytes:]
-		c.delayed.seqsSkippedByAdopt = absent
+		c.delayedSpans.seqsSkippedByAdopt = absent
 		for i := range spans {
 			var s Span
-			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayed.appendSpan(&s) != nil {
+			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayedSpans.appendSpan(&s) != nil {
 				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
 			}
 			data = data[SpanBytes:]

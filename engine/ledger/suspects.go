@@ -2,9 +2,9 @@ package ledger
 
 import "time"
 
-// When a consumer is lost, every message that it held uses an attempt, although a single one may have crashed it. A
-// message whose final attempt follows a lost connection or an expired lease is a suspect. The host delivers it alone,
-// so that another crash dead-letters only the message that caused it.
+// When a consumer is lost, every message that it held counts a failed attempt, although only one of them may have
+// crashed it. A message is a "suspect" if it has one attempt left and its last failure was a lost connection or an
+// expired lease. The host delivers a suspect alone, so that another crash dead-letters only the message that caused it.
 //
 // A shared cursor, or one with Options.SuspectsApart, separates suspects: it offers them only after SelectForSuspects,
 // so the host decides when. Any other cursor offers one suspect at a time among its other messages.
@@ -44,7 +44,7 @@ func (r *retryQueues) firstSuspect() *entry {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state == waiting && w.opts.isSuspect(e) {
+		if e := w.entryAt(w.head); e.state == waiting && w.opts.isSuspect(e) {
 			return e
 		}
 		return nil

@@ -10,7 +10,7 @@ import (
 // TableID names one of a book's keyed tables, from 1 on. The feature that owns a table declares its id.
 type TableID uint8
 
-// lastTableID rises when a feature level adds a table.
+// lastTableID is the highest valid TableID. It is raised when a feature level adds a table.
 const lastTableID = 16
 
 // Valid reports whether a book has a table with this id.
@@ -18,7 +18,8 @@ func (id TableID) Valid() bool { return id >= 1 && id <= lastTableID }
 
 // Bounds of the keyed tables. Rows and bytes are counted per table and book; bytes are those of keys and values.
 const (
-	// MaxTableID is the highest id up to feature level 5. TableID.Valid also knows the later ones.
+	// MaxTableID is the highest table id that exists up to feature level 5. TableID.Valid also accepts the ids that
+	// later levels add.
 	MaxTableID    = 15
 	MaxRowKey     = 1024
 	MaxTableRows  = 1 << 20
@@ -31,17 +32,17 @@ var ErrTableFull = errors.New("ledger table is full")
 // Table maps keys to values. It holds only committed state: Book.Apply modifies it with the items of a Changes record.
 // Rows keep the order in which their keys were inserted, which is the same on every node.
 type Table struct {
-	rows           map[string]*row
-	oldest, newest *row
-	bytes          int
+	rows           map[string]*tableRow
+	oldest, newest *tableRow
+	sizeBytes      int
 	reservedGrowth tableGrowth
 	onRowChanged   func(key string, value []byte)
 }
 
-type row struct {
+type tableRow struct {
 	key          string
 	value        []byte
-	older, newer *row
+	older, newer *tableRow
 }
 
 // tableGrowth is an upper bound of what uncommitted changes add to a table.
@@ -59,7 +60,7 @@ func (t *Table) Watch(f func(key string, value []byte)) { t.onRowChanged = f }
 func (t *Table) Len() int { return len(t.rows) }
 
 // Bytes returns the size of all keys and values.
-func (t *Table) Bytes() int { return t.bytes }
+func (t *Table) Bytes() int { return t.sizeBytes }
 
 // Get returns the value of a key. Values are never modified, so the caller may keep it.
 func (t *Table) Get(key []byte) (value []byte, ok bool) {
@@ -83,25 +84,25 @@ func (t *Table) put(key, value []byte) {
 	r := t.rows[string(key)]
 	if r == nil {
 		if t.rows == nil {
-			t.rows = make(map[string]*row)
+			t.rows = make(map[string]*tableRow)
 		}
-		r = &row{key: string(key), older: t.newest}
+		r = &tableRow{key: string(key), older: t.newest}
 		if t.newest == nil {
 			t.oldest = r
 		} else {
 			t.newest.newer = r
 		}
 		t.rows[r.key], t.newest = r, r
-		t.bytes += len(key)
+		t.sizeBytes += len(key)
 	}
-	t.bytes += len(value) - len(r.value)
+	t.sizeBytes += len(value) - len(r.value)
 	r.value = bytes.Clone(value)
 	if t.onRowChanged != nil {
 		t.onRowChanged(r.key, r.value)
 	}
 }
 
-func (t *Table) remove(r *row) {
+func (t *Table) remove(r *tableRow) {
 	if r.older == nil {
 		t.oldest = r.newer
 	} else {
@@ -112,7 +113,7 @@ func (t *Table) remove(r *row) {
 	} else {
 		r.newer.older = r.older
 	}
-	t.bytes -= len(r.key) + len(r.value)
+	t.sizeBytes -= len(r.key) + len(r.value)
 	delete(t.rows, r.key)
 	if t.onRowChanged != nil {
 		t.onRowChanged(r.key, nil)
@@ -160,7 +161,7 @@ func (b *Book) Reserve(c *Changes) error {
 		t.reservedGrowth.rows += g.rows
 		t.reservedGrowth.bytes += g.bytes
 		if g != (tableGrowth{}) && (t.Len()+t.reservedGrowth.rows > MaxTableRows ||
-			t.bytes+t.reservedGrowth.bytes > MaxTableBytes) {
+			t.sizeBytes+t.reservedGrowth.bytes > MaxTableBytes) {
 			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows,
 				MaxTableBytes)
 		}

@@ -120,7 +120,7 @@ func TestTable_DamagedInputChangesNothing(t *testing.T) {
 
 func TestTable_ReserveCountsUncommittedChanges(t *testing.T) {
 	b := NewBook(nil, nil)
-	b.Table(1).bytes = MaxTableBytes - 15
+	b.Table(1).sizeBytes = MaxTableBytes - 15
 	var first, second, other Changes
 	first.Put(1, []byte("a"), make([]byte, 9))
 	second.Put(1, []byte("b"), make([]byte, 9))

@@ -7,33 +7,36 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// maxSetAsideMessages bounds the messages of a partition that SetAside takes, since the host reads each of them twice.
+// maxSetAsideMessages is the size of a cursor's suspectHeap at which SetAside refuses further messages. The limit
+// exists because the host has to read each such message twice.
 const maxSetAsideMessages = 64
 
-// Waitlist lets the host rearrange the messages of a cursor that wait to be delivered. Nothing here is recorded.
-type Waitlist struct{ r *retryQueues }
+// Waitlist lets the host inspect and reorder the messages of a cursor that wait to be delivered. Its methods write
+// nothing to the ledger.
+type Waitlist struct{ retries *retryQueues }
 
 // WaitlistOf returns the waitlist of c.
 func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 
-// Resequence puts the waiting messages that are due in sequence order, as after Restore. The host calls it for a new
-// owner. At other times retries are ordered by due time, so that none can starve.
+// Resequence reorders the waiting messages that are already due, so that they are delivered in sequence order. The host
+// calls it when the partition gets a new owner. At other times retries are ordered by due time, so that no retry can
+// starve.
 func (l Waitlist) Resequence(now time.Duration) {
-	w := l.r.openSet
+	w := l.retries.openSet
 	if w.countByState[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
 	for pos := w.head; pos != w.ringEnd(); pos++ {
 		if e := w.ringEntry(pos); e.state == waiting && e.dueAt != 0 && e.dueAt <= now {
 			e.dueAt = 0
-			l.r.enqueue(pos)
+			l.retries.enqueue(pos)
 		}
 	}
 }
 
-// SetAside makes seq, which Peek of a shared cursor has just returned, wait among the suspects for its next delivery.
-// The host uses it for a message that only an idle member can take. It returns false if too many wait there. A fresh
-// message is opened with a placeholder DELIVER.
+// SetAside moves seq, which Peek of a shared cursor has just returned, to the queue of suspect messages until its next
+// delivery. The host uses it for a message that is so large that only an idle member can take it. A fresh message is
+// first opened with a placeholder DELIVER. SetAside returns false if that queue is too long.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.openSet
 	if len(c.retries.suspectHeap) >= maxSetAsideMessages {
@@ -44,22 +47,23 @@ func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) 
 	}
 	pos := c.retries.dequeue(seq)
 	w.setState(pos, waiting)
-	w.at(pos).dueAt = now
+	w.entryAt(pos).dueAt = now
 	c.retries.suspectHeap.Push(retryItem{now, seq})
 	c.book.rearmTimers(c, now)
 	return true
 }
 
-// NextIsSetAside reports whether the first message among the suspects is there only because of SetAside.
+// NextIsSetAside reports whether the first message in the queue of suspects was put there by SetAside, and is not a
+// real suspect.
 func (l Waitlist) NextIsSetAside() bool {
-	e := l.r.firstSuspect()
-	return e != nil && !l.r.openSet.opts.isSuspect(e)
+	e := l.retries.firstSuspect()
+	return e != nil && !l.retries.openSet.opts.isSuspect(e)
 }
 
 // NextReview returns a failed message for which the host has to check whether the group still wants it; see
 // Options.Review. If the cursor is Recorded, the host then calls Cursor.Filter or Cursor.Reviewed.
 func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
-	next := l.r.firstRetryReview()
+	next := l.retries.firstRetryReview()
 	return next.seq, next.dueAt <= now
 }
 
@@ -112,10 +116,11 @@ func (r *retryQueues) applyNewOptions() {
 	r.resetRetryReviews()
 }
 
-// NextWaiting returns the first open message from a sequence on that waits for a consumer, a retry or its key. Unlike
-// Peek it needs no owner. The host may Filter the message, but must not deliver it.
+// NextWaiting returns the first open message at or after from that waits for a consumer, for a retry or for an earlier
+// message of its key. Unlike Peek, it works on a cursor without an owner. The host may Filter the message, but must not
+// deliver it.
 func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
-	w := l.r.openSet
+	w := l.retries.openSet
 	if w.countByState[waiting]+w.countByState[keyBlocked] == 0 {
 		return 0, false
 	}
@@ -129,7 +134,7 @@ func (l Waitlist) NextWaiting(from Sequence) (seq Sequence, ok bool) {
 
 // NextDeferred is like NextWaiting, for the deferred message that has been due for the longest time.
 func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
-	if e := l.r.pruneAndPeek(&l.r.deferredHeap); e != nil && l.r.openSet.clock.dueTime(e) <= now {
+	if e := l.retries.pruneAndPeek(&l.retries.deferredHeap); e != nil && l.retries.openSet.clock.dueTime(e) <= now {
 		return e.seq, true
 	}
 	return 0, false
@@ -137,14 +142,14 @@ func (l Waitlist) NextDeferred(now time.Duration) (seq Sequence, ok bool) {
 
 // Has reports whether an open message waits for a consumer, a retry, its delay or its key. The host may Filter it.
 func (l Waitlist) Has(seq Sequence) bool {
-	e := l.r.openSet.openEntry(seq)
+	e := l.retries.openSet.openEntry(seq)
 	return e != nil && e.state.awaitsDelivery()
 }
 
 // All yields the messages of a restored book for which Has is true. The host may Filter them meanwhile.
 func (l Waitlist) All() iter.Seq[Sequence] {
 	return func(yield func(Sequence) bool) {
-		w := l.r.openSet
+		w := l.retries.openSet
 		for pos, end := w.head, w.ringEnd(); pos != end; pos++ {
 			if e := w.ringEntry(pos); e.state.awaitsDelivery() && !yield(e.seq) {
 				return
@@ -155,11 +160,11 @@ func (l Waitlist) All() iter.Seq[Sequence] {
 
 // HasCapacity reports whether a fresh message may be opened in order to Filter it.
 func (l Waitlist) HasCapacity() bool {
-	w := l.r.openSet
+	w := l.retries.openSet
 	return w.nonDeferredCount() < w.capacity.active.cursorLimit(w.opts.MaxOpen)
 }
 
 // OnlyDropping reports whether every open message is being skipped or dropped.
 func (l Waitlist) OnlyDropping() bool {
-	return l.r.openSet.openCount == int(l.r.openSet.countByState[dropping])
+	return l.retries.openSet.openCount == int(l.retries.openSet.countByState[dropping])
 }

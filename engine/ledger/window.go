@@ -15,12 +15,12 @@ const (
 	failing                          // its FAIL is queued or proposed; dueAt is the time of the retry
 	dropping                         // its DROP or FILTER is queued or proposed
 	waiting                          // in a retry heap until dueAt (0: due at once)
-	deferred                         // as waiting, but never delivered: it waits for its delay
+	deferred                         // not delivered yet; in the deferred heap until its delay ends at dueAt
 	keyBlocked                       // an earlier message of its key is open, or its key is unknown; keeps dueAt
 	addingToSpan                     // delayed; its SCHEDULE is queued or proposed
 	exhausted                        // out of attempts; the host must call Park or Drop
-	parking                          // its EXHAUSTED is queued or proposed; entry.delivery is as for parked
-	parked                           // its EXHAUSTED is committed; entry.delivery holds the item's letters_last
+	parking                          // its EXHAUSTED is queued or proposed; delivery is used as in parked
+	parked                           // its EXHAUSTED is committed; delivery holds the dead-letter topic's end
 	droppingParked                   // parked, and its DROP is queued or proposed
 )
 
@@ -36,9 +36,9 @@ func (s entryState) awaitsDelivery() bool { return s.awaitsDueTime() || s == key
 type entry struct {
 	seq            Sequence
 	delivery       DeliveryID
-	dueAt          time.Duration
-	delayMs        uint32
-	failedAttempts uint16 // committed failed attempts
+	dueAt          time.Duration // the lease's deadline or the due time; see entryState
+	delayMs        uint32        // the full length of the retry backoff or of the deferral
+	failedAttempts uint16        // committed failed attempts
 	state          entryState
 	failureReason  Reason
 }
@@ -48,15 +48,16 @@ type window struct {
 	ring                []entry      // its length is a power of two
 	leaseBlocks         []leaseBlock // one for each leaseBlockSize slots of the ring
 	leaseHolders        []uint64     // the lease holder of each slot; nil unless the cursor is shared
-	head, tail          uint64       // position p is in slot p % len(ring)
+	head, tail          uint64       // the first position and one past the last; p is in slot p % len(ring)
 	openCount           int          // messages that are not done, including those in runs
 	leaseSearchStartPos uint64       // no entry before this position is leased
 	runTail             runTail      // the newest messages, which have no entries yet
 }
 
-// at returns the entry at pos, and expands its run if it has none. That may move the ring: positions stay valid, but
-// earlier pointers must no longer be written through.
-func (w *window) at(pos uint64) *entry {
+// entryAt returns the entry at pos. If that message is still part of a run, entryAt first expands the run into entries.
+// That may reallocate the ring. Positions then stay valid, but entry pointers that were obtained earlier must no longer
+// be written through.
+func (w *window) entryAt(pos uint64) *entry {
 	if w.runTail.messageCount > 0 {
 		w.expandRuns(pos)
 	}
@@ -66,8 +67,8 @@ func (w *window) at(pos uint64) *entry {
 // ringEntry is like at, for a position before ringEnd. It expands nothing.
 func (w *window) ringEntry(pos uint64) *entry { return &w.ring[pos&uint64(len(w.ring)-1)] }
 
-// reserve grows the ring, if needed, to hold n more entries.
-func (w *window) reserve(n int) {
+// ensureRingCapacity grows the ring, if needed, to hold n more entries.
+func (w *window) ensureRingCapacity(n int) {
 	if need := int(w.ringEnd()-w.head) + n; need > len(w.ring) {
 		w.resize(max(16, 1<<bits.Len(uint(need-1))))
 	}
@@ -77,7 +78,7 @@ func (w *window) reserve(n int) {
 func (w *window) push(e entry) {
 	if w.runTail.messageCount > 0 || w.tail-w.head == uint64(len(w.ring)) {
 		w.expandRuns(w.tail)
-		w.reserve(1)
+		w.ensureRingCapacity(1)
 	}
 	*w.ringEntry(w.tail) = e
 	w.tail++
@@ -87,8 +88,8 @@ func (w *window) push(e entry) {
 // find returns the position of seq, or of the first higher one, and whether it was found.
 func (w *window) find(seq Sequence) (pos uint64, ok bool) {
 	end := w.ringEnd()
-	if t := &w.runTail; t.messageCount > 0 && seq >= t.first {
-		pos = end + min(uint64(seq-t.first), t.messageCount)
+	if t := &w.runTail; t.messageCount > 0 && seq >= t.firstSeq {
+		pos = end + min(uint64(seq-t.firstSeq), t.messageCount)
 		return pos, pos < w.tail
 	}
 	if w.head == end {
@@ -120,7 +121,7 @@ func (w *window) find(seq Sequence) (pos uint64, ok bool) {
 // findOpen returns the position of seq if it is open.
 func (w *window) findOpen(seq Sequence) (pos uint64, ok bool) {
 	if pos, ok = w.find(seq); ok {
-		ok = w.at(pos).state != done
+		ok = w.entryAt(pos).state != done
 	}
 	return pos, ok
 }
@@ -128,7 +129,7 @@ func (w *window) findOpen(seq Sequence) (pos uint64, ok bool) {
 // openEntry returns the open entry of seq, or nil.
 func (w *window) openEntry(seq Sequence) *entry {
 	if pos, ok := w.findOpen(seq); ok {
-		return w.at(pos)
+		return w.entryAt(pos)
 	}
 	return nil
 }
@@ -160,7 +161,7 @@ func (w *window) trimHoles() {
 	}
 }
 
-// shrink releases memory after a burst.
+// shrink frees the ring if it is empty, and makes it smaller if it is large and mostly unused.
 func (w *window) shrink() {
 	if w.runTail.messageCount == 0 {
 		w.runTail = runTail{}
