@@ -41,9 +41,10 @@ func (s Strategy) assign(members, previous []uint64) []uint64 {
 // members, means none. The result has one member id per partition, and is all 0 if there are no members. It is
 // deterministic.
 //
-// With n partitions and m members, each member's quota is n/m, and n%m of them get one more. The larger quotas go first
-// to members that already hold more than n/m. A member above its quota gives up its highest partitions. So exactly
-// sum(max(0, held-quota)) partitions are taken from remaining members, and no balanced assignment takes fewer.
+// With n partitions and m members, each member's quota is n/m, and n%m of the members get one more. The larger quotas
+// go first to members that already hold more than n/m. A member above its quota gives up its highest partitions. The
+// remaining members therefore lose exactly sum(max(0, held-quota)) partitions, which is the minimum for any balanced
+// assignment.
 func Assign(members []uint64, previous []uint64) []uint64 {
 	return assignByQuota(members, previous, stickyQuotas)
 }

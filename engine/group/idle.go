@@ -2,40 +2,41 @@ package group
 
 import "time"
 
-// idleClock measures how long a group has been unused. It is not persisted, and a new machine starts at zero. A restart
-// or a failover can therefore postpone an expiry but never hasten it, and time in which no consumer could have
-// connected does not count.
+// idleClock measures how long a group has been unused. It is not persisted, so a new Machine starts counting from zero.
+// A restart or a failover can therefore only postpone the group's expiry. Downtime, during which no consumer could have
+// connected, does not count as idle time.
 type idleClock struct {
 	groupUnused         bool
-	since               time.Duration
-	nextExpireRequestAt time.Duration // Expire is not repeated before it
+	unusedSince         time.Duration
+	nextExpireRequestAt time.Duration // the earliest time at which the Expire effect is repeated
 }
 
-// trackIdle starts or stops the idle clock after the membership may have changed.
-func (m *Machine) trackIdle(now time.Duration) {
-	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idle.groupUnused {
-		m.idle = idleClock{groupUnused: idle, since: now}
+// updateIdleClock starts or stops the idle clock after the membership may have changed.
+func (m *Machine) updateIdleClock(now time.Duration) {
+	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlightBatch.uncommittedChangeCount == 0; idle != m.idleClock.groupUnused {
+		m.idleClock = idleClock{groupUnused: idle, unusedSince: now}
 	}
 	if at, ok := m.idleExpiryTime(); ok {
 		m.wakeNoLaterThan(at)
 	}
 }
 
+// idleExpiryTime returns when the next Expire effect is due, or false if the group is in use or never expires.
 func (m *Machine) idleExpiryTime() (time.Duration, bool) {
-	return max(m.idle.since+m.opts.IdleExpiry, m.idle.nextExpireRequestAt), m.idle.groupUnused && m.opts.IdleExpiry > 0
+	return max(m.idleClock.unusedSince+m.opts.IdleExpiry, m.idleClock.nextExpireRequestAt), m.idleClock.groupUnused && m.opts.IdleExpiry > 0
 }
 
-func (m *Machine) tickIdle(now time.Duration, fx *Effects) {
+func (m *Machine) requestExpiryIfIdle(now time.Duration, fx *Effects) {
 	if at, ok := m.idleExpiryTime(); ok && at <= now {
-		m.idle.nextExpireRequestAt = now + ProposeRetry
+		m.idleClock.nextExpireRequestAt = now + ProposeRetry
 		fx.add(Effect{Kind: Expire})
 	}
 }
 
 // Idle returns how long the group has been without members and unused, as far as this machine has seen.
 func (m *Machine) Idle(now time.Duration) time.Duration {
-	if !m.idle.groupUnused {
+	if !m.idleClock.groupUnused {
 		return 0
 	}
-	return now - m.idle.since
+	return now - m.idleClock.unusedSince
 }

@@ -4,10 +4,10 @@ package group
 type MemberInfo struct {
 	ID        uint64
 	Connected bool
-	// JoinEpoch is the membership epoch at which it joined. In a broadcast group it is also the ownership epoch of all
-	// its partitions.
+	// JoinEpoch is the membership epoch at which the member joined. In a broadcast group it is also the ownership epoch
+	// of all the member's partitions.
 	JoinEpoch uint32
-	// InstalledEpoch is the assignment epoch that it has confirmed.
+	// InstalledEpoch is the highest assignment epoch that the member has confirmed.
 	InstalledEpoch uint32
 }
 
@@ -15,7 +15,7 @@ type MemberInfo struct {
 type PartInfo struct {
 	Owner          uint64 // 0 if unassigned
 	OwnershipEpoch uint64
-	Installed      bool
+	Installed      bool // the owner has confirmed the ASSIGN, so delivery may run
 }
 
 // Epochs returns the committed membership and assignment epochs.
@@ -35,7 +35,8 @@ func (m *Machine) Members() []MemberInfo {
 	return all
 }
 
-// Parts returns the partitions in order. Those of a broadcast group have no owner: every member owns each of them.
+// Parts returns the ownership of each partition, in partition order. In a broadcast group or a work queue, no partition
+// has a single owner, so all elements are zero.
 func (m *Machine) Parts() []PartInfo {
 	all := make([]PartInfo, m.partitionCount)
 	for i, p := range m.partitionStates {

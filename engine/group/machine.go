@@ -22,8 +22,8 @@ type Machine struct {
 
 	members         []*member // ascending by id
 	memberBySession map[uint64]*member
-	// activeMemberCount counts the members that are not leaving, and disconnectedMemberCount those of them without a
-	// session.
+	// activeMemberCount counts the members that are not leaving. disconnectedMemberCount counts the active members that
+	// have no session.
 	activeMemberCount, disconnectedMemberCount int
 	// partitionStates are the partitions, in order. It is empty in a broadcast group, where each member has its own,
 	// and in a work queue, which assigns none.
@@ -36,20 +36,21 @@ type Machine struct {
 
 	pendingJoins  []joinRequest
 	inFlightBatch changeBatch
-	// wakeAt is at or before the first time at which tick has work; wakeScheduled is false if there is no such time. It
-	// is not updated when a deadline moves later, as a member's does with every request.
+	// wakeAt is a lower bound of the time at which tick next has work. wakeScheduled is false if tick has no work
+	// ahead. wakeAt may be too early, because it is not updated when a deadline moves later. A member's session
+	// deadline moves later with every request, for example.
 	wakeAt        time.Duration
 	wakeScheduled bool
-	// retryProposalAt is when to propose again after a refused batch, or for the first time after a restart; 0 if
-	// neither is pending.
+	// retryProposalAt is when tick should next call maybePropose, or 0 if it need not. It is set after the log has
+	// refused a batch, and in New to rebalance a recovered group.
 	retryProposalAt time.Duration
-	// needsReassign makes the next batch recompute the targets even if the members do not change.
+	// needsReassign makes the next batch recompute each partition's target owner, even if the members do not change.
 	needsReassign bool
 	// unproposedLeaveCount counts the members whose removal is decided but not proposed yet. releasedPartitions are the
 	// partitions that were released since the last batch.
 	unproposedLeaveCount int
 	releasedPartitions   []*partitionState
-	idle                 idleClock
+	idleClock            idleClock
 	groupDeleted         bool
 }
 
@@ -57,7 +58,8 @@ type Machine struct {
 type member struct {
 	id        uint64
 	joinEpoch uint32
-	// consumerID is Event.Consumer. It is not in the metadata log, so it is unknown while awaitingRejoin is set.
+	// consumerID is the Event.Consumer of the member's Join or Rejoin. The metadata log does not store it, so it is
+	// unknown while awaitingRejoin is set.
 	consumerID uint64
 	// confirmedAssignmentEpoch is the highest assignment epoch that the member has confirmed, or the one that it
 	// started with.
@@ -65,22 +67,22 @@ type member struct {
 	// session is 0 while the member has no connection. Unless it rejoins, it is removed at rejoinDeadline.
 	session        uint64
 	rejoinDeadline time.Duration
-	lastHeard      time.Duration
+	lastHeardAt    time.Duration
 	// awaitingRejoin means that the member was loaded from the metadata log and has not rejoined since. The log does
 	// not say which notices it had confirmed.
 	awaitingRejoin bool
-	// leaving means that its removal is decided but not committed. It gets no more deliveries.
+	// leaving means that the member's removal is decided but not committed. The member gets no more deliveries.
 	leaving bool
 	// pendingLeaveRequests are the Leave requests that get their response when the removal is committed.
 	pendingLeaveRequests []uint64
-	// ownedPartitions are the partitions that it owns, in no particular order.
+	// ownedPartitions are the partitions that the member owns, in no particular order.
 	ownedPartitions []*partitionState
-	// forcedRevokes has, by partition, the REVOKEs that timed out and that the member has still not confirmed.
+	// forcedRevokes holds the REVOKEs that timed out and that the member has still not confirmed, by partition number.
+	// Each value is a copy of the partition's state that exists only to resend the REVOKE.
 	forcedRevokes map[uint16]*partitionState
 }
 
-// partitionState is the ownership of one partition. A broadcast group has one for each member and partition. One in
-// member.forcedRevokes is only a stand-in that carries the former owner's REVOKE.
+// partitionState is the ownership of one partition. A broadcast group has one for each pair of member and partition.
 type partitionState struct {
 	partition uint16
 
@@ -94,7 +96,8 @@ type partitionState struct {
 	// releasedByOwner means that the owner has given the partition up, timed out or is leaving. The next batch assigns
 	// it under a new ownership epoch, if any member is eligible.
 	releasedByOwner bool
-	// isForcedRevokeCopy marks a stand-in in member.forcedRevokes.
+	// isForcedRevokeCopy marks a value in member.forcedRevokes. Such a copy does not describe the partition's real
+	// ownership. It only carries the REVOKE that the former owner has yet to confirm.
 	isForcedRevokeCopy bool
 	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
 	pendingNotice   protocol.Notice
@@ -116,7 +119,7 @@ type joinRequest struct {
 type changeBatch struct {
 	uncommittedChangeCount int // changes still to be committed; 0 if no batch is in flight
 	joins                  []joinRequest
-	leaves                 []*member
+	leavingMembers         []*member
 	partitionChanges       []PartChange
 	membershipEpoch        uint32
 	assignmentEpoch        uint32
@@ -140,7 +143,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 	}
 	for _, s := range st.Members {
 		m.members = append(m.members, &member{
-			id: s.ID, joinEpoch: s.JoinEpoch, confirmedAssignmentEpoch: st.AssignmentEpoch, lastHeard: now,
+			id: s.ID, joinEpoch: s.JoinEpoch, confirmedAssignmentEpoch: st.AssignmentEpoch, lastHeardAt: now,
 			rejoinDeadline: now + SessionTimeout, awaitingRejoin: true,
 		})
 	}
@@ -172,7 +175,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		m.retryProposalAt = max(now, 1)
 	}
 	m.recomputeWakeTime()
-	m.trackIdle(now)
+	m.updateIdleClock(now)
 	return m
 }
 
@@ -186,19 +189,20 @@ func (m *Machine) assignAllPartitionsTo(mb *member) {
 
 // setOwner makes id the owner of p, and moves p from the old owner's list to the new one's. 0 means no owner.
 func (m *Machine) setOwner(p *partitionState, id uint64) {
-	if mb := m.member(p.owner); mb != nil {
+	if mb := m.memberByID(p.owner); mb != nil {
 		last := mb.ownedPartitions[len(mb.ownedPartitions)-1]
 		mb.ownedPartitions[p.indexInOwnerPartitions], last.indexInOwnerPartitions = last, p.indexInOwnerPartitions
 		mb.ownedPartitions = mb.ownedPartitions[:len(mb.ownedPartitions)-1]
 	}
 	p.owner = id
-	if mb := m.member(id); mb != nil {
+	if mb := m.memberByID(id); mb != nil {
 		p.indexInOwnerPartitions = len(mb.ownedPartitions)
 		mb.ownedPartitions = append(mb.ownedPartitions, p)
 	}
 }
 
-// allPartitions yields every partitionState, including those of broadcast members and the stand-ins of forced REVOKEs.
+// allPartitions yields every partitionState, including those of broadcast members and the copies in
+// member.forcedRevokes.
 func (m *Machine) allPartitions() iter.Seq[*partitionState] {
 	return func(yield func(*partitionState) bool) {
 		for _, p := range m.partitionStates {
@@ -237,19 +241,19 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	}
 	switch ev.Kind {
 	case Join:
-		m.join(ev, fx)
+		m.handleJoin(ev, fx)
 	case Rejoin:
-		m.rejoin(now, ev, fx)
+		m.handleRejoin(now, ev, fx)
 	case Heartbeat:
-		m.heartbeat(now, ev, fx)
+		m.handleHeartbeat(now, ev, fx)
 	case Leave:
-		m.leave(ev, fx)
+		m.handleLeave(ev, fx)
 	case Touch:
-		if mb := m.member(ev.Member); mb != nil {
-			mb.lastHeard = max(mb.lastHeard, ev.At)
+		if mb := m.memberByID(ev.Member); mb != nil {
+			mb.lastHeardAt = max(mb.lastHeardAt, ev.At)
 		}
 	case SessionClosed:
-		m.sessionClosed(now, ev.Session)
+		m.handleSessionClosed(now, ev.Session)
 	case Confirm:
 		m.handleControlAck(now, ev, fx)
 	case Committed:
@@ -258,18 +262,18 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 		m.handleBatchRefused(now, fx)
 	case Configure:
 		m.opts.Strategy, m.opts.MaxMembers, m.needsReassign = ev.Strategy, ev.MaxMembers, true
-		m.opts.Handover, m.opts.IdleExpiry, m.idle.since = ev.Handover, ev.IdleExpiry, now
+		m.opts.Handover, m.opts.IdleExpiry, m.idleClock.unusedSince = ev.Handover, ev.IdleExpiry, now
 		m.maybePropose(fx)
 	case Close:
-		m.close(ev, fx)
+		m.closeDeletedGroup(ev, fx)
 	case Tick:
 		m.tick(now, fx)
 	case Used:
-		m.idle.since = now
+		m.idleClock.unusedSince = now
 	case Grow:
 		m.growPartitions(now, ev.Partitions, fx)
 	}
-	m.trackIdle(now)
+	m.updateIdleClock(now)
 }
 
 // stepDeletedGroup rejects the requests that still arrive for a deleted group, and ignores other events.
@@ -295,7 +299,8 @@ func (m *Machine) wakeNoLaterThan(t time.Duration) {
 	}
 }
 
-// recomputeWakeTime sets wakeAt from the proposal retry, the members and the notices. trackIdle adds the idle expiry.
+// recomputeWakeTime sets wakeAt from the proposal retry, the members and the notices. updateIdleClock adds the idle
+// expiry.
 func (m *Machine) recomputeWakeTime() {
 	m.wakeScheduled = false
 	if m.retryProposalAt != 0 && m.inFlightBatch.uncommittedChangeCount == 0 {
@@ -316,7 +321,7 @@ func (mb *member) removalDeadline() time.Duration {
 	if mb.session == 0 {
 		return mb.rejoinDeadline
 	}
-	return mb.lastHeard + SessionTimeout
+	return mb.lastHeardAt + SessionTimeout
 }
 
 func (m *Machine) tick(now time.Duration, fx *Effects) {
@@ -327,18 +332,18 @@ func (m *Machine) tick(now time.Duration, fx *Effects) {
 		}
 	}
 	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextNoticeTime() <= now {
-		m.tickNotice(now, m.noticeTimers[0], fx)
+		m.resendOrTimeOutNotice(now, m.noticeTimers[0], fx)
 	}
 	if m.retryProposalAt <= now {
 		m.maybePropose(fx)
 	}
-	m.tickIdle(now, fx)
+	m.requestExpiryIfIdle(now, fx)
 	m.recomputeWakeTime()
 }
 
-// close ends all sessions and responds to all pending requests. The batch in flight no longer matters, because the
-// group is deleted from the log.
-func (m *Machine) close(ev *Event, fx *Effects) {
+// closeDeletedGroup ends all sessions and responds to all pending requests. It abandons the batch in flight, because
+// the group has been deleted from the metadata log.
+func (m *Machine) closeDeletedGroup(ev *Event, fx *Effects) {
 	for _, mb := range m.members {
 		m.removeMember(mb, ev.Code, ev.Text, true, fx)
 		for _, ref := range mb.pendingLeaveRequests {
@@ -351,8 +356,8 @@ func (m *Machine) close(ev *Event, fx *Effects) {
 	*m = Machine{opts: m.opts, groupDeleted: true}
 }
 
-// member finds a member by its id.
-func (m *Machine) member(id uint64) *member {
+// memberByID returns the member with the given id, or nil.
+func (m *Machine) memberByID(id uint64) *member {
 	at, ok := slices.BinarySearchFunc(m.members, id, func(mb *member, id uint64) int { return cmp.Compare(mb.id, id) })
 	if !ok {
 		return nil
@@ -366,7 +371,7 @@ func (m *Machine) memberLimit() int {
 	case m.opts.MaxMembers > 0:
 		return m.opts.MaxMembers
 	case m.opts.Shared:
-		return sharedMemberLimit
+		return workQueueMemberLimit
 	case m.opts.Broadcast:
 		return max(broadcastMemberLimit, m.partitionCount)
 	default:

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func (m *Machine) join(ev *Event, fx *Effects) {
+func (m *Machine) handleJoin(ev *Event, fx *Effects) {
 	if len(m.pendingJoins) >= MaxWaiting {
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeBackpressure,
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
@@ -19,10 +19,10 @@ func (m *Machine) join(ev *Event, fx *Effects) {
 	m.maybePropose(fx)
 }
 
-// rejoin binds an existing member to a new session. Its partitions and epochs stay the same, so the rejoin itself needs
-// no commit.
-func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
-	mb := m.member(ev.Member)
+// handleRejoin binds an existing member to a new session. Its partitions and epochs stay the same, so the rejoin itself
+// needs no commit.
+func (m *Machine) handleRejoin(now time.Duration, ev *Event, fx *Effects) {
+	mb := m.memberByID(ev.Member)
 	if mb == nil || mb.leaving {
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownMember,
 			Text: "the member is not in the group any more: SUB without REJOIN"})
@@ -34,10 +34,10 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 		m.endSession(mb, protocol.CodeUnknownMember, "the member rejoined on another connection", false, fx)
 	}
 	m.bindSession(mb, ev.Session)
-	mb.lastHeard = now
+	mb.lastHeardAt = now
 	fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Member: mb.id, MembershipEpoch: mb.joinEpoch,
 		AssignmentEpoch: mb.confirmedAssignmentEpoch})
-	// Report the partitions that it has lost before those that it still owns.
+	// Tell the member which partitions it has lost before telling it which ones it still owns.
 	for _, number := range slices.Sorted(maps.Keys(mb.forcedRevokes)) {
 		m.sendNotice(now, mb.forcedRevokes[number], fx)
 	}
@@ -45,8 +45,9 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 		if p.pendingNotice.NoticeID != 0 {
 			if p.pendingNotice.Kind == protocol.NoticeAssign {
 				p.noticeDeadline = now + AssignTimeout
-				// The member may have confirmed this ASSIGN before the restart and be consuming already, so resume
-				// delivery at once. If it had not, the notice still reaches it before the first message.
+				// A member that was loaded from the log may have confirmed this ASSIGN before the restart, and may be
+				// consuming already. Resume delivery to it at once. If it had not confirmed, no harm is done: the
+				// notice reaches it before the first message.
 				p.assignConfirmed = p.assignConfirmed || mb.awaitingRejoin
 			}
 			m.sendNotice(now, p, fx)
@@ -62,8 +63,9 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 	}
 	if mb.awaitingRejoin {
 		mb.awaitingRejoin, mb.consumerID = false, ev.Consumer
-		// addPartitionChanges may have excluded this member, or computeTargetOwners may have been waiting for its
-		// consumer id.
+		// Rebalance if the member's absence may have affected the assignment. addPartitionChanges gives nothing to a
+		// member that owns nothing and has not rejoined. On a spread topic, computeTargetOwners needs the consumer ids
+		// of all members.
 		m.needsReassign = m.needsReassign || len(mb.ownedPartitions) == 0 || m.opts.Share.isSpread()
 		m.maybePropose(fx)
 	}
@@ -72,7 +74,7 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 // requireMember returns the member that sent a request. If that member is unknown, leaving or bound to another session,
 // it responds with an error and returns nil.
 func (m *Machine) requireMember(ev *Event, fx *Effects) *member {
-	mb := m.member(ev.Member)
+	mb := m.memberByID(ev.Member)
 	if mb == nil || mb.leaving || mb.session != ev.Session {
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownMember,
 			Text: "the member is not in the group any more: SUB again"})
@@ -81,12 +83,12 @@ func (m *Machine) requireMember(ev *Event, fx *Effects) *member {
 	return mb
 }
 
-func (m *Machine) heartbeat(now time.Duration, ev *Event, fx *Effects) {
+func (m *Machine) handleHeartbeat(now time.Duration, ev *Event, fx *Effects) {
 	mb := m.requireMember(ev, fx)
 	if mb == nil {
 		return
 	}
-	mb.lastHeard = now
+	mb.lastHeardAt = now
 	response := Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Member: mb.id}
 	switch {
 	case ev.MembershipEpoch < mb.joinEpoch, ev.AssignmentEpoch < mb.confirmedAssignmentEpoch:
@@ -100,7 +102,7 @@ func (m *Machine) heartbeat(now time.Duration, ev *Event, fx *Effects) {
 	fx.add(response)
 }
 
-func (m *Machine) leave(ev *Event, fx *Effects) {
+func (m *Machine) handleLeave(ev *Event, fx *Effects) {
 	mb := m.requireMember(ev, fx)
 	if mb == nil {
 		return
@@ -110,9 +112,9 @@ func (m *Machine) leave(ev *Event, fx *Effects) {
 	m.maybePropose(fx)
 }
 
-// sessionClosed starts the period in which the session's member may rejoin. Delivery has already ended with the
+// handleSessionClosed starts the period in which the session's member may rejoin. Delivery has already ended with the
 // connection. If the session's join is still pending, it is marked as abandoned.
-func (m *Machine) sessionClosed(now time.Duration, session uint64) {
+func (m *Machine) handleSessionClosed(now time.Duration, session uint64) {
 	if mb := m.memberBySession[session]; mb != nil {
 		m.bindSession(mb, 0)
 		mb.rejoinDeadline = now + LostTimeout
@@ -131,8 +133,9 @@ func (m *Machine) sessionClosed(now time.Duration, session uint64) {
 	}
 }
 
-// removeMember decides a member's removal. It stops delivery, releases the member's partitions and ends its session at
-// once. The next batch proposes the removal.
+// removeMember starts a member's removal. It stops delivery, releases the member's partitions and ends its session at
+// once. The member stays in m.members, marked as leaving, until the removal is committed. The next batch proposes the
+// removal.
 func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string, graceful bool, fx *Effects) {
 	if mb.leaving {
 		return
@@ -153,7 +156,8 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	m.disconnectedMemberCount--
 }
 
-// bindSession sets the session of a member that is not leaving, and updates disconnectedMemberCount. 0 disconnects it.
+// bindSession sets the session of a member that is not leaving, and updates disconnectedMemberCount. A session of 0
+// marks the member as disconnected.
 func (m *Machine) bindSession(mb *member, session uint64) {
 	if mb.session != 0 {
 		delete(m.memberBySession, mb.session)
@@ -166,7 +170,8 @@ func (m *Machine) bindSession(mb *member, session uint64) {
 	}
 }
 
-// stopDelivery ends the delivery of a member's partitions. Without a session it has ended already.
+// stopDelivery ends the delivery of a member's partitions. It does nothing for a member without a session, whose
+// delivery ended with its connection.
 func (m *Machine) stopDelivery(mb *member, graceful bool, fx *Effects) {
 	if mb.session == 0 {
 		return

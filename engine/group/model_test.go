@@ -340,7 +340,7 @@ func (m *model) checkMoves(changes []Change) {
 // mayGetNothing reports whether a member has no partition and need not get one: it has just joined, or has not rejoined
 // since the restart.
 func (m *model) mayGetNothing(id uint64) bool {
-	mb := m.m.member(id)
+	mb := m.m.memberByID(id)
 	return (mb == nil || mb.awaitingRejoin) && !slices.ContainsFunc(m.state.Parts, func(p PartState) bool { return p.Owner == id || p.Target == id })
 }
 

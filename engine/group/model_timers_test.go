@@ -50,7 +50,7 @@ func (m *model) checkTimers(ev *Event) {
 			}
 		case m.now == r.deadline && overdue[r.partition] > 0:
 			overdue[r.partition]--
-		case !m.m.member(p.owner).leaving:
+		case !m.m.memberByID(p.owner).leaving:
 			m.fail("%+v ended at %v without a confirmation or a reported timeout", r, m.now)
 		}
 		delete(m.timers.deadlines, id)

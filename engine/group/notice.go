@@ -30,7 +30,7 @@ func (m *Machine) setPendingNotice(now time.Duration, p *partitionState, kind pr
 // such notice or the member has no connection.
 func (m *Machine) Noticed(id uint64) (session uint64) {
 	if p := m.partitionByNoticeID[id]; p != nil {
-		if mb := m.member(p.owner); mb != nil {
+		if mb := m.memberByID(p.owner); mb != nil {
 			session = mb.session
 		}
 	}
@@ -50,15 +50,15 @@ func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) 
 	p.resendNoticeAt = now + NoticeRepeat
 	m.noticeTimers.set(p)
 	m.wakeNoLaterThan(p.nextNoticeTime())
-	if mb := m.member(p.owner); mb != nil && mb.session != 0 {
+	if mb := m.memberByID(p.owner); mb != nil && mb.session != 0 {
 		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.pendingNotice})
 	}
 }
 
-// tickNotice resends the partition's notice, or handles its timeout: a REVOKE is forced, and a member that has not
-// confirmed an ASSIGN is removed.
-func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) {
-	mb := m.member(p.owner)
+// resendOrTimeOutNotice resends the partition's notice, or handles its timeout: a REVOKE is forced, and a member that
+// has not confirmed an ASSIGN is removed.
+func (m *Machine) resendOrTimeOutNotice(now time.Duration, p *partitionState, fx *Effects) {
+	mb := m.memberByID(p.owner)
 	switch {
 	case p.noticeDeadline > now:
 		m.sendNotice(now, p, fx)
@@ -75,7 +75,7 @@ func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) 
 // releasePartition takes a partition from its owner, which has confirmed the REVOKE or timed out.
 func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
-	mb := m.member(p.owner)
+	mb := m.memberByID(p.owner)
 	if p.isForcedRevokeCopy {
 		// A late confirmation: the partition itself was released when the REVOKE was forced.
 		delete(mb.forcedRevokes, p.partition)
@@ -89,11 +89,11 @@ func (m *Machine) releasePartition(p *partitionState, fx *Effects) {
 	m.releasedPartitions = append(m.releasedPartitions, p)
 }
 
-// forceRevoke takes a partition from an owner that has not confirmed the REVOKE in time. A stand-in keeps resending the
-// notice until it does, because a disconnected member would otherwise rejoin believing that it still owns the
-// partition.
+// forceRevoke takes a partition from an owner that has not confirmed the REVOKE in time. It puts a copy of the
+// partition's state into member.forcedRevokes, so that the REVOKE is resent until the member confirms it. Otherwise a
+// disconnected member would rejoin believing that it still owns the partition.
 func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
-	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.member(p.owner)
+	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.memberByID(p.owner)
 	m.releasePartition(p, fx)
 	if mb == nil {
 		return
@@ -115,14 +115,15 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 // noDeadline is later than every deadline.
 const noDeadline = time.Duration(1<<63 - 1)
 
-// handleControlAck handles a CONTROL_ACK. Unless it exactly echoes an unconfirmed notice to its sender, it only keeps
-// the member alive. Duplicates and confirmations of replaced notices are therefore harmless.
+// handleControlAck handles a CONTROL_ACK, with which a member confirms an ASSIGN or REVOKE. The CONTROL_ACK must
+// exactly match an unconfirmed notice that is addressed to that member. Otherwise it only counts as a sign of life, so
+// duplicates and confirmations of replaced notices are harmless.
 func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	mb := m.memberBySession[ev.Session]
 	if mb == nil || mb.leaving {
 		return
 	}
-	mb.lastHeard = now
+	mb.lastHeardAt = now
 	p := m.partitionByNoticeID[ev.Ack.NoticeID]
 	if p == nil {
 		return
@@ -163,8 +164,8 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	}
 }
 
-// raiseConfirmedEpoch records an assignment epoch that the member has confirmed. Its heartbeats with older ones are
-// stale from now on.
+// raiseConfirmedEpoch records an assignment epoch that the member has confirmed. From then on, the member's heartbeats
+// are refused as stale if they carry an older assignment epoch.
 func (m *Machine) raiseConfirmedEpoch(mb *member, epoch uint32, fx *Effects) {
 	if epoch > mb.confirmedAssignmentEpoch {
 		mb.confirmedAssignmentEpoch = epoch

@@ -45,11 +45,12 @@ func (m *Machine) maybePropose(fx *Effects) {
 // addMemberChanges adds the leaving members to the batch, and gives the joining ones their ids. It returns the changes
 // for both, removals first.
 func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
-	// After a refused batch, members are still leaving although unproposedLeaveCount is 0, but needsReassign is set.
+	// Also look for leaving members if needsReassign is set. After a refused batch, its members are still leaving
+	// although unproposedLeaveCount is 0.
 	if m.unproposedLeaveCount > 0 || m.needsReassign {
 		for _, mb := range m.members {
 			if mb.leaving {
-				f.leaves = append(f.leaves, mb)
+				f.leavingMembers = append(f.leavingMembers, mb)
 				f.membershipEpoch++
 				changes = append(changes, Change{Kind: Left, Member: mb.id, MembershipEpoch: f.membershipEpoch})
 			}
@@ -69,7 +70,7 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 // ownership epoch. If any of the targets is gone or leaving, it adds nothing and returns false.
 func (m *Machine) tryAssignReleasedPartitions(f *changeBatch) bool {
 	for _, p := range m.releasedPartitions {
-		if mb := m.member(p.targetOwner); mb == nil || mb.leaving {
+		if mb := m.memberByID(p.targetOwner); mb == nil || mb.leaving {
 			return false
 		}
 	}
@@ -129,9 +130,9 @@ func (m *Machine) evictDisconnected(fx *Effects) {
 // addPartitionChanges adds the partition changes to the batch. It computes new targets if rebalance is set or a
 // partition has no eligible member, and a new ownership epoch for every partition that is unowned or released.
 //
-// A joining member gets partitions only in the next batch, once its join is committed and its response is sent. If the
-// leader changed before that, the new one would find partitions owned by a member that no client knows of. For the same
-// reason, a member loaded from the log that is neither an owner nor a target gets nothing until it rejoins.
+// A joining member gets partitions only in the next batch, after its join is committed and its response is sent.
+// Otherwise a change of leader could leave partitions with a member whose client never learned its id. For the same
+// reason, a member that was loaded from the log and is neither an owner nor a target gets nothing until it rejoins.
 func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 	if len(m.partitionStates) == 0 {
 		return
@@ -152,7 +153,7 @@ func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 	isEligible := func(id uint64) bool { _, ok := slices.BinarySearch(eligible, id); return ok }
 	target := make([]uint64, len(m.partitionStates))
 	for i, p := range m.partitionStates {
-		// A partition that is being handed over counts as its target's.
+		// A partition that is being handed over counts as belonging to its target already.
 		switch {
 		case isEligible(p.targetOwner):
 			target[i] = p.targetOwner
@@ -185,8 +186,8 @@ func (m *Machine) addPartitionChanges(f *changeBatch, rebalance bool) {
 	}
 }
 
-// handleCommitted counts one committed change of the batch in flight. After the last one it applies the whole batch,
-// sends its responses and notices, and proposes the next.
+// handleCommitted counts one committed change of the batch in flight. After the last change it applies the whole batch,
+// sends the batch's responses and notices, and proposes the next batch.
 func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	if m.inFlightBatch.uncommittedChangeCount == 0 {
 		return
@@ -200,7 +201,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	before := m.assignmentEpoch
 	m.membershipEpoch, m.assignmentEpoch, m.lastOwnershipEpoch, m.lastMemberID =
 		f.membershipEpoch, f.assignmentEpoch, f.lastOwnershipEpoch, f.lastMemberID
-	m.deleteMembers(f.leaves, fx)
+	m.deleteMembers(f.leavingMembers, fx)
 	joinEpoch := f.membershipEpoch - uint32(len(f.joins))
 	for _, j := range f.joins {
 		joinEpoch++
@@ -214,7 +215,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 		if c.OwnershipEpoch != 0 {
 			m.setOwner(p, c.Member)
 			p.ownershipEpoch, p.assignConfirmed, p.releasedByOwner = c.OwnershipEpoch, false, false
-			if m.member(c.Member).leaving {
+			if m.memberByID(c.Member).leaving {
 				// Its removal was decided while the batch was in flight.
 				p.releasedByOwner = true
 				continue
@@ -231,7 +232,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 // before the batch, and learns of later ones from its notices.
 func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignmentEpoch uint32, fx *Effects) {
 	mb := &member{id: j.memberID, joinEpoch: joinEpoch, consumerID: j.consumerID, confirmedAssignmentEpoch: assignmentEpoch,
-		lastHeard: now, rejoinDeadline: now + LostTimeout}
+		lastHeardAt: now, rejoinDeadline: now + LostTimeout}
 	m.members = append(m.members, mb)
 	m.activeMemberCount++
 	m.disconnectedMemberCount++
@@ -281,7 +282,7 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 }
 
 // sendRevokes sends a REVOKE to each owner that is no longer its partition's target. A REVOKE is never withdrawn, even
-// if the owner becomes the target again, because it may have stopped consuming already.
+// if the owner becomes the target again, because the owner may have stopped consuming already.
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.partitionStates[c.Partition]
@@ -292,7 +293,7 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 			continue
 		}
 		m.setPendingNotice(now, p, protocol.NoticeRevoke)
-		if mb := m.member(p.owner); p.assignConfirmed && mb != nil && mb.session != 0 {
+		if mb := m.memberByID(p.owner); p.assignConfirmed && mb != nil && mb.session != 0 {
 			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 		}
@@ -309,7 +310,7 @@ func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
 	for _, j := range m.inFlightBatch.joins {
 		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeMetadataReadOnly})
 	}
-	for _, mb := range m.inFlightBatch.leaves {
+	for _, mb := range m.inFlightBatch.leavingMembers {
 		for _, ref := range mb.pendingLeaveRequests {
 			fx.add(Effect{Kind: Answer, Ref: ref, Code: protocol.CodeMetadataReadOnly})
 		}

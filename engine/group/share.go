@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// Share locates a group's partitions within a spread topic; it describes one placement.
+// Share describes one placement of a spread topic: where this replica group's partitions lie within the whole topic.
 //
-// Each replica group assigns its own partitions, so uncoordinated they would all give their remainders to the same
-// members. Instead, each sorts the members by consumer id, and starts with the one that would get FirstPartition if the
-// whole topic were assigned round-robin. Replica groups that see the same consumers thereby balance the whole topic
-// without communicating.
+// Each replica group assigns its own partitions. When those do not divide evenly, some members get one more, and
+// without coordination every replica group would pick the same members. To avoid that, each replica group sorts the
+// members by consumer id. It then starts with the member that would get FirstPartition if the whole topic were assigned
+// round-robin. Replica groups that see the same consumers thereby balance the whole topic without communicating.
 type Share struct {
 	// FirstPartition is the global number of local partition 0.
 	FirstPartition int
@@ -30,12 +30,12 @@ func (m *Machine) computeTargetOwners(eligible, previous []uint64) []uint64 {
 		return m.opts.Strategy.assign(eligible, previous)
 	}
 	if slices.ContainsFunc(m.members, func(mb *member) bool { return mb.awaitingRejoin && !mb.leaving }) {
-		// Consumer ids, and thus the order, are unknown until all members have rejoined. A failover alone must move
-		// nothing, so assign stickily.
+		// The members cannot be sorted until all of them have rejoined and given their consumer ids. A failover alone
+		// must not move partitions, so use the sticky assignment until then.
 		return Assign(eligible, previous)
 	}
 	order := slices.Clone(eligible)
-	slices.SortStableFunc(order, func(a, b uint64) int { return cmp.Compare(m.member(a).consumerID, m.member(b).consumerID) })
+	slices.SortStableFunc(order, func(a, b uint64) int { return cmp.Compare(m.memberByID(a).consumerID, m.memberByID(b).consumerID) })
 	offset := m.opts.Share.FirstPartition % len(order)
 	order = slices.Concat(order[offset:], order[:offset])
 	if m.opts.Strategy == Sticky {
@@ -44,7 +44,8 @@ func (m *Machine) computeTargetOwners(eligible, previous []uint64) []uint64 {
 	return m.opts.Strategy.assign(order, previous)
 }
 
-// quotasFavoringFirstMembers gives the remainder to the first members, whatever they hold.
+// quotasFavoringFirstMembers returns how many partitions each member should have. Unlike stickyQuotas, it gives the
+// remainder to the first members, regardless of how many partitions they hold.
 func quotasFavoringFirstMembers(held []int, partitions int) []int {
 	return stickyQuotas(make([]int, len(held)), partitions)
 }

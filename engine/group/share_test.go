@@ -47,7 +47,7 @@ func TestShare_ReplicaGroupsBalanceTheWholeTopicWhateverTheJoinOrder(t *testing.
 				h.settle(consumers[:i+1]...)
 			}
 			for _, p := range h.m.Parts() {
-				owned[h.m.member(p.Owner).consumerID]++
+				owned[h.m.memberByID(p.Owner).consumerID]++
 			}
 		}
 		for _, id := range consumers {

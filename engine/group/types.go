@@ -68,7 +68,7 @@ const MaxBroadcastAssignments = 1 << 16
 const (
 	minDefaultMemberLimit = 10
 	broadcastMemberLimit  = 1000
-	sharedMemberLimit     = 10000
+	workQueueMemberLimit  = 10000
 )
 
 // Options configures a Machine.
@@ -78,18 +78,19 @@ type Options struct {
 	Strategy Strategy
 	// Broadcast gives every member every partition.
 	Broadcast bool
-	// Shared makes the group a work queue, which assigns no partitions.
+	// Shared makes the group a work queue, whose members take messages from any partition and own none.
 	Shared bool
 	// MaxMembers limits the number of members; 0 means the default for the kind of group.
 	MaxMembers int
-	// MemberBase and NoticeBase are where the ids of members and notices start. Member ids continue after
-	// State.LastMember, so MemberBase need only differ between groups. Notice ids are not persisted, so they can repeat
-	// those of an earlier machine with the same NoticeBase.
+	// Member ids start after MemberBase, and notice ids after NoticeBase. Member ids also continue after
+	// State.LastMember, so MemberBase only has to differ between groups. Notice ids are not persisted, so a new Machine
+	// with the same NoticeBase repeats the ids of an earlier one.
 	MemberBase uint64
 	NoticeBase uint64
 	// Handover is how long an owner's handlers may keep running after a REVOKE. RevokeTimeout starts after it.
 	Handover time.Duration
-	// IdleExpiry is how long the group may be without members before Expire; 0: forever.
+	// IdleExpiry is how long the group may be without members before the machine emits Expire. 0 means that the group
+	// never expires.
 	IdleExpiry time.Duration
 	// Share is the zero value unless the topic is a placement of a spread topic.
 	Share Share
@@ -99,9 +100,9 @@ type Options struct {
 type State struct {
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
-	LastOwnership   uint64
-	LastMember      uint64
-	// Members ascend by id.
+	LastOwnership   uint64 // the highest ownership epoch issued so far
+	LastMember      uint64 // the highest member id issued so far
+	// Members is sorted by id.
 	Members []MemberState
 	// Parts has one element per partition of the topic. A broadcast group or a work queue uses only its length.
 	Parts []PartState
@@ -120,38 +121,40 @@ type PartState struct {
 	Target         uint64
 }
 
-// EventKind says what happened. The comment of each kind ends with the fields of Event that it uses.
+// EventKind says what happened. The comment of each kind names the fields of Event that it uses.
 type EventKind uint8
 
 const (
-	// Join asks for a new member. Ref, Session, Consumer.
+	// Join asks for a new member. It uses Ref, Session and Consumer.
 	Join EventKind = iota + 1
-	// Rejoin binds an existing member to a new session after a lost connection. Ref, Session, Member, Consumer.
+	// Rejoin binds an existing member to a new session after a lost connection. It uses Ref, Session, Member and
+	// Consumer.
 	Rejoin
-	// Heartbeat checks a member's epochs and keeps it alive. Ref, Session, Member, MembershipEpoch, AssignmentEpoch.
+	// Heartbeat checks a member's epochs and keeps the member alive. It uses Ref, Session, Member, MembershipEpoch and
+	// AssignmentEpoch.
 	Heartbeat
-	// Leave removes a member at its own request. Ref, Session, Member.
+	// Leave removes a member at its own request. It uses Ref, Session and Member.
 	Leave
-	// Touch reports when a member's client last sent something. Member, At.
+	// Touch reports that the client of Member last sent something at the time At, which keeps the member alive.
 	Touch
-	// SessionClosed reports that a connection has closed. Session.
+	// SessionClosed reports that the connection of Session has closed.
 	SessionClosed
-	// Confirm is a CONTROL_ACK; it is harmless if it matches no notice. Session, Ack.
+	// Confirm reports that Session has sent the CONTROL_ACK in Ack. It is harmless if it matches no notice.
 	Confirm
 	// Committed reports that the oldest uncommitted change of the batch in flight is committed.
 	Committed
 	// Refused reports that the log accepted none of the batch in flight.
 	Refused
-	// Configure changes the settings and restarts the idle time. A REVOKE in progress keeps its deadline, and a lower
-	// MaxMembers removes nobody. Strategy, MaxMembers, Handover, IdleExpiry.
+	// Configure replaces the settings Strategy, MaxMembers, Handover and IdleExpiry, and restarts the idle time. A
+	// REVOKE in progress keeps its deadline, and a lower MaxMembers removes nobody.
 	Configure
-	// Close ends a group that was deleted, and gives its members an error. Code, Text.
+	// Close reports that the group was deleted. Its members get the error in Code and Text.
 	Close
-	// Tick lets time pass; see Machine.Deadline.
+	// Tick makes the machine handle the timeouts that are due; see Machine.Deadline.
 	Tick
-	// Used restarts the idle time of a group without members.
+	// Used reports that a group without members was used, which restarts its idle time.
 	Used
-	// Grow reports that the topic has more partitions. Partitions.
+	// Grow reports that the topic's partition count has risen to Partitions.
 	Grow
 )
 
@@ -163,7 +166,8 @@ type Event struct {
 	// Session is the caller's id for one subscription of one connection. It is never 0 and never reused.
 	Session uint64
 	Member  uint64
-	// Consumer is the id that a consumer of a spread topic gives in every replica group; 0 if it gave none.
+	// Consumer is the id under which a consumer of a spread topic joins in every replica group. It is 0 if the consumer
+	// gave none.
 	Consumer uint64
 
 	MembershipEpoch uint32
@@ -183,7 +187,8 @@ type Event struct {
 type EffectKind uint8
 
 const (
-	// Propose puts Changes into the metadata log, in this order, and reports each with Committed (or all with Refused).
+	// Propose asks the caller to append Changes to the metadata log, in this order. The caller then sends one Committed
+	// event for each change, or one Refused event for all of them.
 	Propose EffectKind = iota + 1
 	// Answer responds to the request Ref: with the error Code and Text, or with success if Code is 0. After a join,
 	// Member, MembershipEpoch and AssignmentEpoch are those of the member, which is now bound to Session.
@@ -196,11 +201,11 @@ const (
 	Install
 	// Drain stops new deliveries of Partition; what is in flight may still be acknowledged.
 	Drain
-	// Remove ends delivery of Partition under OwnershipEpoch. With Graceful, messages in flight return without using an
-	// attempt.
+	// Remove ends delivery of Partition under OwnershipEpoch. If Graceful is set, the messages in flight become
+	// available again without counting as failed attempts.
 	Remove
-	// End ends Session, whose member was removed or has another session. Code and Text are the error for its further
-	// requests; Code is 0 after Leave.
+	// End terminates Session, because its member was removed or has rejoined on another session. Code and Text are the
+	// error for further requests on Session. Code is 0 after a Leave.
 	End
 	// Forget reports that the removal of Member from a broadcast group is committed, so its cursors must be deleted.
 	Forget
@@ -254,16 +259,17 @@ const (
 	Assigned
 )
 
-// Change is one mutation of the group for the metadata log. The epochs are those after it, but only Assigned sets
-// AssignmentEpoch.
+// Change is one mutation of the group for the metadata log. Its epochs are the group's epochs after the mutation.
+// AssignmentEpoch is set only if Kind is Assigned.
 type Change struct {
 	Kind   ChangeKind
 	Member uint64
-	// Session is the joining member's session, in a Joined, or 0 if its connection has closed. It is not persisted.
+	// Session is set if Kind is Joined. It is the joining member's session, or 0 if that connection has closed. It is
+	// not persisted.
 	Session         uint64
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
-	// Parts ascend by partition.
+	// Parts is sorted by partition.
 	Parts []PartChange
 }
 
