@@ -8,11 +8,11 @@ import (
 
 // Limits of one broker's metadata.
 const (
-	// MaxTopicID and MaxGroupID are the last ids there are. Ids are reused when all others have been taken, see
+	// MaxTopicID and MaxGroupID are the highest possible ids. The ids of deleted topics and groups can be reused; see
 	// ReusableTopicID and FreeGroup.
 	MaxTopicID = 65535
 	MaxGroupID = 65535
-	// MaxPartitionsPerTopic leaves out the number that means "any" on the wire.
+	// MaxPartitionsPerTopic is one less than the largest uint16, which means "any partition" in the protocol.
 	MaxPartitionsPerTopic = 65534
 	// MaxPartitions bounds the partitions of all topics together, so that their state fits in memory and in a journal's
 	// checkpoint table.
@@ -40,21 +40,21 @@ func (s *State) CheckCreateSystemTopic(name string, partitions uint16, pendingTo
 
 func (s *State) checkNewTopic(name string, partitions uint16, pendingTopics, pendingPartitions int) error {
 	switch {
-	case s.topicNames[name] != nil:
+	case s.topicsByName[name] != nil:
 		return fmt.Errorf("topic %q exists: %w", name, protocol.CodeTopicExistsMismatch)
 	case partitions == 0 || partitions > MaxPartitionsPerTopic:
 		return fmt.Errorf("topic %q can't have %d partitions, use 1 to %d: %w", name, partitions, MaxPartitionsPerTopic, protocol.CodeQuotaExceeded)
-	case !s.reusesIDs() && int(s.lastTopic)+pendingTopics >= MaxTopicID:
+	case !s.reusesTopicIDs() && int(s.highestTopicID)+pendingTopics >= MaxTopicID:
 		return fmt.Errorf("all %d topic ids have been used; to reuse those of deleted topics, upgrade every node and run \"mortarmq cluster finalize\": %w", MaxTopicID, protocol.CodeQuotaExceeded)
-	case s.partitions+pendingPartitions+int(partitions) > MaxPartitions:
-		return fmt.Errorf("the broker has %d partitions and holds at most %d: use fewer or delete topics: %w", s.partitions+pendingPartitions, MaxPartitions, protocol.CodeQuotaExceeded)
+	case s.partitionCount+pendingPartitions+int(partitions) > MaxPartitions:
+		return fmt.Errorf("the broker has %d partitions and holds at most %d: use fewer or delete topics: %w", s.partitionCount+pendingPartitions, MaxPartitions, protocol.CodeQuotaExceeded)
 	}
 	return nil
 }
 
-// CheckSameTopic checks that a DECLARE matches an existing topic. A count of 0, nil settings and a retention without
-// limits match anything. So does any count from the original to the current one, so that programs still start after
-// partitions were added. The error wraps protocol.CodeTopicExistsMismatch.
+// CheckSameTopic checks that a DECLARE matches an existing topic. A partition count of 0, nil settings and a retention
+// without limits match anything. Any count from the topic's original one to its current one also matches, so that
+// programs still start after partitions were added. The error wraps protocol.CodeTopicExistsMismatch.
 func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error {
 	if partitions != 0 && (partitions > t.Partitions || partitions < t.Partitions-t.Added) {
 		return fmt.Errorf("topic %q has %d partitions, not %d: declare it with %[2]d or 0, "+
@@ -82,9 +82,9 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 	return nil
 }
 
-// CheckCreateGroup checks, before a group is proposed, that it may be created; pending counts groups that are proposed
-// but not applied yet, pendingAssignments the cursors of these and of members that are joining. The error wraps the
-// code to respond with.
+// CheckCreateGroup checks, before a group is proposed, that it may be created. pending counts the groups that are
+// proposed but not applied yet. pendingAssignments counts the cursors of those groups and of members that are joining.
+// The error wraps the code to respond with.
 func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssignments int) error {
 	if s.topics[topic] == nil {
 		return fmt.Errorf("topic %d does not exist: create it first (mortarmq topics create NAME): %w", topic, protocol.CodeUnknownTopic)
@@ -92,7 +92,7 @@ func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssi
 	if err := protocol.ValidateGroup([]byte(name)); err != nil {
 		return err
 	}
-	if s.groupNames[groupKey{name, topic}] != nil {
+	if s.groupsByName[groupNameKey{name, topic}] != nil {
 		return fmt.Errorf("group %q exists on topic %d: %w", name, topic, protocol.CodeGroupExistsMismatch)
 	}
 	if len(s.groups)+pending >= MaxGroupID {
@@ -101,15 +101,16 @@ func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssi
 	return s.CheckCursors(int(s.topics[topic].Partitions), pendingAssignments)
 }
 
-// FreeGroup returns the id for a new group, skipping the pending groups that are proposed but not applied yet. That is
-// the next id that was never used or, if none is left, the first id of a deleted group that follows after. used reports
-// the ids that are still referenced, including pending ones. The result is 0 if no id is free.
+// FreeGroup returns the id for a new group, or 0 if no id is free. It prefers the next id that was never used, after
+// leaving one for each of the pending groups, which are proposed but not applied yet. If no such id is left, it
+// searches for the id of a deleted group, starting just past the id after and wrapping around. It skips ids for which
+// used returns true, which must include those of pending groups.
 func (s *State) FreeGroup(pending int, after uint16, used func(id uint16) bool) uint16 {
-	if id := int(s.lastGroup) + pending + 1; id <= MaxGroupID {
+	if id := int(s.highestGroupID) + pending + 1; id <= MaxGroupID {
 		return uint16(id)
 	}
-	for n := range int(s.lastGroup) {
-		if id := uint16((int(after)+n)%int(s.lastGroup) + 1); s.groups[id] == nil && !used(id) {
+	for n := range int(s.highestGroupID) {
+		if id := uint16((int(after)+n)%int(s.highestGroupID) + 1); s.groups[id] == nil && !used(id) {
 			return id
 		}
 	}
@@ -137,7 +138,7 @@ func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 		return fmt.Errorf("shared group %q can't change its ordered setting: use another group: %w",
 			g.Name, protocol.CodeGroupExistsMismatch)
 	}
-	return settings.Validate() // inherited settings may conflict with named ones
+	return settings.Validate() // settings inherited from the group may conflict with those in the request
 }
 
 // CheckSameKind checks that a joining client and the group agree on whether it is a broadcast group. The error wraps
@@ -169,11 +170,11 @@ func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 		advice = "shared, broadcast and a work queue's order cannot be changed" + replace
 	}
 	return fmt.Errorf("group %q exists with %s, not with %s: %s: %w",
-		g.Name, settingsText(&g.Settings), settingsText(settings), advice, protocol.CodeGroupExistsMismatch)
+		g.Name, describeSettings(&g.Settings), describeSettings(settings), advice, protocol.CodeGroupExistsMismatch)
 }
 
-// settingsText describes settings for an error message.
-func settingsText(s *GroupSettings) string {
+// describeSettings describes settings for an error message.
+func describeSettings(s *GroupSettings) string {
 	if text := string(s.AppendJSON(nil)); text != "{}" {
 		return "the settings " + text
 	}

@@ -11,20 +11,22 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A topic's retention limits are held only in TopicSettings.Retention. Kafka's retention.ms and retention.bytes are
-// aliases, and stay in TopicSettings.Kafka only with a value that means "no limit". As in Kafka, the limits are kept
-// but dormant while cleanup.policy lacks "delete".
+// In memory, a topic's retention limits are held only in TopicSettings.Retention. Kafka's retention.ms and
+// retention.bytes are aliases for them. Those two configs stay in TopicSettings.Kafka only if their value means "no
+// limit". As in Kafka, the limits have no effect while cleanup.policy lacks "delete". They are then called "dormant".
 //
-// Brokers of feature level 2 apply the native limits whatever the policy. The stored form therefore keeps dormant
-// limits under their Kafka names, where those brokers report them and delete nothing.
+// Brokers of feature level 2 apply TopicSettings.Retention regardless of cleanup.policy. The stored form of the
+// settings therefore keeps dormant limits among the Kafka configs. Those brokers then report the limits but delete
+// nothing.
 
-// storedUnreadKey stands for retention_unread=delete among the stored Kafka configs of a topic with dormant limits.
-const storedUnreadKey = "mortarmq.retention.unread"
+// dormantUnreadConfigKey is the Kafka config under which retention_unread=delete is stored while a topic's retention
+// limits are dormant.
+const dormantUnreadConfigKey = "mortarmq.retention.unread"
 
 // Deletes reports whether the topic's cleanup.policy lets retention remove messages.
-func (s TopicSettings) Deletes() bool { return s.Kafka == "" || policyDeletes(s.Kafka.Map()) }
+func (s TopicSettings) Deletes() bool { return s.Kafka == "" || cleanupPolicyDeletes(s.Kafka.Map()) }
 
-func policyDeletes(configs map[string]string) bool {
+func cleanupPolicyDeletes(configs map[string]string) bool {
 	policy, named := configs[ConfigCleanupPolicy]
 	return !named || strings.Contains(policy, "delete")
 }
@@ -57,7 +59,7 @@ func (s TopicSettings) WithKafkaConfigs(configs map[string]string) (TopicSetting
 	return s, err
 }
 
-// retentionLimit is a retention limit under both of its names.
+// retentionLimit describes one retention limit: its native JSON key, its Kafka config name, its field and its bounds.
 type retentionLimit struct {
 	nativeKey, kafkaKey string
 	value               *uint64
@@ -71,8 +73,8 @@ func (j *topicSettingsJSON) retentionLimits() []retentionLimit {
 	}
 }
 
-// valueIn returns the limit that configs set, or 0 for none.
-func (l retentionLimit) valueIn(configs map[string]string) uint64 {
+// valueInConfigs returns the limit that configs set, or 0 for none.
+func (l retentionLimit) valueInConfigs(configs map[string]string) uint64 {
 	n, err := strconv.ParseInt(configs[l.kafkaKey], 10, 64)
 	if err != nil || n < 0 || n > l.maximum {
 		return 0
@@ -82,11 +84,11 @@ func (l retentionLimit) valueIn(configs map[string]string) uint64 {
 
 // normalizeRequested validates the Kafka configs of a request and moves their retention limits to the native keys.
 func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
-	if err := checkConfigs(j.Kafka, current); err != nil {
+	if err := validateAndCanonicalizeConfigs(j.Kafka, current); err != nil {
 		return err
 	}
 	for _, l := range j.retentionLimits() {
-		n := l.valueIn(j.Kafka)
+		n := l.valueInConfigs(j.Kafka)
 		if n != 0 && *l.value != 0 && n != *l.value {
 			return fmt.Errorf("%s is %d and %s is %d, but they are one setting: give only one", l.nativeKey, *l.value,
 				l.kafkaKey, n)
@@ -99,12 +101,13 @@ func (j *topicSettingsJSON) normalizeRequested(current KafkaConfigs) error {
 	return nil
 }
 
-// normalizeStored converts the stored form, which earlier versions could leave contradictory. It never puts a limit
-// into force that was not in force before.
+// normalizeStored converts decoded settings from their stored form to the form in memory, by moving dormant limits from
+// the Kafka configs to the native keys. Earlier versions could store different values under the two names.
+// normalizeStored resolves that without ever activating a limit that was not in force before.
 func (j *topicSettingsJSON) normalizeStored() error {
-	dormant := !policyDeletes(j.Kafka)
+	dormant := !cleanupPolicyDeletes(j.Kafka)
 	for _, l := range j.retentionLimits() {
-		n := l.valueIn(j.Kafka)
+		n := l.valueInConfigs(j.Kafka)
 		if dormant {
 			*l.value = cmp.Or(*l.value, n)
 		}
@@ -112,12 +115,13 @@ func (j *topicSettingsJSON) normalizeStored() error {
 			delete(j.Kafka, l.kafkaKey)
 		}
 	}
-	if j.Kafka[storedUnreadKey] == unreadDelete && dormant && j.RetentionMs|j.RetentionBytes != 0 {
+	if j.Kafka[dormantUnreadConfigKey] == unreadDelete && dormant && j.RetentionMs|j.RetentionBytes != 0 {
 		j.RetentionUnread = unreadDelete
 	}
-	delete(j.Kafka, storedUnreadKey)
+	delete(j.Kafka, dormantUnreadConfigKey)
 	if n, err := strconv.ParseInt(j.Kafka[ConfigMaxMessageBytes], 10, 64); err == nil && n > protocol.MaxBatchLen {
-		j.Kafka[ConfigMaxMessageBytes] = strconv.Itoa(protocol.MaxBatchLen) // the limit that has always applied
+		// Larger values could be stored, but the broker has never accepted more than MaxBatchLen.
+		j.Kafka[ConfigMaxMessageBytes] = strconv.Itoa(protocol.MaxBatchLen)
 	}
 	return nil
 }
@@ -129,7 +133,7 @@ func (s TopicSettings) storedForm() (TopicSettings, error) {
 	}
 	configs := s.AllKafkaConfigs()
 	if s.Retention.Unread {
-		configs[storedUnreadKey] = unreadDelete
+		configs[dormantUnreadConfigKey] = unreadDelete
 	}
 	kafka, err := NewKafkaConfigs(configs)
 	if err == nil {
@@ -144,8 +148,9 @@ func (s TopicSettings) storedJSON() []byte {
 	return s.AppendJSON(nil)
 }
 
-// withoutLimitsOf clears the limits that p names as Kafka configs, so that a patch decides under either name.
-func (s TopicSettings) withoutLimitsOf(p Patch) TopicSettings {
+// withoutLimitsPatchedBy returns s without the retention limits that p sets through Kafka configs. The old value under
+// the native name would otherwise conflict with the patch.
+func (s TopicSettings) withoutLimitsPatchedBy(p Patch) TopicSettings {
 	var patched map[string]string
 	_ = json.Unmarshal(p["kafka"], &patched) // parsing the merged settings reports a wrong type
 	if _, named := patched[ConfigRetentionMs]; named {
@@ -157,8 +162,8 @@ func (s TopicSettings) withoutLimitsOf(p Patch) TopicSettings {
 	return s
 }
 
-// checkDormantLimits refuses a patch that would put dormant limits into force only because it leaves out
-// cleanup.policy.
+// checkDormantLimits refuses a patch that would activate dormant retention limits by accident. That happens if the
+// patch replaces the Kafka configs and omits cleanup.policy, whose default is "delete".
 func (s TopicSettings) checkDormantLimits(merged TopicSettings, p Patch) error {
 	_, named := merged.Kafka.Map()[ConfigCleanupPolicy]
 	if s.Deletes() || named || !merged.Retention.Limited() || p.NamesRetention() {

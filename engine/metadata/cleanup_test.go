@@ -12,9 +12,9 @@ const compact = `"kafka":{"cleanup.policy":"compact"}`
 
 func readStored(t *testing.T, text string) TopicSettings {
 	t.Helper()
-	r := newReader(appendString(nil, text))
-	s := r.topicSettings()
-	if err := r.finish(); err != nil {
+	r := newFieldReader(appendString(nil, text))
+	s := r.readTopicSettings()
+	if err := r.checkFullyRead(); err != nil {
 		t.Fatalf("reading %s: %v", text, err)
 	}
 	return s
@@ -84,7 +84,7 @@ func TestTopicSettings_RetentionIsOneSettingUnderBothNames(t *testing.T) {
 func TestSnapshot_HasAnOriginOnlyFromItsFeatureLevel(t *testing.T) {
 	for level, want := range map[uint16][16]byte{2: {}, 3: {7}} {
 		s := NewState()
-		s.level, s.fenced = level, true
+		s.finalizedLevel, s.writesFenced = level, true
 		s.SetOrigin([16]byte{7})
 		got, err := DecodeSnapshot(s.AppendSnapshot(nil))
 		if err != nil || got.Origin() != want || got.FeatureLevel() != level || !got.Fenced() {

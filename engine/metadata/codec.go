@@ -12,7 +12,7 @@ import (
 // Version is the format version of mutations and snapshots that this package reads and writes.
 const Version = 1
 
-// maxNameLen bounds a name in the log: "$dlq." and the longest group name.
+// maxNameLen is the longest name in the log, in bytes. It has space for "$dlq." followed by the longest group name.
 const maxNameLen = protocol.MaxTopicLen
 
 // maxSettingsLen bounds the settings of one topic or group in the log, in bytes.
@@ -21,6 +21,7 @@ const maxSettingsLen = 4096
 // ErrMalformed is wrapped by every error about bytes that are not a valid mutation or snapshot.
 var ErrMalformed = errors.New("malformed metadata")
 
+// be is the byte order of mutations and snapshots.
 var be = binary.BigEndian
 
 // AppendMutation appends the encoding of m. The Check functions ensure that names have at most 255 bytes.
@@ -106,9 +107,9 @@ func (m *TopicTrimmed) appendFields(dst []byte) []byte {
 	return dst
 }
 
-// DecodeMutation reads one mutation; nothing of it aliases b. The error wraps ErrMalformed.
+// DecodeMutation reads one mutation. The result shares no memory with b. The error wraps ErrMalformed.
 func DecodeMutation(b []byte) (Mutation, error) {
-	r := newReader(b)
+	r := newFieldReader(b)
 	if v := r.U8(); !r.Bad && v != Version {
 		return nil, fmt.Errorf("mutation has version %d, this broker reads version %d: upgrade it: %w", v, Version, ErrMalformed)
 	}
@@ -116,12 +117,12 @@ func DecodeMutation(b []byte) (Mutation, error) {
 	var m Mutation
 	switch t {
 	case TypeTopicCreated:
-		m = r.topicCreated()
+		m = r.readTopicCreated()
 	case TypeTopicDeleted:
 		m = &TopicDeleted{Topic: r.U16()}
 	case TypeGroupCreated:
-		x := &GroupCreated{Group: r.U16(), Topic: r.U16(), Policy: r.policy(), Name: r.name()}
-		x.Settings = r.groupSettings()
+		x := &GroupCreated{Group: r.U16(), Topic: r.U16(), Policy: r.readStartPolicy(), Name: r.readName()}
+		x.Settings = r.readGroupSettings()
 		m = x
 	case TypeGroupDeleted:
 		m = &GroupDeleted{Group: r.U16()}
@@ -131,7 +132,7 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = &MemberLeft{Group: r.U16(), Member: r.U64(), MembershipEpoch: r.U32()}
 	case TypeAssigned:
 		x := &Assigned{Group: r.U16(), MembershipEpoch: r.U32(), AssignmentEpoch: r.U32()}
-		x.Parts = make([]AssignedPart, r.count(assignedPartLen))
+		x.Parts = make([]AssignedPart, r.readCount(assignedPartLen))
 		for i := range x.Parts {
 			x.Parts[i] = AssignedPart{Partition: r.U16(), Member: r.U64(), OwnershipEpoch: r.U64()}
 		}
@@ -140,15 +141,15 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = &LeaderChanged{Node: r.U16()}
 	case TypeGroupChanged:
 		x := &GroupChanged{Group: r.U16()}
-		x.Settings = r.groupSettings()
+		x.Settings = r.readGroupSettings()
 		m = x
 	case TypeTopicChanged:
 		x := &TopicChanged{Topic: r.U16()}
-		x.Settings = r.topicSettings()
+		x.Settings = r.readTopicSettings()
 		m = x
 	case TypeTopicTrimmed:
 		x := &TopicTrimmed{Topic: r.U16()}
-		x.Parts = make([]TrimmedPart, r.count(trimmedPartLen))
+		x.Parts = make([]TrimmedPart, r.readCount(trimmedPartLen))
 		for i := range x.Parts {
 			x.Parts[i] = TrimmedPart{Partition: r.U16(), First: r.U64()}
 		}
@@ -156,47 +157,47 @@ func DecodeMutation(b []byte) (Mutation, error) {
 	case TypeTopicGrown:
 		m = &TopicGrown{Topic: r.U16(), Partitions: r.U16()}
 	case TypeKafkaHomeChanged:
-		m = r.kafkaHomeChanged()
+		m = r.readKafkaHomeChanged()
 	case TypeWriteFence:
-		m = r.writeFence()
+		m = r.readWriteFence()
 	case TypeFeatureLevel:
 		m = &FeatureLevel{Level: r.U16()}
 	case TypeTopicIDsReleased:
 		m = &TopicIDsReleased{Count: r.U16()}
 	case TypeRouteChanged:
-		m = r.routeChanged()
+		m = r.readRouteChanged()
 	case TypeDefinitionStamped:
-		m = r.definitionStamped()
+		m = r.readDefinitionStamped()
 	default:
 		if !r.Bad {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)
 		}
 	}
-	if err := r.finish(); err != nil {
+	if err := r.checkFullyRead(); err != nil {
 		return nil, fmt.Errorf("mutation (%v, %d bytes): %w", t, len(b), err)
 	}
 	return m, nil
 }
 
-// reader decodes the fields of a mutation or snapshot, and can say why it failed.
-type reader struct {
+// fieldReader decodes the fields of a mutation or snapshot, and can say why it failed.
+type fieldReader struct {
 	bytereader.Reader
-	invalid error // set if fail reported the first failure
+	validationErr error // the first failure, unless that was running out of bytes
 }
 
-func newReader(b []byte) reader { return reader{Reader: bytereader.Reader{Rest: b}} }
+func newFieldReader(b []byte) fieldReader { return fieldReader{Reader: bytereader.Reader{Rest: b}} }
 
-// failure returns the first failure, or nil.
-func (r *reader) failure() error {
-	if r.Bad && r.invalid == nil {
+// firstError returns the first failure, or nil.
+func (r *fieldReader) firstError() error {
+	if r.Bad && r.validationErr == nil {
 		return fmt.Errorf("%d bytes missing: %w", r.Missing, ErrMalformed)
 	}
-	return r.invalid
+	return r.validationErr
 }
 
-// count reads the number of elements that follow, each at least size bytes long: a count that the rest can't hold fails
-// before anything is allocated for it.
-func (r *reader) count(size int) int {
+// readCount reads the number of elements that follow, each of which has at least size bytes. It fails if the remaining
+// bytes cannot hold that many, so that a corrupt count causes no large allocation.
+func (r *fieldReader) readCount(size int) int {
 	n := r.U32()
 	if !r.Bad && uint64(n)*uint64(size) > uint64(len(r.Rest)) {
 		r.fail("%d elements announced, but only %d bytes left", n, len(r.Rest))
@@ -205,13 +206,13 @@ func (r *reader) count(size int) int {
 	return int(n)
 }
 
-func (r *reader) fail(format string, args ...any) {
+func (r *fieldReader) fail(format string, args ...any) {
 	if !r.Bad {
-		r.Bad, r.invalid = true, fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrMalformed)
+		r.Bad, r.validationErr = true, fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrMalformed)
 	}
 }
 
-func (r *reader) bytes(limit int) []byte {
+func (r *fieldReader) readBytes(limit int) []byte {
 	n := int(r.U16())
 	if n > limit {
 		r.fail("a field of %d bytes, at most %d are allowed", n, limit)
@@ -220,13 +221,13 @@ func (r *reader) bytes(limit int) []byte {
 	return r.Take(n)
 }
 
-func (r *reader) name() string { return string(r.bytes(maxNameLen)) }
+func (r *fieldReader) readName() string { return string(r.readBytes(maxNameLen)) }
 
-func (r *reader) topicCreated() *TopicCreated {
-	return &TopicCreated{Topic: r.U16(), Partitions: r.U16(), Name: r.name(), Settings: r.topicSettings()}
+func (r *fieldReader) readTopicCreated() *TopicCreated {
+	return &TopicCreated{Topic: r.U16(), Partitions: r.U16(), Name: r.readName(), Settings: r.readTopicSettings()}
 }
 
-func (r *reader) policy() protocol.StartPolicy {
+func (r *fieldReader) readStartPolicy() protocol.StartPolicy {
 	p := protocol.StartPolicy(r.U8())
 	if p > protocol.StartLatest {
 		r.fail("start policy %d", p)
@@ -234,8 +235,8 @@ func (r *reader) policy() protocol.StartPolicy {
 	return p
 }
 
-func (r *reader) topicSettings() TopicSettings {
-	b := r.bytes(maxSettingsLen)
+func (r *fieldReader) readTopicSettings() TopicSettings {
+	b := r.readBytes(maxSettingsLen)
 	if r.Bad {
 		return TopicSettings{}
 	}
@@ -251,8 +252,8 @@ func (r *reader) topicSettings() TopicSettings {
 	return s
 }
 
-func (r *reader) groupSettings() GroupSettings {
-	b := r.bytes(maxSettingsLen)
+func (r *fieldReader) readGroupSettings() GroupSettings {
+	b := r.readBytes(maxSettingsLen)
 	if r.Bad {
 		return GroupSettings{}
 	}
@@ -265,9 +266,9 @@ func (r *reader) groupSettings() GroupSettings {
 	return s
 }
 
-func (r *reader) finish() error {
+func (r *fieldReader) checkFullyRead() error {
 	if !r.Bad && len(r.Rest) > 0 {
 		r.fail("%d bytes too many", len(r.Rest))
 	}
-	return r.failure()
+	return r.firstError()
 }

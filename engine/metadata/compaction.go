@@ -12,22 +12,25 @@ import (
 // Compaction says whether a topic keeps only the newest message of each key.
 type Compaction uint8
 
-// A topic that was compacted once keeps its gaps, and the rules that go with them.
+// The states of compaction. CompactionStopped differs from NeverCompacted because a topic that was ever compacted may
+// still have gaps in its sequences.
 const (
 	NeverCompacted Compaction = iota
 	Compacting
 	CompactionStopped
 )
 
-// The Kafka configs that pace compaction. They are stored under these names, which feature level 2 can read.
+// The Kafka configs that control the timing of compaction. The times are always stored under these names, because
+// brokers of feature level 2 can read them.
 const (
 	ConfigMinCompactionLag = "min.compaction.lag.ms"
 	ConfigMaxCompactionLag = "max.compaction.lag.ms"
 	ConfigDeleteRetention  = "delete.retention.ms"
 )
 
-// compactionKeys maps the native names of the compaction times to those configs. Requests may use either name.
-var compactionKeys = map[string]string{
+// compactionConfigByKey maps the native JSON key of each compaction time to its Kafka config. Requests may use either
+// name.
+var compactionConfigByKey = map[string]string{
 	"compact_min_lag_ms":   ConfigMinCompactionLag,
 	"compact_max_lag_ms":   ConfigMaxCompactionLag,
 	"compact_tombstone_ms": ConfigDeleteRetention,
@@ -38,7 +41,8 @@ const MaxCompactionLagMs = 24 * 3600 * 1000
 
 // CompactionTimes are a topic's effective settings, in milliseconds.
 type CompactionTimes struct {
-	// A message is not compacted before MinLagMs. After MaxLagMs it causes a pass.
+	// A message is not compacted until it is MinLagMs old. An uncompacted message that is older than MaxLagMs triggers
+	// a compaction pass.
 	MinLagMs, MaxLagMs uint64
 	// TombstoneMs is how long a tombstone outlives the older messages of its key.
 	TombstoneMs uint64
@@ -47,7 +51,7 @@ type CompactionTimes struct {
 // Compacted reports whether the topic may have been compacted.
 func (s TopicSettings) Compacted() bool { return s.Compaction != NeverCompacted }
 
-// CompactionTimes returns the settings that pace compaction.
+// CompactionTimes returns the topic's compaction times, with defaults for those that are not set.
 func (s TopicSettings) CompactionTimes() CompactionTimes {
 	get := func(config string, unset uint64) uint64 {
 		if n, err := strconv.ParseUint(s.Kafka.Get(config), 10, 63); err == nil {
@@ -62,7 +66,8 @@ func (s TopicSettings) CompactionTimes() CompactionTimes {
 	}
 }
 
-// After returns the settings that result when s is requested for a topic whose previous settings are in was.
+// After returns the settings to store when s is requested for a topic whose previous settings are in was. It makes sure
+// that a topic which was ever compacted stays marked as such.
 func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	switch {
 	case s.Compaction == Compacting:
@@ -76,17 +81,19 @@ func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	if !named || !s.Compacted() || policy != was.Kafka.Get(ConfigCleanupPolicy) {
 		return s
 	}
-	// A stored policy that the request leaves alone follows the setting.
-	configs[ConfigCleanupPolicy] = s.effectivePolicy(was.Retention.Limited() && s.Retention.Limited())
-	if kafka, err := NewKafkaConfigs(configs); err == nil { // if it is too long, ReportedKafkaConfigs corrects it
+	// The request leaves the stored cleanup.policy unchanged, so update that policy to agree with s.Compaction.
+	configs[ConfigCleanupPolicy] = s.effectiveCleanupPolicy(was.Retention.Limited() && s.Retention.Limited())
+	// If the configs would become too long, the old policy stays stored, and ReportedKafkaConfigs corrects it.
+	if kafka, err := NewKafkaConfigs(configs); err == nil {
 		s.Kafka = kafka
 	}
 	return s
 }
 
-// effectivePolicy returns the cleanup.policy that describes a topic that is or was compacted. If limited, the topic has
-// retention limits that must stay as they are, in force or dormant.
-func (s TopicSettings) effectivePolicy(limited bool) string {
+// effectiveCleanupPolicy returns the cleanup.policy that agrees with s.Compaction, for a topic that is or was
+// compacted. If limited is set, the topic has retention limits, and the result neither activates them nor makes them
+// dormant.
+func (s TopicSettings) effectiveCleanupPolicy(limited bool) string {
 	policy := s.Kafka.Get(ConfigCleanupPolicy)
 	switch compacting := s.Compaction == Compacting; {
 	case compacting == s.PolicyCompacts():
@@ -101,22 +108,25 @@ func (s TopicSettings) effectivePolicy(limited bool) string {
 	return "delete"
 }
 
-// PolicyCompacts reports whether the stored cleanup.policy asks for compaction. That has no effect by itself.
+// PolicyCompacts reports whether the stored cleanup.policy includes "compact". The policy alone does not start
+// compaction; only TopicSettings.Compaction does.
 func (s TopicSettings) PolicyCompacts() bool {
 	return strings.Contains(s.Kafka.Get(ConfigCleanupPolicy), "compact")
 }
 
-// ReportedKafkaConfigs is AllKafkaConfigs with a cleanup.policy that follows the native setting.
+// ReportedKafkaConfigs returns the configs to show to Kafka clients. It is AllKafkaConfigs, except that for a topic
+// that is or was compacted, cleanup.policy is corrected to agree with TopicSettings.Compaction.
 func (s TopicSettings) ReportedKafkaConfigs() map[string]string {
 	configs := s.AllKafkaConfigs()
 	if s.Compacted() && s.PolicyCompacts() != (s.Compaction == Compacting) {
-		configs[ConfigCleanupPolicy] = s.effectivePolicy(s.Retention.Limited())
+		configs[ConfigCleanupPolicy] = s.effectiveCleanupPolicy(s.Retention.Limited())
 	}
 	return configs
 }
 
-// FollowPolicy starts or stops compaction if a Kafka client has changed the cleanup.policy of was. A policy that was
-// stored before there was compaction thus removes nothing when another config changes.
+// FollowPolicy returns s with compaction started or stopped according to its cleanup.policy, if a Kafka client has
+// changed that policy from the one in was. An unchanged policy has no effect. A "compact" that was stored before the
+// broker supported compaction therefore removes nothing when some other config changes.
 func (s TopicSettings) FollowPolicy(was TopicSettings) TopicSettings {
 	if s.Kafka.Get(ConfigCleanupPolicy) == was.ReportedKafkaConfigs()[ConfigCleanupPolicy] {
 		return s
@@ -136,8 +146,8 @@ type compactionJSON struct {
 	TombstoneMs *int64 `json:"compact_tombstone_ms,omitempty"`
 }
 
-// moveCompactionTimes moves the times that are given under their native names to the Kafka configs.
-func (j *topicSettingsJSON) moveCompactionTimes() {
+// moveCompactionTimesToKafka moves the times that are given under their native names to the Kafka configs.
+func (j *topicSettingsJSON) moveCompactionTimesToKafka() {
 	for config, ms := range map[string]*int64{
 		ConfigMinCompactionLag: j.MinLagMs, ConfigMaxCompactionLag: j.MaxLagMs, ConfigDeleteRetention: j.TombstoneMs,
 	} {
@@ -161,17 +171,18 @@ func (j *compactionJSON) compaction() Compaction {
 	return CompactionStopped
 }
 
-func (c Compaction) json() (j compactionJSON) {
+func (c Compaction) toJSON() (j compactionJSON) {
 	if c != NeverCompacted {
 		j.Compact = new(c == Compacting)
 	}
 	return j
 }
 
-// withCompactionTimes returns s with some compaction times copied from source: those whose native keys are in named.
+// withCompactionTimes returns s with some compaction times replaced by those of source. It replaces the times whose
+// native JSON keys are in named.
 func (s TopicSettings) withCompactionTimes(source TopicSettings, named Patch) TopicSettings {
 	configs := s.Kafka.Map()
-	for key, config := range compactionKeys {
+	for key, config := range compactionConfigByKey {
 		if named[key] == nil {
 			continue
 		}

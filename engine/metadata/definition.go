@@ -11,18 +11,21 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Stamp identifies the version of a spread topic's definition that a share has applied; see package definition. It is
-// zero for a plain topic and for an independent share.
+// Stamp identifies the version of a spread topic's definition (its settings and consumer groups) that a placement has
+// applied. One placement is the "authority", which accepts changes, and the others are followers, which copy them; see
+// package definition. The Stamp is zero for a plain topic, and for a placement that has neither role.
 type Stamp struct {
 	Version uint64
-	// Authority is the cluster id that this share had when it became the authority, and zero on a follower.
+	// Authority is the cluster id that this replica group had when the placement became the authority. It is zero on a
+	// follower.
 	Authority [16]byte
 }
 
-// Follows reports whether the share was last stamped as a follower.
+// Follows reports whether the stamp marks its placement as a follower of the definition's authority.
 func (s Stamp) Follows() bool { return s.Version != 0 && s.Authority == [16]byte{} }
 
-// Role returns the role of a share in the replica group with the given cluster id.
+// Role returns the role of a placement with this stamp, in the replica group with the given cluster id. An authority
+// that was restored from a backup has a new cluster id, so it counts as a follower.
 func (s Stamp) Role(cluster [16]byte) definition.Role {
 	switch {
 	case s.Version == 0:
@@ -33,7 +36,8 @@ func (s Stamp) Role(cluster [16]byte) definition.Role {
 	return definition.Authority
 }
 
-// DefinitionStamped gives a share a stamp, and some of its groups their ids in the definition.
+// DefinitionStamped is the mutation that sets the Stamp of a placement. It also sets Group.DefinedID for the listed
+// groups.
 type DefinitionStamped struct {
 	Topic  uint16
 	Stamp  Stamp
@@ -47,8 +51,8 @@ type StampedGroup struct {
 }
 
 const (
-	stampedGroupLen = 2 + 8
-	stampedMinLen   = 2 + 8 + 16 + 4
+	stampedGroupLen         = 2 + 8
+	definitionStampedMinLen = 2 + 8 + 16 + 4
 )
 
 // Type returns TypeDefinitionStamped.
@@ -63,9 +67,9 @@ func (m *DefinitionStamped) appendFields(dst []byte) []byte {
 	return dst
 }
 
-func (r *reader) definitionStamped() *DefinitionStamped {
-	m := &DefinitionStamped{Topic: r.U16(), Stamp: Stamp{Version: r.U64(), Authority: r.routeOwner()}}
-	for range r.count(stampedGroupLen) {
+func (r *fieldReader) readDefinitionStamped() *DefinitionStamped {
+	m := &DefinitionStamped{Topic: r.U16(), Stamp: Stamp{Version: r.U64(), Authority: r.readClusterID()}}
+	for range r.readCount(stampedGroupLen) {
 		m.Groups = append(m.Groups, StampedGroup{Group: r.U16(), DefinedID: r.U64()})
 	}
 	return m
@@ -74,7 +78,7 @@ func (r *reader) definitionStamped() *DefinitionStamped {
 func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	t := s.topics[m.Topic]
 	switch {
-	case feature.Level(s.level) < feature.SpreadDefinitions.Level:
+	case feature.Level(s.finalizedLevel) < feature.SpreadDefinitions.Level:
 		return invalidMutation("a definition at feature level %d", s.FeatureLevel())
 	case t == nil || s.routes.table.Find(t.Name) == nil:
 		return invalidMutation("topic %d is not a share", m.Topic)
@@ -89,17 +93,18 @@ func (s *State) applyDefinitionStamped(m *DefinitionStamped) error {
 	for _, x := range m.Groups {
 		s.groups[x.Group].DefinedID = x.DefinedID
 	}
-	t.Stamp, t.lastRedefined, t.digest = m.Stamp, s.lastID+1, ""
+	t.Stamp, t.lastRedefinedMutationID, t.cachedDigest = m.Stamp, s.lastMutationID+1, ""
 	return nil
 }
 
-// markRedefined records that the current mutation changes a share's settings or groups. On the authority it increments
-// the definition's version and returns it. Otherwise it returns 0.
-func (s *State) markRedefined(t *Topic) uint64 {
+// markDefinitionChanged records that the mutation being applied changes a placement's settings or groups. If the
+// placement is the authority, it increments the definition's version and returns the new version. Otherwise it returns
+// 0. It does nothing for a plain topic.
+func (s *State) markDefinitionChanged(t *Topic) uint64 {
 	if s.routes.table.Find(t.Name) == nil {
 		return 0
 	}
-	t.lastRedefined, t.digest = s.lastID+1, ""
+	t.lastRedefinedMutationID, t.cachedDigest = s.lastMutationID+1, ""
 	if t.Stamp.Authority == [16]byte{} {
 		return 0
 	}
@@ -107,21 +112,23 @@ func (s *State) markRedefined(t *Topic) uint64 {
 	return t.Stamp.Version
 }
 
-// LastRedefined returns the id of the mutation that last changed a share's settings, groups or stamp. It is 0 if that
-// was before the snapshot that the State began with.
-func (t *Topic) LastRedefined() uint64 { return t.lastRedefined }
+// LastRedefined returns the id of the mutation that last changed a placement's settings, groups or stamp. It is 0 if
+// there has been no such mutation since the snapshot from which the State was loaded.
+func (t *Topic) LastRedefined() uint64 { return t.lastRedefinedMutationID }
 
 // Groups returns the topic's groups in the order of their ids.
 func (t *Topic) Groups() []*Group { return t.groups.all() }
 
-// Reserves reports whether g, a group of t, is not in the definition. Such a group only holds a start position until
-// the authority has created it, and delivers nothing.
+// Reserves reports whether g, a group of t, is only a reservation: it exists on this placement but is not in the spread
+// topic's definition yet. Such a group delivers nothing. It only holds a start position until the authority has created
+// the group.
 func (t *Topic) Reserves(g *Group) bool { return t.Stamp.Version != 0 && g.DefinedID == 0 }
 
-// Definition returns a part of a share's definition. group is the name for the scopes of one group.
+// Definition returns the part of a placement's definition that scope selects. If the scope covers a single group, group
+// is that group's name.
 func (s *State) Definition(t *Topic, scope protocol.DefinitionScope, group string) definition.Definition {
 	d := definition.Definition{Version: t.Stamp.Version}
-	if coversSettings(scope) {
+	if scopeCoversSettings(scope) {
 		d.Settings = t.Settings.AppendJSON(nil)
 	}
 	for _, g := range s.groupsInScope(t, scope, group) {
@@ -136,11 +143,11 @@ func (s *State) Definition(t *Topic, scope protocol.DefinitionScope, group strin
 	return d
 }
 
-func coversSettings(scope protocol.DefinitionScope) bool {
+func scopeCoversSettings(scope protocol.DefinitionScope) bool {
 	return scope == protocol.DefinitionWhole || scope == protocol.DefinitionSettings
 }
 
-func coversOneGroup(scope protocol.DefinitionScope) bool {
+func scopeCoversOneGroup(scope protocol.DefinitionScope) bool {
 	return scope == protocol.DefinitionGroup || scope == protocol.DefinitionNewGroup
 }
 
@@ -148,32 +155,32 @@ func (s *State) groupsInScope(t *Topic, scope protocol.DefinitionScope, group st
 	if scope == protocol.DefinitionWhole {
 		return t.Groups()
 	}
-	if g := s.GroupByName(group, t.ID); g != nil && coversOneGroup(scope) {
+	if g := s.GroupByName(group, t.ID); g != nil && scopeCoversOneGroup(scope) {
 		return []*Group{g}
 	}
 	return nil
 }
 
-// Digest returns a hash of a share's settings and groups. Where the groups started is not part of it.
+// Digest returns a hash of a placement's settings and groups. The hash does not cover the groups' start policies.
 func (s *State) Digest(t *Topic) string {
-	if t.digest == "" {
+	if t.cachedDigest == "" {
 		d := s.Definition(t, protocol.DefinitionWhole, "")
 		b := appendString(nil, []byte(d.Settings))
 		for _, g := range d.Groups {
 			b = appendString(be.AppendUint64(appendString(b, g.Name), g.ID), []byte(g.Settings))
 		}
 		sum := sha256.Sum256(b)
-		t.digest = hex.EncodeToString(sum[:12])
+		t.cachedDigest = hex.EncodeToString(sum[:12])
 	}
-	return t.digest
+	return t.cachedDigest
 }
 
-// encodeStamps encodes the stamps for a snapshot. It is empty if no share has one.
+// encodeStamps encodes the stamps of all placements for a snapshot. The result is empty if no placement has a stamp.
 func (s *State) encodeStamps() []byte {
 	var b []byte
 	n := uint32(0)
 	for _, r := range s.routes.table {
-		t := s.topicNames[r.Topic]
+		t := s.topicsByName[r.Topic]
 		if t == nil || t.Stamp.Version == 0 {
 			continue
 		}
@@ -192,10 +199,10 @@ func (s *State) encodeStamps() []byte {
 }
 
 // readStamps is the reverse of encodeStamps.
-func (s *State) readStamps(r *reader) {
+func (s *State) readStamps(r *fieldReader) {
 	start := r.Rest
-	for range r.count(stampedMinLen) {
-		m := r.definitionStamped()
+	for range r.readCount(definitionStampedMinLen) {
+		m := r.readDefinitionStamped()
 		if r.Bad {
 			return
 		}
@@ -203,7 +210,7 @@ func (s *State) readStamps(r *reader) {
 			r.fail("%v", err)
 			return
 		}
-		s.topics[m.Topic].lastRedefined = 0
+		s.topics[m.Topic].lastRedefinedMutationID = 0
 	}
 	if !r.Bad && !slices.Equal(s.encodeStamps(), start[:len(start)-len(r.Rest)]) {
 		r.fail("the stamps of the shares are not in their canonical form")

@@ -31,7 +31,7 @@ func TestDefinitionStamped_KeepsItsEncodingAndNeedsLevel3(t *testing.T) {
 		apply(&GroupCreated{Group: 1, Topic: 1, Name: "g"})); err != nil {
 		t.Fatal(err)
 	}
-	if err := apply(stamp); !errors.Is(err, ErrInvalid) || s.AppendSnapshot(nil)[0] != routesVersion {
+	if err := apply(stamp); !errors.Is(err, ErrInvalid) || s.AppendSnapshot(nil)[0] != routesSnapshotVersion {
 		t.Errorf("at level 2: %v, snapshot version %d", err, s.AppendSnapshot(nil)[0])
 	}
 	if err := errors.Join(apply(&FeatureLevel{Level: 3}), apply(stamp)); err != nil {

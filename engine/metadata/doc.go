@@ -2,10 +2,10 @@
 //
 // This package is part of the broker and is not meant for applications, which use package client.
 //
-// It is pure: no I/O, no clock, no goroutine, no lock, no randomness. The one writer (the leader) checks a change
-// against the State (CheckCreateTopic and friends), proposes it as a Mutation, and applies it when the log has
-// committed it; every replica and every recovery applies the same mutations in the same order and arrives at the same
-// State, byte for byte in its snapshot.
+// The package is pure: it has no I/O, clock, goroutine, lock or randomness. Only the leader writes to the log. It
+// checks a change against the State (with CheckCreateTopic and the other Check methods), proposes it as a Mutation, and
+// applies it once the log has committed it. Every replica and every recovery applies the same mutations in the same
+// order. They all arrive at the same State, and their snapshots are identical byte for byte.
 //
 // # Mutation, version 1
 //
@@ -29,6 +29,8 @@
 //	13 topic ids released  count u16
 //	14 route changed   local share u8 (its index + 1; 0: none), route str (protocol.TopicRoute.Append), owner 16 bytes,
 //	                   then a u8 that is 0, or the type and fields of the mutation that creates or deletes the share
+//	15 definition stamped  topic u16, version u64, authority 16 bytes, count u32, count x (group u16, defined id u64)
+//	16 write fence     on u8 (0 or 1)
 //	17 topic grown     topic u16, partitions u16
 //	18 Kafka home changed  length u32, a kafkahome.State as canonical JSON
 //

@@ -18,7 +18,7 @@ func (m *WriteFence) appendFields(dst []byte) []byte {
 	return append(dst, 0)
 }
 
-func (r *reader) writeFence() *WriteFence {
+func (r *fieldReader) readWriteFence() *WriteFence {
 	on := r.U8()
 	if on > 1 {
 		r.fail("write fence state %d", on)
@@ -27,29 +27,30 @@ func (r *reader) writeFence() *WriteFence {
 }
 
 // Fenced reports whether writes are fenced.
-func (s *State) Fenced() bool { return s.fenced }
+func (s *State) Fenced() bool { return s.writesFenced }
 
 func (s *State) applyWriteFence(m *WriteFence) error {
 	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
 		return invalidMutation("write fence at feature level %d", s.FeatureLevel())
 	}
-	s.fenced = m.On
+	s.writesFenced = m.On
 	return nil
 }
 
 // AppendUnfencedSnapshot is AppendSnapshot for a backup, which must accept writes once it is restored.
 func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
-	fenced := s.fenced
-	s.fenced = false
+	fenced := s.writesFenced
+	s.writesFenced = false
 	dst = s.AppendSnapshot(dst)
-	s.fenced = fenced
+	s.writesFenced = fenced
 	return dst
 }
 
-// levelField returns the feature level field of a snapshot.
-func (s *State) levelField() uint16 {
-	field := s.level
-	if s.fenced {
+// encodeLevelField returns the feature level field of a snapshot. Besides the level, the field carries fencedBit and
+// originBit.
+func (s *State) encodeLevelField() uint16 {
+	field := s.finalizedLevel
+	if s.writesFenced {
 		field |= fencedBit
 	}
 	if s.hasOrigin() {
@@ -58,9 +59,9 @@ func (s *State) levelField() uint16 {
 	return field
 }
 
-// readLevelField is the reverse of levelField. It reports whether the snapshot has an origin.
-func (s *State) readLevelField(r *reader) bool {
+// readLevelField is the reverse of encodeLevelField. It reports whether the snapshot has an origin.
+func (s *State) readLevelField(r *fieldReader) bool {
 	field := r.U16()
-	s.level, s.fenced = field&^(fencedBit|originBit), field&fencedBit != 0
+	s.finalizedLevel, s.writesFenced = field&^(fencedBit|originBit), field&fencedBit != 0
 	return field&originBit != 0
 }

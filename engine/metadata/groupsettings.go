@@ -17,7 +17,8 @@ import (
 type Strategy uint8
 
 const (
-	// StrategySticky moves as few partitions as a balance within one allows. It is the default.
+	// StrategySticky moves as few partitions as possible while keeping the members' partition counts within one of each
+	// other. It is the default.
 	StrategySticky Strategy = iota
 	// StrategyAveragely gives each member a run of neighbouring partitions.
 	StrategyAveragely
@@ -42,7 +43,7 @@ const (
 	RetryExponential Retry = iota
 	// RetryRocketMQ is RocketMQ's table of 16 delays between 10 s and 2 h.
 	RetryRocketMQ
-	// RetryList is a list of the group's own; the last delay repeats.
+	// RetryList uses the delays in GroupSettings.Delays. The last delay repeats.
 	RetryList
 )
 
@@ -57,7 +58,7 @@ func (r Retry) String() string {
 
 // Bounds of group settings.
 const (
-	// MaxRetryDelays is the most delays in a list.
+	// MaxRetryDelays is the largest number of delays in GroupSettings.Delays.
 	MaxRetryDelays = 64
 	// MinRetryDelay and MaxRetryDelay bound each delay in a list. MaxOrderedDelay is the upper bound in an ordered
 	// group, where a retry blocks its partition.
@@ -70,28 +71,29 @@ const (
 	// MinHandover and MaxHandover bound how long a rebalance waits for running handlers.
 	MinHandover = time.Second
 	MaxHandover = 12 * time.Hour
-	// MinIdleExpiry and MaxIdleExpiry bound how long a group that expires may be without members.
+	// MinIdleExpiry and MaxIdleExpiry bound GroupSettings.IdleExpiry, the time without members after which a group is
+	// deleted.
 	MinIdleExpiry = time.Second
 	MaxIdleExpiry = 10 * 365 * 24 * time.Hour
 	// MinMaxAge and MaxMaxAge bound a group's maximum message age.
 	MinMaxAge = time.Second
 	MaxMaxAge = 10 * 365 * 24 * time.Hour
-	// MaxInFlightLimit and MaxRateLimit bound the limits of a work queue. The latter is per minute.
+	// MaxInFlightLimit and MaxRateLimit are the largest values of a work queue's MaxInFlight and MaxRatePerMinute.
 	MaxInFlightLimit = math.MaxUint16
 	MaxRateLimit     = 6_000_000
 )
 
-// rocketMQDelays are those of RocketMQ's concurrent consumption.
+// rocketMQDelays are the retry delays that RocketMQ uses for consumers that are not ordered.
 var rocketMQDelays = []time.Duration{
 	10 * time.Second, 30 * time.Second, time.Minute, 2 * time.Minute, 3 * time.Minute, 4 * time.Minute, 5 * time.Minute,
 	6 * time.Minute, 7 * time.Minute, 8 * time.Minute, 9 * time.Minute, 10 * time.Minute, 20 * time.Minute, 30 * time.Minute,
 	time.Hour, 2 * time.Hour,
 }
 
-// GroupSettings are a group's own settings. The zero value stands for the defaults. As JSON, in SUB and DECLARE, they
-// have the keys in parentheses.
+// GroupSettings are the settings of one consumer group. The zero value stands for the defaults. SUB and DECLARE carry
+// the settings as JSON, and each field's comment gives its JSON key in parentheses.
 type GroupSettings struct {
-	// Strategy ("strategy": "sticky", "averagely" or "circle").
+	// Strategy says how partitions are assigned to members ("strategy": "sticky", "averagely" or "circle").
 	Strategy Strategy
 	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true).
 	// It can't be changed later, and excludes the settings for retries and assignment.
@@ -99,35 +101,41 @@ type GroupSettings struct {
 	// Ordered holds a partition's next message back until the one before is done ("ordered": true). In a shared
 	// group it orders only the messages of each key, and cannot be changed later.
 	Ordered bool
-	// MaxAttempts is how many counted attempts a message gets; 0: see Attempts ("max_attempts": 1 to 65535).
+	// MaxAttempts is how many attempts a message gets ("max_attempts": 1 to 65535). If it is 0, Attempts chooses the
+	// default.
 	MaxAttempts uint16
-	// Lease is how long a delivery may stay unacknowledged; 0: the broker's delivery_lease_ms ("lease_ms").
+	// Lease is how long a delivery may stay unacknowledged ("lease_ms"). If it is 0, the broker's delivery_lease_ms
+	// applies.
 	Lease time.Duration
-	// Retry and, with RetryList only, Delays ("retry": "exponential", "rocketmq" or a list of milliseconds).
+	// Retry selects the delays between attempts ("retry": "exponential", "rocketmq" or a list of milliseconds). Delays
+	// holds that list, and is used only with RetryList.
 	Retry  Retry
 	Delays []time.Duration
-	// Handover is how long a rebalance waits for running handlers; 0: only the time to confirm a REVOKE
-	// ("handover_ms").
+	// Handover is how long a rebalance waits for the old owner's running handlers ("handover_ms"). If it is 0, the
+	// owner gets only the standard time to confirm a REVOKE.
 	Handover time.Duration
-	// IdleExpiry is how long the group may be without members before it is deleted; 0: forever ("idle_expiry_ms").
+	// IdleExpiry is how long the group may be without members before it is deleted ("idle_expiry_ms"). If it is 0, the
+	// group never expires.
 	IdleExpiry time.Duration
 	// Shared lets every member lease single messages from any partition ("shared": true). It cannot be changed later.
 	Shared bool
-	// MaxMembers limits the members; 0: the default for the kind of group ("max_members").
+	// MaxMembers limits the number of members ("max_members"). If it is 0, the default for the kind of group applies.
 	MaxMembers uint16
-	// Tags are sorted and distinct. If there are any, messages without one of them are skipped ("tags").
+	// Tags is the group's tag filter, sorted and without duplicates ("tags"). Unless it is empty, the group skips
+	// messages that have none of these tags.
 	Tags []string
 	// Paused stops new deliveries ("paused": true).
 	Paused bool
 	// MaxAge skips messages that were stored, or became due, longer ago than this; 0: no limit ("max_age_ms").
 	MaxAge time.Duration
-	// MaxInFlight limits the messages that the members of a work queue have together; 0: no limit ("max_in_flight").
+	// MaxInFlight limits the unacknowledged deliveries of all members of a work queue together ("max_in_flight"). 0
+	// means no limit.
 	MaxInFlight uint16
 	// MaxRatePerMinute limits a work queue's deliveries, including retries; 0: no limit ("max_rate_per_minute").
 	MaxRatePerMinute uint32
 }
 
-// ErrLimitedShare refuses limits for a work queue on a spread topic.
+// ErrLimitedShare is the error for setting MaxInFlight or MaxRatePerMinute on a work queue of a spread topic.
 var ErrLimitedShare = fmt.Errorf("a work queue on a topic that is spread over replica groups cannot have limits: "+
 	"omit max_in_flight and max_rate_per_minute: %w", protocol.CodeGroupExistsMismatch)
 
@@ -140,7 +148,8 @@ func (s *GroupSettings) ByKey() bool { return s.Ordered && s.Shared }
 // ByPartition reports whether a failing message blocks its whole partition.
 func (s *GroupSettings) ByPartition() bool { return s.Ordered && !s.Shared }
 
-// Attempts returns how many attempts a message gets, 0 for no maximum. broker is the broker's delivery_max_attempts.
+// Attempts returns how many attempts a message gets, or 0 if there is no maximum. The argument is the broker's setting
+// delivery_max_attempts, which is the default for most groups.
 func (s *GroupSettings) Attempts(broker int) int {
 	switch {
 	case s.Broadcast:
@@ -197,7 +206,7 @@ type groupSettingsJSON struct {
 	Tags         []string        `json:"tags"`
 }
 
-var groupKeys = []string{
+var groupSettingKeys = []string{
 	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_age_ms", "max_attempts", "max_in_flight",
 	"max_members", "max_rate_per_minute", "ordered", "paused", "retry", "shared", "strategy", "tags",
 }
@@ -208,7 +217,7 @@ var groupKeys = []string{
 func ParseGroupSettings(b []byte) (GroupSettings, error) {
 	var s GroupSettings
 	var j groupSettingsJSON
-	err := parseObject(b, &j, groupKeys...)
+	err := parseObject(b, &j, groupSettingKeys...)
 	if err == nil {
 		err = s.fillFromJSON(&j)
 	}
@@ -270,11 +279,11 @@ func (s *GroupSettings) fillFromJSON(j *groupSettingsJSON) error {
 }
 
 func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
-	if !isWholeUpTo(j.MaxInFlight, MaxInFlightLimit) {
+	if !isWholeNumberUpTo(j.MaxInFlight, MaxInFlightLimit) {
 		return fmt.Errorf("max_in_flight is %.15g: use 1 to %d without a fraction, or 0 for no limit",
 			j.MaxInFlight, MaxInFlightLimit)
 	}
-	if !isWholeUpTo(j.MaxRate, MaxRateLimit) {
+	if !isWholeNumberUpTo(j.MaxRate, MaxRateLimit) {
 		return fmt.Errorf("max_rate_per_minute is %.15g: use 1 to %d without a fraction, or 0 for no limit",
 			j.MaxRate, MaxRateLimit)
 	}
@@ -282,7 +291,7 @@ func (s *GroupSettings) fillLimits(j *groupSettingsJSON) error {
 	return nil
 }
 
-func isWholeUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
+func isWholeNumberUpTo(n, limit float64) bool { return 0 <= n && n <= limit && n == math.Trunc(n) }
 
 // optionalDuration converts a setting that is either 0 or between lo and hi.
 func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {

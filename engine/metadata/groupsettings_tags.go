@@ -35,8 +35,9 @@ func normalizeTags(tags []string) ([]string, error) {
 	return tags, nil
 }
 
-// CheckNewTags refuses the subscription expressions of RocketMQ, which as tags would match nothing and skip every
-// message. A tag that is among the group's stored ones stays allowed. The error wraps protocol.CodeGroupExistsMismatch.
+// CheckNewTags refuses tags that look like RocketMQ subscription expressions ("*" or "a||b"). Tags are matched exactly,
+// so the group would skip every message. A tag that the group already has, in stored, stays allowed. The error wraps
+// protocol.CodeGroupExistsMismatch.
 func CheckNewTags(tags, stored []string) error {
 	for _, tag := range tags {
 		var advice string
@@ -60,7 +61,8 @@ func CheckNewTags(tags, stored []string) error {
 // invalid UTF-8 into it, and the filter would then skip the messages that it was meant to match.
 func invalidTagRune(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
 
-// appendTags writes the JSON list itself, because the stored form must not depend on the Go version.
+// appendTags appends tags as a JSON list. It does not use encoding/json, because the stored form must not depend on the
+// Go version.
 func appendTags(dst []byte, tags []string) []byte {
 	for i, tag := range tags {
 		dst = append(dst, "[,"[min(i, 1)], '"')

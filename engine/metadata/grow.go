@@ -44,8 +44,8 @@ func (s *State) CheckGrowth(t *Topic, partitions uint16, pendingPartitions, pend
 		return refuse("it has %d, and partitions cannot be removed", t.Partitions)
 	case partitions > MaxPartitionsPerTopic:
 		return refuse("the limit is %d", MaxPartitionsPerTopic)
-	case s.partitions+pendingPartitions+added > MaxPartitions:
-		return refuse("the broker has %d and holds at most %d", s.partitions+pendingPartitions, MaxPartitions)
+	case s.partitionCount+pendingPartitions+added > MaxPartitions:
+		return refuse("the broker has %d and holds at most %d", s.partitionCount+pendingPartitions, MaxPartitions)
 	case s.CheckCursors(sets*added, pendingCursors) != nil:
 		return refuse("all groups together may read %d partitions; delete groups", MaxAssignments)
 	}
@@ -66,7 +66,7 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 		return err
 	}
 	added := m.Partitions - t.Partitions
-	t.Partitions, t.Added, s.partitions = m.Partitions, t.Added+added, s.partitions+int(added)
+	t.Partitions, t.Added, s.partitionCount = m.Partitions, t.Added+added, s.partitionCount+int(added)
 	if t.firstSequences != nil {
 		t.firstSequences = append(t.firstSequences, make([]uint64, added)...)
 	}
@@ -81,19 +81,20 @@ func (s *State) applyTopicGrown(m *TopicGrown) error {
 	return nil
 }
 
-// A snapshot in which a topic has grown wraps one of an earlier version:
+// If any topic has gained partitions, the snapshot has version 6. That is a prefix, followed by a complete snapshot of
+// an earlier version:
 //
 //	u8 version (6) | count u32, each: topic u16, group u16, member u64, added u16 | snapshot
 //
-// An entry is the Added of a topic (group and member are 0), of a group (member is 0) or of a member. Zeros are left
-// out. Entries ascend by their first three fields.
+// Each entry holds the Added field of a topic (group and member are 0), of a group (member is 0) or of a member. An
+// Added of 0 gets no entry. The entries are sorted by their first three fields.
 const (
-	grownVersion   = 6
-	growthEntryLen = 2 + 2 + 8 + 2
+	grownSnapshotVersion = 6
+	growthEntryLen       = 2 + 2 + 8 + 2
 )
 
-// appendGrowth appends the snapshot prefix of grownVersion, or nothing if no topic has grown.
-func (s *State) appendGrowth(dst []byte) []byte {
+// appendGrowthPrefix appends the snapshot prefix of grownSnapshotVersion, or nothing if no topic has grown.
+func (s *State) appendGrowthPrefix(dst []byte) []byte {
 	var list []byte
 	add := func(topic, group uint16, member uint64, added uint16) {
 		if added > 0 {
@@ -115,35 +116,36 @@ func (s *State) appendGrowth(dst []byte) []byte {
 	if list == nil {
 		return dst
 	}
-	return append(be.AppendUint32(append(dst, grownVersion), uint32(len(list)/growthEntryLen)), list...)
+	return append(be.AppendUint32(append(dst, grownSnapshotVersion), uint32(len(list)/growthEntryLen)), list...)
 }
 
-// decodeGrown is DecodeSnapshot for grownVersion.
-func decodeGrown(b []byte) (*State, error) {
-	r := newReader(b[1:])
-	list := newReader(r.Take(r.count(growthEntryLen) * growthEntryLen))
-	if len(r.Rest) == 0 || r.Rest[0] >= grownVersion {
+// decodeGrownSnapshot is DecodeSnapshot for grownSnapshotVersion.
+func decodeGrownSnapshot(b []byte) (*State, error) {
+	r := newFieldReader(b[1:])
+	list := newFieldReader(r.Take(r.readCount(growthEntryLen) * growthEntryLen))
+	if len(r.Rest) == 0 || r.Rest[0] >= grownSnapshotVersion {
 		r.fail("no snapshot follows the added partitions")
 	}
 	if r.Bad {
-		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.failure())
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.firstError())
 	}
 	s, err := DecodeSnapshot(r.Rest)
 	if err != nil {
 		return nil, err
 	}
 	for len(list.Rest) > 0 {
-		s.setAdded(list.U16(), list.U16(), list.U64(), list.U16())
+		s.setAddedPartitions(list.U16(), list.U16(), list.U64(), list.U16())
 	}
-	if !bytes.Equal(s.appendGrowth(nil), b[:len(b)-len(r.Rest)]) {
+	if !bytes.Equal(s.appendGrowthPrefix(nil), b[:len(b)-len(r.Rest)]) {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): the added partitions do not fit its topics: %w",
 			len(b), ErrMalformed)
 	}
 	return s, nil
 }
 
-// setAdded applies an entry of the list, unless that contradicts the state.
-func (s *State) setAdded(topic, group uint16, member uint64, added uint16) {
+// setAddedPartitions applies one entry of a version 6 snapshot's prefix, by setting the Added field of a topic, group
+// or member. It ignores an entry that contradicts the state. The caller detects that by encoding the prefix again.
+func (s *State) setAddedPartitions(topic, group uint16, member uint64, added uint16) {
 	switch t, g := s.topics[topic], s.groups[group]; {
 	case t == nil || added >= t.Partitions:
 	case group == 0:

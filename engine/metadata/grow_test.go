@@ -23,13 +23,13 @@ func TestTopicGrown_RemembersWhoIsOlderThanThePartitions(t *testing.T) {
 	for _, s := range []*State{s, reloaded(t, s)} {
 		topic, g := s.Topic(1), s.Group(1)
 		got := [...]int{int(topic.Partitions), int(topic.Added), len(g.Parts), int(g.Added), int(g.Members[0].Added),
-			int(g.Members[2].Added), int(s.Group(2).Added), int(topic.First(2)), s.partitions, s.cursorCount}
+			int(g.Members[2].Added), int(s.Group(2).Added), int(topic.First(2)), s.partitionCount, s.cursorCount}
 		if want := [...]int{5, 2, 5, 2, 2, 0, 0, 9, 5, 10}; got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		applyNext(t, s, &TopicTrimmed{Topic: 1, Parts: []TrimmedPart{{4, 2}}}, &TopicDeleted{Topic: 1})
-		if s.partitions != 0 || s.cursorCount != 0 || s.AppendSnapshot(nil)[0] == grownVersion {
-			t.Errorf("the deletion left %d partitions and %d assignments", s.partitions, s.cursorCount)
+		if s.partitionCount != 0 || s.cursorCount != 0 || s.AppendSnapshot(nil)[0] == grownSnapshotVersion {
+			t.Errorf("the deletion left %d partitions and %d assignments", s.partitionCount, s.cursorCount)
 		}
 	}
 }

@@ -11,8 +11,9 @@ import (
 // importKey is the JSON key of Import. Only the importer sets it, so errors do not offer it to users.
 const importKey = "import"
 
-// Import is the setting of a topic that is or was copied from Kafka with its offsets, so that its partitions may have
-// gap records. Only a new topic can get it, and it is never removed. The zero value is for all other topics.
+// Import is the setting that marks a topic as copied from Kafka with its original offsets. The partitions of such a
+// topic may have gaps in their sequences. Only a new topic can get the setting, and it is never removed. All other
+// topics have the zero value.
 type Import struct {
 	State  importwire.State
 	Source importwire.Source
@@ -21,14 +22,15 @@ type Import struct {
 // Imported reports whether the topic was created by an import.
 func (i *Import) Imported() bool { return i.State != importwire.NotImported }
 
-// Copying reports whether the topic takes imported records, and no others.
+// Copying reports whether the import is still running. Until it is finished, the topic accepts only imported records.
 func (i *Import) Copying() bool { return i.State == importwire.Copying }
 
 // ErrImportedShare refuses to spread an imported topic.
 var ErrImportedShare = fmt.Errorf("an imported topic cannot be spread over replica groups: use another topic: %w",
 	protocol.CodeSpreadTopic)
 
-// checkChange allows only the step from copying to finished. The error wraps protocol.CodeInvalidTopic.
+// checkChange returns an error unless to equals i, or only changes the state from copying to finished. The error wraps
+// protocol.CodeInvalidTopic.
 func (i *Import) checkChange(to Import) error {
 	if to == *i || (i.Copying() && to == Import{importwire.Finished, i.Source}) {
 		return nil
@@ -45,17 +47,17 @@ type importJSON struct {
 }
 
 // Patch returns the value of the key "import" in a patch of the topic's settings.
-func (i *Import) Patch() any { return i.json() }
+func (i *Import) Patch() any { return i.toJSON() }
 
-func (i *Import) json() *importJSON {
+func (i *Import) toJSON() *importJSON {
 	if !i.Imported() {
 		return nil
 	}
 	return &importJSON{i.Source.ClusterID, i.State.String(), hex.EncodeToString(i.Source.TopicID[:])}
 }
 
-// readImport takes the setting from j, which is nil if there is none.
-func (s *TopicSettings) readImport(j *importJSON) error {
+// fillImportFromJSON validates j and stores it in s.Import. j is nil if the topic has no import setting.
+func (s *TopicSettings) fillImportFromJSON(j *importJSON) error {
 	if j == nil {
 		return nil
 	}

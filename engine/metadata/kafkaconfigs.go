@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// The Kafka topic configs that the broker acts on or reports a figure for.
+// The Kafka topic configs that affect the broker's behavior, or for which it reports a value of its own.
 const (
 	ConfigRetentionMs       = "retention.ms"
 	ConfigRetentionBytes    = "retention.bytes"
@@ -39,54 +39,54 @@ type configRule struct {
 	kind ConfigType
 	// description describes the values for an error message.
 	description string
-	// canonical returns the one spelling of a value that is stored, or false if the value is invalid.
-	canonical func(value string) (string, bool)
+	// canonicalize returns a value in the canonical spelling in which it is stored, or false if the value is invalid.
+	canonicalize func(value string) (string, bool)
 }
 
-// configRules has the topic configs of Apache Kafka 4.4.
+// configRules has the validation rule for each topic config of Apache Kafka 4.4.
 var configRules = map[string]configRule{
 	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", parseCleanupPolicies},
 	ConfigMaxMessageBytes:   integerRule(ConfigInt, 0, protocol.MaxBatchLen),
 	ConfigMinInSyncReplicas: integerRule(ConfigInt, 1, math.MaxInt32),
-	ConfigRetentionBytes:    atLeast(math.MinInt64),
-	ConfigRetentionMs:       atLeast(-1),
-	ConfigTimestampType:     oneOf("CreateTime", "LogAppendTime"),
+	ConfigRetentionBytes:    atLeastRule(math.MinInt64),
+	ConfigRetentionMs:       atLeastRule(-1),
+	ConfigTimestampType:     oneOfRule("CreateTime", "LogAppendTime"),
 
-	"compression.gzip.level":                  oneLevelOf("-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"),
+	"compression.gzip.level":                  compressionLevelRule("-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"),
 	"compression.lz4.level":                   integerRule(ConfigInt, 1, 17),
-	"compression.type":                        oneOf("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
+	"compression.type":                        oneOfRule("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
 	"compression.zstd.level":                  integerRule(ConfigInt, -1<<17, 22),
-	"delete.retention.ms":                     atLeast(0),
+	"delete.retention.ms":                     atLeastRule(0),
 	"errors.deadletterqueue.group.enable":     booleanRule,
-	"file.delete.delay.ms":                    atLeast(0),
-	"flush.messages":                          atLeast(1),
-	"flush.ms":                                atLeast(0),
+	"file.delete.delay.ms":                    atLeastRule(0),
+	"flush.messages":                          atLeastRule(1),
+	"flush.ms":                                atLeastRule(0),
 	"follower.replication.throttled.replicas": replicaListRule,
 	"index.interval.bytes":                    integerRule(ConfigInt, 0, math.MaxInt32),
 	"leader.replication.throttled.replicas":   replicaListRule,
-	"local.retention.bytes":                   atLeast(-2),
-	"local.retention.ms":                      atLeast(-2),
-	"max.compaction.lag.ms":                   atLeast(1),
-	"message.timestamp.after.max.ms":          atLeast(0),
-	"message.timestamp.before.max.ms":         atLeast(0),
+	"local.retention.bytes":                   atLeastRule(-2),
+	"local.retention.ms":                      atLeastRule(-2),
+	"max.compaction.lag.ms":                   atLeastRule(1),
+	"message.timestamp.after.max.ms":          atLeastRule(0),
+	"message.timestamp.before.max.ms":         atLeastRule(0),
 	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", parseRatio},
-	"min.compaction.lag.ms":                   atLeast(0),
+	"min.compaction.lag.ms":                   atLeastRule(0),
 	"preallocate":                             booleanRule,
-	"remote.copy.lag.bytes":                   atLeast(-1),
-	"remote.copy.lag.ms":                      atLeast(-1),
+	"remote.copy.lag.bytes":                   atLeastRule(-1),
+	"remote.copy.lag.ms":                      atLeastRule(-1),
 	"remote.log.copy.disable":                 booleanRule,
 	"remote.log.delete.on.disable":            booleanRule,
 	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", oneOfAnyCase("false")},
 	"segment.bytes":                           integerRule(ConfigInt, 1<<20, math.MaxInt32),
 	"segment.index.bytes":                     integerRule(ConfigInt, 4, math.MaxInt32),
-	"segment.jitter.ms":                       atLeast(0),
-	"segment.ms":                              atLeast(1),
+	"segment.jitter.ms":                       atLeastRule(0),
+	"segment.ms":                              atLeastRule(1),
 	"unclean.leader.election.enable":          booleanRule,
 
 	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
 	"message.downconversion.enable":       booleanRule,
 	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", parseKafkaVersion},
-	"message.timestamp.difference.max.ms": atLeast(0),
+	"message.timestamp.difference.max.ms": atLeastRule(0),
 }
 
 var (
@@ -101,16 +101,16 @@ func integerRule(kind ConfigType, least, most int64) configRule {
 	}}
 }
 
-func atLeast(least int64) configRule { return integerRule(ConfigLong, least, math.MaxInt64) }
+func atLeastRule(least int64) configRule { return integerRule(ConfigLong, least, math.MaxInt64) }
 
-func oneOf(words ...string) configRule {
+func oneOfRule(words ...string) configRule {
 	return configRule{ConfigString, "one of " + strings.Join(words, ", "), func(v string) (string, bool) {
 		return v, slices.Contains(words, v)
 	}}
 }
 
-func oneLevelOf(levels ...string) configRule {
-	rule := oneOf(levels...)
+func compressionLevelRule(levels ...string) configRule {
+	rule := oneOfRule(levels...)
 	rule.kind = ConfigInt
 	return rule
 }
@@ -166,9 +166,10 @@ func SplitConfigList(value string) (list []string) {
 // ConfigTypeOf returns the type of a Kafka topic config.
 func ConfigTypeOf(name string) ConfigType { return configRules[name].kind }
 
-// checkConfigs validates configs and rewrites their values canonically. Values that the topic already has are
-// exempt: earlier versions checked less, and what they stored must not block other changes.
-func checkConfigs(configs map[string]string, current KafkaConfigs) error {
+// validateAndCanonicalizeConfigs validates configs and rewrites their values in place, in canonical spelling. It skips
+// values that the topic already has in current. Earlier versions validated less, and a value that they stored must not
+// block other changes.
+func validateAndCanonicalizeConfigs(configs map[string]string, current KafkaConfigs) error {
 	had, changed := current.Map(), map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
 		if old, ok := had[name]; ok && old == configs[name] {
@@ -178,7 +179,7 @@ func checkConfigs(configs map[string]string, current KafkaConfigs) error {
 		if !known {
 			return fmt.Errorf("%.80q is not a Kafka topic config", name)
 		}
-		value, ok := rule.canonical(strings.TrimSpace(configs[name]))
+		value, ok := rule.canonicalize(strings.TrimSpace(configs[name]))
 		if !ok {
 			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.description)
 		}

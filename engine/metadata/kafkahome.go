@@ -13,12 +13,14 @@ import (
 // MaxKafkaHomeLen bounds the JSON of a kafkahome.State, in bytes.
 const MaxKafkaHomeLen = 2 << 20
 
-// A snapshot of a replica group that has a kafkahome.State wraps one of an earlier version:
+// If the replica group has a kafkahome.State, the snapshot has version 7. That is a prefix, followed by a complete
+// snapshot of an earlier version:
 //
 //	u8 version (7) | length u32 | the state as canonical JSON | snapshot
-const kafkaHomeVersion = 7
+const kafkaHomeSnapshotVersion = 7
 
-// KafkaHomeChanged replaces the replica group's part in a Kafka cluster.
+// KafkaHomeChanged is the mutation that replaces the kafkahome.State. That state describes the Kafka cluster of several
+// replica groups that this one belongs to, and whether this one is its home or a secondary.
 type KafkaHomeChanged struct{ State kafkahome.State }
 
 // Type returns TypeKafkaHomeChanged.
@@ -34,9 +36,9 @@ func kafkaHomeJSON(s *kafkahome.State) []byte {
 	return text
 }
 
-func (r *reader) kafkaHomeChanged() *KafkaHomeChanged {
+func (r *fieldReader) readKafkaHomeChanged() *KafkaHomeChanged {
 	m := new(KafkaHomeChanged)
-	text := r.Take(r.count(1))
+	text := r.Take(r.readCount(1))
 	if r.Bad {
 		return m
 	}
@@ -52,12 +54,12 @@ func (r *reader) kafkaHomeChanged() *KafkaHomeChanged {
 	return m
 }
 
-// KafkaHome returns the replica group's part in a Kafka cluster, or nil. Unlike the State, the result stays valid and
-// any goroutine may read it.
+// KafkaHome returns the replica group's membership in a Kafka cluster of several replica groups, or nil. Unlike other
+// results of the State, it stays valid after Apply, and any goroutine may read it.
 func (s *State) KafkaHome() *kafkahome.State { return s.kafkaHome }
 
-// PlanKafkaHome returns the mutation that applies edit, or nil if that changes nothing. edit must not modify what its
-// argument refers to.
+// PlanKafkaHome passes the current kafkahome.State to edit, and returns the mutation that stores the result. It returns
+// nil if the result is unchanged. edit must not modify the slices or maps that its argument refers to.
 func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error)) (*KafkaHomeChanged, error) {
 	var was kafkahome.State
 	if s.kafkaHome != nil {
@@ -78,30 +80,30 @@ func (s *State) PlanKafkaHome(edit func(kafkahome.State) (kafkahome.State, error
 }
 
 func (s *State) applyKafkaHomeChanged(m *KafkaHomeChanged) error {
-	if feature.Level(s.level) < feature.KafkaHome.Level {
+	if feature.Level(s.finalizedLevel) < feature.KafkaHome.Level {
 		return invalidMutation("a Kafka cluster of replica groups at feature level %d", s.FeatureLevel())
 	}
 	s.kafkaHome = &m.State
 	return nil
 }
 
-// appendKafkaHome appends the prefix of kafkaHomeVersion, or nothing.
+// appendKafkaHome appends the prefix of a version 7 snapshot, or nothing if there is no kafkahome.State.
 func (s *State) appendKafkaHome(dst []byte) []byte {
 	if s.kafkaHome == nil {
 		return dst
 	}
-	return (&KafkaHomeChanged{*s.kafkaHome}).appendFields(append(dst, kafkaHomeVersion))
+	return (&KafkaHomeChanged{*s.kafkaHome}).appendFields(append(dst, kafkaHomeSnapshotVersion))
 }
 
-// decodeKafkaHome is DecodeSnapshot for kafkaHomeVersion.
-func decodeKafkaHome(b []byte) (*State, error) {
-	r := newReader(b[1:])
-	m := r.kafkaHomeChanged()
-	if len(r.Rest) == 0 || r.Rest[0] == kafkaHomeVersion {
+// decodeKafkaHomeSnapshot is DecodeSnapshot for kafkaHomeSnapshotVersion.
+func decodeKafkaHomeSnapshot(b []byte) (*State, error) {
+	r := newFieldReader(b[1:])
+	m := r.readKafkaHomeChanged()
+	if len(r.Rest) == 0 || r.Rest[0] == kafkaHomeSnapshotVersion {
 		r.fail("no snapshot follows the Kafka cluster")
 	}
 	if r.Bad {
-		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.failure())
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.firstError())
 	}
 	s, err := DecodeSnapshot(r.Rest)
 	if err != nil {
@@ -113,15 +115,17 @@ func decodeKafkaHome(b []byte) (*State, error) {
 	return s, nil
 }
 
-// canAdopt reports whether r, the first route of its name, makes the plain topic t its only share.
-func (s *State) canAdopt(r *Route, t *Topic) bool {
+// canAdoptPlainTopic reports whether r, the first route for its topic name, may turn the plain topic t into a spread
+// topic. That is allowed only on the home of a Kafka cluster, and only if r is active and has t as its only placement.
+func (s *State) canAdoptPlainTopic(r *Route, t *Topic) bool {
 	return s.kafkaHome.IsHome() && r.State == protocol.RouteActive && r.Local == 0 && len(r.Shares) == 1 &&
 		r.Shares[0].Partitions == t.Partitions
 }
 
-// PlanAdoption is PlanRoute for a route that makes a plain topic of the home a spread topic.
+// PlanAdoption is like PlanRoute, for a route that turns an existing plain topic into a spread topic. Only the home of
+// a Kafka cluster can do that.
 func (s *State) PlanAdoption(r *protocol.TopicRoute, cluster [16]byte) (*Route, error) {
-	next, t := &Route{TopicRoute: *r, Local: r.ShareOf(cluster)}, s.topicNames[r.Topic]
+	next, t := &Route{TopicRoute: *r, Local: r.ShareOf(cluster)}, s.topicsByName[r.Topic]
 	refuse := func(format string, args ...any) (*Route, error) {
 		return nil, fmt.Errorf("topic %.64q cannot be adopted: %s: %w",
 			r.Topic, fmt.Sprintf(format, args...), protocol.CodeRouteConflict)
@@ -129,7 +133,7 @@ func (s *State) PlanAdoption(r *protocol.TopicRoute, cluster [16]byte) (*Route, 
 	switch {
 	case s.routes.table.Find(r.Topic) != nil:
 		return s.PlanRoute(r, cluster)
-	case t == nil || !s.canAdopt(next, t):
+	case t == nil || !s.canAdoptPlainTopic(next, t):
 		return refuse("the home has no such topic with %d partitions; repeat the command", r.Partitions())
 	}
 	for _, g := range t.Groups() {

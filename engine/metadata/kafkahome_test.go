@@ -48,7 +48,7 @@ func TestKafkaHome_NeedsItsLevelAndSurvivesASnapshot(t *testing.T) {
 		t.Errorf("below the level: got %v", err)
 	}
 	s := stateAtLevel(t, feature.KafkaHome.Level, &TopicCreated{Topic: 1, Partitions: 1, Name: "t"}, &TopicGrown{1, 2})
-	if version := s.AppendSnapshot(nil)[0]; version != grownVersion {
+	if version := s.AppendSnapshot(nil)[0]; version != grownSnapshotVersion {
 		t.Errorf("without a home the snapshot has version %d", version)
 	}
 	if err := configureKafka(s, kafkaCluster(1), 2); err != nil {

@@ -13,11 +13,11 @@ import (
 // maxKafkaConfigsLen bounds the names and values of a topic's Kafka configs together, in bytes.
 const maxKafkaConfigsLen = 2048
 
-// KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. A string keeps
-// TopicSettings comparable.
+// KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. The type is a
+// string instead of a map so that TopicSettings can be compared with ==.
 type KafkaConfigs string
 
-// NewKafkaConfigs checks the size and the characters of configs. checkConfigs checks their meaning.
+// NewKafkaConfigs checks the size and the characters of configs. validateAndCanonicalizeConfigs checks their meaning.
 func NewKafkaConfigs(configs map[string]string) (KafkaConfigs, error) {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
@@ -56,31 +56,33 @@ func (k KafkaConfigs) Map() map[string]string {
 // KeyLimit returns the length in bytes of the longest key that the topic may hold.
 func (s TopicSettings) KeyLimit() int { return max(int(s.MaxKeyBytes), protocol.MaxKeyLen) }
 
-// readKafka validates max_key_bytes and the Kafka configs of j, and copies them to s.
-func (s *TopicSettings) readKafka(j *topicSettingsJSON) (err error) {
+// fillKafkaFromJSON validates max_key_bytes and the Kafka configs of j, and copies them to s.
+func (s *TopicSettings) fillKafkaFromJSON(j *topicSettingsJSON) (err error) {
 	if n := j.MaxKeyBytes; n != 0 && (n < protocol.MaxKeyLen || n > math.MaxUint16) {
 		return fmt.Errorf("max_key_bytes is %d: use %d to %d", n, protocol.MaxKeyLen, math.MaxUint16)
-	} else if n > protocol.MaxKeyLen { // the default has only one representation
+	} else if n > protocol.MaxKeyLen { // the default is always stored as 0
 		s.MaxKeyBytes = uint16(n)
 	}
 	s.Kafka, err = NewKafkaConfigs(j.Kafka)
 	return err
 }
 
-// inheritKafka returns s with MaxKeyBytes and the Kafka configs copied from current, unless named sets them.
-func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSettings {
+// inheritKafkaSettings returns s with MaxKeyBytes and the Kafka configs copied from current. It leaves each of the two
+// unchanged if the request, whose keys are in named, sets it.
+func (s TopicSettings) inheritKafkaSettings(current TopicSettings, named Patch) TopicSettings {
 	if named["max_key_bytes"] == nil {
 		s.MaxKeyBytes = current.MaxKeyBytes
 	}
 	if named["kafka"] == nil {
 		configs := current.Kafka.Map()
-		if s.Retention.Ms > 0 { // the inherited config can only say "no limit"
+		// An inherited retention config always means "no limit", which would contradict a limit in s.
+		if s.Retention.Ms > 0 {
 			delete(configs, ConfigRetentionMs)
 		}
 		if s.Retention.Bytes > 0 {
 			delete(configs, ConfigRetentionBytes)
 		}
-		s.Kafka, _ = NewKafkaConfigs(configs) // a subset of valid configs
+		s.Kafka, _ = NewKafkaConfigs(configs) // cannot fail, since these are a subset of valid configs
 	}
 	return s
 }

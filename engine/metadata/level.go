@@ -11,15 +11,15 @@ func (*FeatureLevel) Type() Type { return TypeFeatureLevel }
 func (m *FeatureLevel) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Level) }
 
 // FeatureLevel returns the finalized feature level, at least 1.
-func (s *State) FeatureLevel() uint16 { return max(s.level, uint16(feature.Base)) }
+func (s *State) FeatureLevel() uint16 { return max(s.finalizedLevel, uint16(feature.Base)) }
 
 func (s *State) applyFeatureLevel(m *FeatureLevel) error {
 	if m.Level <= s.FeatureLevel() {
 		return invalidMutation("feature level %d follows %d", m.Level, s.FeatureLevel())
 	}
-	if !s.reusesIDs() {
-		s.collectTombstones()
+	if !s.reusesTopicIDs() {
+		s.collectDeletedTopicIDs()
 	}
-	s.level = m.Level
+	s.finalizedLevel = m.Level
 	return nil
 }

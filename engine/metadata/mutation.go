@@ -85,7 +85,8 @@ type TopicCreated struct {
 	Settings   TopicSettings
 }
 
-// TopicDeleted removes a topic and the groups that read it. The name is free at once, the id after TopicIDsReleased.
+// TopicDeleted removes a topic and the groups that read it. The name can be reused at once. The id can be reused only
+// after a TopicIDsReleased.
 type TopicDeleted struct{ Topic uint16 }
 
 // GroupCreated adds a consumer group to a topic. The same name on another topic is another group with its own id. Ids
@@ -109,15 +110,16 @@ type MemberJoined struct {
 	MembershipEpoch uint32
 }
 
-// MemberLeft removes a member and frees the partitions it owns or was to own.
+// MemberLeft removes a member, and clears it as the owner or target of any partition.
 type MemberLeft struct {
 	Group           uint16
 	Member          uint64
 	MembershipEpoch uint32
 }
 
-// Assigned changes who owns partitions. AssignmentEpoch is the group's own (a step towards the target it already has)
-// or the next one (a new target).
+// Assigned changes the owners and target owners of partitions. AssignmentEpoch is the group's current one if the
+// mutation only moves partitions to the targets that they already have. It is one higher if the mutation sets new
+// targets.
 type Assigned struct {
 	Group           uint16
 	MembershipEpoch uint32
@@ -126,17 +128,17 @@ type Assigned struct {
 	Parts []AssignedPart
 }
 
-// AssignedPart gives a partition to a member. OwnershipEpoch 0 names the member as the target only: the present owner
-// keeps the partition until it has given it up. Otherwise the member owns it from now on under that epoch, which is
-// higher than any the group has used before.
+// AssignedPart gives a partition to a member. If OwnershipEpoch is 0, the member only becomes the target, and the
+// present owner keeps the partition until it has given it up. Otherwise the member becomes the owner under that epoch,
+// which is higher than any that the group has used before.
 type AssignedPart struct {
 	Partition      uint16
 	Member         uint64
 	OwnershipEpoch uint64
 }
 
-// LeaderChanged begins the leader epoch of its record. It is the first mutation of every leader, and of a standalone
-// node after each start.
+// LeaderChanged records that Node is the leader from the leader epoch of this mutation's record on. It is the first
+// mutation of every leader, and of a standalone node after each start.
 type LeaderChanged struct{ Node uint16 }
 
 // GroupChanged replaces a group's settings.

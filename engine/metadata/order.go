@@ -9,12 +9,12 @@ type sortedList[T interface{ isGone() bool }] struct {
 	deletedCount int
 }
 
-func (o *sortedList[T]) add(x T) { o.list = append(o.list, x) }
+func (o *sortedList[T]) appendLast(x T) { o.list = append(o.list, x) }
 
 // insert adds an element at its sorted position, which is usually the end.
 func (o *sortedList[T]) insert(x T, compare func(a, b T) int) {
 	if n := len(o.list); n == 0 || compare(o.list[n-1], x) < 0 {
-		o.add(x)
+		o.appendLast(x)
 		return
 	}
 	all := o.all()
@@ -26,14 +26,14 @@ func (o *sortedList[T]) insert(x T, compare func(a, b T) int) {
 func (o *sortedList[T]) countDeletion() {
 	o.deletedCount++
 	if o.deletedCount > len(o.list)/2 {
-		o.sweep()
+		o.removeDeleted()
 	}
 }
 
 // all returns the elements that are not deleted.
 func (o *sortedList[T]) all() []T {
 	if o.deletedCount > 0 {
-		o.sweep()
+		o.removeDeleted()
 	}
 	return o.list
 }
@@ -46,7 +46,7 @@ func (o *sortedList[T]) last() (x T) {
 	return x
 }
 
-func (o *sortedList[T]) sweep() {
+func (o *sortedList[T]) removeDeleted() {
 	o.list = slices.DeleteFunc(o.list, T.isGone)
 	o.deletedCount = 0
 }

@@ -2,36 +2,39 @@ package metadata
 
 import "github.com/mortarmq/mortarmq/internal/feature"
 
-// originBit, in the feature level field of a snapshot, says that the origin follows the table of incarnations.
+// originBit is set in the feature level field of a snapshot that stores an origin (see State.Origin). The origin
+// follows the table of incarnations.
 const originBit = 1 << 14
 
-// Origin returns the id of the cluster in which the data began, if final backups have moved it here, and otherwise
-// zero. Kafka's topic ids derive from it.
-func (s *State) Origin() [16]byte { return s.origin }
+// Origin returns the id of the cluster that first held this data, if the data was moved here by restoring a final
+// backup. Otherwise it returns zero. Kafka's topic ids are derived from the origin, so they stay the same after such a
+// move.
+func (s *State) Origin() [16]byte { return s.originClusterID }
 
-// SetOrigin sets the origin of a state that is being restored. Below the feature level that stores it, it does nothing.
+// SetOrigin sets the origin of a state that is being restored from a backup. It does nothing if the state's feature
+// level is too low to store an origin.
 func (s *State) SetOrigin(cluster [16]byte) {
-	if feature.Level(s.level) >= feature.MovedTopicIDs.Level {
-		s.origin = cluster
+	if feature.Level(s.finalizedLevel) >= feature.MovedTopicIDs.Level {
+		s.originClusterID = cluster
 	}
 }
 
-func (s *State) hasOrigin() bool { return s.origin != [16]byte{} }
+func (s *State) hasOrigin() bool { return s.originClusterID != [16]byte{} }
 
 func (s *State) appendOrigin(dst []byte) []byte {
 	if s.hasOrigin() {
-		dst = append(dst, s.origin[:]...)
+		dst = append(dst, s.originClusterID[:]...)
 	}
 	return dst
 }
 
-func (s *State) readOrigin(r *reader) {
+func (s *State) readOrigin(r *fieldReader) {
 	var origin [16]byte
 	for i := range origin {
 		origin[i] = r.U8()
 	}
 	s.SetOrigin(origin)
 	if !s.hasOrigin() {
-		r.fail("origin %x at feature level %d", origin, s.level)
+		r.fail("origin %x at feature level %d", origin, s.finalizedLevel)
 	}
 }

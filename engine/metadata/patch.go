@@ -14,7 +14,7 @@ type Patch map[string]json.RawMessage
 // error wraps protocol.CodeInvalidTopic.
 func ParseTopicPatch(b []byte) (Patch, error) {
 	var p Patch
-	if err := parseObject(b, &p, topicKeys...); err != nil {
+	if err := parseObject(b, &p, topicSettingKeys...); err != nil {
 		return nil, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return p, nil
@@ -23,7 +23,7 @@ func ParseTopicPatch(b []byte) (Patch, error) {
 // ParseGroupPatch is ParseTopicPatch for a group. The error wraps protocol.CodeGroupExistsMismatch.
 func ParseGroupPatch(b []byte) (Patch, error) {
 	var p Patch
-	if err := parseObject(b, &p, groupKeys...); err != nil {
+	if err := parseObject(b, &p, groupSettingKeys...); err != nil {
 		return nil, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
 	}
 	return p, nil
@@ -36,11 +36,11 @@ func (p Patch) NamesRetention() bool {
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.
 func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
-	text, err := p.apply(s.withoutLimitsOf(p).withCompactionTimes(TopicSettings{}, p).AppendJSON(nil))
+	text, err := p.mergeInto(s.withoutLimitsPatchedBy(p).withCompactionTimes(TopicSettings{}, p).AppendJSON(nil))
 	if err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
-	merged, err := parseRequested(text, s.Kafka)
+	merged, err := parseRequestedSettings(text, s.Kafka)
 	if err != nil {
 		return TopicSettings{}, err
 	}
@@ -52,16 +52,16 @@ func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.
 func (s *GroupSettings) Merge(p Patch) (GroupSettings, error) {
-	merged, err := p.apply(s.AppendJSON(nil))
+	merged, err := p.mergeInto(s.AppendJSON(nil))
 	if err != nil {
 		return GroupSettings{}, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
 	}
 	return ParseGroupSettings(merged)
 }
 
-// Inherit returns s with the settings that are newer than the first release taken from current, unless named has them.
-// A program that predates a setting cannot name it, so its silence must neither reset the setting nor count as a
-// mismatch.
+// Inherit returns s with some settings copied from current: those that were added after the first release, and that the
+// request, whose keys are in named, does not set. A program that predates a setting cannot set it. Omitting such a
+// setting must therefore neither reset it nor count as a mismatch.
 func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettings {
 	out := *s
 	if named["handover_ms"] == nil {
@@ -97,8 +97,8 @@ func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettin
 	return out
 }
 
-// apply merges p into the JSON object base.
-func (p Patch) apply(base []byte) ([]byte, error) {
+// mergeInto merges p into the JSON object base.
+func (p Patch) mergeInto(base []byte) ([]byte, error) {
 	var merged Patch
 	if err := json.Unmarshal(base, &merged); err != nil {
 		return nil, err

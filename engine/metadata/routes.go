@@ -8,15 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// NoShare is Route.Local in a replica group that holds no share of the topic.
+// NoShare is the value of Route.Local in a replica group that holds no placement of the topic.
 const NoShare = -1
 
-// Route is a spread topic's route as one replica group stores it. It is immutable. While a name has a route, a topic of
-// that name exists exactly if Local is not NoShare, and is that share.
+// Route is a spread topic's route as one replica group stores it. It is immutable. If Local is not NoShare, the replica
+// group has a topic of the same name, which is its placement. Otherwise it has no topic of that name.
 type Route struct {
 	protocol.TopicRoute
-	// Local is the index of this group's share, or NoShare. It is stored, and not derived from the cluster id, because
-	// a restore changes that.
+	// Local is the index in Shares of this replica group's placement, or NoShare. It is stored instead of being derived
+	// from the cluster id, because a restore changes the cluster id.
 	Local int
 }
 
@@ -46,8 +46,8 @@ func (t RouteTable) After(topic string) RouteTable {
 
 // routeState is the part of the State that concerns spread topics.
 type routeState struct {
-	table RouteTable
-	bytes int // encoded size of the table
+	table        RouteTable
+	encodedBytes int // encoded size of the table
 	// retiredIDs holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one
 	// back.
 	retiredIDs []uint64
@@ -58,14 +58,15 @@ type routeState struct {
 // A backup keeps it.
 type RouteOwner [16]byte
 
-// Copied reports whether the routes were given to another cluster than this one, which is therefore a restored copy of
-// that one.
+// Copied reports whether the routes were given to a cluster id other than cluster. If so, this replica group is a copy
+// that was restored from the other one's backup.
 func (o RouteOwner) Copied(cluster [16]byte) bool { return o != RouteOwner{} && o != cluster }
 
 // RouteOwner returns the cluster that the routes were given to.
 func (s *State) RouteOwner() RouteOwner { return s.routes.owner }
 
-// Routes returns all routes. Unlike the State, the result stays valid and any goroutine may read it.
+// Routes returns all routes. Unlike other results of the State, the table stays valid after Apply, and any goroutine
+// may read it.
 func (s *State) Routes() RouteTable { return s.routes.table }
 
 // RouteChanged stores a route, or removes it if its state is protocol.RouteDeleted.
@@ -73,8 +74,8 @@ type RouteChanged struct {
 	Route Route
 	// Owner is the replica group's current cluster id.
 	Owner RouteOwner
-	// Share is nil, or the *TopicCreated or *TopicDeleted of the local share. As one mutation, a share is never visible
-	// without its route.
+	// Share is nil, or the *TopicCreated or *TopicDeleted for the local placement. It is part of this mutation so that
+	// a placement never exists without its route.
 	Share Mutation
 }
 
@@ -96,9 +97,9 @@ func (r *Route) appendStored(dst []byte) []byte {
 // storedRouteMinLen is a lower bound of what appendStored adds.
 const storedRouteMinLen = 1 + 2
 
-func (r *reader) route() Route {
+func (r *fieldReader) readRoute() Route {
 	route := Route{Local: int(r.U8()) - 1}
-	b := r.bytes(protocol.MaxRouteLen)
+	b := r.readBytes(protocol.MaxRouteLen)
 	if r.Bad {
 		return route
 	}
@@ -115,16 +116,16 @@ func (r *reader) route() Route {
 	return route
 }
 
-func (r *reader) routeOwner() (o RouteOwner) {
+func (r *fieldReader) readClusterID() (o RouteOwner) {
 	be.PutUint64(o[:8], r.U64())
 	be.PutUint64(o[8:], r.U64())
 	return o
 }
 
-func (r *reader) routeChanged() *RouteChanged {
-	m := &RouteChanged{Route: r.route(), Owner: r.routeOwner()}
+func (r *fieldReader) readRouteChanged() *RouteChanged {
+	m := &RouteChanged{Route: r.readRoute(), Owner: r.readClusterID()}
 	if t := Type(r.U8()); t == TypeTopicCreated {
-		m.Share = r.topicCreated()
+		m.Share = r.readTopicCreated()
 	} else if t == TypeTopicDeleted {
 		m.Share = &TopicDeleted{Topic: r.U16()}
 	} else if t != 0 {
@@ -133,7 +134,7 @@ func (r *reader) routeChanged() *RouteChanged {
 	return m
 }
 
-// localPartitions returns the partition count of the local share, 0 if there is none.
+// localPartitions returns the partition count of this replica group's placement, or 0 if it has none.
 func (r *Route) localPartitions() uint16 {
 	if r.Local == NoShare {
 		return 0
@@ -143,7 +144,7 @@ func (r *Route) localPartitions() uint16 {
 
 // partitionsOf returns the partition count of a local topic, 0 if there is none.
 func (s *State) partitionsOf(name string) uint16 {
-	if t := s.topicNames[name]; t != nil {
+	if t := s.topicsByName[name]; t != nil {
 		return t.Partitions
 	}
 	return 0
@@ -151,11 +152,11 @@ func (s *State) partitionsOf(name string) uint16 {
 
 func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 	r := &m.Route
-	stored, t := s.routes.table.Find(r.Topic), s.topicNames[r.Topic]
+	stored, t := s.routes.table.Find(r.Topic), s.topicsByName[r.Topic]
 	switch {
-	case feature.Level(s.level) < feature.SpreadTopics.Level:
+	case feature.Level(s.finalizedLevel) < feature.SpreadTopics.Level:
 		return invalidMutation("a route at feature level %d", s.FeatureLevel())
-	case stored == nil && ((t != nil && !s.canAdopt(r, t)) || r.State == protocol.RouteDeleted):
+	case stored == nil && ((t != nil && !s.canAdoptPlainTopic(r, t)) || r.State == protocol.RouteDeleted):
 		return invalidMutation("topic %q has no route to change", r.Topic)
 	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
 		return invalidMutation("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic,
@@ -177,12 +178,13 @@ func (s *State) applyRouteChanged(epoch uint32, m *RouteChanged) error {
 		}
 	}
 	if err == nil {
-		s.routes.set(r, m.Owner)
+		s.routes.storeOrDelete(r, m.Owner)
 	}
 	return err
 }
 
-// checkPlainTopic returns an error if name has a route, because only a RouteChanged may create or delete a share.
+// checkPlainTopic returns an error if name is a spread topic. Only a RouteChanged may create or delete the placement of
+// a spread topic.
 func (s *State) checkPlainTopic(name string) error {
 	if s.routes.table.Find(name) != nil {
 		return invalidMutation("topic %q is a spread topic", name)
@@ -190,13 +192,13 @@ func (s *State) checkPlainTopic(name string) error {
 	return nil
 }
 
-func (rs *routeState) set(r *Route, owner RouteOwner) {
+func (rs *routeState) storeOrDelete(r *Route, owner RouteOwner) {
 	rs.owner = owner
 	i, found := rs.table.search(r.Topic)
 	before, after := rs.table[:i], rs.table[i:]
 	if found {
 		old := after[0]
-		after, rs.bytes = after[1:], rs.bytes-old.EncodedLen()
+		after, rs.encodedBytes = after[1:], rs.encodedBytes-old.EncodedLen()
 		if r.State == protocol.RouteDeleted && old.State == protocol.RouteDeleting {
 			rs.retiredIDs = append(rs.retiredIDs[max(len(rs.retiredIDs)+1-maxRetiredRoutes, 0):], r.ID)
 		}
@@ -208,7 +210,7 @@ func (rs *routeState) set(r *Route, owner RouteOwner) {
 		}
 		return
 	}
-	rs.table, rs.bytes = slices.Concat(before, RouteTable{r}, after), rs.bytes+r.EncodedLen()
+	rs.table, rs.encodedBytes = slices.Concat(before, RouteTable{r}, after), rs.encodedBytes+r.EncodedLen()
 }
 
 func (rs *routeState) empty() bool { return len(rs.table) == 0 && len(rs.retiredIDs) == 0 }
@@ -225,22 +227,22 @@ func (rs *routeState) appendSnapshot(dst []byte) []byte {
 	return append(dst, rs.owner[:]...)
 }
 
-func (s *State) readRoutes(r *reader) {
+func (s *State) readRoutes(r *fieldReader) {
 	rs, last := &s.routes, ""
-	for range r.count(storedRouteMinLen) {
-		route := r.route()
+	for range r.readCount(storedRouteMinLen) {
+		route := r.readRoute()
 		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionsOf(route.Topic) != route.localPartitions()) {
 			r.fail("unexpected route of topic %q", route.Topic)
 		}
 		if r.Bad {
 			return
 		}
-		rs.table, rs.bytes, last = append(rs.table, &route), rs.bytes+route.EncodedLen(), route.Topic
+		rs.table, rs.encodedBytes, last = append(rs.table, &route), rs.encodedBytes+route.EncodedLen(), route.Topic
 	}
-	for range r.count(8) {
+	for range r.readCount(8) {
 		rs.retiredIDs = append(rs.retiredIDs, r.U64())
 	}
-	rs.owner = r.routeOwner()
+	rs.owner = r.readClusterID()
 	if rs.empty() {
 		r.fail("an empty list of routes")
 	}

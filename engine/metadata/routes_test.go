@@ -127,8 +127,8 @@ func reloaded(t *testing.T, s *State) *State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again.routes.bytes != s.routes.bytes {
-		t.Errorf("the routes count as %d bytes, and %d after a snapshot", s.routes.bytes, again.routes.bytes)
+	if again.routes.encodedBytes != s.routes.encodedBytes {
+		t.Errorf("the routes count as %d bytes, and %d after a snapshot", s.routes.encodedBytes, again.routes.encodedBytes)
 	}
 	return again
 }

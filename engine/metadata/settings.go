@@ -13,13 +13,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TopicSettings are what DECLARE may set beside the partition count. The zero value stands for the defaults.
+// TopicSettings are the settings of a topic, other than its partition count. The zero value stands for the defaults.
 type TopicSettings struct {
-	// Durability is what a publish gets that does not ask for one; DurabilityTopic (0) means quorum.
+	// Durability applies to publishes that do not request a durability of their own. DurabilityTopic (0) means quorum.
 	Durability protocol.Durability
 	// Retention applies only if Deletes reports true.
 	Retention Retention
-	// Index keeps an index by key and message id.
+	// Index makes the broker index the topic's messages by key and by message id.
 	Index bool
 	// MaxKeyBytes is 0 unless the topic allows keys above protocol.MaxKeyLen; see KeyLimit.
 	MaxKeyBytes uint16
@@ -33,15 +33,16 @@ type Retention struct {
 	// Ms is the age in milliseconds after which a message may be removed, and Bytes the size to keep of each partition;
 	// 0 means no limit. Messages beyond either limit are removed, in whole files.
 	Ms, Bytes uint64
-	// Unread allows removing messages that a group has not finished. Otherwise they are kept until it has.
+	// Unread allows retention to remove messages that a consumer group has not finished. Otherwise they are kept until
+	// every group has finished them.
 	Unread bool
 }
 
-// Limited reports whether messages are removed at all.
+// Limited reports whether r has a limit on age or size.
 func (r Retention) Limited() bool { return r.Ms > 0 || r.Bytes > 0 }
 
-// UnreadText says what happens to messages that a group has yet to finish, "keep" or "delete"; it is empty where
-// nothing is removed.
+// UnreadText returns the value of retention_unread: "keep" or "delete", for what happens to messages that a group has
+// not finished. It returns "" if r has no limit.
 func (r Retention) UnreadText() string {
 	switch {
 	case !r.Limited():
@@ -55,14 +56,16 @@ func (r Retention) UnreadText() string {
 
 // Bounds of a retention.
 const (
-	// MinRetentionMs is the shortest time; MaxRetentionMs, a hundred years, keeps sums within range.
+	// MinRetentionMs and MaxRetentionMs bound Retention.Ms. The maximum is a hundred years, so that adding it to a
+	// timestamp cannot overflow.
 	MinRetentionMs = 1000
 	MaxRetentionMs = 100 * 365 * 24 * 3600 * 1000
-	// MaxRetentionBytes is more than any disk has.
+	// MaxRetentionBytes bounds Retention.Bytes. It is larger than any disk.
 	MaxRetentionBytes = 1 << 60
 )
 
-// topicSettingsJSON is the JSON form; keys are sorted, defaults left out, so that the encoding is canonical.
+// topicSettingsJSON is the JSON form of TopicSettings. Its keys are in sorted order and defaults are omitted, so that
+// equal settings have the same encoding.
 type topicSettingsJSON struct {
 	compactionJSON
 	Durability      string            `json:"durability,omitempty"`
@@ -75,17 +78,18 @@ type topicSettingsJSON struct {
 	RetentionUnread string            `json:"retention_unread,omitempty"`
 }
 
-var topicKeys = []string{
+var topicSettingKeys = []string{
 	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
 	"durability", importKey, "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
 }
 
-// ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
-// protocol.CodeInvalidTopic.
-func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequested(b, "") }
+// ParseTopicSettings reads the JSON object of settings at the end of a DECLARE. Unknown keys are refused. The error
+// wraps protocol.CodeInvalidTopic.
+func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequestedSettings(b, "") }
 
-// parseRequested is ParseTopicSettings for a topic that has the Kafka configs current.
-func parseRequested(b []byte, current KafkaConfigs) (TopicSettings, error) {
+// parseRequestedSettings is ParseTopicSettings for a topic that already has Kafka configs. Values that are unchanged
+// from current are not validated again.
+func parseRequestedSettings(b []byte, current KafkaConfigs) (TopicSettings, error) {
 	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.normalizeRequested(current) })
 	if _, tooLong := s.storedForm(); tooLong != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
@@ -97,9 +101,9 @@ func parseRequested(b []byte, current KafkaConfigs) (TopicSettings, error) {
 func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (TopicSettings, error) {
 	var s TopicSettings
 	var j topicSettingsJSON
-	err := parseObject(b, &j, topicKeys...)
+	err := parseObject(b, &j, topicSettingKeys...)
 	if err == nil {
-		j.moveCompactionTimes()
+		j.moveCompactionTimesToKafka()
 		err = convert(&j)
 	}
 	if err != nil {
@@ -112,13 +116,14 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	case "local":
 		s.Durability = protocol.DurabilityLocal
 	case "quorum":
-		// The default has one representation only, or equal settings would compare as different.
+		// Quorum is the default, so leave Durability at 0. With two representations, equal settings would compare as
+		// different.
 	default:
 		return s, fmt.Errorf("topic settings: durability is %q: use memory, local or quorum: %w", j.Durability, protocol.CodeInvalidTopic)
 	}
 	s.Index, s.Compaction = j.Index, j.compaction()
 	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
-	if err := cmp.Or(j.checkRetention(), s.readKafka(&j), s.readImport(j.Import)); err != nil {
+	if err := cmp.Or(j.checkRetention(), s.fillKafkaFromJSON(&j), s.fillImportFromJSON(j.Import)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return s, nil
@@ -135,7 +140,7 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["compact"] == nil {
 		s.Compaction = current.Compaction
 	}
-	return s.inheritKafka(current, named).withCompactionTimes(s, named)
+	return s.inheritKafkaSettings(current, named).withCompactionTimes(s, named)
 }
 
 // The values of retention_unread.
@@ -173,7 +178,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 		j.Durability = d.String()
 	}
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
-	j.compactionJSON, j.Import = s.Compaction.json(), s.Import.json()
+	j.compactionJSON, j.Import = s.Compaction.toJSON(), s.Import.toJSON()
 	if s.Retention.Unread {
 		j.RetentionUnread = unreadDelete
 	}

@@ -21,49 +21,49 @@ import (
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
-//	version 6: see grownVersion
-//	version 7: see kafkaHomeVersion
+//	version 6: see grownSnapshotVersion
+//	version 7: see kafkaHomeSnapshotVersion
 //
 // The lowest version that can hold the state is written, so that older brokers can read it. Topics, groups and members
-// ascend by id, and trimmed partitions by topic and number, so equal states have equal bytes.
+// are sorted by id, and trimmed partitions by topic and number, so equal states have equal bytes.
 
 const (
-	topicMinLen  = 2 + 2 + 4 + 2 + 2
-	groupMinLen  = 2 + 2 + 1 + 4 + 2 + 2 + 4 + 4 + 8 + 8 + 4
-	memberLen    = 8 + 4
-	groupPartLen = 8 + 8 + 8
-	trimmedLen   = 2 + 2 + 8
+	topicMinLen     = 2 + 2 + 4 + 2 + 2
+	groupMinLen     = 2 + 2 + 1 + 4 + 2 + 2 + 4 + 4 + 8 + 8 + 4
+	memberLen       = 8 + 4
+	groupPartLen    = 8 + 8 + 8
+	trimmedEntryLen = 2 + 2 + 8
 
-	// trimmedVersion is the version of a snapshot with trimmed partitions.
-	trimmedVersion = 2
-	// levelVersion is that of a snapshot above the base feature level.
-	levelVersion = 3
-	// routesVersion is that of a snapshot that has routes, or remembers deleted ones.
-	routesVersion = 4
-	// stampsVersion is that of a snapshot in which a share has a Stamp.
-	stampsVersion = 5
+	// trimmedSnapshotVersion is the version of a snapshot with trimmed partitions.
+	trimmedSnapshotVersion = 2
+	// featureLevelSnapshotVersion is the version of a snapshot whose feature level is above the base level.
+	featureLevelSnapshotVersion = 3
+	// routesSnapshotVersion is the version of a snapshot that has routes, or the ids of deleted routes.
+	routesSnapshotVersion = 4
+	// stampsSnapshotVersion is the version of a snapshot in which a placement has a Stamp.
+	stampsSnapshotVersion = 5
 )
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed, stamps := s.encodeTrimmed(), s.encodeStamps()
-	switch dst = s.appendGrowth(s.appendKafkaHome(dst)); {
+	switch dst = s.appendGrowthPrefix(s.appendKafkaHome(dst)); {
 	case len(stamps) > 0:
-		dst = append(dst, stampsVersion)
+		dst = append(dst, stampsSnapshotVersion)
 	case !s.routes.empty():
-		dst = append(dst, routesVersion)
-	case s.level != 0:
-		dst = append(dst, levelVersion)
+		dst = append(dst, routesSnapshotVersion)
+	case s.finalizedLevel != 0:
+		dst = append(dst, featureLevelSnapshotVersion)
 	case len(trimmed) > 0:
-		dst = append(dst, trimmedVersion)
+		dst = append(dst, trimmedSnapshotVersion)
 	default:
 		dst = append(dst, Version)
 	}
-	dst = be.AppendUint64(dst, s.lastID)
-	dst = be.AppendUint32(dst, s.epoch)
+	dst = be.AppendUint64(dst, s.lastMutationID)
+	dst = be.AppendUint32(dst, s.leaderEpoch)
 	dst = be.AppendUint16(dst, s.leader)
-	dst = be.AppendUint16(dst, s.lastTopic)
-	dst = be.AppendUint16(dst, s.lastGroup)
+	dst = be.AppendUint16(dst, s.highestTopicID)
+	dst = be.AppendUint16(dst, s.highestGroupID)
 	topics, groups := s.Topics(), s.Groups()
 	dst = be.AppendUint32(dst, uint32(len(topics)))
 	for _, t := range topics {
@@ -77,8 +77,8 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	for _, g := range groups {
 		dst = g.appendSnapshot(dst)
 	}
-	if s.level != 0 {
-		dst = s.appendOrigin(s.ids.appendSnapshot(be.AppendUint16(dst, s.levelField())))
+	if s.finalizedLevel != 0 {
+		dst = s.appendOrigin(s.deletedIDs.appendSnapshot(be.AppendUint16(dst, s.encodeLevelField())))
 	}
 	if !s.routes.empty() {
 		dst = append(s.routes.appendSnapshot(dst), stamps...)
@@ -109,8 +109,8 @@ func (s *State) encodeTrimmed() (b []byte) {
 }
 
 // readTrimmed is the reverse of encodeTrimmed.
-func (s *State) readTrimmed(r *reader) {
-	n, last := r.count(trimmedLen), -1
+func (s *State) readTrimmed(r *fieldReader) {
+	n, last := r.readCount(trimmedEntryLen), -1
 	if !r.Bad && n == 0 {
 		r.fail("an empty list of trimmed partitions")
 	}
@@ -154,93 +154,93 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 	return dst
 }
 
-// DecodeSnapshot reads a snapshot; nothing of the state aliases b. The error wraps ErrMalformed.
+// DecodeSnapshot reads a snapshot. The state shares no memory with b. The error wraps ErrMalformed.
 func DecodeSnapshot(b []byte) (*State, error) {
-	r := newReader(b)
+	r := newFieldReader(b)
 	v := r.U8()
-	if v == kafkaHomeVersion {
-		return decodeKafkaHome(b)
+	if v == kafkaHomeSnapshotVersion {
+		return decodeKafkaHomeSnapshot(b)
 	}
-	if v == grownVersion {
-		return decodeGrown(b)
+	if v == grownSnapshotVersion {
+		return decodeGrownSnapshot(b)
 	}
-	if !r.Bad && (v < Version || v > stampsVersion) {
+	if !r.Bad && (v < Version || v > stampsSnapshotVersion) {
 		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, NewestSnapshot(), ErrMalformed)
 	}
 	s := NewState()
-	s.lastID, s.epoch, s.leader = r.U64(), r.U32(), r.U16()
-	s.lastTopic, s.lastGroup = r.U16(), r.U16()
-	for range r.count(topicMinLen) {
-		t := &Topic{ID: r.U16(), Partitions: r.U16(), CreatedEpoch: r.U32(), Name: r.name()}
-		t.Settings = r.topicSettings()
-		s.checkTopic(&r, t)
+	s.lastMutationID, s.leaderEpoch, s.leader = r.U64(), r.U32(), r.U16()
+	s.highestTopicID, s.highestGroupID = r.U16(), r.U16()
+	for range r.readCount(topicMinLen) {
+		t := &Topic{ID: r.U16(), Partitions: r.U16(), CreatedEpoch: r.U32(), Name: r.readName()}
+		t.Settings = r.readTopicSettings()
+		s.checkDecodedTopic(&r, t)
 		if r.Bad {
 			break
 		}
 		s.addTopic(t)
 	}
-	for range r.count(groupMinLen) {
+	for range r.readCount(groupMinLen) {
 		g := s.readGroup(&r)
 		if r.Bad {
 			break
 		}
 		s.addGroup(g)
 	}
-	if v >= levelVersion {
+	if v >= featureLevelSnapshotVersion {
 		moved := s.readLevelField(&r)
-		if s.level < 2 {
-			r.fail("feature level %d", s.level)
+		if s.finalizedLevel < 2 {
+			r.fail("feature level %d", s.finalizedLevel)
 		}
 		s.readTopicIDs(&r)
 		if moved {
 			s.readOrigin(&r)
 		}
 	}
-	if v >= routesVersion {
+	if v >= routesSnapshotVersion {
 		s.readRoutes(&r)
 	}
-	if v >= stampsVersion {
+	if v >= stampsSnapshotVersion {
 		s.readStamps(&r)
 	}
-	if !r.Bad && (v == trimmedVersion || (v >= levelVersion && len(r.Rest) > 0)) {
+	if !r.Bad && (v == trimmedSnapshotVersion || (v >= featureLevelSnapshotVersion && len(r.Rest) > 0)) {
 		s.readTrimmed(&r)
 	}
-	if err := r.finish(); err != nil {
+	if err := r.checkFullyRead(); err != nil {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), err)
 	}
 	return s, nil
 }
 
-func (s *State) checkTopic(r *reader, t *Topic) {
+func (s *State) checkDecodedTopic(r *fieldReader, t *Topic) {
 	after := uint16(0)
-	if last := s.topicOrder.last(); last != nil {
+	if last := s.sortedTopics.last(); last != nil {
 		after = last.ID
 	}
 	switch {
 	case r.Bad:
-	case t.ID <= after || t.ID > s.lastTopic:
-		r.fail("topic id %d after %d, the last one given is %d", t.ID, after, s.lastTopic)
+	case t.ID <= after || t.ID > s.highestTopicID:
+		r.fail("topic id %d after %d, the last one given is %d", t.ID, after, s.highestTopicID)
 	case t.Partitions == 0 || t.Partitions == protocol.AnyPartition:
 		r.fail("topic %d has %d partitions", t.ID, t.Partitions)
-	case s.topicNames[t.Name] != nil:
+	case s.topicsByName[t.Name] != nil:
 		r.fail("two topics are called %q", t.Name)
 	case protocol.ValidateLookup([]byte(t.Name)) != nil:
 		r.fail("topic %d has an invalid name", t.ID)
-	case t.CreatedEpoch > s.epoch:
-		r.fail("topic %d was created in epoch %d, the log is at %d", t.ID, t.CreatedEpoch, s.epoch)
+	case t.CreatedEpoch > s.leaderEpoch:
+		r.fail("topic %d was created in epoch %d, the log is at %d", t.ID, t.CreatedEpoch, s.leaderEpoch)
 	}
 }
 
-func (s *State) readGroup(r *reader) *Group {
-	g := &Group{ID: r.U16(), Topic: r.U16(), Policy: r.policy(), CreatedEpoch: r.U32(), Name: r.name()}
-	g.Settings = r.groupSettings()
+func (s *State) readGroup(r *fieldReader) *Group {
+	g := &Group{ID: r.U16(), Topic: r.U16(), Policy: r.readStartPolicy(), CreatedEpoch: r.U32(), Name: r.readName()}
+	g.Settings = r.readGroupSettings()
 	g.MembershipEpoch, g.AssignmentEpoch = r.U32(), r.U32()
 	g.LastOwnership, g.LastMember = r.U64(), r.U64()
-	s.checkGroup(r, g)
+	s.checkDecodedGroup(r, g)
 	if r.Bad {
 		return nil
 	}
-	if n := r.count(memberLen); n > 0 {
+	if n := r.readCount(memberLen); n > 0 {
 		g.Members = make([]Member, n)
 	}
 	last := uint64(0)
@@ -267,23 +267,23 @@ func (s *State) readGroup(r *reader) *Group {
 	return g
 }
 
-func (s *State) checkGroup(r *reader, g *Group) {
+func (s *State) checkDecodedGroup(r *fieldReader, g *Group) {
 	after := uint16(0)
-	if last := s.groupOrder.last(); last != nil {
+	if last := s.sortedGroups.last(); last != nil {
 		after = last.ID
 	}
 	switch {
 	case r.Bad:
-	case g.ID <= after || g.ID > s.lastGroup:
-		r.fail("group id %d after %d, the last one given is %d", g.ID, after, s.lastGroup)
+	case g.ID <= after || g.ID > s.highestGroupID:
+		r.fail("group id %d after %d, the last one given is %d", g.ID, after, s.highestGroupID)
 	case s.topics[g.Topic] == nil:
 		r.fail("group %d reads topic %d, which does not exist", g.ID, g.Topic)
-	case s.groupNames[groupKey{g.Name, g.Topic}] != nil:
+	case s.groupsByName[groupNameKey{g.Name, g.Topic}] != nil:
 		r.fail("two groups on topic %d are called %q", g.Topic, g.Name)
 	case protocol.ValidateGroup([]byte(g.Name)) != nil:
 		r.fail("group %d has an invalid name", g.ID)
-	case g.CreatedEpoch > s.epoch:
-		r.fail("group %d was created in epoch %d, the log is at %d", g.ID, g.CreatedEpoch, s.epoch)
+	case g.CreatedEpoch > s.leaderEpoch:
+		r.fail("group %d was created in epoch %d, the log is at %d", g.ID, g.CreatedEpoch, s.leaderEpoch)
 	}
 }
 
@@ -296,4 +296,4 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 }
 
 // NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
-func NewestSnapshot() uint8 { return kafkaHomeVersion }
+func NewestSnapshot() uint8 { return kafkaHomeSnapshotVersion }

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Why a mutation can't be applied. A mutation from the past (an old mutation_id or leader_epoch) wraps
+// Errors of State.Apply. For a mutation with an old mutation_id or leader_epoch, Apply wraps
 // protocol.CodeMutationFenced instead.
 var (
 	// ErrGap means that earlier mutations are missing.
@@ -28,12 +28,13 @@ type Topic struct {
 	Name         string
 	Settings     TopicSettings
 	Stamp        Stamp
-	// Added is how many of the partitions were added after the creation.
+	// Added is how many of the partitions were added after the topic was created.
 	Added uint16
 
-	// lastRedefined is returned by LastRedefined, and digest caches State.Digest.
-	lastRedefined uint64
-	digest        string
+	// lastRedefinedMutationID is the result of LastRedefined. cachedDigest is the result of State.Digest, or "" if that
+	// has to be computed again.
+	lastRedefinedMutationID uint64
+	cachedDigest            string
 
 	// firstSequences holds where each partition begins, or 0 if it was never trimmed. It is nil until the first trim.
 	firstSequences []uint64
@@ -65,7 +66,8 @@ type Group struct {
 	Settings     GroupSettings
 	// DefinedID is the group's id in the definition of a spread topic, or 0.
 	DefinedID uint64
-	// Added is how many partitions the topic has gained since the group was created. Policy does not apply to those.
+	// Added is how many partitions the topic has gained since the group was created. The start policy, Policy, does not
+	// apply to those partitions.
 	Added uint16
 
 	MembershipEpoch uint32
@@ -73,7 +75,7 @@ type Group struct {
 	// LastOwnership is the highest ownership epoch given so far, LastMember the highest member id.
 	LastOwnership uint64
 	LastMember    uint64
-	// Members ascend by id.
+	// Members is sorted by id.
 	Members []Member
 	// Parts has one element per partition of the topic.
 	Parts []Part
@@ -115,31 +117,31 @@ func (g *Group) findMember(id uint64) (int, bool) {
 // State is the result of applying the log up to MutationID. It belongs to one goroutine. The results of its methods are
 // read-only, and valid until the next Apply.
 type State struct {
-	lastID        uint64
-	epoch         uint32
-	leader        uint16
-	level         uint16 // 0 until a feature level is finalized
-	fenced        bool
-	origin        [16]byte
-	lastTopic     uint16
-	lastGroup     uint16
-	partitions    int // of all topics
-	limitedTopics int // see Limited
-	cursorCount   int // cursors of all groups, see Group.Cursors
+	lastMutationID      uint64
+	leaderEpoch         uint32
+	leader              uint16
+	finalizedLevel      uint16   // 0 until a feature level is finalized
+	writesFenced        bool     // see WriteFence
+	originClusterID     [16]byte // see Origin
+	highestTopicID      uint16
+	highestGroupID      uint16
+	partitionCount      int // of all topics
+	trimmableTopicCount int // topics that may have to remove messages; see Limited
+	cursorCount         int // cursors of all groups, see Group.Cursors
 
-	topics     map[uint16]*Topic
-	topicNames map[string]*Topic
-	topicOrder sortedList[*Topic] // by id
-	ids        topicIDs
-	routes     routeState
-	kafkaHome  *kafkahome.State
+	topics       map[uint16]*Topic
+	topicsByName map[string]*Topic
+	sortedTopics sortedList[*Topic] // by id
+	deletedIDs   deletedTopicIDs
+	routes       routeState
+	kafkaHome    *kafkahome.State
 
-	groups     map[uint16]*Group
-	groupNames map[groupKey]*Group
-	groupOrder sortedList[*Group] // by id
+	groups       map[uint16]*Group
+	groupsByName map[groupNameKey]*Group
+	sortedGroups sortedList[*Group] // by id
 }
 
-type groupKey struct {
+type groupNameKey struct {
 	name  string
 	topic uint16
 }
@@ -147,67 +149,68 @@ type groupKey struct {
 // NewState returns the state before the first mutation.
 func NewState() *State {
 	return &State{
-		ids:        topicIDs{isReleased: make(map[uint16]bool)},
-		topics:     make(map[uint16]*Topic),
-		topicNames: make(map[string]*Topic),
-		groups:     make(map[uint16]*Group),
-		groupNames: make(map[groupKey]*Group),
+		deletedIDs:   deletedTopicIDs{isReleased: make(map[uint16]bool)},
+		topics:       make(map[uint16]*Topic),
+		topicsByName: make(map[string]*Topic),
+		groups:       make(map[uint16]*Group),
+		groupsByName: make(map[groupNameKey]*Group),
 	}
 }
 
 // MutationID returns the id of the last mutation applied; the next one must have the id after it.
-func (s *State) MutationID() uint64 { return s.lastID }
+func (s *State) MutationID() uint64 { return s.lastMutationID }
 
 // Epoch returns the highest leader epoch applied.
-func (s *State) Epoch() uint32 { return s.epoch }
+func (s *State) Epoch() uint32 { return s.leaderEpoch }
 
 // Leader returns the node of the last leader change.
 func (s *State) Leader() uint16 { return s.leader }
 
 // LastTopic returns the highest topic id ever given.
-func (s *State) LastTopic() uint16 { return s.lastTopic }
+func (s *State) LastTopic() uint16 { return s.highestTopicID }
 
 // LastGroup returns the highest group id ever given.
-func (s *State) LastGroup() uint16 { return s.lastGroup }
+func (s *State) LastGroup() uint16 { return s.highestGroupID }
 
 // Topic returns the live topic with the id, nil if there is none.
 func (s *State) Topic(id uint16) *Topic { return s.topics[id] }
 
 // TopicByName returns the live topic with the name, nil if there is none.
-func (s *State) TopicByName(name string) *Topic { return s.topicNames[name] }
+func (s *State) TopicByName(name string) *Topic { return s.topicsByName[name] }
 
 // TopicDeleted reports whether the id belonged to a topic that has been deleted.
 func (s *State) TopicDeleted(id uint16) bool {
-	return id != 0 && id <= s.lastTopic && s.topics[id] == nil
+	return id != 0 && id <= s.highestTopicID && s.topics[id] == nil
 }
 
 // Topics returns the live topics in the order of their ids.
-func (s *State) Topics() []*Topic { return s.topicOrder.all() }
+func (s *State) Topics() []*Topic { return s.sortedTopics.all() }
 
 // Group returns the live group with the id, nil if there is none.
 func (s *State) Group(id uint16) *Group { return s.groups[id] }
 
 // GroupByName returns the live group of that name on that topic, nil if there is none.
 func (s *State) GroupByName(name string, topic uint16) *Group {
-	return s.groupNames[groupKey{name, topic}]
+	return s.groupsByName[groupNameKey{name, topic}]
 }
 
 // Limited returns how many topics may have to remove messages: those with a retention, and the dead-letter topics.
-func (s *State) Limited() int { return s.limitedTopics }
+func (s *State) Limited() int { return s.trimmableTopicCount }
 
 // Groups returns the live groups in the order of their ids.
-func (s *State) Groups() []*Group { return s.groupOrder.all() }
+func (s *State) Groups() []*Group { return s.sortedGroups.all() }
 
-// Apply applies the mutation of record (id, epoch). On an error the state is unchanged. The error wraps
-// protocol.CodeMutationFenced, ErrGap or ErrInvalid; for a committed log, each means that the log cannot be trusted.
+// Apply applies m, whose record has the sequence id and the leader epoch epoch. On an error the state is unchanged. The
+// error wraps protocol.CodeMutationFenced, ErrGap or ErrInvalid. If the record is committed, any of these means that
+// the log cannot be trusted.
 func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	switch {
-	case id <= s.lastID:
-		return fmt.Errorf("mutation %d steps back, %d is applied: %w", id, s.lastID, protocol.CodeMutationFenced)
-	case id != s.lastID+1:
-		return fmt.Errorf("mutation %d follows %d: %w", id, s.lastID, ErrGap)
-	case epoch < s.epoch:
-		return fmt.Errorf("mutation %d has leader epoch %d, the log is at %d: %w", id, epoch, s.epoch, protocol.CodeMutationFenced)
+	case id <= s.lastMutationID:
+		return fmt.Errorf("mutation %d steps back, %d is applied: %w", id, s.lastMutationID, protocol.CodeMutationFenced)
+	case id != s.lastMutationID+1:
+		return fmt.Errorf("mutation %d follows %d: %w", id, s.lastMutationID, ErrGap)
+	case epoch < s.leaderEpoch:
+		return fmt.Errorf("mutation %d has leader epoch %d, the log is at %d: %w", id, epoch, s.leaderEpoch, protocol.CodeMutationFenced)
 	}
 	var err error
 	switch m := m.(type) {
@@ -253,14 +256,14 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	case *FeatureLevel:
 		err = s.applyFeatureLevel(m)
 	case *TopicIDsReleased:
-		err = s.ids.release(id, int(m.Count))
+		err = s.deletedIDs.releaseOldest(id, int(m.Count))
 	default:
 		err = invalidMutation("unknown type %T", m)
 	}
 	if err != nil {
 		return fmt.Errorf("mutation %d (%v): %w", id, m.Type(), err)
 	}
-	s.lastID, s.epoch = id, epoch
+	s.lastMutationID, s.leaderEpoch = id, epoch
 	return nil
 }
 
@@ -270,33 +273,33 @@ func invalidMutation(format string, args ...any) error {
 
 func (s *State) applyTopicCreated(epoch uint32, m *TopicCreated) error {
 	switch {
-	case m.Topic <= s.lastTopic && !s.ids.isReleased[m.Topic]:
-		return invalidMutation("topic id %d, but ids up to %d are used", m.Topic, s.lastTopic)
+	case m.Topic <= s.highestTopicID && !s.deletedIDs.isReleased[m.Topic]:
+		return invalidMutation("topic id %d, but ids up to %d are used", m.Topic, s.highestTopicID)
 	case m.Partitions == 0 || m.Partitions == protocol.AnyPartition:
 		return invalidMutation("topic %q with %d partitions", m.Name, m.Partitions)
-	case s.topicNames[m.Name] != nil:
-		return invalidMutation("topic %q exists with id %d", m.Name, s.topicNames[m.Name].ID)
+	case s.topicsByName[m.Name] != nil:
+		return invalidMutation("topic %q exists with id %d", m.Name, s.topicsByName[m.Name].ID)
 	}
 	if err := protocol.ValidateLookup([]byte(m.Name)); err != nil {
 		return invalidMutation("%v", err)
 	}
 	s.addTopic(&Topic{ID: m.Topic, Partitions: m.Partitions, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings})
-	s.lastTopic = max(s.lastTopic, m.Topic)
-	s.ids.markReused(m.Topic)
+	s.highestTopicID = max(s.highestTopicID, m.Topic)
+	s.deletedIDs.markReused(m.Topic)
 	return nil
 }
 
 func (s *State) addTopic(t *Topic) {
 	s.topics[t.ID] = t
-	s.topicNames[t.Name] = t
-	s.topicOrder.insert(t, func(a, b *Topic) int { return cmp.Compare(a.ID, b.ID) })
-	s.partitions += int(t.Partitions)
-	s.countLimited(t, 1)
+	s.topicsByName[t.Name] = t
+	s.sortedTopics.insert(t, func(a, b *Topic) int { return cmp.Compare(a.ID, b.ID) })
+	s.partitionCount += int(t.Partitions)
+	s.adjustTrimmableCount(t, 1)
 }
 
-func (s *State) countLimited(t *Topic, n int) {
+func (s *State) adjustTrimmableCount(t *Topic, n int) {
 	if t.Settings.Retention.Limited() || strings.HasPrefix(t.Name, protocol.DLQPrefix) {
-		s.limitedTopics += n
+		s.trimmableTopicCount += n
 	}
 }
 
@@ -310,13 +313,13 @@ func (s *State) applyTopicDeleted(m *TopicDeleted) error {
 	}
 	t.deleted = true
 	delete(s.topics, t.ID)
-	delete(s.topicNames, t.Name)
-	s.topicOrder.countDeletion()
-	if s.reusesIDs() {
-		s.ids.deleted = append(s.ids.deleted, tombstone{t.ID, nameHash(t.Name)})
+	delete(s.topicsByName, t.Name)
+	s.sortedTopics.countDeletion()
+	if s.reusesTopicIDs() {
+		s.deletedIDs.awaitingRelease = append(s.deletedIDs.awaitingRelease, deletedTopicID{t.ID, nameHash(t.Name)})
 	}
-	s.partitions -= int(t.Partitions)
-	s.countLimited(t, -1)
+	s.partitionCount -= int(t.Partitions)
+	s.adjustTrimmableCount(t, -1)
 	return nil
 }
 
@@ -325,10 +328,10 @@ func (s *State) applyTopicChanged(m *TopicChanged) error {
 	if t == nil {
 		return invalidMutation("topic %d does not exist", m.Topic)
 	}
-	s.countLimited(t, -1)
+	s.adjustTrimmableCount(t, -1)
 	t.Settings = m.Settings
-	s.countLimited(t, 1)
-	s.markRedefined(t)
+	s.adjustTrimmableCount(t, 1)
+	s.markDefinitionChanged(t)
 	return nil
 }
 
@@ -361,13 +364,13 @@ func (s *State) applyTopicTrimmed(m *TopicTrimmed) error {
 func (s *State) applyGroupCreated(epoch uint32, m *GroupCreated) error {
 	t := s.topics[m.Topic]
 	switch {
-	case m.Group <= s.lastGroup && s.lastGroup < MaxGroupID:
-		return invalidMutation("group id %d, but ids up to %d are used", m.Group, s.lastGroup)
+	case m.Group <= s.highestGroupID && s.highestGroupID < MaxGroupID:
+		return invalidMutation("group id %d, but ids up to %d are used", m.Group, s.highestGroupID)
 	case m.Group == 0 || s.groups[m.Group] != nil:
 		return invalidMutation("group id %d is used", m.Group)
 	case t == nil:
 		return invalidMutation("group %q reads topic %d, which does not exist", m.Name, m.Topic)
-	case s.groupNames[groupKey{m.Name, m.Topic}] != nil:
+	case s.groupsByName[groupNameKey{m.Name, m.Topic}] != nil:
 		return invalidMutation("group %q exists on topic %d", m.Name, m.Topic)
 	}
 	if err := protocol.ValidateGroup([]byte(m.Name)); err != nil {
@@ -375,16 +378,16 @@ func (s *State) applyGroupCreated(epoch uint32, m *GroupCreated) error {
 	}
 	s.addGroup(&Group{
 		ID: m.Group, Topic: m.Topic, Policy: m.Policy, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings,
-		Parts: make([]Part, t.Partitions), DefinedID: s.markRedefined(t),
+		Parts: make([]Part, t.Partitions), DefinedID: s.markDefinitionChanged(t),
 	})
-	s.lastGroup = max(s.lastGroup, m.Group)
+	s.highestGroupID = max(s.highestGroupID, m.Group)
 	return nil
 }
 
 func (s *State) addGroup(g *Group) {
 	s.groups[g.ID] = g
-	s.groupNames[groupKey{g.Name, g.Topic}] = g
-	s.groupOrder.insert(g, (*Group).compare)
+	s.groupsByName[groupNameKey{g.Name, g.Topic}] = g
+	s.sortedGroups.insert(g, (*Group).compare)
 	s.topics[g.Topic].groups.insert(g, (*Group).compare)
 	s.cursorCount += g.Cursors()
 }
@@ -394,8 +397,8 @@ func (g *Group) compare(o *Group) int { return cmp.Compare(g.ID, o.ID) }
 func (s *State) removeGroup(g *Group) {
 	g.deleted = true
 	delete(s.groups, g.ID)
-	delete(s.groupNames, groupKey{g.Name, g.Topic})
-	s.groupOrder.countDeletion()
+	delete(s.groupsByName, groupNameKey{g.Name, g.Topic})
+	s.sortedGroups.countDeletion()
 	s.cursorCount -= g.Cursors()
 }
 
@@ -406,7 +409,7 @@ func (s *State) applyGroupDeleted(m *GroupDeleted) error {
 	}
 	s.removeGroup(g)
 	s.topics[g.Topic].groups.countDeletion()
-	s.markRedefined(s.topics[g.Topic])
+	s.markDefinitionChanged(s.topics[g.Topic])
 	return nil
 }
 
@@ -419,7 +422,7 @@ func (s *State) applyGroupChanged(m *GroupChanged) error {
 		return invalidMutation("group %d changes its broadcast or shared setting", m.Group)
 	}
 	g.Settings = m.Settings
-	s.markRedefined(s.topics[g.Topic])
+	s.markDefinitionChanged(s.topics[g.Topic])
 	return nil
 }
 
@@ -483,7 +486,7 @@ func (s *State) applyAssigned(m *Assigned) error {
 	case len(m.Parts) == 0:
 		return invalidMutation("assignment of group %d changes nothing", m.Group)
 	}
-	if err := g.checkParts(m); err != nil {
+	if err := g.checkAssignedParts(m); err != nil {
 		return err
 	}
 	for _, a := range m.Parts {
@@ -498,8 +501,8 @@ func (s *State) applyAssigned(m *Assigned) error {
 	return nil
 }
 
-// checkParts checks an assignment's parts before any of them is applied.
-func (g *Group) checkParts(m *Assigned) error {
+// checkAssignedParts checks an assignment's parts before any of them is applied.
+func (g *Group) checkAssignedParts(m *Assigned) error {
 	ownership := g.LastOwnership
 	for i, a := range m.Parts {
 		if int(a.Partition) >= len(g.Parts) {

@@ -8,29 +8,30 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// From feature level 2 on, a topic id goes round a cycle: live, deleted, released, and live again under a new
-// incarnation.
+// From feature level 2 on, topic ids are reused. An id is live while its topic exists, and is then deleted. A
+// TopicIDsReleased mutation releases it with a new incarnation, after which a new topic can make it live again.
 
-// topicIDs tracks the ids of deleted topics.
-type topicIDs struct {
-	// deleted and released are each ordered by the time of deletion.
-	deleted, released []tombstone
-	isReleased        map[uint16]bool
-	incarnations      incarnation.Table
+// deletedTopicIDs tracks the ids of deleted topics.
+type deletedTopicIDs struct {
+	// awaitingRelease and released are each ordered by the time of deletion.
+	awaitingRelease, released []deletedTopicID
+	isReleased                map[uint16]bool
+	incarnations              incarnation.Table
 }
 
-// tombstone is the id of a deleted topic and a hash of its name, which is 0 if it was deleted at feature level 1.
-type tombstone struct {
+// deletedTopicID is the id of a deleted topic, with a hash of the topic's name. The hash is 0 if the topic was deleted
+// at feature level 1.
+type deletedTopicID struct {
 	id       uint16
 	nameHash uint32
 }
 
-const tombstoneLen = 2 + 4
+const deletedTopicIDLen = 2 + 4
 
 func nameHash(name string) uint32 { return max(crc32.ChecksumIEEE([]byte(name)), 1) }
 
-// TopicIDsReleased gives the Count ids that were deleted longest ago a new incarnation, this mutation's id, and makes
-// them available to TopicCreated.
+// TopicIDsReleased makes the Count topic ids that were deleted longest ago available to TopicCreated. Each gets a new
+// incarnation, whose number is the id of this mutation.
 type TopicIDsReleased struct{ Count uint16 }
 
 // Type returns TypeTopicIDsReleased.
@@ -38,21 +39,24 @@ func (*TopicIDsReleased) Type() Type { return TypeTopicIDsReleased }
 
 func (m *TopicIDsReleased) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Count) }
 
-func (s *State) reusesIDs() bool { return feature.Level(s.level) >= feature.IDReuse.Level }
+func (s *State) reusesTopicIDs() bool {
+	return feature.Level(s.finalizedLevel) >= feature.IDReuse.Level
+}
 
 // Incarnations returns the current incarnation of every id.
-func (s *State) Incarnations() incarnation.Table { return s.ids.incarnations }
+func (s *State) Incarnations() incarnation.Table { return s.deletedIDs.incarnations }
 
 // SpareTopicIDs counts the ids of deleted topics: those that await release, and those that are released.
 func (s *State) SpareTopicIDs() (deleted, released int) {
-	return len(s.ids.deleted), len(s.ids.released)
+	return len(s.deletedIDs.awaitingRelease), len(s.deletedIDs.released)
 }
 
-// IncarnationDeleted reports whether one incarnation of an id is known to be deleted. A released id does not count: on
-// a follower, the records of its next topic can arrive before the mutation that creates it.
+// IncarnationDeleted reports whether the topic with this id and incarnation is known to be deleted. It returns false
+// for the current incarnation of a released id, although that has no topic yet. On a follower, the records of the new
+// topic can arrive before the mutation that creates it.
 func (s *State) IncarnationDeleted(id uint16, inc uint64) bool {
-	current := s.ids.incarnations.Of(id)
-	return inc < current || (inc == current && s.TopicDeleted(id) && !s.ids.isReleased[id])
+	current := s.deletedIDs.incarnations.Of(id)
+	return inc < current || (inc == current && s.TopicDeleted(id) && !s.deletedIDs.isReleased[id])
 }
 
 // sameNameReuseThreshold is how many deleted topics must share a name before that name may get one of their ids back.
@@ -60,11 +64,12 @@ const sameNameReuseThreshold = 1024
 
 // ReusableTopicID returns the oldest released id that usable accepts, or 0.
 //
-// Clients detect a recreated topic by its new id, so a name does not get an id that it held last. The exception is a
-// name that has been recreated so often that no other id is left.
+// Clients detect a recreated topic by its new id, so a topic does not get an id whose last topic had the same name.
+// There is one exception: if no other id is usable and at least sameNameReuseThreshold released ids had that name, the
+// oldest usable one of those is returned.
 func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16 {
 	hash, held, oldestHeld := nameHash(name), 0, uint16(0)
-	for _, t := range s.ids.released {
+	for _, t := range s.deletedIDs.released {
 		if t.nameHash != hash {
 			if usable(t.id) {
 				return t.id
@@ -81,41 +86,41 @@ func (s *State) ReusableTopicID(name string, usable func(id uint16) bool) uint16
 	return oldestHeld
 }
 
-// collectTombstones starts tracking the ids that were deleted at feature level 1.
-func (s *State) collectTombstones() {
-	for i := range s.lastTopic {
+// collectDeletedTopicIDs starts tracking the ids that were deleted at feature level 1.
+func (s *State) collectDeletedTopicIDs() {
+	for i := range s.highestTopicID {
 		if s.TopicDeleted(i + 1) {
-			s.ids.deleted = append(s.ids.deleted, tombstone{id: i + 1})
+			s.deletedIDs.awaitingRelease = append(s.deletedIDs.awaitingRelease, deletedTopicID{id: i + 1})
 		}
 	}
 }
 
-func (t *topicIDs) release(mutation uint64, count int) error {
-	if count == 0 || count > len(t.deleted) {
-		return invalidMutation("%d topic ids are released, but %d are deleted", count, len(t.deleted))
+func (t *deletedTopicIDs) releaseOldest(mutation uint64, count int) error {
+	if count == 0 || count > len(t.awaitingRelease) {
+		return invalidMutation("%d topic ids are released, but %d are deleted", count, len(t.awaitingRelease))
 	}
 	changes := make(map[uint16]uint64, count)
-	for _, tomb := range t.deleted[:count] {
+	for _, tomb := range t.awaitingRelease[:count] {
 		changes[tomb.id], t.isReleased[tomb.id] = mutation, true
 	}
-	t.released, t.deleted = append(t.released, t.deleted[:count]...), t.deleted[count:]
+	t.released, t.awaitingRelease = append(t.released, t.awaitingRelease[:count]...), t.awaitingRelease[count:]
 	t.incarnations = t.incarnations.With(changes)
 	return nil
 }
 
 // markReused removes an id from the released ones, if it is among them.
-func (t *topicIDs) markReused(id uint16) {
+func (t *deletedTopicIDs) markReused(id uint16) {
 	if !t.isReleased[id] {
 		return
 	}
 	delete(t.isReleased, id)
-	i := slices.IndexFunc(t.released, func(tomb tombstone) bool { return tomb.id == id })
+	i := slices.IndexFunc(t.released, func(tomb deletedTopicID) bool { return tomb.id == id })
 	copy(t.released[1:], t.released[:i]) // i is nearly always 0
 	t.released = t.released[1:]
 }
 
-func (t *topicIDs) appendSnapshot(dst []byte) []byte {
-	for _, list := range [][]tombstone{t.released, t.deleted} {
+func (t *deletedTopicIDs) appendSnapshot(dst []byte) []byte {
+	for _, list := range [][]deletedTopicID{t.released, t.awaitingRelease} {
 		dst = be.AppendUint32(dst, uint32(len(list)))
 		for _, tomb := range list {
 			dst = be.AppendUint32(be.AppendUint16(dst, tomb.id), tomb.nameHash)
@@ -124,11 +129,11 @@ func (t *topicIDs) appendSnapshot(dst []byte) []byte {
 	return t.incarnations.Append(dst)
 }
 
-func (s *State) readTopicIDs(r *reader) {
-	t, seen := &s.ids, map[uint16]bool{}
-	for _, list := range []*[]tombstone{&t.released, &t.deleted} {
-		for range r.count(tombstoneLen) {
-			tomb := tombstone{r.U16(), r.U32()}
+func (s *State) readTopicIDs(r *fieldReader) {
+	t, seen := &s.deletedIDs, map[uint16]bool{}
+	for _, list := range []*[]deletedTopicID{&t.released, &t.awaitingRelease} {
+		for range r.readCount(deletedTopicIDLen) {
+			tomb := deletedTopicID{r.U16(), r.U32()}
 			if !s.TopicDeleted(tomb.id) || seen[tomb.id] {
 				r.fail("unexpected tombstone of topic id %d", tomb.id)
 				return
