@@ -52,7 +52,8 @@ type Config struct {
 	// SoftGap and SoftGapBytes are how far a follower may be behind before it is said to lag.
 	SoftGap      time.Duration
 	SoftGapBytes uint64
-	// HardGap is how long all followers must be silent before writes get 0x6003 instead of 0x6002.
+	// HardGap is how long all followers must be silent before writes are refused with
+	// protocol.CodeInSyncReplicasNotEnough instead of protocol.CodeReadOnlyDegraded.
 	HardGap time.Duration
 	// FetchTimeout is how long an elected node's fetch may go without progress.
 	FetchTimeout time.Duration
@@ -63,7 +64,7 @@ type Config struct {
 	Rand func() uint64
 }
 
-// withDefaults fills in what is zero.
+// withDefaults returns c with defaults for the durations and byte limits that are zero.
 func (c Config) withDefaults() Config {
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
@@ -108,8 +109,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// leaderLease is how long a leader trusts a renewal, from its sending.
-func (c *Config) leaderLease() time.Duration {
+// leaderLeaseDuration returns how long a leader may rely on a lease renewal, counted from when it sent the heartbeat.
+func (c *Config) leaderLeaseDuration() time.Duration {
 	return c.Lease / 10 * 9
 }
 

@@ -20,15 +20,16 @@ type election struct {
 	highestPromisedEnds []End    // per log, the highest end among the promises
 	fetchSources        []NodeID // per log, the node that has that end
 	logsStillFetching   []bool   // per log, whether it is still being fetched
-	// logsInUnfinishedCatchup marks the logs whose catch-up was unfinished when the campaign began. They must come from
-	// a peer.
+	// logsInUnfinishedCatchup marks the logs whose catch-up had discarded rounds and was unfinished when the campaign
+	// began. This node's copies are incomplete, so it must fetch those logs from a peer.
 	logsInUnfinishedCatchup []bool
 	// delayedPreparePeer is not sent PREPARE before delayedPrepareAt; see Node.failedFetchPeer.
 	delayedPreparePeer NodeID
 	delayedPrepareAt   time.Duration
 }
 
-// incompleteLogWaitLeases is how many leases a voter with an incomplete log leaves the election to the other nodes.
+// incompleteLogWaitLeases is how long a voter with an incomplete log waits before it campaigns, as a multiple of
+// Config.Lease. The wait lets the other nodes campaign first.
 const incompleteLogWaitLeases = 3
 
 // canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no
@@ -39,8 +40,8 @@ func (n *Node) canCampaign() bool {
 	// never campaigns, because a node that holds that log can.
 	waited := n.now >= max(n.leaseUntil, n.yieldToCandidatesUntil)+incompleteLogWaitLeases*n.cfg.Lease
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
-	// A learner may have forgotten promising the next epoch to another node. Until the promise is in force, this node
-	// may not know its own ends.
+	// A learner must not campaign, because it may have promised the next epoch to another node and forgotten that. Any
+	// node must also wait for promiseInForce, because until then it may not know where its own logs end.
 	return n.standing != Learner && n.canParticipate() && !n.resigned && !n.lacksMetadata && n.promiseInForce() &&
 		(lastResort || !n.hasIncompleteLog())
 }
@@ -172,9 +173,9 @@ func (n *Node) hasElectionQuorum() bool {
 		// A voter with complete logs can campaign, so leave the election to it.
 		return false
 	}
-	// A majority keeps any other node from winning this epoch. In addition, the voters among it must intersect every
-	// majority that may have committed a round, because a suspect's end proves nothing. If all nodes have granted,
-	// suspects will do: any copy that is left is on one of them.
+	// A majority keeps any other node from winning this epoch. In addition, the voters in that majority must intersect
+	// every majority that may have committed a round, because a suspect's log may have lost the round. If all nodes
+	// have granted the request, the number of voters does not matter: any surviving copy is on one of the nodes.
 	return granted == all || (granted >= majority(all) && voters > all-majority(all))
 }
 
@@ -317,8 +318,9 @@ func (n *Node) electionTick() {
 	}
 }
 
-// refuse rejects a request for the epoch asked. The response carries the epoch that this node has promised.
-func (n *Node) refuse(to NodeID, asked Epoch, why Reason) {
+// sendRefusal rejects a request that was made for the epoch in asked. The response carries the epoch that this node has
+// promised.
+func (n *Node) sendRefusal(to NodeID, asked Epoch, why Reason) {
 	n.send(to, Message{Kind: KindRefuse, Epoch: n.state.Promised, Session: uint64(asked), Reason: why})
 }
 
@@ -333,14 +335,14 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 	}
 	// Promises never go back, and an epoch goes to one candidate only. That is why it has at most one leader.
 	if m.Epoch < n.state.Promised || (m.Epoch == n.state.Promised && !promised) {
-		n.refuse(from, m.Epoch, StaleEpoch)
+		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
 	}
 	if n.leader == from && promised {
 		return // the sender already leads this epoch, so the request is a late duplicate
 	}
 	if why, ok := n.canVoteFor(from); !ok {
-		n.refuse(from, m.Epoch, why)
+		n.sendRefusal(from, m.Epoch, why)
 		return
 	}
 	// A repeated request needs only another response.
@@ -439,9 +441,9 @@ func (n *Node) becomeElected() {
 			n.abandonElection()
 			return
 		}
-		// If the highest end is below a floor, these logs may all lack a committed round. A later attempt may reach a
-		// node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least as
-		// much.
+		// If the highest end is below a floor, all the promised logs may lack a committed round. Give up, since a later
+		// attempt may reach a node that has the round. Also give up if this node's log is in an unfinished catch-up and
+		// no peer's log is at least as long, because such a log may lack rounds before its end.
 		if best.Last.Less(floor) || (n.election.logsInUnfinishedCatchup[k] && n.election.fetchSources[k] == n.cfg.Self) {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
@@ -513,7 +515,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 		n.election.logsStillFetching[log] {
 		// Anything short of the chosen end may lack a committed round.
 		if end.Last.Less(n.election.highestPromisedEnds[log].Last) {
-			n.fetchFailed(log)
+			n.abandonAfterFailedFetch(log)
 		} else {
 			n.election.logsStillFetching[log] = false
 			n.leadIfFetched()
@@ -526,13 +528,13 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	n.advanceClock(now)
 	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.logsStillFetching) {
-		n.fetchFailed(log)
+		n.abandonAfterFailedFetch(log)
 	}
 	n.maybeHandOverAndEmitState()
 }
 
-// fetchFailed abandons the election. Leading with the local log instead could lose committed rounds.
-func (n *Node) fetchFailed(log int) {
+// abandonAfterFailedFetch abandons the election. Leading with the local log instead could lose committed rounds.
+func (n *Node) abandonAfterFailedFetch(log int) {
 	n.emit(Event{What: EventFetchFailed, Peer: n.election.fetchSources[log], Epoch: n.election.epoch, Log: log})
 	n.failedFetchPeer = n.election.fetchSources[log]
 	n.abandonElection()

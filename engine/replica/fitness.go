@@ -36,15 +36,17 @@ func (u Unfitness) String() string {
 	return strings.Join(reasons, " and ")
 }
 
-// ErrNomineeUnfit completes "node N ...", like the other errors of NomineeReady. It is wrapped with the reasons.
+// ErrNomineeUnfit is the error of NomineeReady for a nominee that is unfit to lead. NomineeReady wraps it with the
+// reasons. Like the other errors of NomineeReady, its text is meant to follow the words "node N".
 var ErrNomineeUnfit = errors.New("is unfit to lead")
 
 const (
-	// unfitCampaignDelayLeases is for how many leases an unfit node that could be elected leaves the election to the
-	// others.
+	// unfitCampaignDelayLeases is how long an unfit node that could win an election waits for a fit node to campaign
+	// instead, as a multiple of Config.Lease.
 	unfitCampaignDelayLeases = 3
-	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff, because the
-	// cause may be the workload, which follows the leadership. It starts over after unfitBackoffResetAfter without one.
+	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff. It grows
+	// because the workload may be what makes each leader unfit, in which case handovers do not help. The pause is reset
+	// after unfitBackoffResetAfter without a handover.
 	minUnfitBackoff        = 15 * time.Second
 	maxUnfitBackoff        = 10 * time.Minute
 	unfitBackoffResetAfter = 30 * time.Minute
@@ -53,10 +55,11 @@ const (
 // fitness is a node's own reasons not to lead, and the timers that go with them.
 type fitness struct {
 	unfitReasons Unfitness
-	// deferCampaignUntil is when an unfit node stops leaving the election to the others, or 0 if it has not begun to.
+	// deferCampaignUntil is the time until which this unfit node lets the other nodes campaign first. It is 0 if that
+	// wait has not begun.
 	deferCampaignUntil time.Duration
-	// lastHandoverAt is when an unfit leader last handed over, on whichever node. handoverBackoff is 0 before the first
-	// time.
+	// lastHandoverAt is when this node last saw an unfit leader, itself or another, hand over. handoverBackoff is the
+	// pause from then until this node may hand over for being unfit. It is 0 before the first handover.
 	lastHandoverAt, handoverBackoff time.Duration
 	// failedNominee is the last nominee that did not take over.
 	failedNominee NodeID
@@ -104,9 +107,9 @@ func (n *Node) handOverIfUnfit() {
 	nominee := &n.leadership.nominee
 	candidates := successorChooser{peers: n.peers, cfg: &n.cfg, now: n.now, followerProgressKnown: n.leadership.openingRoundsApplied,
 		leaderUnfitness: n.fitness.unfitReasons}
-	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
+	if nominee.nomineeID == 0 && n.fitness.handoverDue(n.now) {
 		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
-			*nominee = nomination{to: to, since: n.now, byUnfitLeader: true}
+			*nominee = nomination{nomineeID: to, nominatedAt: n.now, byUnfitLeader: true}
 			n.sendHeartbeats()
 		}
 		return
@@ -114,12 +117,12 @@ func (n *Node) handOverIfUnfit() {
 	if !nominee.byUnfitLeader {
 		return
 	}
-	switch p := n.peer(nominee.to); {
+	switch p := n.peer(nominee.nomineeID); {
 	case n.fitness.unfitReasons == 0 || !candidates.qualifies(p):
 		*nominee = nomination{}
-	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.since && !nominee.declined:
+	case p.hasRenewedLease && p.leaseRenewedAt >= nominee.nominatedAt && !nominee.declined:
 		n.resignUnfit(p)
-	case n.now-nominee.since > n.cfg.Lease:
+	case n.now-nominee.nominatedAt > n.cfg.Lease:
 		n.fitness.failedNominee, *nominee = p.id, nomination{}
 	}
 }

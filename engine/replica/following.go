@@ -10,7 +10,7 @@ import (
 func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	if m.Epoch < n.state.Promised {
 		// The refusal carries the later epoch, which makes the old leader step down.
-		n.refuse(from, m.Epoch, StaleEpoch)
+		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
 	}
 	if m.Epoch > n.state.Promised {
@@ -19,7 +19,7 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	} else if n.leader != 0 && n.leader != from {
 		// This can happen only if some node has lost its promises. Keep following the first leader.
 		n.emitEvent(EventTwoLeaders, from, 0)
-		n.refuse(from, m.Epoch, StaleEpoch)
+		n.sendRefusal(from, m.Epoch, StaleEpoch)
 		return
 	}
 	// The sender has won this epoch, so any pre-vote or campaign of this node is over.
@@ -88,7 +88,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 		n.fitness.deferCampaignUntil = 0
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
-	reason := n.nomination.receive(n, m.Nominated)
+	reason := n.nomination.handleNominatedFlag(n, m.Nominated)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.diskSpace, Unfit: n.fitness.unfitReasons, Reason: reason,
@@ -128,7 +128,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.fitness.noteHandover(n.now)
 		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
 	}
-	n.nomination.receive(n, m.Nominated)
+	n.nomination.handleNominatedFlag(n, m.Nominated)
 	if n.Nominated(n.now) {
 		n.nomination.leaderResigned = true
 		n.nextPreVoteAt = n.now // no other node competes

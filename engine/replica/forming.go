@@ -18,7 +18,7 @@ import (
 type formation struct {
 	nextProbeAt       time.Duration
 	peerReports       []formationReport // in the order of Node.peers
-	stagePersistToken uint64            // of the state that is being persisted
+	stagePersistToken uint64            // the token of the Persist that stores the newest stage
 	// The node and instance to send KindFormAck to once that state is durable.
 	pendingAckNode     NodeID
 	pendingAckInstance Instance
@@ -31,9 +31,9 @@ type formationReport struct {
 	cluster                  ClusterID
 	reportedLogCount         uint16
 	instance                 Instance
-	clusterIDPersisted       bool // it has persisted this node's Cluster
-	logCountRequired         bool // it is empty, and a new cluster must have its number of logs
-	logCountConflictReported bool // the conflict with that number has been reported
+	clusterIDPersisted       bool // the peer has persisted this node's cluster id
+	logCountRequired         bool // the peer is empty and requires a new cluster to have reportedLogCount logs
+	logCountConflictReported bool // EventLogsDiffer was already emitted for this peer
 }
 
 // formationMessage returns a message about this node's stage; to is the other node's instance, if that is known.
@@ -195,7 +195,8 @@ func (n *Node) agreedLogCount() uint16 {
 	return logs
 }
 
-// minLevelReportingLogCount is the lowest MaxLevel of the versions that say whether they require one log or nothing.
+// minLevelReportingLogCount is the lowest MaxLevel at which a node reports whether its number of logs is required. An
+// older node reports 1 both when it requires one log and when it has no requirement.
 const minLevelReportingLogCount = 3
 
 // maybeJoinFormedCluster joins a cluster that a peer reports as formed, and reports whether it did.

@@ -16,8 +16,8 @@ type Progress struct {
 	Leading               bool
 	Last, Flushed, Commit Index
 	Acked                 Index // what a follower acknowledges; see Log.Ack
-	// Complete means that the log leads, or that it reached its leader's commit index and has not since been Behind,
-	// suspended or in Doubt.
+	// Complete means that the log counts as up to date. That is true if the log leads. It is also true if the log has
+	// reached its leader's commit index, and has not since been found Behind, suspended or put in Doubt.
 	Complete bool
 	// Diverged means that a leader's log conflicts with a committed round of this one. That is permanent.
 	Diverged bool
@@ -37,7 +37,7 @@ type PeerProgress struct {
 // Progress fills in p, reusing its slice.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
-	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRuns.last, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
+	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.epochRuns.lastIndex, Flushed: l.flushedIndex, Commit: l.commitIndex, Acked: acked, Complete: l.leading || l.reachedLeaderCommit, Diverged: l.diverged, Peers: p.Peers[:0]}
 	if !l.leading {
 		return
 	}
@@ -55,17 +55,17 @@ func (l *Log) Progress(p *Progress) {
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
 	electedAt            time.Duration // when this node was elected
-	heartbeatAt          time.Duration
+	nextHeartbeatAt      time.Duration
 	openingRoundsApplied bool // the opening rounds are committed and applied
 	serving              bool
 	hasServed            bool    // it has served in this epoch before
 	readOnly             bool    // serving has not begun, or has stopped; see updateServing
 	probeRoundsPending   bool    // ProbeLogs was emitted and Probed is outstanding
-	resumeAfterCommitOf  []Index // per log, the round that must commit before serving resumes
+	resumeAfterCommitOf  []Index // per log, the probe round that must commit before serving resumes
 	logs                 []logState
 	nominee              nomination
 
-	// The contents of the last SetRoom; see updateQuorumSpace.
+	// These fields hold the contents of the last SetRoom that was emitted; see updateQuorumSpace.
 	quorumSpaceReported, quorumHasSpace bool
 	fullDiskNodes, scratchFullDiskNodes []NodeID
 }
@@ -80,13 +80,17 @@ type logState struct {
 
 // peerLog is what a leader's Node knows of a follower's log.
 type peerLog struct {
-	instance                Instance
-	voter                   bool
-	lagSampleIndex          Index // the leader's last index at lagSampledAt, which measures how long the follower takes to flush
-	lagSampledAt            time.Duration
-	lastRoundUnflushed      bool // it has not flushed the leader's last round
-	flushedAllCommitted     bool // it has flushed everything that is committed
-	caughtUpUnderThisLeader bool // under this leader, it has flushed up to the leader's last round or to lagSampleIndex
+	instance Instance
+	voter    bool
+	// lagSampleIndex was the leader's last index at lagSampledAt. A new sample is taken once the follower has flushed
+	// that index, so the age of the sample shows how far the follower lags in time.
+	lagSampleIndex      Index
+	lagSampledAt        time.Duration
+	lastRoundUnflushed  bool // the follower has not flushed the leader's last round
+	flushedAllCommitted bool // the follower has flushed everything that is committed
+	// caughtUpUnderThisLeader means that at some time under this leader, the follower had flushed up to the leader's
+	// last round or up to lagSampleIndex.
+	caughtUpUnderThisLeader bool
 	lagBytes                uint64
 }
 
@@ -96,7 +100,7 @@ func (n *Node) initLeadership() {
 	for i := range n.peers {
 		p := &n.peers[i]
 		p.installAcked, p.instance, p.standing, p.hasRenewedLease, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
-		p.diskSpace, p.unfit = Space{}, 0
+		p.diskSpace, p.unfitReasons = Space{}, 0
 		p.installSessionID++
 		p.logs = make([]peerLog, n.logCount())
 	}
@@ -143,7 +147,8 @@ func (n *Node) resetInstallSession(p *peerState) {
 // leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.election.deadline {
-		n.fetchFailed(slices.Index(n.election.logsStillFetching, true)) // it would lead if no log were missing
+		// Some log is still being fetched, since this node would otherwise be leading already.
+		n.abandonAfterFailedFetch(slices.Index(n.election.logsStillFetching, true))
 		return
 	}
 	if n.commitsStalled() {
@@ -155,21 +160,23 @@ func (n *Node) leaderTick() {
 		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
 		return
 	}
-	if n.now >= n.leadership.heartbeatAt {
+	if n.now >= n.leadership.nextHeartbeatAt {
 		n.sendHeartbeats()
 	}
 }
 
 const (
-	// stepDownAfterQuorumTimeouts is for how many QuorumTimeouts commits must stall before the leader steps down.
+	// stepDownAfterQuorumTimeouts is how long commits must stall before the leader steps down, as a multiple of
+	// Config.QuorumTimeout.
 	stepDownAfterQuorumTimeouts = 5
-	// noCampaignAfterStallLeases is how long it then stays out of elections, as a multiple of Config.Lease.
+	// noCampaignAfterStallLeases is how long a leader that stepped down because commits stalled stays out of elections,
+	// as a multiple of Config.Lease.
 	noCampaignAfterStallLeases = 5
 )
 
-// commitsStalled reports whether a log has long committed nothing although both followers respond and have free space,
-// as when the network drops large packets. They would renew this leader's lease forever, yet might be able to commit
-// without it.
+// commitsStalled reports whether a log has committed nothing for a long time, although both followers respond and have
+// free space. That happens, for example, when the network drops large packets. The followers would then renew this
+// leader's lease forever, although they might be able to commit under another leader.
 func (n *Node) commitsStalled() bool {
 	if n.role != leader || len(n.peers) == 0 || n.now < n.nextStallStepDownAt || n.diskSpace.Full {
 		return false
@@ -177,7 +184,7 @@ func (n *Node) commitsStalled() bool {
 	since := time.Duration(0) // when the later of the two joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.installAcked || p.standing != Voter || p.diskSpace.Full || n.now-p.heardAt > n.cfg.Lease {
+		if !p.installAcked || p.standing != Voter || p.diskSpace.Full || n.now-p.lastHeardAt > n.cfg.Lease {
 			return false
 		}
 		since = max(since, p.installAckedAt)
@@ -192,7 +199,7 @@ func (n *Node) commitsStalled() bool {
 
 // sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.
 func (n *Node) sendHeartbeats() {
-	n.leadership.heartbeatAt = n.now + n.cfg.Heartbeat
+	n.leadership.nextHeartbeatAt = n.now + n.cfg.Heartbeat
 	// A leader that cannot do its work lets the lease expire, so that another node can lead.
 	if !n.canParticipate() {
 		return
@@ -202,7 +209,7 @@ func (n *Node) sendHeartbeats() {
 		m := Message{
 			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
 			Granted:   n.mayStopVotingForRepair(i),
-			Nominated: p.id == n.leadership.nominee.to,
+			Nominated: p.id == n.leadership.nominee.nomineeID,
 		}
 		if p.installAcked {
 			m.Instance = p.instance
@@ -220,9 +227,10 @@ func (n *Node) sendHeartbeats() {
 	}
 }
 
-// mayStopVotingForRepair reports whether follower i may become non-voting for a repair, because the other one is in
-// sync. The followers take turns of one lease. Permission is given only in the first half of a turn, so that the leader
-// learns whether it was used. Otherwise two damaged followers could stop voting at once.
+// mayStopVotingForRepair reports whether follower i may become non-voting in order to repair its data. That requires
+// the other follower to be in sync. Two damaged followers must not stop voting at once, so they take turns, each one
+// lease long. Permission is given only in the first half of a turn, so that the leader learns whether it was used
+// before the next turn begins.
 func (n *Node) mayStopVotingForRepair(i int) bool {
 	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
 	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
@@ -246,7 +254,7 @@ func (n *Node) LeaseEnd() time.Duration {
 	if !ok {
 		return 0
 	}
-	return start + n.cfg.leaderLease()
+	return start + n.cfg.leaderLeaseDuration()
 }
 
 // leaseStart returns the latest sending time at which a majority, including this node, has renewed the lease.
@@ -284,7 +292,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 		return
 	}
 	p.installAcked, p.promotionTarget, p.installAckedAt = true, nil, n.now
-	p.instance, p.standing, p.unfit = m.Instance, m.Standing, m.Unfit
+	p.instance, p.standing, p.unfitReasons = m.Instance, m.Standing, m.Unfit
 	n.recordSpace(p, m.Space)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
@@ -295,13 +303,14 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		return
 	}
 	n.recordSpace(p, m.Space)
-	p.unfit = m.Unfit
-	if p.id == n.leadership.nominee.to {
+	p.unfitReasons = m.Unfit
+	if p.id == n.leadership.nominee.nomineeID {
 		n.leadership.nominee.declined = m.Reason != 0
 	}
 	// A learner may have forgotten that it promised a later epoch, so it cannot renew the lease. A suspect can.
 	if m.Standing != Learner {
-		// The follower counts from receipt, so counting from the sending makes the leader's lease end first.
+		// The follower counts the lease from when it received the heartbeat. The leader counts from when it sent the
+		// heartbeat, so the leader's lease ends first.
 		sent := min(m.Sent, n.now)
 		if mutant.Is("lease-from-receipt") {
 			sent = n.now
@@ -350,7 +359,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	// would refuse this leader's heartbeats. A learner cannot renew the lease, so a renewal sent since the target was
 	// chosen came from the third node, and rules that out.
 	start, ok := n.leaseStart()
-	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLease()
+	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLeaseDuration()
 }
 
 // Progress takes a log's report. p is borrowed.
@@ -450,8 +459,8 @@ func (n *Node) maybeHandOverAndEmitState() {
 	n.updateQuorumState()
 }
 
-// updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new
-// round has committed in every log. Those rounds are called the barrier.
+// updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new,
+// empty round has committed in every log. Those rounds are the probe rounds; see ProbeLogs.
 func (n *Node) updateServing() {
 	l := &n.leadership
 	lease := n.now < n.LeaseEnd()
@@ -478,8 +487,8 @@ func (n *Node) updateServing() {
 	}
 }
 
-// needsProbeRoundsToResume reports whether this leader has served before. The first time, the opening rounds are the
-// barrier.
+// needsProbeRoundsToResume reports whether probe rounds must commit before this leader serves. They are not needed the
+// first time that it serves, because the opening rounds have just shown that writes commit.
 func (l *leadership) needsProbeRoundsToResume() bool { return l.hasServed }
 
 func (l *leadership) probeRoundsCommitted() bool {
@@ -511,9 +520,10 @@ func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 	return false
 }
 
-// exceedsSoftGap reports whether a follower is beyond the soft gap.
+// exceedsSoftGap reports whether a follower counts as lagging: it has been silent for longer than Config.SoftGap, or
+// one of its logs is more than Config.SoftGap or Config.SoftGapBytes behind the leader's.
 func (p *peerState) exceedsSoftGap(now time.Duration, cfg *Config) bool {
-	if now-p.heardAt > cfg.SoftGap {
+	if now-p.lastHeardAt > cfg.SoftGap {
 		return true
 	}
 	for k := range p.logs {
@@ -564,11 +574,11 @@ func (n *Node) updateQuorumState() {
 	}
 }
 
-// readOnlyCode returns the error for refused writes: 0x6003 if a leader has heard from no follower for HardGap, and
-// otherwise 0x6002.
+// readOnlyCode returns the error code for refused writes. It is CodeInSyncReplicasNotEnough if this node leads and has
+// heard from no follower for HardGap, and otherwise CodeReadOnlyDegraded.
 func (n *Node) readOnlyCode() protocol.ErrorCode {
 	for i := range n.peers {
-		if n.now-n.peers[i].heardAt <= n.cfg.HardGap {
+		if n.now-n.peers[i].lastHeardAt <= n.cfg.HardGap {
 			return protocol.CodeReadOnlyDegraded
 		}
 	}

@@ -18,8 +18,8 @@ import (
 
 // featureLevelTable tracks the feature levels of all nodes.
 type featureLevelTable struct {
-	ownDurableLevel   uint16 // of this node
-	levelPersistToken uint64 // of the write that raises Persistent.Level
+	ownDurableLevel   uint16 // the level that is durable on this node
+	levelPersistToken uint64 // the token of the Persist that raises Persistent.Level
 	// peers has the levels in each peer's last message, in the order of Node.peers.
 	peers []LevelReport
 }
@@ -66,7 +66,7 @@ type LevelReport struct {
 	Reachable bool
 }
 
-// levelOrBase maps the zero of the first release, which has no levels, to the base level.
+// levelOrBase returns level, or the base level if level is 0. The first release has no feature levels and sends 0.
 func levelOrBase(level uint16) uint16 { return max(level, uint16(feature.Base)) }
 
 // acceptFeatureLevels records the levels in a message, adopts a higher persisted level, and reports whether the message
@@ -112,7 +112,7 @@ func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
 	reports[0] = LevelReport{n.cfg.Self, levelOrBase(n.featureLevels.ownDurableLevel), levelOrBase(n.cfg.MaxLevel), true}
 	copy(reports[1:], n.featureLevels.peers)
 	for i := range n.peers {
-		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heardAt < n.cfg.Lease
+		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].lastHeardAt < n.cfg.Lease
 	}
 	return reports
 }

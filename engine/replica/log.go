@@ -30,14 +30,14 @@ type Log struct {
 	epoch       Epoch // the epoch that is followed or led; 0 if idle
 	leading     bool
 
-	lastWriteTicket uint64        // of the newest write
+	lastWriteTicket uint64        // the ticket of the newest write
 	unflushedWrites []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
 	leaderMatchIndex    Index // the log is known to equal the leader's up to here
 	leaderCommit        Index
-	awaitsCatchupBase   bool // see Behind: nothing is accepted or acknowledged
-	suspended           bool // likewise, see Suspend
+	awaitsCatchupBase   bool // the log lacks its leader's base, so it accepts and acknowledges nothing; see Behind
+	suspended           bool // the log accepts and acknowledges nothing until Resume; see Suspend
 	diverged            bool // a round that must not change conflicts with the leader's
 	reachedLeaderCommit bool // see Progress.Complete
 	gapReported         bool // a gap was reported, and no round has matched since
@@ -45,10 +45,11 @@ type Log struct {
 	// Leading.
 	epochFirstIndex       Index // the first round of epoch
 	peers                 []logPeer
-	scratchFlushedIndexes []Index // scratch
+	scratchFlushedIndexes []Index // reused by advanceLeaderCommit
 }
 
-// ticketRange maps consecutive tickets, from ticket up to the next range, to consecutive indexes from first.
+// ticketRange maps consecutive write tickets to consecutive indexes, starting with firstTicket and firstIndex. It ends
+// where the next range begins.
 type ticketRange struct {
 	firstTicket uint64
 	firstIndex  Index
@@ -62,11 +63,11 @@ type logPeer struct {
 	voter               bool // its flushes count; only divergence revokes that within an instance and epoch
 	flushedIndex        Index
 	matchIndex          Index // how far the logs were found to agree, whether or not it has flushed that
-	matchEpoch          Epoch // of the round at matchIndex; 0 if unknown
+	matchEpoch          Epoch // the epoch of the round at matchIndex; 0 if unknown
 	nextIndexToSend     Index // the next round to send
 	awaitedCatchupIndex Index // the base that it must acknowledge to get rounds again, or 0; see Skip
 	resendingUpTo       Index // rounds up to here are being resent after a REJECT
-	needsProbe          bool  // nothing has been sent yet that shows it how far the logs agree
+	needsProbe          bool  // the follower has not yet been told how far the logs agree
 	respondedSinceMatch bool  // it has responded since matchIndex was set
 	diverged            bool  // it has committed a round that this log does not have
 }
@@ -81,23 +82,25 @@ func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log
 			l.peers = append(l.peers, logPeer{node: n})
 		}
 	}
-	l.epochRuns.last = committed.Index
+	l.epochRuns.lastIndex = committed.Index
 	if committed.Index > 0 {
-		l.epochRuns.list = append(l.epochRuns.list, epochRun{first: committed.Index, epoch: committed.Epoch})
+		l.epochRuns.list = append(l.epochRuns.list, epochRun{firstIndex: committed.Index, epoch: committed.Epoch})
 	}
 	for _, p := range pending {
-		if p.Index != l.epochRuns.last+1 || p.Epoch < l.epochRuns.lastEpoch() {
+		if p.Index != l.epochRuns.lastIndex+1 || p.Epoch < l.epochRuns.lastEpoch() {
 			return nil, fmt.Errorf("%w: round %s cannot follow %s", ErrLogState, p, l.Last())
 		}
 		l.epochRuns.append(p.Epoch)
 	}
-	l.commitIndex, l.flushedIndex, l.fencedEpoch = committed.Index, l.epochRuns.last, l.epochRuns.lastEpoch()
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: 1, firstIndex: l.epochRuns.last + 1})
+	l.commitIndex, l.flushedIndex, l.fencedEpoch = committed.Index, l.epochRuns.lastIndex, l.epochRuns.lastEpoch()
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{firstTicket: 1, firstIndex: l.epochRuns.lastIndex + 1})
 	return l, nil
 }
 
 // Last returns the newest round, flushed or not.
-func (l *Log) Last() Point { return Point{Epoch: l.epochRuns.lastEpoch(), Index: l.epochRuns.last} }
+func (l *Log) Last() Point {
+	return Point{Epoch: l.epochRuns.lastEpoch(), Index: l.epochRuns.lastIndex}
+}
 
 // Commit returns the highest index that is committed as far as this node knows. A leader's may be ahead of its own disk
 // (End().Last): only rounds that are flushed here too may go to the store.
@@ -224,10 +227,11 @@ func (l *Log) Flushed(ticket uint64) {
 		if mutant.Is("replaced-flush-counts") {
 			break
 		}
-		// The rounds from later.first on were replaced after this write, and their replacements are not durable yet.
+		// The rounds from later.firstIndex on were replaced after this write, and their replacements are not durable
+		// yet.
 		index = min(index, later.firstIndex-1)
 	}
-	l.flushedIndex = max(l.flushedIndex, min(index, l.epochRuns.last))
+	l.flushedIndex = max(l.flushedIndex, min(index, l.epochRuns.lastIndex))
 	l.advanceCommit()
 }
 
@@ -238,8 +242,8 @@ func (l *Log) advanceCommit() {
 	case l.leading:
 		l.advanceLeaderCommit()
 	default:
-		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
-		// the same indexes, and beyond flushed it could lose them in a crash.
+		// The leader's commit index refers to the leader's rounds. Beyond leaderMatchIndex, this log may hold different
+		// rounds at the same indexes. Beyond flushedIndex, it could lose rounds in a crash.
 		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushedIndex))
 		l.reachedLeaderCommit = l.reachedLeaderCommit || (l.leaderCommit > 0 && l.commitIndex >= l.leaderCommit && !l.awaitsCatchupBase && !l.suspended)
 	}
@@ -276,8 +280,8 @@ func (l *Log) advanceLeaderCommit() {
 }
 
 func (l *Log) setCommit(i Index) {
-	if i > l.epochRuns.last {
-		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.epochRuns.last)
+	if i > l.epochRuns.lastIndex {
+		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.epochRuns.lastIndex)
 	}
 	// A new leader or a late message may report a lower index, but a commit is never undone.
 	if i > l.commitIndex {

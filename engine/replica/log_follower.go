@@ -111,7 +111,7 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 // does nothing if this log lacks prev, leads or is suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
 	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commitIndex, l.currentLeaderMatchIndex()))
-	if !matches || prev.Index > l.epochRuns.last || l.leading || l.suspended {
+	if !matches || prev.Index > l.epochRuns.lastIndex || l.leading || l.suspended {
 		return false
 	}
 	// The logs are known to agree only up to prev, and a follower commits only what it has flushed.
@@ -122,7 +122,7 @@ func (l *Log) LearnCommit(prev Point, commit Index) bool {
 // matchRound implements log matching. It accepts a round only if this log has its predecessor, in which case all
 // earlier rounds agree too.
 func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
-	if prev.Index > l.epochRuns.last {
+	if prev.Index > l.epochRuns.lastIndex {
 		return Verdict{Kind: Gap}
 	}
 	// prev.Epoch is 0 if the sender has forgotten it. That matches only where this log is known to agree: up to the
@@ -139,7 +139,7 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	if probe {
 		return Verdict{Kind: Matched}
 	}
-	if point.Index > l.epochRuns.last {
+	if point.Index > l.epochRuns.lastIndex {
 		return Verdict{Kind: Accept, Ticket: l.recordWrite(point.Epoch)}
 	}
 	e, known := l.epochRuns.epochAt(point.Index)
@@ -180,10 +180,11 @@ func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
 // Progress.Complete until the log is next found to have reached the leader's commit index.
 func (l *Log) Doubt() { l.reachedLeaderCommit = false }
 
-// Behind reports whether this log lacks base, the round before the oldest one that the leader of epoch has in memory.
-// If so, the leader cannot continue the log, and the host must call Node.Behind. The log then accepts and acknowledges
-// nothing, even under a later leader, until it is reopened, resumed or found to have a leader's base. Any committed
-// round that it may now discard precedes base, which a majority has without this node.
+// Behind checks whether this log lacks base, which is the round just before the oldest one that the leader of epoch has
+// in memory. If so, the leader cannot continue the log from memory, and the host must call Node.Behind to start a
+// catch-up. The log then accepts and acknowledges nothing, even under a later leader, until it is reopened, resumed or
+// found to have a leader's base. The catch-up may safely discard committed rounds, because they all precede base, which
+// a majority holds without this node.
 //
 // A suspended log counts as lacking base. If the log has base, Ack may have advanced, and the host must tell the
 // leader.
@@ -226,8 +227,8 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	if l.epoch != l.fencedEpoch {
 		invariant.Fail("replica.ack_in_promised_epoch", "epoch", l.epoch, "fenced", l.fencedEpoch)
 	}
-	if l.flushedIndex > l.epochRuns.last {
-		invariant.Fail("replica.flushed_within_log", "flushed", l.flushedIndex, "last", l.epochRuns.last)
+	if l.flushedIndex > l.epochRuns.lastIndex {
+		invariant.Fail("replica.flushed_within_log", "flushed", l.flushedIndex, "last", l.epochRuns.lastIndex)
 	}
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.leaderMatchIndex

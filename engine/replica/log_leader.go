@@ -36,7 +36,7 @@ func (l *Log) Lead(epoch Epoch) error {
 			l.fencedEpoch, l.epoch, l.Last())
 	}
 	l.fencedEpoch, l.epoch, l.leading, l.awaitsCatchupBase = epoch, epoch, true, false
-	l.epochFirstIndex = l.epochRuns.last + 1
+	l.epochFirstIndex = l.epochRuns.lastIndex + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
 		l.peers[i] = logPeer{node: l.peers[i].node}
@@ -57,7 +57,7 @@ func (l *Log) Seal() (Stamp, error) {
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)
-	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRuns.last == l.epochFirstIndex,
+	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commitIndex, Opening: l.epochRuns.lastIndex == l.epochFirstIndex,
 		Ticket: ticket}, nil
 }
 
@@ -100,7 +100,7 @@ func (l *Log) findMatchIndex(p *logPeer, end End) error {
 	}
 	// A leader has every round committed up to its epoch, so a conflict with the follower's committed rounds, here or
 	// below, means that one of the logs is wrong.
-	if commit > l.epochRuns.last {
+	if commit > l.epochRuns.lastIndex {
 		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %d, this log ends at %s", ErrDivergent, commit, l.Last())
 	}
@@ -190,7 +190,7 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	if p == nil || !l.leading || !p.joined {
 		return Send{}, false
 	}
-	if p.diverged && p.matchIndex > l.epochRuns.last {
+	if p.diverged && p.matchIndex > l.epochRuns.lastIndex {
 		return Send{}, false
 	}
 	e, known := l.epochRuns.epochAt(p.nextIndexToSend - 1)
@@ -202,7 +202,7 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 		e = 0 // forgotten; the follower knows the round as committed, or has it from this leader
 	}
 	s := Send{Epoch: l.epoch, Prev: Point{Epoch: e, Index: p.nextIndexToSend - 1}, Commit: l.commitIndex}
-	if p.nextIndexToSend <= l.epochRuns.last && !p.diverged {
+	if p.nextIndexToSend <= l.epochRuns.lastIndex && !p.diverged {
 		s.Index = p.nextIndexToSend
 		return s, true
 	}
@@ -241,7 +241,7 @@ func (l *Log) Resend(peer NodeID) {
 func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter bool, index Index) bool {
 	p := l.peer(peer)
 	// In another epoch the index may name a different round, and another instance's rounds may since have been lost.
-	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRuns.last ||
+	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.epochRuns.lastIndex ||
 		p.diverged {
 		return false
 	}

@@ -123,8 +123,8 @@ type Message struct {
 	Reason    Reason
 	Granted   bool
 	Confirmed bool
-	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor. Older versions
-	// never see it.
+	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor. Nodes of older
+	// versions never receive it.
 	Nominated bool
 	// Unfit, in the responses to INSTALL and heartbeats and in RESIGN, is why the sender should not lead.
 	Unfit    Unfitness

@@ -36,12 +36,14 @@ type Node struct {
 	instance       Instance
 
 	state               Persistent // the newest state, which may not be durable yet
-	lastPersistToken    uint64     // of the newest Persist
-	durablePersistToken uint64     // of the newest Persist that is durable
-	standing            Standing   // in effect: a follower's promotion once it is durable, a demotion at once
+	lastPersistToken    uint64     // the token of the newest Persist
+	durablePersistToken uint64     // the token of the newest Persist that is durable
+	// standing is the standing that is in effect. A follower's promotion takes effect once it is durable, and a
+	// demotion takes effect at once.
+	standing Standing
 
 	role   role
-	leader NodeID // in epoch state.Promised; 0 if unknown
+	leader NodeID // the leader of epoch state.Promised; 0 if unknown
 
 	// The newest promise, and the responses that wait until it is durable and the logs are fenced.
 	promisePersistToken     uint64
@@ -51,8 +53,8 @@ type Node struct {
 	promiseReplyPending     bool   // a promise is due to state.Candidate
 	claimedLeader           NodeID // the sender of heartbeats or INSTALL in the promised epoch
 	installAckPending       bool   // a response to INSTALL is due to claimedLeader
-	pendingInstallSessionID uint64 // of that INSTALL
-	installAckAwaitsFence   bool   // that response waits for fresh ends
+	pendingInstallSessionID uint64 // the session id of the INSTALL to respond to
+	installAckAwaitsFence   bool   // the response to INSTALL waits until a fence has reported the logs' ends
 
 	leaseUntil          time.Duration // until then this node votes for nobody but leaseHolder
 	leaseHolder         NodeID
@@ -60,8 +62,9 @@ type Node struct {
 	failedCampaigns     int
 	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
 	nextDataLostEventAt time.Duration // the earliest time for the next EventDataLost
-	// failedFetchPeer is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it
-	// does not become the source again just by responding first. Any majority of voters holds everything committed.
+	// failedFetchPeer is the peer from which the last fetch failed, or 0. The next campaign delays its PREPARE to that
+	// peer, so that the peer does not become the source again just by responding first. That is safe, because any
+	// majority of voters holds every committed round.
 	failedFetchPeer NodeID
 
 	peers         []peerState
@@ -79,10 +82,10 @@ type Node struct {
 	// Until yieldToCandidatesUntil, this node's votes tell other candidates not to defer to it. It is set after a
 	// failed fetch and by a last-resort campaign.
 	yieldToCandidatesUntil time.Duration
-	// A leader whose commits stalled withdraws: it steps down and stays out of elections until outOfElectionsUntil, and
-	// does not step down for that reason again before nextStallStepDownAt.
+	// A leader whose commits have stalled steps down, and stays out of elections until outOfElectionsUntil. It does not
+	// step down for that reason again before nextStallStepDownAt.
 	outOfElectionsUntil, nextStallStepDownAt time.Duration
-	// stallStepDownBackoff is the least time between two withdrawals. A commit resets it.
+	// stallStepDownBackoff is the least time between two step-downs because of stalled commits. A commit resets it.
 	stallStepDownBackoff time.Duration
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
@@ -95,8 +98,8 @@ type Node struct {
 	resignationAt           time.Duration
 	replacedDamagedLeader   bool // at replacedDamagedLeaderAt a leader with damaged files resigned to this node
 	replacedDamagedLeaderAt time.Duration
-	// nextDamageHandoverAt is when Relieve may hand over again. It and the backoff are reset when a leader reports that
-	// this node is dispensable.
+	// nextDamageHandoverAt is when Relieve may hand over again. It and damageHandoverBackoff are reset when a leader
+	// reports that the cluster can do without this node's vote.
 	nextDamageHandoverAt  time.Duration
 	damageHandoverBackoff time.Duration
 	// voteNotNeeded means that the last heartbeat said that the cluster can do without this node's vote.
@@ -121,18 +124,18 @@ type peerState struct {
 	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
 	installSessionID  uint64
 	installAcked      bool          // the peer has responded to the INSTALL with installSessionID
-	installAckedAt    time.Duration // when it did
+	installAckedAt    time.Duration // when the peer responded to that INSTALL
 	sessionEndedAt    time.Duration // when its previous session ended, if there was one
 	instance          Instance
 	standing          Standing
 	leaseRenewedAt    time.Duration // when the newest heartbeat that it acknowledged was sent
 	hasRenewedLease   bool
-	heardAt           time.Duration
+	lastHeardAt       time.Duration
 	promotionTarget   []End // see Node.preparePromotion; nil until it is chosen
 	promotionTargetAt time.Duration
 	lagging           bool
 	diskSpace         Space
-	unfit             Unfitness
+	unfitReasons      Unfitness
 	logs              []peerLog
 }
 
@@ -350,7 +353,8 @@ func (n *Node) waitForCandidate(to NodeID) {
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
 func (n *Node) becomeFollower() { n.stepDown(n.resigned) }
 
-// stepDown is becomeFollower for a caller that knows whether the host requested it. That affects only the event.
+// stepDown does the work of becomeFollower. requested says whether the host asked this node to step down, which affects
+// only the error code of EventSteppedDown.
 func (n *Node) stepDown(requested bool) {
 	if n.role == leader || n.role == elected {
 		n.stopServing(SteppedDown)
@@ -380,7 +384,7 @@ func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	if p == nil || !n.wellFormed(&m) || !n.acceptFeatureLevels(p, &m) {
 		return
 	}
-	p.heardAt, p.connected = n.now, true
+	p.lastHeardAt, p.connected = n.now, true
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.dispatchFormationMessage(p, m)
@@ -465,7 +469,7 @@ func (n *Node) Deadline() time.Duration {
 	case n.role == preCandidate, n.role == candidate:
 		return min(n.election.deadline, n.election.resendRequestsAt)
 	}
-	d := n.leadership.heartbeatAt
+	d := n.leadership.nextHeartbeatAt
 	if end := n.LeaseEnd(); end > n.now {
 		d = min(d, end)
 	}

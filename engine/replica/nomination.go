@@ -7,7 +7,7 @@ import (
 
 // Nomination is a node's part as the target of a planned transfer.
 type Nomination struct {
-	until          time.Duration
+	expiresAt      time.Duration
 	leaderResigned bool
 }
 
@@ -15,14 +15,14 @@ type Nomination struct {
 func (n *Node) Nomination() Nomination { return n.nomination }
 
 // Nominated reports whether this node expects to serve as the leader shortly, because its leader has nominated it.
-func (n *Node) Nominated(now time.Duration) bool { return now < n.nomination.until }
+func (n *Node) Nominated(now time.Duration) bool { return now < n.nomination.expiresAt }
 
 // TakingOver reports whether a transfer to the node is under way. Once the leader has resigned, that does not expire:
 // it lasts until the node serves or hears from another leader.
-func (m Nomination) TakingOver(now time.Duration) bool { return m.leaderResigned || now < m.until }
+func (m Nomination) TakingOver(now time.Duration) bool { return m.leaderResigned || now < m.expiresAt }
 
-// receive handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if the node declines.
-func (m *Nomination) receive(n *Node, nominated bool) Reason {
+// handleNominatedFlag handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if the node declines.
+func (m *Nomination) handleNominatedFlag(n *Node, nominated bool) Reason {
 	*m = Nomination{}
 	if !nominated {
 		return 0
@@ -38,6 +38,6 @@ func (m *Nomination) receive(n *Node, nominated bool) Reason {
 		}
 		return NoVote
 	}
-	m.until = n.now + n.cfg.Lease
+	m.expiresAt = n.now + n.cfg.Lease
 	return 0
 }

@@ -94,7 +94,7 @@ type FollowLeader struct {
 // LeaderLost says that this node no longer knows a leader.
 type LeaderLost struct{}
 
-// LeaderCommits is what the leader says is committed, per log (LeaderCommit).
+// LeaderCommits carries the leader's commit index for each log. The host passes each to Log.LeaderCommit.
 type LeaderCommits struct {
 	Epoch   Epoch
 	Commits []Index

@@ -16,12 +16,12 @@ type voterPromotion struct {
 	logsCatchingUp         []bool // per log: a catch-up is running or due
 	catchupDiscardedRounds []bool // per log: the catch-up has discarded rounds; see GivesUp
 	catchupStarted         []bool // per log: StartCatchup was emitted in this epoch
-	suspectPersistToken    uint64 // of the Persist that marks this node as suspect
+	suspectPersistToken    uint64 // the token of the Persist that marks this node as suspect
 
 	targetEnds              []End   // the ends to reach; nil until the leader has sent them
-	ackedIndexes            []Index // per log: flushed and matching the leader of the promised epoch
+	ackedIndexes            []Index // per log: how far it is flushed and matches the current leader's
 	persistingVoterStanding bool    // the promotion is being persisted
-	voterPersistToken       uint64  // of that Persist
+	voterPersistToken       uint64  // the token of the Persist that stores the promotion
 }
 
 // resetPromotion forgets the target and the progress toward it, which are valid for one epoch only.
@@ -46,15 +46,16 @@ func (n *Node) setPromotionTarget(ends []End) {
 	}
 }
 
-// Unannounced reports whether this node is non-voting and its leader has not yet confirmed that it knows.
+// Unannounced reports whether this node is non-voting and has no promotion target yet. Until a target arrives, the node
+// cannot be sure that its leader knows that it is non-voting.
 func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.targetEnds == nil }
 
-// Repairs reports whether this node leads, id is suspect, and both followers are reachable and not learners. Their
-// copies may then complete each other.
+// Repairs reports whether this node leads, the follower id is a suspect, and both followers are reachable and are not
+// learners. In that situation, data that is damaged on one node may be repaired from another node's copy.
 func (n *Node) Repairs(id NodeID) bool {
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.connected || n.now-p.heardAt > n.cfg.Lease || p.standing == Learner || (p.id == id && p.standing == Voter) {
+		if !p.connected || n.now-p.lastHeardAt > n.cfg.Lease || p.standing == Learner || (p.id == id && p.standing == Voter) {
 			return false
 		}
 	}

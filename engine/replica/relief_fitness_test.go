@@ -18,7 +18,7 @@ func TestRelieve_AcceptsAWrongClockButNoStalledLoop(t *testing.T) {
 			Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
 			Standing: Learner, Ends: slices.Clone(s.ends),
 		})
-		s.n.peer(2).unfit = reason
+		s.n.peer(2).unfitReasons = reason
 		s.do(func(now time.Duration) { s.n.Relieve(now) })
 		if (s.n.role == follower) != handsOver {
 			t.Errorf("the intact node is unfit because %v, and the damaged one is %s", reason, s.n.Role())

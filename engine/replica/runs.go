@@ -7,14 +7,14 @@ const maxCommittedEpochRuns = 256
 
 // epochRun is a range of consecutive rounds of one epoch. It ends where the next run begins.
 type epochRun struct {
-	first Index
-	epoch Epoch
+	firstIndex Index
+	epoch      Epoch
 }
 
 // epochRuns maps each index, from the first remembered run on, to its epoch.
 type epochRuns struct {
-	list []epochRun // ascending in first and epoch
-	last Index
+	list      []epochRun // ascending in first and epoch
+	lastIndex Index
 }
 
 // epochAt returns the epoch of the round at i, and false if i is beyond the end or too long ago.
@@ -22,11 +22,11 @@ func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
 	if i == 0 {
 		return 0, true
 	}
-	if i > r.last {
+	if i > r.lastIndex {
 		return 0, false
 	}
 	for k := len(r.list) - 1; k >= 0; k-- {
-		if r.list[k].first <= i {
+		if r.list[k].firstIndex <= i {
 			return r.list[k].epoch, true
 		}
 	}
@@ -35,12 +35,12 @@ func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
 
 // lastIndexOf returns the last index of epoch e, or false if no run of e is known.
 func (r *epochRuns) lastIndexOf(e Epoch) (Index, bool) {
-	end := r.last
+	end := r.lastIndex
 	for k := len(r.list) - 1; k >= 0 && r.list[k].epoch >= e; k-- {
 		if r.list[k].epoch == e {
 			return end, true
 		}
-		end = r.list[k].first - 1
+		end = r.list[k].firstIndex - 1
 	}
 	return 0, false
 }
@@ -55,16 +55,16 @@ func (r *epochRuns) lastEpoch() Epoch {
 
 // append adds a round of epoch e after the last one.
 func (r *epochRuns) append(e Epoch) {
-	r.last++
+	r.lastIndex++
 	if len(r.list) == 0 || r.list[len(r.list)-1].epoch != e {
-		r.list = append(r.list, epochRun{first: r.last, epoch: e})
+		r.list = append(r.list, epochRun{firstIndex: r.lastIndex, epoch: e})
 	}
 }
 
 // truncateFrom forgets the rounds at and after from.
 func (r *epochRuns) truncateFrom(from Index) {
-	r.last = from - 1
-	for len(r.list) > 0 && r.list[len(r.list)-1].first >= from {
+	r.lastIndex = from - 1
+	for len(r.list) > 0 && r.list[len(r.list)-1].firstIndex >= from {
 		r.list = r.list[:len(r.list)-1]
 	}
 }
@@ -73,7 +73,7 @@ func (r *epochRuns) truncateFrom(from Index) {
 // holds commit.
 func (r *epochRuns) dropOldCommittedRuns(commit Index) {
 	old := 0
-	for old+1 < len(r.list) && r.list[old+1].first <= commit {
+	for old+1 < len(r.list) && r.list[old+1].firstIndex <= commit {
 		old++
 	}
 	if drop := old - maxCommittedEpochRuns; drop > 0 {

@@ -23,8 +23,9 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 		n.diskFullSince = n.now
 	}
 	if !s.Full && s.Room >= n.cfg.MinRoom {
-		// The disk has recovered, so filling it again is a new incident. Leadership still cannot circulate among
-		// nearly full disks: each turn uses up MinRoom.
+		// The disk has recovered, so the next time that it fills, this node may hand over without waiting for
+		// minHandoverInterval. Leadership still cannot circulate quickly among nearly full disks, because each leader
+		// must first fill MinRoom bytes.
 		n.handedOverForFullDisk = false
 	}
 	n.diskSpace = s
@@ -45,7 +46,7 @@ func (n *Node) recordSpace(p *peerState, s Space) {
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
 func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
-	if !p.installAcked || now-p.heardAt > cfg.Lease {
+	if !p.installAcked || now-p.lastHeardAt > cfg.Lease {
 		return false
 	}
 	for k := range p.logs {
@@ -100,7 +101,7 @@ func (n *Node) handOverIfFull() {
 		if p.standing != Voter || !p.keepsUp(n.now, &n.cfg) || p.diskSpace.Full || p.diskSpace.Room < n.cfg.MinRoom {
 			return
 		}
-		if p.unfit == 0 && (to == nil || p.diskSpace.Room > to.diskSpace.Room) {
+		if p.unfitReasons == 0 && (to == nil || p.diskSpace.Room > to.diskSpace.Room) {
 			to = p
 		}
 	}
@@ -115,24 +116,28 @@ func (n *Node) handOverIfFull() {
 // each would wait for the other forever. After the handover, the repair still waits for that catch-up. If the next
 // leader is damaged too, leadership moves back and forth at growing intervals.
 //
-// It also hands over if the third node stays away, because the damaged data could not be served until it returns. That
-// happens only once: a damaged leader that took over from another during the absence stays.
+// Relieve also hands over if the third node stays absent, because this leader could not serve the damaged data until
+// that node returns. It does so only once per absence: a leader that took over from a damaged leader during the absence
+// keeps the leadership, even if it is damaged too.
 //
 // It reports whether a handover has happened or may soon, and so whether another leader is worth waiting for.
 func (n *Node) Relieve(now time.Duration) (soon bool) {
 	n.advanceClock(now)
 	var to *peerState
-	lacking, pending := false, false // a node must catch up or stays away; it is too early to tell
+	// lacking means that a follower must catch up or has been absent for long. pending means that it is too early to
+	// tell whether a follower is in that situation.
+	lacking, pending := false, false
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.peerInSync(p) && !p.diskSpace.Full && p.unfit&^WrongClock == 0:
+		case n.peerInSync(p) && !p.diskSpace.Full && p.unfitReasons&^WrongClock == 0:
 			// A wrong clock is better than damaged files.
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
-		case p.installAcked && n.now-p.heardAt <= n.cfg.Lease:
+		case p.installAcked && n.now-p.lastHeardAt <= n.cfg.Lease:
 			lacking = true
-		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.heardAt: // already handed over once in this absence
+		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.lastHeardAt:
+			// A damaged leader has already handed over once during this follower's absence.
 		case n.now-max(p.absentSince(), n.leadership.electedAt) > peerAbsenceTimeout:
 			lacking = true
 		default:
@@ -157,7 +162,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	n.advanceClock(now)
 	if p := n.peer(fastest); p != nil && n.role == leader && n.leadership.serving && n.peersInSync(nil) &&
 		!p.diskSpace.Full &&
-		p.unfit == 0 && p.diskSpace.Room >= n.cfg.MinRoom &&
+		p.unfitReasons == 0 && p.diskSpace.Room >= n.cfg.MinRoom &&
 		!(n.sawResignation && n.now-n.resignationAt < minHandoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}
@@ -167,7 +172,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 // absentSince returns when an absent follower was last heard from, or when its session ended.
 func (p *peerState) absentSince() time.Duration {
 	if p.installAcked {
-		return p.heardAt
+		return p.lastHeardAt
 	}
 	return p.sessionEndedAt
 }

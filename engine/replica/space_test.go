@@ -258,7 +258,7 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 				l.lastRoundUnflushed, l.lagSampledAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
-				s.n.peer(3).heardAt, s.n.peer(3).sessionEndedAt, s.n.leadership.electedAt = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
+				s.n.peer(3).lastHeardAt, s.n.peer(3).sessionEndedAt, s.n.leadership.electedAt = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
 			}
 			if !tt.soon {
 				s.n.replacedDamagedLeader, s.n.replacedDamagedLeaderAt = true, s.now-1

@@ -11,7 +11,7 @@ type successorChooser struct {
 	cfg                   *Config
 	now                   time.Duration
 	followerProgressKnown bool      // Node.Opened was called, so the leader knows its followers' progress
-	leaderUnfitness       Unfitness // of the leader
+	leaderUnfitness       Unfitness // why the leader is unfit
 }
 
 // choose returns the node to hand over to, or 0. It returns avoid only if no other node qualifies.
@@ -26,7 +26,7 @@ func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 
 // qualifies reports whether p is fit and caught up, and would have a majority.
 func (s *successorChooser) qualifies(p *peerState) bool {
-	if p.unfit != 0 || !s.isLiveVoterWithSpace(p) || p.unflushedBytes() > MaxTransferLag {
+	if p.unfitReasons != 0 || !s.isLiveVoterWithSpace(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
@@ -40,7 +40,8 @@ func (s *successorChooser) qualifies(p *peerState) bool {
 	if s.leaderUnfitness&StalledLoop == 0 {
 		return true
 	}
-	// The leader cannot follow before its loop returns, so the others must be a majority without it.
+	// This leader has a stalled loop, so it cannot act as a follower until the loop runs again. The other nodes must
+	// therefore form a majority without it.
 	for i := range s.peers {
 		if !s.isLiveVoterWithSpace(&s.peers[i]) {
 			return false
@@ -51,5 +52,5 @@ func (s *successorChooser) qualifies(p *peerState) bool {
 
 // isLiveVoterWithSpace reports whether p is a connected voter with free space.
 func (s *successorChooser) isLiveVoterWithSpace(p *peerState) bool {
-	return p.installAcked && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.diskSpace.Full
+	return p.installAcked && p.standing == Voter && s.now-p.lastHeardAt <= s.cfg.Lease && !p.diskSpace.Full
 }

@@ -14,7 +14,8 @@ import (
 // MaxTransferLag is how many bytes a nominee may be behind. Writes pause until it has flushed them.
 const MaxTransferLag = 16 << 20
 
-// Why the nominee cannot take over. Each text completes "node N ...".
+// The errors of NomineeReady, which say why the nominee cannot take over. Each text is meant to follow the words "node
+// N".
 var (
 	ErrNomineeDown     = errors.New("is down or unreachable from the leader")
 	ErrNomineeLearner  = errors.New("is a learner: it is still copying the cluster's data")
@@ -26,9 +27,9 @@ var (
 
 // nomination is a leader's choice of a successor. The zero value is none.
 type nomination struct {
-	to            NodeID
-	since         time.Duration
-	declined      bool // in its latest response
+	nomineeID     NodeID
+	nominatedAt   time.Duration
+	declined      bool // the nominee's latest response said that it cannot campaign
 	byUnfitLeader bool // the leader is unfit and made this nomination itself
 }
 
@@ -38,7 +39,7 @@ func (n *Node) Nominate(now time.Duration, id NodeID) {
 	n.advanceClock(now)
 	n.leadership.nominee = nomination{}
 	if n.role == leader && n.peer(id) != nil {
-		n.leadership.nominee = nomination{to: id, since: n.now}
+		n.leadership.nominee = nomination{nomineeID: id, nominatedAt: n.now}
 		n.sendHeartbeats()
 	}
 	n.maybeHandOverAndEmitState()
@@ -48,18 +49,18 @@ func (n *Node) Nominate(now time.Duration, id NodeID) {
 // that it also has every round of this leader.
 func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
-	p := n.peer(n.leadership.nominee.to)
+	p := n.peer(n.leadership.nominee.nomineeID)
 	switch {
-	case n.role != leader || p == nil || !p.installAcked || n.now-p.heardAt > n.cfg.Lease:
+	case n.role != leader || p == nil || !p.installAcked || n.now-p.lastHeardAt > n.cfg.Lease:
 		return false, ErrNomineeDown
 	case p.standing == Learner:
 		return false, ErrNomineeLearner
 	case p.standing == Suspect:
 		return false, ErrNomineeSuspect
-	case !p.hasRenewedLease || p.leaseRenewedAt < n.leadership.nominee.since:
+	case !p.hasRenewedLease || p.leaseRenewedAt < n.leadership.nominee.nominatedAt:
 		return false, ErrNomineeDown
-	case p.unfit != 0:
-		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfit)
+	case p.unfitReasons != 0:
+		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfitReasons)
 	case p.diskSpace.Full:
 		return false, ErrNomineeFull
 	case !n.peerInSync(p) || p.unflushedBytes() > MaxTransferLag:
@@ -75,7 +76,7 @@ func (n *Node) Transfer(now time.Duration) error {
 	if _, err := n.NomineeReady(now); err != nil {
 		return err
 	}
-	n.handOver(n.peer(n.leadership.nominee.to), EventTransfer, 0)
+	n.handOver(n.peer(n.leadership.nominee.nomineeID), EventTransfer, 0)
 	n.maybeHandOverAndEmitState()
 	return nil
 }
