@@ -9,39 +9,42 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A group skips the messages beyond its maximum age when it chooses what to send. While it sends nothing, because it
-// has no member or credit or is paused, they would pile up, count as due and hold back retention. So each loop visits
-// the readers of such groups regularly, and skips those messages without a consumer. It reads them as a delivery would,
-// since only its record tells whether a message was delayed, and therefore how old it is.
+// A group normally skips messages that exceed its maximum age while it chooses what to send. A group that is paused, or
+// has no member or no credit, sends nothing. Its old messages would then pile up, count as due and hold back retention.
+// Each loop therefore visits the readers of groups with a maximum age regularly, and skips their old messages without a
+// consumer. This is the age sweep. It has to read each message, because the age of a delayed message counts from its
+// due time, and only the record says whether the message was delayed.
 
 const (
-	// A reader is visited every tenth of its maximum age, within these bounds.
+	// The interval between visits to a reader is a tenth of its group's maximum age, kept within these bounds.
 	minAgeSweepInterval = time.Second
 	maxAgeSweepInterval = 10 * time.Second
-	// ageSweepPause is the time between the steps of a sweep that waits for a read or a commit.
-	ageSweepPause = 25 * time.Millisecond
-	// ageSweepTurnBytes is the budget of a turn for all its sweeps.
+	// ageSweepStepInterval is how soon a sweep continues when it has to wait for a disk read or a commit.
+	ageSweepStepInterval = 25 * time.Millisecond
+	// ageSweepTurnBytes bounds the work that all age sweeps together may do in one turn of the loop.
 	ageSweepTurnBytes = 512 << 10
 )
 
 // ageSweeper schedules the sweeps of one loop.
 type ageSweeper struct {
-	clock  *turnTime
-	groups groupTable
-	state  *State
-	visits timerHeap[*ageSweep] // by real time
+	clock       *turnTime
+	groups      groupTable
+	state       *State
+	visitTimers timerHeap[*ageSweep] // when to visit each reader next, in monotonic time
 }
 
-// watch begins to visit a reader if its group has a maximum age. The visits end when it has none any more.
-func (x *ageSweeper) watch(rd *groupReader) {
+// startVisits schedules regular visits to a reader if its group has a maximum age. The visits end when that setting is
+// removed.
+func (x *ageSweeper) startVisits(rd *groupReader) {
 	if rd.group.maxAgeMs > 0 && !rd.hasAgeSweep {
 		rd.hasAgeSweep = true
-		x.visits.add(x.nextVisit(rd), &ageSweep{rd: rd})
+		x.visitTimers.add(x.nextVisitAt(rd), &ageSweep{rd: rd})
 	}
 }
 
-// nextVisit returns a multiple of the reader's interval, so that many readers share a turn.
-func (x *ageSweeper) nextVisit(rd *groupReader) time.Duration {
+// nextVisitAt returns the monotonic time of the reader's next regular visit. The time is a multiple of the reader's
+// interval, so that many readers are visited in the same turn.
+func (x *ageSweeper) nextVisitAt(rd *groupReader) time.Duration {
 	every := min(max((rd.group.opts.MaxAge/10).Truncate(time.Second), minAgeSweepInterval), maxAgeSweepInterval)
 	return x.clock.monotonicNow.Truncate(every) + every
 }
@@ -49,86 +52,92 @@ func (x *ageSweeper) nextVisit(rd *groupReader) time.Duration {
 // tick makes the visits that are due, as far as the turn's budget allows.
 func (x *ageSweeper) tick() {
 	for budget := ageSweepTurnBytes; budget > 0; budget -= unsentMessageBudgetBytes {
-		w, ok := x.visits.popDue(x.clock.monotonicNow)
+		w, ok := x.visitTimers.popDue(x.clock.monotonicNow)
 		switch {
 		case !ok:
 			return
 		case x.groups.readerOf(w.rd.cur.Key()) != w.rd, w.rd.group.maxAgeMs == 0:
 			w.rd.hasAgeSweep = false
-		case x.state.Frozen == "" && x.state.Failed == "" && w.visit(&budget):
-			pause := ageSweepPause
+		case x.state.Frozen == "" && x.state.Failed == "" && w.skipOldMessages(&budget):
+			pause := ageSweepStepInterval
 			if budget <= 0 {
-				pause = 1 // in the next turn, after the other readers
+				pause = 1 // continue in the next turn, after the other readers
 			}
-			x.visits.add(x.clock.monotonicNow+pause, w)
+			x.visitTimers.add(x.clock.monotonicNow+pause, w)
 		default:
-			x.visits.add(x.nextVisit(w.rd), w)
+			x.visitTimers.add(x.nextVisitAt(w.rd), w)
 		}
 	}
 }
 
-// ageSweep is what the visits of one reader remember.
+// ageSweep is the state that the age sweep keeps for one reader between visits.
 type ageSweep struct {
 	rd *groupReader
-	// deliveries is the cursor's count at the last visit.
-	deliveries uint64
-	// The message at which each walk last stopped. It is not read again until it is old enough.
-	waiting, deferred, fresh youngMessage
-	// unfinished is set if the current visit has skipped something or waits for a read.
-	unfinished bool
+	// deliveredAtLastVisit is how many deliveries the cursor had made at the time of the last visit.
+	deliveredAtLastVisit uint64
+	// The sweep walks through the waiting, the deferred and the fresh messages separately. These fields hold the
+	// message at which each walk last stopped. The sweep does not read that message again until it is old enough to be
+	// skipped.
+	youngWaiting, youngDeferred, youngFresh youngMessage
+	// needsAnotherStep is set if the current visit has skipped a message or is waiting for a disk read.
+	needsAnotherStep bool
 }
 
-// youngMessage is a message that was not too old. Its age counts from sinceMs.
+// youngMessage is a message that had not reached the maximum age when the sweep read it. Its age counts from ageFromMs,
+// in Unix milliseconds.
 type youngMessage struct {
-	seq     ledger.Sequence
-	sinceMs uint64
+	seq       ledger.Sequence
+	ageFromMs uint64
 }
 
-// visit skips what is too old, and reports whether it should be repeated soon.
-func (w *ageSweep) visit(budget *int) bool {
+// skipOldMessages skips the reader's messages that exceed the maximum age, and reports whether it should be called
+// again soon.
+func (w *ageSweep) skipOldMessages(budget *int) bool {
 	rd, d := w.rd, w.rd.loop
-	before := w.deliveries
-	w.deliveries = rd.cur.Stats().Delivered
-	if w.deliveries != before || !w.mayRun() {
-		return false // deliveries do the skipping
+	before := w.deliveredAtLastVisit
+	w.deliveredAtLastVisit = rd.cur.Stats().Delivered
+	if w.deliveredAtLastVisit != before || !w.mayRun() {
+		return false // a group that is delivering skips its old messages itself
 	}
-	w.unfinished = false
+	w.needsAnotherStep = false
 	list := ledger.WaitlistOf(rd.cur)
 	seq, ok := list.NextWaiting(0)
-	for ok && !mutant.Is("expired-holds-key") && w.skipOpen(seq, &w.waiting, budget) {
+	for ok && !mutant.Is("expired-holds-key") && w.skipOpenIfTooOld(seq, &w.youngWaiting, budget) {
 		seq, ok = list.NextWaiting(seq + 1)
 	}
 	seq, ok = list.NextDeferred(d.leaseNow)
-	for ok && w.skipOpen(seq, &w.deferred, budget) {
+	for ok && w.skipOpenIfTooOld(seq, &w.youngDeferred, budget) {
 		seq, ok = list.NextDeferred(d.leaseNow)
 	}
 	d.delays.adoptParcelsAndFireDue(rd)
-	for more := true; more && w.mayOpenFresh(); {
-		more = w.passFresh(rd.cur.Next(), budget)
+	for more := true; more && w.mayAdvanceCursor(); {
+		more = w.advancePastFresh(rd.cur.Next(), budget)
 	}
-	if !w.unfinished && (rd.group.paused || len(rd.group.members) == 0) {
+	if !w.needsAnotherStep && (rd.group.paused || len(rd.group.members) == 0) {
 		rd.releaseColdReads()
 	}
-	return w.unfinished || *budget <= 0
+	return w.needsAnotherStep || *budget <= 0
 }
 
 func (w *ageSweep) mayRun() bool {
 	rd, g := w.rd, w.rd.group
-	// A message that seems to wait may be running on a member that has yet to resume its lease.
+	// After a change of leader, a message that seems to wait may be running on a member that has not resumed its lease
+	// yet. The sweep must not skip such a message.
 	return rd.cur.Recorded() && rd.loop.ledger.err == nil && !rd.part.damaged && !rd.backingOff && !g.withheld &&
 		!g.disconnected.mayResume(rd.loop.monotonicNow)
 }
 
-func (w *ageSweep) mayOpenFresh() bool {
+func (w *ageSweep) mayAdvanceCursor() bool {
 	cur := w.rd.cur
 	return cur.Next() <= cur.Last() && !cur.Skipping() && !(w.rd.group.opts.Ordered && cur.HasSpans()) &&
 		ledger.WaitlistOf(cur).HasCapacity()
 }
 
-// skipOpen skips an open message if it is too old or no longer stored, and reports whether it did.
-func (w *ageSweep) skipOpen(seq ledger.Sequence, young *youngMessage, budget *int) bool {
+// skipOpenIfTooOld skips a message in the cursor's window if it is too old or no longer stored. It reports whether it
+// skipped the message.
+func (w *ageSweep) skipOpenIfTooOld(seq ledger.Sequence, young *youngMessage, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
-	switch kind, _ := w.read(seq, young, budget); {
+	switch kind, _ := w.seekRecord(seq, young, budget); {
 	case kind == logread.Pending:
 		return false
 	case kind == logread.Removed:
@@ -139,30 +148,33 @@ func (w *ageSweep) skipOpen(seq ledger.Sequence, young *youngMessage, budget *in
 	default:
 		d.skipMessages(rd, seq, 1)
 	}
-	w.unfinished = true
+	w.needsAnotherStep = true
 	return true
 }
 
-// passFresh moves the cursor past the fresh message seq, and perhaps more, unless it was stored too recently. It
-// reports whether it did. A delayed message that is not too old is kept, so that it does not shield those after it.
-func (w *ageSweep) passFresh(seq ledger.Sequence, budget *int) bool {
+// advancePastFresh moves the cursor past seq, the next message that it has not reached, and perhaps past later ones. It
+// reports whether the walk may continue. It stops at a message that was stored less than the maximum age ago. A delayed
+// message that was stored earlier but is not too old yet is deferred or added to a span, so that the sweep can reach
+// the old messages after it.
+func (w *ageSweep) advancePastFresh(seq ledger.Sequence, budget *int) bool {
 	rd, d := w.rd, w.rd.loop
-	kind, end := w.read(seq, &w.fresh, budget)
+	kind, end := w.seekRecord(seq, &w.youngFresh, budget)
 	rec := &d.currentRecord.Record
 	switch {
 	case kind == logread.Pending:
 		return false
 	case kind == logread.Removed:
-		w.unfinished = true
+		w.needsAnotherStep = true
 		return d.dropRemovedMessage(rd, seq, end)
 	case kind != logread.Record:
 		*budget -= rd.skipGap(seq, end)
 	case !w.tooOld(rec.TimestampMs):
-		w.fresh = youngMessage{seq, rec.TimestampMs}
+		w.youngFresh = youngMessage{seq, rec.TimestampMs}
 		return false
 	case rec.DelayMs > 0 && d.delays.addDelayedToSpan(rd, seq, &d.currentRecord) > 0:
 	case d.skipUnwanted(rd, seq) > 0:
-	case rd.group.opts.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping(): // it defers only its oldest message
+	case rd.group.opts.Ordered && !ledger.WaitlistOf(rd.cur).OnlyDropping():
+		// An ordered group defers only its oldest unfinished message.
 		return false
 	case !rd.cur.MayDefer(seq):
 		return false
@@ -170,14 +182,15 @@ func (w *ageSweep) passFresh(seq ledger.Sequence, budget *int) bool {
 		d.deferMessage(rd, seq, max(d.remainingDelay(rd, seq), time.Millisecond))
 	}
 	*budget -= int(min(rd.cur.Next()-seq, maxSkippedPerStep)) * skipBudgetBytes
-	w.unfinished = true
+	w.needsAnotherStep = true
 	return true
 }
 
-// read sets the loop's currentRecord to that of seq, or returns the gap that seq is in. It returns Pending if the walk
-// has to stop: for a read, for the budget, or because the message is known to be young.
-func (w *ageSweep) read(seq ledger.Sequence, young *youngMessage, budget *int) (logread.Kind, wal.Sequence) {
-	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.sinceMs)) {
+// seekRecord sets Loop.currentRecord to the record of seq, or returns the kind and the end of the gap that contains
+// seq. It returns Pending if the walk has to stop, because a disk read is needed, the budget is used up, or the message
+// is known to be too young.
+func (w *ageSweep) seekRecord(seq ledger.Sequence, young *youngMessage, budget *int) (logread.Kind, wal.Sequence) {
+	if *budget <= 0 || (seq == young.seq && !w.tooOld(young.ageFromMs)) {
 		return logread.Pending, 0
 	}
 	*budget -= skipBudgetBytes
@@ -185,7 +198,7 @@ func (w *ageSweep) read(seq ledger.Sequence, young *youngMessage, budget *int) (
 	if kind != logread.Removed && kind != logread.Compacted {
 		kind, end = w.rd.seek(seq, &w.rd.loop.currentRecord)
 	}
-	w.unfinished = w.unfinished || kind == logread.Pending
+	w.needsAnotherStep = w.needsAnotherStep || kind == logread.Pending
 	return kind, end
 }
 

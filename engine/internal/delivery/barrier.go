@@ -7,9 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// commitBarrier calls its callback exactly once: when the loop has every round that was acknowledged before the call,
-// or with an error. A leader with a slow disk can acknowledge a publish before its loop has the round. The barrier is a
-// table write without effect, which commits after those rounds.
+// commitBarrier calls then exactly once: with nil when the loop has every round that was acknowledged to a publisher
+// before this call, or with an error. The barrier is needed because a leader with a slow disk can acknowledge a publish
+// before its loop has the round. It works by proposing a table write that changes nothing, which commits after all
+// earlier rounds.
 func commitBarrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {
@@ -24,8 +25,9 @@ func commitBarrier(tables *tableWriter, then func(error)) {
 	port.WriteThen(tables.Propose, w, finish)
 }
 
-// AwaitAcknowledged reports whether a loop lacks acknowledged messages. If so, it calls done once they have arrived,
-// during this pause or later on a loop. The error wraps a code. Feature level 1 has no barrier, so nothing waits there.
+// AwaitAcknowledged reports whether some loop has not yet received messages that were acknowledged to their publishers.
+// If so, it calls done once they have arrived, during this pause or later on a loop. An error passed to done wraps a
+// protocol.ErrorCode. Feature level 1 does not support commitBarrier, so done is called without waiting there.
 func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 	var lagging []*Loop
 	for journal, d := range s.loops {
@@ -33,7 +35,7 @@ func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 			lagging = append(lagging, d)
 		}
 	}
-	s.Pause() // takes the rounds that were flushed since this pause began
+	s.Pause() // pausing again applies the rounds that were flushed since this pause began
 	finish := doneAfterNCalls(len(lagging), done)
 	for _, d := range lagging {
 		commitBarrier(&d.tables, func(err error) {

@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A subscription with SubFlagBatches gets stored records as they lie in memory. Only where it cannot take a whole batch
-// (a retry, an ordered group, a small window) are some of the batch's messages encoded again.
+// A subscription with SubFlagBatches receives stored records unchanged. Messages are encoded again only if the
+// subscription cannot take a whole batch, as with a retry, an ordered group or a small credit window.
 
 // maxFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
 const maxFrameBytes = 256 << 10
@@ -29,7 +29,7 @@ func (a creditAmount) plus(count, bytes int) creditAmount {
 	return creditAmount{a.count + uint32(count), a.bytes + uint64(bytes)}
 }
 
-func (a creditAmount) within(limit creditAmount) bool {
+func (a creditAmount) fitsWithin(limit creditAmount) bool {
 	return a.count <= limit.count && a.bytes <= limit.bytes
 }
 
@@ -38,7 +38,8 @@ func (a creditAmount) within(limit creditAmount) bool {
 type frameOffer struct {
 	seq     ledger.Sequence
 	attempt uint16
-	// ledgerAndPullLimit is what the ledger and the PULL allow, and credit is the subscription's available credit.
+	// ledgerAndPullLimit is the most that the cursor and the current PULL allow in the frame. credit is the
+	// subscription's available credit.
 	ledgerAndPullLimit, credit creditAmount
 	// maxOverdraftBatchBytes is the size in bytes of the largest batch that may exceed the credit.
 	maxOverdraftBatchBytes uint64
@@ -55,8 +56,8 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 	if p != nil && p.maxMsgs > 0 {
 		o.ledgerAndPullLimit.count = min(o.ledgerAndPullLimit.count, p.maxMsgs-p.sentMsgs)
 	}
-	if rd.loop.jobs.marks.inUse() {
-		o.endBeforeMarks(rd)
+	if rd.loop.jobs.marks.hasMarks() {
+		o.endBeforeCancelled(rd)
 	}
 	if p != nil && p.maxBytes > 0 {
 		o.ledgerAndPullLimit.bytes = p.maxBytes - min(p.sentBytes, p.maxBytes)
@@ -67,15 +68,15 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 	return o
 }
 
-// allowsRecord reports whether a frame that already carries sent may also take the whole record with header h. If plain
-// is set, the consumer accepts no compressed records.
+// allowsRecord reports whether the whole record with header h may be added to a frame. sent is what the frame already
+// carries. If plain is set, the consumer accepts no compressed records.
 func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool) bool {
 	if h.Count == 0 || (plain && h.Codec != batch.None) {
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)
-	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).within(o.credit)
-	return total.within(o.ledgerAndPullLimit) && (total.within(o.credit) || overdraws)
+	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).fitsWithin(o.credit)
+	return total.fitsWithin(o.ledgerAndPullLimit) && (total.fitsWithin(o.credit) || overdraws)
 }
 
 // sendWholeRecords sends stored records unchanged, beginning with d.currentRecord, as far as the offer allows. It sends
@@ -120,7 +121,8 @@ func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (
 			d.expander.Read(&rd.part.Partition, stored, next, &d.message) != nil {
 			break
 		}
-		if total := sent.plus(1, d.message.Size); !total.within(o.ledgerAndPullLimit) || !total.within(o.credit) {
+		if total := sent.plus(1, d.message.Size); !total.fitsWithin(o.ledgerAndPullLimit) ||
+			!total.fitsWithin(o.credit) {
 			break
 		}
 	}
@@ -148,7 +150,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 		OwnershipEpoch: rd.ownershipEpoch,
 	}
 	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.Stream && con.workQueue == nil {
-		con.cadence.noteDelivery(d.monotonicNow)
+		con.deliveryCadence.noteDelivery(d.monotonicNow)
 	}
 	d.frameHeader = m.AppendHeader(d.frameHeader[:0], length)
 	return d.frameHeader
@@ -158,7 +160,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 func dueMs(rec *wal.Record) uint64 { return rec.TimestampMs + uint64(rec.DelayMs) }
 
 func (d *Loop) onAckRanges(r *Request) {
-	m := &d.ranges
+	m := &d.ackRanges
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
@@ -177,12 +179,12 @@ func (d *Loop) onAckRanges(r *Request) {
 		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
 		a.notInFlightCount += run.Count - uint32(acked)
 		settling += acked
-		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
+		if s := &rd.latencySample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
 			a.latencySampleSinceMs, *s = s.deliverableAtMs, latencySample{}
 		}
 	}
 	if settling > 0 {
-		a.proposeBy = rd.loop.ledger.acks.addAcks(con, r.Client, settling, &d.turnTime)
+		a.proposeBy = rd.loop.ledger.ackDelay.addAcks(con, r.Client, settling, &d.turnTime)
 		rd.loop.ledger.respondAfterCommit(a)
 	} else {
 		d.respondNow(&a, 0, "")

@@ -13,14 +13,16 @@ import (
 )
 
 const (
-	// maxCancelReads is how many messages are read at once. It leaves space for other searches.
+	// maxCancelReads is how many CANCEL requests may be reading their messages at once. The limit leaves capacity for
+	// QUERY and TRACE, which use the same searcher.
 	maxCancelReads = 16
-	// maxCancelsPerWrite bounds the work of a turn.
+	// maxCancelsPerWrite is the most CANCEL requests that share one table write. It bounds the work of a turn.
 	maxCancelsPerWrite = 256
 )
 
-// canceller serves CANCEL. A request finds its sequence, reads the message, checks all cursors of the partition, and
-// joins a write that marks the message and frees its id. One such write is in flight at a time.
+// canceller serves CANCEL. For each request it finds the message's sequence, reads the message and checks all cursors
+// of the partition. It then adds the request to a table write that marks the message as cancelled and frees its id for
+// publishing again. Only one such write is in flight at a time.
 type canceller struct {
 	jobGate
 	ids    *dedupIDs
@@ -28,12 +30,13 @@ type canceller struct {
 	parts  *partitionTable
 	finder messageFinder
 
-	queue       []*cancelRequest
-	activeReads int
-	writing     bool
-	// repairs are the rows in marks.proposed that unmarkLostMessages has changed, until that is committed.
-	repairs       []ledger.PackedKey
-	cancellations uint64
+	queue         []*cancelRequest
+	activeReads   int
+	writeInFlight bool
+	// repairedRowKeys are the keys of the rows that unmarkLostMessages has changed in marks.proposedRows. The list is
+	// cleared when the write of those rows ends.
+	repairedRowKeys []ledger.PackedKey
+	cancellations   uint64
 }
 
 type cancelStage uint8
@@ -41,7 +44,7 @@ type cancelStage uint8
 const (
 	cancelQueued cancelStage = iota
 	cancelReading
-	cancelRead
+	cancelReadDone
 	cancelWriting
 )
 
@@ -55,22 +58,22 @@ type cancelRequest struct {
 	message storedMessage
 }
 
-// cancelWrite is a write of marks, and the requests that wait for it.
+// cancelWrite is a table write that marks messages as cancelled, with the requests that wait for it.
 type cancelWrite struct {
 	rowWrite
-	rows      []ledger.PackedKey // those in cancelMarks.proposed
-	addedRows int
-	requests  []*cancelRequest
+	rowKeys     []ledger.PackedKey // the keys of the written rows, whose values are in cancelMarks.proposedRows
+	newRowCount int
+	requests    []*cancelRequest
 }
 
-// handle queues or refuses a CANCEL. payload is borrowed. An error means that it is malformed.
+// handle queues or refuses a CANCEL. payload is borrowed. An error means that the request is malformed.
 func (x *canceller) handle(r *Request, payload []byte) error {
 	q := &cancelRequest{request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
 	var refusal *port.Refusal
-	q.part, q.topic, refusal = x.resolve(r, feature.Cancel, q.TopicID, q.Incarnation, q.Partition)
+	q.part, q.topic, refusal = x.resolvePartition(r, feature.Cancel, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
 		x.replies.refuseRead(r, refusal)
@@ -86,16 +89,17 @@ func (x *canceller) finish(q *cancelRequest, refusal *port.Refusal) {
 	x.respond(&q.request, &protocol.CancelResult{Sequence: q.Sequence}, refusal)
 }
 
-// advance takes each queued request as far as it can go, and proposes the resulting write.
-func (x *canceller) advance() {
-	if x.writing {
+// advanceRequests moves each queued request through as many stages as possible without waiting. It then proposes one
+// write for the requests that are ready.
+func (x *canceller) advanceRequests() {
+	if x.writeInFlight {
 		return
 	}
 	if refusal := x.tables.Unwritable(); refusal != nil {
 		x.refuseQueued(refusal)
 		return
 	}
-	w := &cancelWrite{rows: slices.Clone(x.repairs)}
+	w := &cancelWrite{rowKeys: slices.Clone(x.repairedRowKeys)}
 	x.queue = slices.DeleteFunc(x.queue, func(q *cancelRequest) bool {
 		if len(w.requests) == maxCancelsPerWrite {
 			return false
@@ -103,21 +107,22 @@ func (x *canceller) advance() {
 		if q.stage == cancelQueued && x.activeReads < maxCancelReads {
 			x.startRead(q)
 		}
-		if q.stage == cancelRead {
-			x.decide(q, w)
+		if q.stage == cancelReadDone {
+			x.markOrRespond(q, w)
 		}
 		return q.stage == cancelWriting || q.request.Client == nil
 	})
-	if len(w.rows) > 0 {
+	if len(w.rowKeys) > 0 {
 		x.propose(w)
 	}
 }
 
-// startRead starts to read the message of a request, unless it has to wait for its id's row.
+// startRead starts to read the message that a request names. A request that names the message by id stays queued while
+// a write has locked the row of that id.
 func (x *canceller) startRead(q *cancelRequest) {
 	if q.Sequence == 0 {
 		key := idKey(q.topic, q.Partition, q.ID)
-		if x.ids.locked[key] {
+		if x.ids.lockedRows[key] {
 			return
 		}
 		row, _ := x.ids.find(key)
@@ -137,17 +142,19 @@ func (x *canceller) startRead(q *cancelRequest) {
 		x.activeReads--
 		switch {
 		case err != nil:
-			x.finish(q, port.Refused(searchRefusal(err, x.node)))
+			x.finish(q, port.Refused(searchRefusal(err, x.replica)))
 		case q.message.storedAtMs == 0, len(q.ID) > 0 && !bytes.Equal(q.ID, q.message.id):
 			x.finish(q, port.Refused(protocol.CodeUnknownMessage, ""))
 		default:
-			q.stage = cancelRead
+			q.stage = cancelReadDone
 		}
 	})
 }
 
-// decide responds to a request whose message was read, or adds it to w, or leaves it to wait for a row.
-func (x *canceller) decide(q *cancelRequest, w *cancelWrite) {
+// markOrRespond handles a request whose message has been read. It responds at once if the message is already cancelled
+// or cannot be cancelled. It leaves the request queued if another write is changing a row that the request needs.
+// Otherwise it marks the message and adds the request to w.
+func (x *canceller) markOrRespond(q *cancelRequest, w *cancelWrite) {
 	seq := ledger.Sequence(q.Sequence)
 	row, id := x.marks.keyOf(q.part, seq), idKey(q.topic, q.Partition, q.message.id)
 	switch state := x.marks.stateOf(q.part, seq); {
@@ -157,55 +164,56 @@ func (x *canceller) decide(q *cancelRequest, w *cancelWrite) {
 	case state == marked:
 		x.finish(q, nil)
 		return
-	case state == markInDoubt, x.marks.locked[row], x.ids.locked[id], len(x.repairs) > 0:
+	case state == markInDoubt, x.marks.lockedRows[row], x.ids.lockedRows[id], len(x.repairedRowKeys) > 0:
 		return
 	}
 	refusal := checkCancel(q.part, seq, &q.message)
-	if refusal == nil && x.marks.proposed[row] == nil {
+	if refusal == nil && x.marks.proposedRows[row] == nil {
 		refusal = x.addRow(w, row)
 	}
 	if refusal != nil {
 		x.finish(q, refusal)
 		return
 	}
-	x.marks.proposed[row].set(seq)
-	x.ids.free(&w.rowWrite, id, q.Sequence)
+	x.marks.proposedRows[row].set(seq)
+	x.ids.freeID(&w.rowWrite, id, q.Sequence)
 	q.stage = cancelWriting
 	w.requests = append(w.requests, q)
 }
 
-// addRow makes a row part of w, unless it is new and the table is full.
+// addRow adds a row of the cancel table to the write w. It returns a refusal if the row is new and the table is full.
 func (x *canceller) addRow(w *cancelWrite, row ledger.PackedKey) *port.Refusal {
 	if x.marks.Get(row) == nil {
-		if x.marks.Len()+w.addedRows >= maxCancelRows {
+		if x.marks.Len()+w.newRowCount >= maxCancelRows {
 			return port.Refused(protocol.CodeQuotaExceeded, fmt.Sprintf(
 				"this shard has cancelled messages in %d ranges of %d sequences, which is the limit: "+
 					"shorten the retention of their topics, or purge old messages", maxCancelRows, marksPerRow))
 		}
-		w.addedRows++
+		w.newRowCount++
 	}
-	x.marks.beginChange(row)
-	w.rows = append(w.rows, row)
+	x.marks.beginRowChange(row)
+	w.rowKeys = append(w.rowKeys, row)
 	return nil
 }
 
 func (x *canceller) propose(w *cancelWrite) {
-	for _, row := range w.rows {
-		w.set(&x.marks.lockedTable, row, x.marks.proposed[row])
+	for _, row := range w.rowKeys {
+		w.set(&x.marks.lockedTable, row, x.marks.proposedRows[row])
 	}
-	w.Essential = true // like an ACK, it may let retention free a full disk
+	// Like an ACK, a cancellation is accepted on a nearly full disk, because it may let retention free space.
+	w.Essential = true
 	w.Stalled = func(code protocol.ErrorCode, text string) {
 		for _, q := range w.requests {
 			x.finish(q, port.Refused(code, text))
 		}
 	}
-	x.writing = true
+	x.writeInFlight = true
 	w.propose(x.tables, func(refusal *port.Refusal) { x.onWritten(w, refusal) })
 }
 
-// onWritten responds to the requests of a write, and wakes the readers that have waited for it.
+// onWritten responds to the requests of a write that has ended, and wakes the readers that have waited for it.
 func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
-	x.writing, x.repairs, x.marks.proposed = false, nil, nil
+	x.writeInFlight, x.repairedRowKeys, x.marks.proposedRows = false, nil, nil
 	for _, q := range w.requests {
 		x.finish(q, refusal)
 		if refusal != nil {
@@ -217,10 +225,12 @@ func (x *canceller) onWritten(w *cancelWrite, refusal *port.Refusal) {
 		}
 	}
 	if refusal != nil {
-		x.refuseQueued(refusal) // no commit will cause the turn that they wait for
+		// The queued requests rely on this write's commit to cause their next turn. No commit will come, so refuse them
+		// too.
+		x.refuseQueued(refusal)
 	}
-	for i := range w.rows {
-		if p := x.marks.partitionOf(&w.rows[i]); p != nil {
+	for i := range w.rowKeys {
+		if p := x.marks.partitionOf(&w.rowKeys[i]); p != nil {
 			for _, rd := range p.readers {
 				rd.loop.wakeReader(rd)
 			}
@@ -235,23 +245,24 @@ func (x *canceller) refuseQueued(refusal *port.Refusal) {
 	x.queue = nil
 }
 
-// unmarkLostMessages removes the marks beyond the ends of their partitions, after the recovery of a standalone broker.
-// Those messages were lost with their files, and new ones will get their sequences; compare checkCursorEnd.
+// unmarkLostMessages removes the cancellation marks that lie beyond the ends of their partitions. It runs after the
+// recovery of a standalone broker. The marked messages were lost with their files, and new messages will reuse their
+// sequences. checkCursorEnd handles the same loss for cursors.
 func (x *canceller) unmarkLostMessages() {
 	for i := range x.marks.Len() {
 		key, value := x.marks.At(i)
-		p, next := x.marks.partitionOf(key), firstOfRow(key)
+		p, next := x.marks.partitionOf(key), firstSeqOfRow(key)
 		if p != nil {
 			next = max(next, ledgerSeq(p.Last)+1)
 		}
-		last := lastMark(key, value)
+		last := lastMarkedSeq(key, value)
 		if last < max(next, 1) || (p != nil && p.damaged) {
 			continue
 		}
-		bitmap := x.marks.beginChange(*key)
+		bitmap := x.marks.beginRowChange(*key)
 		for seq := next; seq <= last; seq++ {
 			bitmap.clear(seq)
 		}
-		x.repairs = append(x.repairs, *key)
+		x.repairedRowKeys = append(x.repairedRowKeys, *key)
 	}
 }

@@ -9,13 +9,15 @@ import (
 )
 
 const (
+	// marksPerRow is how many consecutive sequences one row of the cancel table covers, at one bit each.
 	marksPerRow = 8 * ledger.CancelValueBytes
-	// maxCancelRows is how many bitmaps a journal holds.
+	// maxCancelRows is the most rows that the cancel table of one journal may have.
 	maxCancelRows = 1 << 16
 )
 
-// markBitmap is a value of ledger.CancelTable. Bit seq%8 of byte seq%marksPerRow/8 is set if seq is cancelled. The name
-// of its row is its first sequence as a u64, followed by zeros. A nil bitmap has no marks.
+// markBitmap is the value of a row in ledger.CancelTable. It has a bit, or mark, for each of marksPerRow sequences. Bit
+// seq%8 of byte seq%marksPerRow/8 is set if seq is cancelled. The name in the row's key is the row's first sequence as
+// a u64, followed by zeros. A nil bitmap has no marks.
 type markBitmap []byte
 
 func (b markBitmap) has(seq ledger.Sequence) bool {
@@ -36,17 +38,17 @@ func (b markBitmap) countUnmarked(seq ledger.Sequence) int {
 	return marksPerRow - from
 }
 
-// lastMark returns the highest cancelled sequence of a row, or 0.
-func lastMark(key *ledger.PackedKey, b markBitmap) ledger.Sequence {
+// lastMarkedSeq returns the highest cancelled sequence of a row, or 0.
+func lastMarkedSeq(key *ledger.PackedKey, b markBitmap) ledger.Sequence {
 	for i, marks := range slices.Backward(b) {
 		if marks != 0 {
-			return firstOfRow(key) + ledger.Sequence(8*i+bits.Len8(marks)-1)
+			return firstSeqOfRow(key) + ledger.Sequence(8*i+bits.Len8(marks)-1)
 		}
 	}
 	return 0
 }
 
-func firstOfRow(key *ledger.PackedKey) ledger.Sequence {
+func firstSeqOfRow(key *ledger.PackedKey) ledger.Sequence {
 	return ledger.Sequence(binary.BigEndian.Uint64(key.Name()))
 }
 
@@ -55,39 +57,41 @@ type markState uint8
 
 const (
 	unmarked markState = iota
-	// markInDoubt means that a write is changing the mark. The message is neither sent nor skipped until that ends.
+	// markInDoubt means that a write in flight is changing the mark. The message is neither sent nor skipped until that
+	// write has committed or was refused.
 	markInDoubt
 	marked
 )
 
-// cancelMarks are the cancelled messages of one journal's partitions.
+// cancelMarks is the table that records which messages of one journal's partitions are cancelled.
 type cancelMarks struct {
 	lockedTable
-	// incarnation returns that of a topic id, even while the topic is being deleted.
-	incarnation func(topic uint16) uint64
-	parts       *partitionTable
-	// proposed has the new values of the rows that the canceller is writing.
-	proposed map[ledger.PackedKey]markBitmap
+	// incarnationOf returns the incarnation of a topic id, even while the topic is being deleted.
+	incarnationOf func(topic uint16) uint64
+	parts         *partitionTable
+	// proposedRows holds the new values of the rows that the canceller is writing.
+	proposedRows map[ledger.PackedKey]markBitmap
 }
 
-// inUse reports whether any message is cancelled or about to be.
-func (x *cancelMarks) inUse() bool { return x.Len() > 0 || x.proposed != nil }
+// hasMarks reports whether any message is cancelled, or is being cancelled by a write in flight.
+func (x *cancelMarks) hasMarks() bool { return x.Len() > 0 || x.proposedRows != nil }
 
 // keyOf returns the key of the row that covers a message.
 func (x *cancelMarks) keyOf(p *partition, seq ledger.Sequence) ledger.PackedKey {
 	var name [16]byte
 	binary.BigEndian.PutUint64(name[:], uint64(seq-seq%marksPerRow))
-	return ledger.NewPackedKey(p.topic, x.incarnation(p.topic), p.id, name)
+	return ledger.NewPackedKey(p.topic, x.incarnationOf(p.topic), p.id, name)
 }
 
-// beginChange adds a copy of a row to proposed, and returns it.
-func (x *cancelMarks) beginChange(key ledger.PackedKey) markBitmap {
-	if x.proposed == nil {
-		x.proposed = make(map[ledger.PackedKey]markBitmap)
+// beginRowChange puts a copy of a row's committed bitmap into proposedRows, and returns the copy for the caller to
+// modify.
+func (x *cancelMarks) beginRowChange(key ledger.PackedKey) markBitmap {
+	if x.proposedRows == nil {
+		x.proposedRows = make(map[ledger.PackedKey]markBitmap)
 	}
 	bitmap := make(markBitmap, ledger.CancelValueBytes)
 	copy(bitmap, x.Get(key))
-	x.proposed[key] = bitmap
+	x.proposedRows[key] = bitmap
 	return bitmap
 }
 
@@ -98,12 +102,12 @@ func (x *cancelMarks) partitionOf(key *ledger.PackedKey) *partition {
 }
 
 func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) markState {
-	if !x.inUse() {
+	if !x.hasMarks() {
 		return unmarked
 	}
 	key := x.keyOf(p, seq)
 	committed := markBitmap(x.Get(key)).has(seq)
-	switch next := x.proposed[key]; {
+	switch next := x.proposedRows[key]; {
 	case next != nil && next.has(seq) != committed:
 		return markInDoubt
 	case committed:
@@ -115,13 +119,13 @@ func (x *cancelMarks) stateOf(p *partition, seq ledger.Sequence) markState {
 
 // countUnmarked returns how many consecutive messages from seq on are unmarked, up to limit.
 func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uint32) uint32 {
-	if x.proposed == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
+	if x.proposedRows == nil && x.TopicLen(x.keyOf(p, seq)) == 0 {
 		return limit
 	}
 	for n := uint32(0); n < limit; {
 		at := seq + ledger.Sequence(n)
 		key := x.keyOf(p, at)
-		run := min(markBitmap(x.Get(key)).countUnmarked(at), x.proposed[key].countUnmarked(at))
+		run := min(markBitmap(x.Get(key)).countUnmarked(at), x.proposedRows[key].countUnmarked(at))
 		if run == 0 {
 			return n
 		}
@@ -130,10 +134,11 @@ func (x *cancelMarks) countUnmarked(p *partition, seq ledger.Sequence, limit uin
 	return limit
 }
 
-// rowExpired reports whether the messages that a row marks are gone from every node. Trimmed is committed, whereas this
-// node alone may lack earlier segments.
+// rowExpired reports whether every node has removed the messages that a row marks, so that the row can be deleted. It
+// relies on the committed trim position, Trimmed, because segments that are missing on this node may still exist on
+// others.
 func (x *cancelMarks) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	p := x.partitionOf(key)
-	return p != nil && firstOfRow(key) < ledgerSeq(p.Trimmed) &&
-		lastMark(key, value) < ledgerSeq(min(p.Trimmed, p.Retained()))
+	return p != nil && firstSeqOfRow(key) < ledgerSeq(p.Trimmed) &&
+		lastMarkedSeq(key, value) < ledgerSeq(min(p.Trimmed, p.Retained()))
 }

@@ -10,16 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// quorumPollInterval is how often a reader that holdWithoutLeaderLease has stopped checks again.
+// quorumPollInterval is how often a reader checks the leader lease again after holdWithoutLeaderLease has stopped it.
 const quorumPollInterval = 100 * time.Millisecond
 
-// markOf returns whether a message of the reader's partition is cancelled.
-func (rd *groupReader) markOf(seq ledger.Sequence) markState {
+// cancelMarkOf returns whether a message of the reader's partition is cancelled.
+func (rd *groupReader) cancelMarkOf(seq ledger.Sequence) markState {
 	return rd.loop.jobs.marks.stateOf(rd.part, seq)
 }
 
-// needsLeaderLease reports whether a reader must not deliver while another node may lead. That leader could cancel its
-// messages, or allow the whole of a queue's limits too. Other readers continue without a quorum.
+// needsLeaderLease reports whether the reader may deliver only while this node holds the leader lease. That applies to
+// work queues, and to topics that have rows for PUB_ONCE or CANCEL. Without the lease, a new leader could be cancelling
+// the same messages, or using up a queue's limits a second time. Other readers keep delivering without a quorum.
 func (rd *groupReader) needsLeaderLease() bool {
 	d := rd.loop
 	if rd.group.workQueue != nil && d.topics.FeatureLevel() >= feature.Cancel.Level {
@@ -32,7 +33,8 @@ func (rd *groupReader) needsLeaderLease() bool {
 	return d.jobs.ids.TopicLen(key)+d.jobs.marks.TopicLen(key) > 0
 }
 
-// holdWithoutLeaderLease reports whether another node may lead by now, and then schedules a wake-up.
+// holdWithoutLeaderLease reports whether the reader has to wait because another node may have become the leader. If so,
+// it schedules a wake-up to check again.
 func (rd *groupReader) holdWithoutLeaderLease() bool {
 	d := rd.loop
 	if d.s.state.Frozen == "" && !d.s.cfg.Replica.leaseHasEnded() {
@@ -42,8 +44,8 @@ func (rd *groupReader) holdWithoutLeaderLease() bool {
 	return true
 }
 
-// checkCancel returns why the groups of p do not allow a message to be cancelled now, or nil. The texts name no group,
-// since a publisher may not be allowed to know them.
+// checkCancel returns why the groups of p do not allow a message to be cancelled now, or nil. The error texts name no
+// group, because the publisher may lack the permission to see the groups.
 func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refusal {
 	var retry *port.Refusal
 	groups, finished := 0, 0
@@ -75,34 +77,36 @@ func checkCancel(p *partition, seq ledger.Sequence, m *storedMessage) *port.Refu
 	return retry
 }
 
-// hasFinished reports whether the reader's group will not get a message again, unless it is reset.
+// hasFinished reports whether the reader's group has finished a message, so that only a reset could deliver it again.
 func (rd *groupReader) hasFinished(seq ledger.Sequence, m *storedMessage) bool {
 	scheduled := m.delayMs > 0 && rd.cur.Scheduled(seq, m.dueMs())
 	return seq < rd.cur.Next() && rd.cur.Ended(seq) && !scheduled
 }
 
-// skipIfWaiting skips a cancelled message that waits for its retry, its delay or its key, so that it holds up no
-// others. A fresh message, or one in a span, is skipped when the cursor offers it.
+// skipIfWaiting skips a cancelled message that is waiting for a retry, for its delay or for an earlier message of its
+// key, so that it does not hold up other messages. A cancelled message that the cursor has not reached, or that is in a
+// span, is skipped later, when the cursor offers it.
 func (rd *groupReader) skipIfWaiting(seq ledger.Sequence) {
 	if rd.cur.Recorded() && ledger.WaitlistOf(rd.cur).Has(seq) {
 		rd.loop.skipMessages(rd, seq, 1)
 	}
 }
 
-// skipCancelledWaiters repeats skipIfWaiting after recovery, since a mark commits before its skips.
+// skipCancelledWaiters calls skipIfWaiting for every cancelled message that is still waiting after recovery. A
+// cancellation commits before the skips that it causes, so a crash can lose those skips.
 func (rd *groupReader) skipCancelledWaiters() {
-	if !rd.loop.jobs.marks.inUse() {
+	if !rd.loop.jobs.marks.hasMarks() {
 		return
 	}
 	for seq := range ledger.WaitlistOf(rd.cur).All() {
-		if rd.markOf(seq) == marked {
+		if rd.cancelMarkOf(seq) == marked {
 			rd.skipIfWaiting(seq)
 		}
 	}
 }
 
-// endBeforeMarks shortens an offer so that its frame has no cancelled message.
-func (o *frameOffer) endBeforeMarks(rd *groupReader) {
+// endBeforeCancelled shortens an offer so that its frame ends before the next cancelled message.
+func (o *frameOffer) endBeforeCancelled(rd *groupReader) {
 	if !mutant.Is("cancelled-sent-in-frame") {
 		limit := &o.ledgerAndPullLimit
 		limit.count = rd.loop.jobs.marks.countUnmarked(rd.part, o.seq, limit.count)

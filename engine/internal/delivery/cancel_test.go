@@ -57,7 +57,7 @@ func TestCancel_ARefusalChangesNothing(t *testing.T) {
 	r.cancel("a", 0, protocol.CodeBackpressure)
 	r.cancel("a", 0, protocol.CodeMessageFinished)
 	r.publishOnce("a", 0, duplicateOf(1))
-	if r.d.jobs.marks.inUse() {
+	if r.d.jobs.marks.hasMarks() {
 		t.Error("a message is marked")
 	}
 	r.addGroup(jobsGroup+1, protocol.StartEarliest)
@@ -110,10 +110,10 @@ func TestCancel_WaitsForTheMembersOfAnEarlierLeader(t *testing.T) {
 	r.publishOnce("due", 0, storedAs(1))
 	r.publishOnce("later", time.Minute, storedAs(2))
 	r.restart()
-	r.s.groups[jobsGroup].disconnected.rejoinDeadline = r.now + rejoinWait
+	r.s.groups[jobsGroup].disconnected.rejoinDeadline = r.now + rejoinTimeout
 	r.cancel("due", 0, protocol.CodeBackpressure)
 	r.cancel("later", 0, nil)
-	r.pass(rejoinWait)
+	r.pass(rejoinTimeout)
 	r.cancel("due", 0, nil)
 }
 

@@ -6,8 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// minBackgroundJoinBytes is the size of the packed tables from which another goroutine copies them into a checkpoint.
-const minBackgroundJoinBytes = 256 << 10
+// minBackgroundCopyBytes is the size at which the ledger's packed tables are copied into a checkpoint by a background
+// goroutine. The loop copies smaller tables itself.
+const minBackgroundCopyBytes = 256 << 10
 
 // checkpoint saves a snapshot of the cursors and tables, so that recovery need not replay the records before it.
 func (d *Loop) checkpoint(l *ledgerLog) {
@@ -19,14 +20,15 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	l.lastSnapshotBytes = len(head) + l.lastPackedBytes
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
 	position := l.lastApplied
-	l.unsavedCheckpoint = position
+	l.unsavedCheckpointSeq = position
 	save := func(data []byte) {
-		if l.unsavedCheckpoint == position && l.mayCheckpoint(&d.s.state) { // a later one may have overtaken it
-			l.unsavedCheckpoint = 0
+		// A later checkpoint may have been started during the copy. This one is then not saved.
+		if l.unsavedCheckpointSeq == position && l.mayCheckpoint(&d.s.state) {
+			l.unsavedCheckpointSeq = 0
 			d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(position), data)
 		}
 	}
-	if l.lastPackedBytes < minBackgroundJoinBytes || l.closing {
+	if l.lastPackedBytes < minBackgroundCopyBytes || l.closing {
 		save(append(head, bytes.Join(shared, nil)...))
 		return
 	}
@@ -37,8 +39,8 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 }
 
 func (l *ledgerLog) mayCheckpoint(st *State) bool {
-	return l.err == nil && !st.Quarantined && !l.silenced
+	return l.err == nil && !st.Quarantined && !l.copyInProgress
 }
 
-// lastEncodedBytes returns how much of the last checkpoint the loop had to encode.
+// lastEncodedBytes returns the size of the last checkpoint without its packed tables, which need no encoding.
 func (l *ledgerLog) lastEncodedBytes() int { return l.lastSnapshotBytes - l.lastPackedBytes }

@@ -2,16 +2,18 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/ring"
 
-// minPreparedBufferBytes is the size of a checkpoint from which its memory is prepared in advance.
+// minPreparedBufferBytes is the smallest checkpoint size for which the next buffer is allocated in advance.
 const minPreparedBufferBytes = 1 << 20
 
-// checkpointBuffer provides the memory of the next cursor checkpoint. Nothing is delivered while the loop encodes one,
-// and faulting in fresh memory can take longer than the encoding, so another goroutine does that beforehand.
+// checkpointBuffer provides the memory for the next cursor checkpoint. Nothing is delivered while the loop encodes a
+// checkpoint, and faulting in fresh memory can take longer than the encoding itself. A background goroutine therefore
+// allocates the memory and touches its pages beforehand.
 type checkpointBuffer struct{ prepared chan []byte }
 
 func newCheckpointMemory(lastBytes int) []byte { return make([]byte, lastBytes+lastBytes/8) }
 
-// prepare starts on the memory for the successor of a checkpoint of lastBytes. It is cheap to repeat.
+// prepare starts to allocate the next checkpoint's buffer in the background. lastBytes is the encoded size of the
+// previous checkpoint. Further calls do nothing until take is called.
 func (c *checkpointBuffer) prepare(lastBytes int) {
 	if c.prepared != nil || lastBytes < minPreparedBufferBytes {
 		return
@@ -27,7 +29,8 @@ func (c *checkpointBuffer) prepare(lastBytes int) {
 	}()
 }
 
-// take hands over an empty buffer. It does not wait for one that is being prepared.
+// take returns an empty buffer, which the caller then owns. If the prepared buffer is not ready, take allocates another
+// instead of waiting.
 func (c *checkpointBuffer) take(lastBytes int) []byte {
 	prepared := c.prepared
 	c.prepared = nil

@@ -13,8 +13,8 @@ import (
 const (
 	// MaxRest is the longest that a loop or the coordinator sleeps while it has a timer pending.
 	MaxRest = time.Second
-	// maxTurnLateness is how much later than MaxRest the next turn may come. A longer gap means that the process or the
-	// whole machine was suspended.
+	// maxTurnLateness is how much the gap between two turns may exceed MaxRest. A longer gap means that the process or
+	// the whole machine was suspended.
 	maxTurnLateness = time.Second
 )
 
@@ -24,10 +24,12 @@ const (
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
-	// Aging is coord.Options.AgingMs. If it is nil, data ages by WallMs.
+	// Aging returns the time, in Unix milliseconds, against which the age of data is measured if the data is retained
+	// for the given duration; see coord.Options.AgingMs. If Aging is nil, ages are measured against WallMs.
 	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
-	// FollowSteps is coord.Options.FollowClockSteps.
+	// FollowSteps keeps delayed messages due at their time of day when the wall clock jumps; see
+	// coord.Options.FollowClockSteps.
 	FollowSteps bool
 
 	periodicReaders        atomic.Int32 // the number of goroutines that will call Read again within MaxRest
@@ -38,7 +40,7 @@ type Clock struct {
 	recentlyStoppedUntil time.Duration
 }
 
-// Read returns the monotonic time, the clock's own time and the wall clock in Unix milliseconds.
+// Read returns the monotonic time, the time on the lease clock, and the wall clock in Unix milliseconds.
 func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	c.mu.Lock()
 	real = c.Monotonic()
@@ -70,8 +72,8 @@ func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 	return min(wallMs, c.Aging(time.Duration(keptMs)*time.Millisecond))
 }
 
-// Rest records whether the caller will call Read again within MaxRest. promised holds the caller's previous value of
-// will, and is updated.
+// Rest records whether the caller will call Read again within MaxRest. Read needs to know this to tell a suspended
+// process from an idle one. promised must point to the caller's previous value of will, and Rest updates it.
 func (c *Clock) Rest(promised *bool, will bool) {
 	switch {
 	case will && !*promised:

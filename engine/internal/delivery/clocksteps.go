@@ -7,34 +7,36 @@ import (
 )
 
 const (
-	// maxReadingTime is how long reading the clocks may take for their difference to be exact.
-	maxReadingTime = time.Millisecond
-	// maxReadingRetries bounds the attempts to get such a reading.
-	maxReadingRetries = 5
+	// maxClockReadDuration is the longest that reading both clocks may take for their difference to be trusted.
+	maxClockReadDuration = time.Millisecond
+	// maxClockReadRetries is how often the clocks are read again after a reading took longer than maxClockReadDuration.
+	maxClockReadRetries = 5
 )
 
-// stepDetector finds the steps of the wall clock against the monotonic clock. A suspend of the host is one too, because
-// the monotonic clock stops for it.
+// stepDetector detects steps, that is jumps, of the wall clock relative to the monotonic clock. Suspending the machine
+// also counts as a step, because the monotonic clock stops meanwhile.
 type stepDetector struct {
-	// offset is the wall clock minus the monotonic clock, as of the last step. It is 0 before the first reading.
-	offset time.Duration
+	// wallClockOffset is the wall clock minus the monotonic clock, as of the last step. It is 0 before the first
+	// reading.
+	wallClockOffset time.Duration
 }
 
-// read sets t from the clock, and returns the step since the last call. That is always 0 without Clock.FollowSteps.
-func (s *stepDetector) read(c *Clock, t *turnTime) (step time.Duration) {
+// readAndDetectStep reads the clocks into t, and returns how far the wall clock has jumped since the last call. The
+// result is always 0 unless Clock.FollowSteps is set.
+func (s *stepDetector) readAndDetectStep(c *Clock, t *turnTime) (step time.Duration) {
 	for retries := 0; ; retries++ {
 		t.monotonicNow, t.leaseNow, t.wallMs = c.Read()
-		step = time.Duration(t.wallMs)*time.Millisecond - t.monotonicNow - s.offset
+		step = time.Duration(t.wallMs)*time.Millisecond - t.monotonicNow - s.wallClockOffset
 		if !c.FollowSteps || step.Abs() <= maxClockJitter || mutant.Is("delay-ignores-step") {
 			return 0
 		}
 		// A thread that was descheduled between its readings of the two clocks sees a step that did not happen.
-		if c.Monotonic()-t.monotonicNow <= maxReadingTime || retries == maxReadingRetries {
+		if c.Monotonic()-t.monotonicNow <= maxClockReadDuration || retries == maxClockReadRetries {
 			break
 		}
 	}
-	first := s.offset == 0
-	s.offset += step
+	first := s.wallClockOffset == 0
+	s.wallClockOffset += step
 	if first {
 		return 0
 	}

@@ -22,7 +22,7 @@ const leaderOnlyText = "only the leader serves a compacted topic: use the leader
 
 func newCompactor(d *Loop) *compact.Store {
 	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Log)
-	// The shards do not exist yet.
+	// The shards do not exist yet when this runs, so the budget is looked up on first use.
 	budget := sync.OnceValue(func() *throttle.Budget { return &disks.Budgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tables, Tiny: cfg.TinyTimers, Budget: budget,
@@ -34,9 +34,9 @@ func newCompactor(d *Loop) *compact.Store {
 	})
 }
 
-// compactedAheadOfMetadata reports whether compaction has moved the start of a follower's partition before its metadata
-// says so. A catch-up or the floor of the aborted ranges can cause that. A read would then miss the messages that
-// compaction has kept.
+// compactedAheadOfMetadata reports whether a follower's partition has been compacted although the follower's metadata
+// does not show that yet. The start of the partition can move ahead of the metadata through a catch-up, or through the
+// floor of the partition's aborted Kafka transactions. A read would then miss the messages that compaction has kept.
 func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.Trimmed, 1) {
 		return false
@@ -75,11 +75,11 @@ func (g partitionGroups) Expire() {
 // Compaction gives access to the compacted topics of a leader. Its methods require a pause.
 type Compaction struct{ s *Service }
 
-// Compaction returns the compacted topics.
+// Compaction returns the interface through which the coordinator manages compacted topics.
 func (s *Service) Compaction() Compaction { return Compaction{s} }
 
-// load finds the parcels when the node begins to lead.
-func (c Compaction) load(meta *metadata.State) {
+// loadParcels loads the parcels of all compacted topics from the ledgers when the node becomes the leader.
+func (c Compaction) loadParcels(meta *metadata.State) {
 	for _, t := range meta.Topics() {
 		if t.Name == compact.Topic {
 			c.UseTopic(t.ID)
@@ -94,7 +94,8 @@ func (c Compaction) load(meta *metadata.State) {
 	}
 }
 
-// UseTopic gives the loops the id of compact.Topic.
+// UseTopic tells each loop's compactor which partition of the hidden topic compact.Topic holds its parcels. id is the
+// id of that topic.
 func (c Compaction) UseTopic(id uint16) {
 	t, _ := c.s.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
@@ -134,11 +135,12 @@ func (c Compaction) Reclaim() (found []wal.Beginning) {
 	return found
 }
 
-// CheckDelays returns an error if a topic is known to have delayed messages: in the timer store, deferred or scheduled
-// by a cursor, or not due according to the partition's delaySummary.
+// CheckDelays returns an error if a topic is known to have delayed messages, which prevent it from becoming compacted.
+// It looks in the timer store, in the cursors and in each partition's delaySummary.
 //
-// It can miss one that no cursor has reached, because the summary is approximate and does not survive a restart. That
-// is safe: a compaction pass reads each record itself, and ends before the first one that is not due.
+// It can miss a delayed message that no cursor has reached, because the summary is approximate and does not survive a
+// restart. That is safe, because a compaction pass reads each record itself, and ends before the first one that is not
+// due.
 func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	for i := range t.Partitions {
 		p := c.s.knownPartition(t.ID, i)
@@ -146,7 +148,7 @@ func (c Compaction) CheckDelays(t *metadata.Topic) error {
 			continue
 		}
 		deferred := func(rd *groupReader) bool { return rd.cur.Stats().Deferred > 0 }
-		if len(p.parcels) > 0 || p.delays.countNotDue(p.effectiveFirst(), c.s.loops[p.journal].wallMs) > 0 ||
+		if len(p.parcels) > 0 || p.delaySummary.countNotDue(p.effectiveFirst(), c.s.loops[p.journal].wallMs) > 0 ||
 			slices.ContainsFunc(p.readers, deferred) {
 			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+
 				"wait until they are delivered and have expired, or purge the topic: %w", t.Name, i, protocol.CodeInvalidTopic)
@@ -155,9 +157,9 @@ func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	return nil
 }
 
-// purge drops the parcels of each partition whose bound covers its whole compacted part. A lower bound only moves the
-// start. The caller must call the returned function once; done gets the first error after that call and all deletions
-// have finished.
+// purge drops all parcels of each partition whose purge bound covers the whole compacted range. With a lower bound the
+// parcels stay, and the purge only raises the partition's start. The caller must call the returned function once. done
+// is called with the first error after that call has been made and all deletions have finished.
 func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
 	if !t.Settings.Compacted() {
 		return done
@@ -180,8 +182,9 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	return finish
 }
 
-// prepareTrim is KeepDelayed for a compacted topic. Its parcels are older than any segment that retention has found, so
-// their deletion commits first. Delayed messages are not copied here, so one that has not expired keeps its segment.
+// prepareTrim does the work of KeepDelayed for a compacted topic. The topic's parcels are older than any segment that
+// retention wants to remove, so they are deleted first, and done is called once that is committed. Delayed messages are
+// not copied for a compacted topic. The trim stops before any of them that has not expired.
 func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 	var found []wal.Beginning
 	for _, b := range e.Found {

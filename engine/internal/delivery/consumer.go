@@ -13,25 +13,28 @@ const maxWaitingPulls = 2
 
 // consumer is the delivery state of one subscription. OpenSub creates it.
 type consumer struct {
-	sub           *Subscription // nil once it is closed
-	group         *groupDelivery
-	readerSet     *readerSet // the readers that its member may own
-	workQueue     *workQueue // nil unless the group is a work queue, whose members own no partitions
-	waitEntry     waitListEntry
-	reportedLease time.Duration // the lease time last sent in a LEASE frame
-	isProxy       bool          // sub.Proxy, which other loops may read without the lock
-	// heldLeases counts the consumer's leases. One that has ended is included until its loop calls countEndedLeases.
-	heldLeases atomic.Int32
-	cadence    deliveryCadence
-	// suspects is the scheduler of its work queue, or else its own.
+	sub       *Subscription // nil once the subscription is closed
+	group     *groupDelivery
+	readerSet *readerSet // the readers that its member may own
+	workQueue *workQueue // nil unless the group is a work queue, whose members own no partitions
+	waitEntry waitListEntry
+	// reportedLeaseTime is the lease time that was last sent to the client in a LEASE frame.
+	reportedLeaseTime time.Duration
+	isProxy           bool // a copy of sub.Proxy that any loop may read without holding mu
+	// heldLeases counts the consumer's leases. A lease that has ended is still counted until its loop calls
+	// countEndedLeases.
+	heldLeases      atomic.Int32
+	deliveryCadence deliveryCadence
+	// suspects schedules suspect messages. The members of a work queue share one scheduler, and any other consumer has
+	// its own.
 	suspects      *suspectScheduler
 	suspectPeriod suspectPeriod
 
 	// mu guards the fields below, and the fields that link its readers into readyReaders and creditWaiters.
 	mu     sync.Mutex
 	credit credit
-	// readers are the partitions that it owns. Of those, readyReaders may have something to deliver, and creditWaiters
-	// have a next message that is larger than the available credit.
+	// readers are the readers of the partitions that the consumer owns. Among them, readyReaders may have something to
+	// deliver, and creditWaiters have a next message that is larger than the available credit.
 	readers       []*groupReader
 	readyReaders  readyList
 	creditWaiters creditWaitHeap
@@ -43,20 +46,23 @@ type consumer struct {
 	bytesSentAheadOfStarved  uint64
 	maxWindowsAheadOfStarved uint64
 	lastCreditWaitOrder      uint64
-	hasCreditReserveTimer    bool // it is in Loop.creditReserveTimers
+	hasCreditReserveTimer    bool // the consumer is in Loop.creditReserveTimers
 	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
 	// the latest CREDIT.
 	reservingCreditSince, lastCreditAt time.Duration
 	faultyReaderCount                  int                    // how many of its readers have a read fault
 	loadingReaderCount                 int                    // how many of its readers wait for the disk
-	pulls                              [maxWaitingPulls]*pull // the oldest first
+	pulls                              [maxWaitingPulls]*pull // the waiting PULLs, oldest first
 	pullSlots                          [maxWaitingPulls]pull  // the storage that pulls points into
-	inSendQueue                        bool                   // in a Loop.sendQueue, or in the inbox of that loop
-	congested                          bool                   // too much unsent data; cleared by Writable, or to end a PULL
-	holdsSuspect                       bool                   // it gets no other message meanwhile; see updateSuspectIsolation
-	lastMessageWasSuspect              bool                   // its latest message was a suspect
-	hasSilenceTimer                    bool                   // it is in Loop.queueTimers
-	loopWithSuspect                    *Loop                  // if set, the loop that has a suspect for it
+	inSendQueue                        bool                   // it is in a loop's sendQueue, or on its way there
+	// congested is set while the connection has too much unsent data. It is cleared when the connection becomes
+	// writable, or when a PULL has to end.
+	congested bool
+	// holdsSuspect is set while the consumer holds a suspect message and gets no other; see updateSuspectIsolation.
+	holdsSuspect          bool
+	lastMessageWasSuspect bool  // its latest message was a suspect
+	hasSilenceTimer       bool  // it is in Loop.queueTimers
+	loopWithSuspect       *Loop // if set, the loop that has a suspect message for this consumer
 }
 
 // acceptsMessages reports whether the subscription is open, not congested, and either streaming or waiting in a PULL.
@@ -64,8 +70,8 @@ func (con *consumer) acceptsMessages() bool {
 	return con.sub != nil && !con.congested && (con.sub.Stream || con.pulls[0] != nil)
 }
 
-// nextReader returns the partition to serve next: the first ready one, or else one whose message exceeds the whole
-// window. It returns nil if there is neither.
+// nextReader returns the reader to serve next. That is the first ready reader or, if none is ready, a reader whose next
+// message is larger than the whole credit window. It returns nil if there is neither.
 func (con *consumer) nextReader() *groupReader {
 	if con.readyReaders.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
 		return con.creditWaiters[0]
@@ -81,13 +87,15 @@ type pull struct {
 	// maxBytes, minBytes and sentBytes count keys and values. A maxBytes of 0 means that only credit limits the size.
 	maxBytes, minBytes, sentBytes uint64
 	sentMsgs                      uint32
-	deadline                      time.Duration // when it stops waiting
-	diskDeadline                  time.Duration // replaces deadline if it has no message yet and a disk read is in progress
-	expired                       bool
-	extendedForDiskRead           bool        // it waits until diskDeadline, but only for its first message
-	interrupted                   bool        // a later request has arrived, so it stops waiting
-	heapIndex                     int         // its index in timers, plus 1
-	timers                        *pullTimers // nil unless it waits for its deadline
+	deadline                      time.Duration // the monotonic time at which the PULL stops waiting
+	// diskDeadline replaces deadline if the PULL has no message by then and a disk read is in progress.
+	diskDeadline time.Duration
+	expired      bool
+	// extendedForDiskRead is set once diskDeadline applies. The PULL then ends as soon as it has a message.
+	extendedForDiskRead bool
+	interrupted         bool        // a later request has arrived, so the PULL stops waiting
+	heapIndex           int         // the PULL's index in timers.heap, plus 1
+	timers              *pullTimers // nil unless the PULL is waiting for its deadline
 }
 
 // credit is what a subscription may still receive. Each message reduces it, and only CREDIT raises it, never above the
@@ -107,7 +115,7 @@ func newCredit(count uint32, bytes uint64) credit {
 	return credit{windowCount: count, availableCount: count, windowBytes: bytes, availableBytes: bytes}
 }
 
-// set defines the window and makes all of it available.
+// set replaces the credit window, forgives any debt and makes the whole window available.
 func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
 	k.availableCount, k.availableBytes = k.windowCount, k.windowBytes
@@ -126,7 +134,8 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 	return uint16(n), uint32(b)
 }
 
-// resize changes the window's count and keeps what is outstanding. Whatever exceeds the new window becomes debt.
+// resize changes how many messages the window allows. Messages whose credit has not been returned still count against
+// the new window, and any excess becomes debt.
 func (k *credit) resize(count uint16) {
 	outstanding := k.windowCount - k.availableCount + k.debt.count
 	k.windowCount, k.availableCount, k.debt.count = uint32(count), uint32(count), 0
@@ -141,8 +150,8 @@ func (k *credit) charge(cost creditAmount) {
 	k.debt = creditAmount{owed.count - paid.count, owed.bytes - paid.bytes}
 }
 
-// result describes the credit after a CREDIT.
-func (k *credit) result(grantedCount uint16, grantedBytes uint32) protocol.CreditResult {
+// toCreditResult builds the response to a CREDIT request from the granted amounts and the current credit.
+func (k *credit) toCreditResult(grantedCount uint16, grantedBytes uint32) protocol.CreditResult {
 	return protocol.CreditResult{
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
 		OutstandingCount: uint16(k.windowCount - k.availableCount), OutstandingBytes: uint32(k.windowBytes - k.availableBytes),

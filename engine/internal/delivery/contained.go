@@ -2,7 +2,8 @@ package delivery
 
 import "github.com/mortarmq/mortarmq/engine/internal/port"
 
-// Contained reports whether a hidden topic has a quarantine that a trim can end. It needs no pause.
+// Contained reports whether some partition of a hidden topic is quarantined in a way that trimming its damaged records
+// would end; see wal.Store.Contain. It does not require a pause.
 func (s *Service) Contained(topic uint16) bool {
 	for journal := range s.loops {
 		if port.DisksOf(s.cfg.Log).SuspectBefore(journal, topic) != 0 {

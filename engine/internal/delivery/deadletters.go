@@ -29,8 +29,8 @@ import (
 
 // Limits of one loop's dead letters.
 const (
-	// maxActiveDeadLetters is how many dead letters may wait for a commit or a disk read at once. The others are
-	// queued.
+	// maxActiveDeadLetters is how many dead letters may wait for a commit or a disk read at once. Further dead letters
+	// stay queued.
 	maxActiveDeadLetters = 64
 	// maxProposedDeadLetterBytes bounds the bytes that are proposed and not committed. The last proposal may exceed it.
 	maxProposedDeadLetterBytes = 8 << 20
@@ -39,7 +39,8 @@ const (
 	maxDeadLetterBackoff = 30 * time.Second
 )
 
-// Error texts for a NACK that leads to a dead letter. They omit the cause, which a client may not be allowed to know.
+// Error texts for a NACK that leads to a dead letter. They do not say why a write failed, because the client may lack
+// the permission to know that.
 const (
 	textDeadLetterUnwritable = "the group's dead-letter topic is temporarily unwritable: " +
 		"the message is kept and not redelivered, and the broker retries the write"
@@ -62,10 +63,10 @@ type deadLetter struct {
 	seq               ledger.Sequence
 	failedAttempts    int
 	reason            ledger.Reason
-	endedMs           uint64
+	exhaustedAtMs     uint64
 	state             deadLetterState
 	searchAfterSeq    wal.Sequence // the last sequence of the dead-letter topic, as recorded in the committed EXHAUSTED
-	needsSearch       bool         // it was recovered, so it may be in the topic already
+	needsSearch       bool         // recovery found it unfinished, so it may be in the topic already
 	proposalID        uint64
 	proposedSizeBytes int64
 	waitingNacks      []pendingResponse // NACKs, which get their response when the write commits or fails
@@ -91,13 +92,13 @@ type deadLetterQueue struct {
 	inQueuedGroups  bool       // in deadLetterWriter.queuedGroups
 
 	retryAt, backoff time.Duration
-	lastWriteFailed  bool // the last write failed
+	lastWriteFailed  bool // the latest attempt to write a dead letter failed
 	writeFailures    uint64
 
-	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The search for them
-	// has yet to read the sequences from nextSearchSeq to lastSearchSeq.
+	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The dead-letter
+	// topic is searched for them first. The sequences from nextSearchSeq to lastSearchSeq remain to be searched.
 	possiblyWritten              []*deadLetter
-	searchReadInFlight           bool // a read is in flight
+	searchReadInFlight           bool // the search is waiting for a disk read
 	nextSearchSeq, lastSearchSeq wal.Sequence
 }
 
@@ -107,32 +108,35 @@ type deadLetterWriter struct {
 	log                   *slog.Logger
 	clock                 *turnTime
 	topics                topicSource
-	partition             func(topic, id uint16) *partition // of any journal; needs a pause
-	groups                groupTable
-	ledger                *ledgerLog
-	proposer              port.Log
-	unflushed             *unflushedJournals
-	reads                 *logread.Store
-	replies               *responder
-	pause                 *pauseRequest
-	expander              *logread.Expander
-	builder               *batch.Builder
+	// partition looks up a partition of any journal. It may be called only during a pause.
+	partition         func(topic, id uint16) *partition
+	groups            groupTable
+	ledger            *ledgerLog
+	proposer          port.Log
+	unflushedJournals *unflushedJournals
+	reads             *logread.Store
+	replies           *responder
+	pause             *pauseRequest
+	expander          *logread.Expander
+	builder           *batch.Builder
 
-	unfinishedLetterCount int // the entries of all groupReader.deadLetters
+	unfinishedLetterCount int // the total number of entries in all groupReader.deadLetters
 	operationsInFlight    int // dead letters that wait for a commit or a read, plus searches in flight
-	proposed              map[deadLetterKey]*deadLetter
-	proposedBytes         int64                  // the total size of proposed
-	lastProposalID        uint64                 // congruent to journal modulo journalCount, so no two loops use the same
-	queuedGroups          []*groupDelivery       // the groups with queued dead letters
-	readRetryTimers       timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
-	// startedLetterCount and failedAgainCount rate-limit the log: it warns only when they reach a power of two.
+	proposedLetters       map[deadLetterKey]*deadLetter
+	proposedBytes         int64 // the total size of proposedLetters
+	// lastProposalID modulo journalCount always equals journal, so no two loops use the same proposal id.
+	lastProposalID  uint64
+	queuedGroups    []*groupDelivery       // the groups with queued dead letters
+	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
+	// startedLetterCount counts the dead letters started, and failedAgainCount the messages of dead-letter topics that
+	// failed again. To limit the log's size, a warning is written only when a count reaches a power of two.
 	startedLetterCount, failedAgainCount uint64
 
 	// Scratch memory.
-	scratchGroups []*groupDelivery
-	record        wal.Record
-	message       logread.Message
-	envelope      []byte
+	scratchGroups   []*groupDelivery
+	scratchRecord   wal.Record
+	scratchMessage  logread.Message
+	scratchEnvelope []byte
 }
 
 func (x *deadLetterWriter) queueOf(g *groupDelivery) *deadLetterQueue {
@@ -142,19 +146,22 @@ func (x *deadLetterWriter) queueOf(g *groupDelivery) *deadLetterQueue {
 	return g.deadLetterQueues[x.journal]
 }
 
-// onExhausted starts to dead-letter a message that is out of attempts or was rejected, or drops the message.
+// onExhausted handles a message that is out of attempts or was rejected. It starts to dead-letter the message. In a
+// broadcast group or a dead-letter topic, it drops the message instead.
 func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 	rd := x.groups.readerOf(e.Cursor.Key())
 	if rd == nil {
 		return
 	}
-	if rd.sample.seq == e.Sequence {
-		rd.sample = latencySample{}
+	if rd.latencySample.seq == e.Sequence {
+		rd.latencySample = latencySample{}
 	}
 	switch {
-	case rd.group.broadcast: // the other members have the message, and a dead letter per member would be useless
+	case rd.group.broadcast:
+		// Every member of a broadcast group gets the message, so a dead letter for each member would be useless.
 		e.Cursor.Drop(e.Sequence)
-	case rd.part.holdsDeadLetters: // a dead letter of a dead letter could cycle forever
+	case rd.part.holdsDeadLetters:
+		// Dead-lettering a message of a dead-letter topic could repeat forever.
 		if !e.Cursor.Drop(e.Sequence) {
 			return
 		}
@@ -165,15 +172,17 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 				slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)),
 				slog.Uint64("count", x.failedAgainCount))
 		}
-	case rd.deadLetters[e.Sequence] != nil: // the cursor was rewound during the write, which finishes this message too
+	case rd.deadLetters[e.Sequence] != nil:
+		// A dead letter for this message is already being written, from before the cursor was rewound. Its commit
+		// finishes the message.
 	default:
 		x.start(&deadLetter{rd: rd, seq: e.Sequence, failedAttempts: e.Failures, reason: e.Reason})
 	}
 }
 
-// onParked continues with a message whose EXHAUSTED is committed. The leader that proposed it writes the dead letter; a
-// later leader searches for it first.
-func (x *deadLetterWriter) onParked(p *ledger.Parked) {
+// onExhaustedCommitted continues with a message whose EXHAUSTED is committed. If this leader proposed the EXHAUSTED, it
+// writes the dead letter. Otherwise it first searches the dead-letter topic, in case an earlier leader has written it.
+func (x *deadLetterWriter) onExhaustedCommitted(p *ledger.Parked) {
 	rd := x.groups.readerOf(p.Cursor.Key())
 	if rd == nil || !p.Cursor.Recorded() {
 		return
@@ -185,7 +194,8 @@ func (x *deadLetterWriter) onParked(p *ledger.Parked) {
 			x.readAndPropose(l)
 			return
 		}
-		x.operationsInFlight-- // the byte limit is reached, so it gives up its slot until earlier writes commit
+		// Too many bytes are proposed, so the dead letter goes back to the queue until earlier writes commit.
+		x.operationsInFlight--
 		x.enqueue(l)
 		return
 	}
@@ -202,7 +212,7 @@ func (x *deadLetterWriter) start(l *deadLetter) {
 	if l.rd.deadLetters == nil {
 		l.rd.deadLetters = make(map[ledger.Sequence]*deadLetter)
 	}
-	l.rd.deadLetters[l.seq], l.endedMs = l, x.clock.wallMs
+	l.rd.deadLetters[l.seq], l.exhaustedAtMs = l, x.clock.wallMs
 	x.unfinishedLetterCount++
 	level := slog.LevelDebug
 	x.startedLetterCount++
@@ -233,7 +243,8 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 		}
 	}
 	next, groups := x.readRetryTimers.nextDeadline(), x.queuedGroups[:0]
-	// The first group may take all free slots, so the groups that got one move to the end.
+	// The first group in the list may use up all of maxActiveDeadLetters. For fairness, the groups that started an
+	// operation move to the end of the list.
 	for _, g := range x.queuedGroups {
 		q, active := x.queueOf(g), x.operationsInFlight
 		next = earliest(next, x.tickGroup(g, q, now))
@@ -255,19 +266,19 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 
 // tickGroup advances the queued dead letters of one group, and returns when its back-off ends, or 0.
 func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now time.Duration) time.Duration {
-	if x.groups[g.id] != g { // it was deleted
+	if x.groups[g.id] != g { // the group was deleted
 		for q.Len() > 0 {
 			x.finish(q.Pop(), 0)
 		}
 		return 0
 	}
 	if q.targetPartition == nil && q.retryAt <= now {
-		x.createTopic(g, q)
+		x.ensureTopic(g, q)
 	}
 	for q.targetPartition != nil && !q.searchReadInFlight && q.Len() > 0 && q.retryAt <= now && x.operationsInFlight < maxActiveDeadLetters {
 		switch {
 		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
-			x.advance(q.Pop(), q)
+			x.advanceLetter(q.Pop(), q)
 		case len(q.possiblyWritten) > 0 && x.pause.Exclusive():
 			x.searchPossiblyWritten(g, q)
 		default:
@@ -280,8 +291,9 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 	return 0
 }
 
-// advance takes the next step with a dead letter from q.
-func (x *deadLetterWriter) advance(l *deadLetter, q *deadLetterQueue) {
+// advanceLetter starts the next step for a dead letter that was taken from q: proposing its EXHAUSTED, or reading its
+// message.
+func (x *deadLetterWriter) advanceLetter(l *deadLetter, q *deadLetterQueue) {
 	switch cur := l.rd.cur; {
 	case l.state == deadLetterFinished:
 	case x.ledger.err != nil:
@@ -290,11 +302,11 @@ func (x *deadLetterWriter) advance(l *deadLetter, q *deadLetterQueue) {
 		// Its EXHAUSTED is already committed: this is a retry, or it was recovered.
 		x.operationsInFlight++
 		x.readAndPropose(l)
-	case cur.Park(l.seq, ledger.Sequence(q.targetPartition.deadLettersEnd.Load())):
+	case cur.Park(l.seq, ledger.Sequence(q.targetPartition.lastDeadLetterSeq.Load())):
 		x.operationsInFlight++
 		l.state = deadLetterAwaitsExhausted
 	default:
-		x.finish(l, 0) // the cursor was moved
+		x.finish(l, 0) // the cursor was reset, so the message no longer needs a dead letter
 	}
 }
 
@@ -302,12 +314,13 @@ func (x *deadLetterWriter) advance(l *deadLetter, q *deadLetterQueue) {
 func (x *deadLetterWriter) backOff(g *groupDelivery, reason string) {
 	q := x.queueOf(g)
 	if q.retryAt > x.clock.leaseNow {
-		return // several writes were refused together, and each has failed its own NACKs
+		// The group is backing off already. Several writes were refused together, and each has failed its own NACKs.
+		return
 	}
 	q.backoff = min(max(2*q.backoff, minDeadLetterBackoff), maxDeadLetterBackoff)
 	q.retryAt, q.lastWriteFailed = x.clock.leaseNow+q.backoff, true
 	for i := range q.Len() {
-		x.respond(*q.At(i), protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
+		x.respondToNacks(*q.At(i), protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	}
 	q.writeFailures++
 	if q.writeFailures&(q.writeFailures-1) == 0 {
@@ -333,18 +346,18 @@ func (x *deadLetterWriter) finish(l *deadLetter, code protocol.ErrorCode) {
 		x.unfinishedLetterCount--
 		x.log.Debug("finished dead-lettering a message", logevent.DeadLetterFinished.Attr())
 	}
-	x.respond(l, code, "")
+	x.respondToNacks(l, code, "")
 }
 
-func (x *deadLetterWriter) respond(l *deadLetter, code protocol.ErrorCode, text string) {
+func (x *deadLetterWriter) respondToNacks(l *deadLetter, code protocol.ErrorCode, text string) {
 	for i := range l.waitingNacks {
 		x.replies.respondNow(&l.waitingNacks[i], code, text)
 	}
 	l.waitingNacks = nil
 }
 
-// abandonLettersOf forgets the dead letters of a cursor that is being reset or removed. Those already proposed still
-// commit.
+// abandonLettersOf forgets the dead letters of a cursor that is being reset or removed. Dead letters that are already
+// proposed are not withdrawn, and still commit.
 func (x *deadLetterWriter) abandonLettersOf(rd *groupReader) {
 	for _, l := range rd.deadLetters {
 		if l.state != deadLetterProposed {
@@ -353,8 +366,8 @@ func (x *deadLetterWriter) abandonLettersOf(rd *groupReader) {
 	}
 }
 
-// onNackCommitted responds to a NACK. If the NACK has made its message a dead letter, the response waits for that
-// write.
+// onNackCommitted responds to a committed NACK. If the NACK has caused its message to be dead-lettered, the response
+// waits until the dead letter is written.
 func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
 	rd, seq := a.nackedReader, a.nackedSeq
 	switch {

@@ -330,7 +330,7 @@ func (w *deadLetterRun) checkEnd() {
 			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.deadLettered[name])
 		}
 	}
-	if o := &w.d.deadLetters; o.unfinishedLetterCount+len(o.proposed)+o.operationsInFlight+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
+	if o := &w.d.deadLetters; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)

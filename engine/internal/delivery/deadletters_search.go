@@ -9,8 +9,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// searchPossiblyWritten looks in a group's dead-letter topic for what an earlier leader may have written, after the
-// sequence that each EXHAUSTED names. The group's writes wait until it ends. It needs a pause.
+// searchPossiblyWritten starts the next read of a search through the group's dead-letter topic, or ends the search if
+// nothing is left to read. The search looks for dead letters that an earlier leader may have written. It begins after
+// the lowest sequence that their EXHAUSTED entries recorded. The group writes no dead letter until the search ends. The
+// loops must be paused.
 func (x *deadLetterWriter) searchPossiblyWritten(g *groupDelivery, q *deadLetterQueue) {
 	p := q.targetPartition
 	if q.nextSearchSeq == 0 {
@@ -19,7 +21,8 @@ func (x *deadLetterWriter) searchPossiblyWritten(g *groupDelivery, q *deadLetter
 			q.nextSearchSeq = min(q.nextSearchSeq, l.searchAfterSeq+1)
 		}
 	}
-	switch q.nextSearchSeq = max(q.nextSearchSeq, p.First); { // what retention has removed cannot be found
+	// Start no earlier than p.First, because dead letters that retention has removed cannot be found.
+	switch q.nextSearchSeq = max(q.nextSearchSeq, p.First); {
 	case q.nextSearchSeq > q.lastSearchSeq:
 		for _, l := range q.possiblyWritten {
 			l.needsSearch = false
@@ -48,8 +51,8 @@ func (x *deadLetterWriter) onSearchRead(g *groupDelivery, o logread.Outcome) {
 	}
 }
 
-// finishAlreadyWritten moves the search past some records, and finishes the recovered messages whose dead letters they
-// are.
+// finishAlreadyWritten examines the dead-letter records in data and advances the search past them. If a record is the
+// dead letter of a message that is being searched for, that message is finished without another write.
 func (x *deadLetterWriter) finishAlreadyWritten(g *groupDelivery, q *deadLetterQueue, data []byte) {
 	var rec wal.Record
 	for len(data) > 0 {

@@ -89,7 +89,7 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.deadLetters.unfinishedLetterCount+len(r.d.deadLetters.proposed)+r.d.deadLetters.operationsInFlight != 0 || r.d.deadLetters.proposedBytes != 0 {
+	if r.d.deadLetters.unfinishedLetterCount+len(r.d.deadLetters.proposedLetters)+r.d.deadLetters.operationsInFlight != 0 || r.d.deadLetters.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", r.d.deadLetters)
 	}
 	r.restart()
@@ -468,7 +468,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	for _, q := range reqs {
 		cl.wantResponse(q, nil)
 	}
-	if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposed)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
+	if o := &r.d.deadLetters; o.unfinishedLetterCount+len(o.proposedLetters)+o.operationsInFlight+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }

@@ -10,8 +10,9 @@ import (
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
 
-// createTopic sets q.targetPartition, creating the group's dead-letter topic unless it exists.
-func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
+// ensureTopic creates the group's dead-letter topic unless it exists, and then sets q.targetPartition. If the loops are
+// not paused, it only requests a pause.
+func (x *deadLetterWriter) ensureTopic(g *groupDelivery, q *deadLetterQueue) {
 	if q.creatingTopic || !x.pause.Exclusive() {
 		return
 	}
@@ -27,16 +28,19 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 			x.backOff(g, "its topic was deleted")
 			return
 		}
-		q.targetPartition.deadLettersEnd.Store(uint64(q.targetPartition.Last))
+		q.targetPartition.lastDeadLetterSeq.Store(uint64(q.targetPartition.Last))
 	})
 }
 
-// DetachDeadLetterTopic detaches the groups from the dead-letter topic t so that it can be deleted; they recreate it
-// when needed. It changes nothing and reports false while a message is being moved to t. The ledger holds a sequence of
-// t for that message, from which recovery would search for its dead letter, and a recreated topic would not match it.
+// DetachDeadLetterTopic detaches the groups from the dead-letter topic t so that t can be deleted. The groups recreate
+// the topic when they need it.
+//
+// While a message is being moved to t, DetachDeadLetterTopic changes nothing and reports false. The ledger has recorded
+// a sequence of t from which recovery would search for that message's dead letter, and this sequence would be wrong in
+// a recreated topic.
 func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, d := range s.loops {
-		for key := range d.deadLetters.proposed { // including those of deleted groups
+		for key := range d.deadLetters.proposedLetters { // this includes the dead letters of deleted groups
 			if key.deadLetterTopicID == t.ID {
 				return false
 			}
@@ -50,7 +54,8 @@ func (s *Service) DetachDeadLetterTopic(t *metadata.Topic) bool {
 	for _, g := range s.groups {
 		for _, q := range g.deadLetterQueues {
 			if q != nil && g.deadLetterTopic == t.Name {
-				q.targetPartition, q.possiblyWritten, q.nextSearchSeq = nil, nil, 0 // any recovered dead letters have been abandoned
+				// Any dead letters that are left in possiblyWritten have been abandoned, so the search is dropped too.
+				q.targetPartition, q.possiblyWritten, q.nextSearchSeq = nil, nil, 0
 			}
 		}
 	}

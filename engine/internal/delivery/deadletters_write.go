@@ -17,7 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// readAndPropose reads the message of an active dead letter whose EXHAUSTED is committed, and proposes the dead letter.
+// readAndPropose reads the original message of a dead letter, and then proposes the dead letter. The message's
+// EXHAUSTED must be committed, and the caller must have counted the dead letter in operationsInFlight.
 func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
 	l.state = deadLetterReading
 	if p, seq := l.rd.part, wal.Sequence(l.seq); p.Removed(seq) {
@@ -44,12 +45,12 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 			pause = maxDeadLetterBackoff
 			x.log.Error("cannot read a message to dead-letter it; keeping the message",
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
-			x.respond(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
+			x.respondToNacks(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 		}
 		x.readRetryTimers.add(x.clock.leaseNow+pause, l)
 	default:
-		wal.PeekRecord(o.Records, &x.record)
-		x.propose(l, &x.record)
+		wal.PeekRecord(o.Records, &x.scratchRecord)
+		x.propose(l, &x.scratchRecord)
 	}
 }
 
@@ -57,9 +58,10 @@ func (x *deadLetterWriter) keyOf(l *deadLetter) deadLetterKey {
 	return deadLetterKey{x.queueOf(l.rd.group).targetPartition.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
 }
 
-// propose sends the dead letter of a message in rec, which is borrowed, to the journal.
+// propose builds the dead letter l from its original message and proposes it to the journal. rec is the record that
+// contains the message, and is borrowed.
 func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
-	p, m := l.rd.part, &x.message
+	p, m := l.rd.part, &x.scratchMessage
 	topic, ok := x.topics.Topic(p.topic)
 	if !ok || !l.rd.cur.Parked(l.seq) {
 		x.finish(l, 0) // the topic was deleted, or the cursor moved
@@ -71,7 +73,7 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	}
 	e := deadletter.Envelope{
 		TopicID: p.topic, Partition: p.id, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
-		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq, PublishedMs: rec.TimestampMs, EndedMs: l.endedMs,
+		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq, PublishedMs: rec.TimestampMs, EndedMs: l.exhaustedAtMs,
 		Attempts: uint16(min(l.failedAttempts, 1<<16-1)), Reason: deadletter.Reason(l.reason),
 		Flags: rec.Flags & wal.FlagTombstone,
 	}
@@ -82,39 +84,43 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 		text, givenUp := ledger.FailureDetails(l.rd.cur, l.seq)
 		m.Headers = deadLetterHeaders(&m.Message, text, givenUp)
 	}
-	x.envelope = e.AppendHeader(x.envelope[:0])
+	x.scratchEnvelope = e.AppendHeader(x.scratchEnvelope[:0])
 	x.lastProposalID += uint64(x.journalCount)
 	l.state, l.proposalID = deadLetterProposed, x.lastProposalID
-	l.proposedSizeBytes = int64(wal.RecordSize(len(m.Key), len(x.envelope)+len(m.Value)+len(m.Headers)))
+	l.proposedSizeBytes = int64(wal.RecordSize(len(m.Key), len(x.scratchEnvelope)+len(m.Value)+len(m.Headers)))
 	x.proposedBytes += l.proposedSizeBytes
 	key := x.keyOf(l)
-	if old := x.proposed[key]; old != nil && old != l {
-		x.finish(old, 0) // old belongs to a deleted group of the same name; either commit finishes l
+	if old := x.proposedLetters[key]; old != nil && old != l {
+		// old belongs to a deleted group of the same name. Whichever of the two proposals commits first finishes l.
+		x.finish(old, 0)
 	}
-	x.proposed[key], x.unflushed.otherJournals = l, true
+	x.proposedLetters[key], x.unflushedJournals.otherJournals = l, true
 	if err := x.proposeRecord(l.proposalID, key.deadLetterTopicID, topic, m.Message, rec); err != nil {
 		x.onRefused(l, err.Error())
 	}
 }
 
-// proposeRecord proposes x.envelope followed by m. A message from a batch stays a batch, to keep its properties. The
-// record is never older than the original, whatever this node's clock says; TRACE relies on that.
+// proposeRecord proposes a dead-letter record whose value is x.scratchEnvelope followed by the value of m. A message
+// from a batch is written as a batch of one, so that it keeps its properties. The record's timestamp is never earlier
+// than the original's, even if this node's clock is behind. TRACE relies on that when it searches for dead letters.
 func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
 	log, ok := x.proposer.(port.RecordLog)
 	if !ok {
-		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.envelope, m.Value)
+		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.scratchEnvelope, m.Value)
 	}
 	buf, flags := bytebufferpool.Get(), orig.Flags&wal.FlagBatch
 	defer bytebufferpool.Put(buf)
-	buf.B = append(append(buf.B, x.envelope...), m.Value...)
-	if flags == 0 && len(m.Headers) > 0 { // only a batch can hold the error text
+	buf.B = append(append(buf.B, x.scratchEnvelope...), m.Value...)
+	// The error text is a header, and only a batch can hold headers.
+	if flags == 0 && len(m.Headers) > 0 {
 		if flags = wal.FlagBatch; len(m.Key) == 0 {
 			m.Key = nil
 		}
 	}
 	if flags != 0 {
 		m.Value = buf.B
-		if len(m.Key) > protocol.MaxKeyLen { // version 1 consumers must be able to read dead letters
+		// Version 1 consumers cannot receive a key this long, so the key moves into a header.
+		if len(m.Key) > protocol.MaxKeyLen {
 			m.Key, m.Headers = nil, m.Headers.With(nil, batch.KeyHeader, m.Key)
 		}
 		x.builder.Reset()
@@ -130,17 +136,17 @@ func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic,
 
 // decodeLetterKey returns the key of the dead letter in rec, a record of the dead-letter topic p.
 func (x *deadLetterWriter) decodeLetterKey(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
-	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.message) != nil {
+	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.scratchMessage) != nil {
 		return key, false
 	}
 	var e deadletter.Envelope
-	_, err := e.Decode(x.message.Value)
+	_, err := e.Decode(x.scratchMessage.Value)
 	return deadLetterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
 }
 
 // onCommitted queues the DROP of the message whose dead letter is committed.
 func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
-	if l := x.proposed[key]; l != nil {
+	if l := x.proposedLetters[key]; l != nil {
 		q := x.queueOf(l.rd.group)
 		q.lastWriteFailed, q.backoff = false, 0
 		l.rd.cur.Drop(l.seq)
@@ -151,7 +157,7 @@ func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 // Refused reports that a proposed dead letter was not stored.
 func (s *Service) Refused(proposal uint64, reason string) {
 	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
-	for _, l := range x.proposed {
+	for _, l := range x.proposedLetters {
 		if l.proposalID == proposal {
 			x.onRefused(l, reason)
 			return
@@ -162,13 +168,13 @@ func (s *Service) Refused(proposal uint64, reason string) {
 // onRefused requeues a dead letter that the journal has refused, and makes its group back off.
 func (x *deadLetterWriter) onRefused(l *deadLetter, reason string) {
 	x.endProposal(l)
-	x.respond(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
+	x.respondToNacks(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	x.enqueue(l)
 	x.backOff(l.rd.group, reason)
 }
 
 func (x *deadLetterWriter) endProposal(l *deadLetter) {
-	delete(x.proposed, x.keyOf(l))
+	delete(x.proposedLetters, x.keyOf(l))
 	x.operationsInFlight--
 	x.proposedBytes -= l.proposedSizeBytes
 	l.proposedSizeBytes = 0

@@ -16,17 +16,17 @@ import (
 // which moves them into the window, as they become due.
 
 const (
-	// spanIndexLeadMs is how long before its first due time a span is read.
+	// spanIndexLeadMs is how long before a span's first message is due the loop reads the span into a dueIndex.
 	spanIndexLeadMs = 5000
 	// clockSetBackToleranceMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have
 	// been set back.
 	clockSetBackToleranceMs = 5000
-	// A reader that waits for a span sets its timer to at least minTimerWait, and to at most maxTimerWait because the
-	// wall clock may be changed.
+	// minTimerWait and maxTimerWait bound how long a reader sleeps while it waits for a span to become due. The upper
+	// bound makes the reader notice a change of the wall clock.
 	minTimerWait = 10 * time.Millisecond
 	maxTimerWait = 10 * time.Second
-	// spanFireDelayMs is how long spans wait for deferred messages with the same due time, whose deadlines the ledger
-	// rounds up.
+	// spanFireDelayMs is how much later spans fire while the cursor also has deferred messages. The ledger rounds the
+	// deadlines of deferred messages up, so a span's message could otherwise overtake one with the same due time.
 	spanFireDelayMs = 20
 	// maxClockJitter is how much the offset between the monotonic and the wall clock may shrink before the wall clock
 	// is assumed to have been set.
@@ -37,33 +37,35 @@ const (
 	maxAddedToSpanPerStep = 1024
 )
 
-// timerLimits are the sizes that shape spans, indexes and parcels.
+// timerLimits are the thresholds and size limits for spans, due indexes and parcels.
 type timerLimits struct {
-	// A cursor with deferredSoftLimit deferred messages puts further ones into spans if they have at least
-	// softMinDelayMs to wait. At deferredHardLimit, or at loopDeferredLimit in the whole loop, the threshold is
-	// hardMinDelayMs. A span is sealed when it first fires, so the threshold also bounds how often a new one begins.
+	// These limits decide when delayed messages go into spans instead of the cursor's window. Once a cursor has
+	// deferredSoftLimit deferred messages, a message that has at least softMinDelayMs left to wait starts a span. Once
+	// the cursor has deferredHardLimit, or the whole loop has loopDeferredLimit, hardMinDelayMs is enough. A span stops
+	// growing when it first fires, so these minimum delays also limit how often a new span begins.
 	deferredSoftLimit, deferredHardLimit, loopDeferredLimit int
 	softMinDelayMs, hardMinDelayMs                          uint64
-	// Spans end at multiples of spanAlignment, so that groups can share their indexes. It is a power of two.
+	// Spans end at multiples of spanAlignment, so that different groups get spans with the same range and can share a
+	// dueIndex. It is a power of two.
 	spanAlignment ledger.Sequence
-	// maxFiredPerStep is the most messages that a cursor fires at once.
+	// maxFiredPerStep is the most messages that a cursor moves from its spans to its window at once.
 	maxFiredPerStep int
-	// dueIndexKeyBudget is the budget for indexes, at 8 bytes per key. The loops divide it, but each gets at least a
-	// quarter.
+	// dueIndexKeyBudget is how many keys, of 8 bytes each, all due indexes together may hold. It is divided among the
+	// loops, but each loop gets at least a quarter of it.
 	dueIndexKeyBudget int
-	parcelBytes       int
+	maxParcelBytes    int
 }
 
 var (
 	defaultTimerLimits = timerLimits{
 		deferredSoftLimit: 1 << 10, deferredHardLimit: 1 << 15, loopDeferredLimit: 1 << 17, softMinDelayMs: 60_000,
 		hardMinDelayMs: 1000,
-		spanAlignment:  1 << 16, maxFiredPerStep: 1024, dueIndexKeyBudget: 2 << 20, parcelBytes: 256 << 10,
+		spanAlignment:  1 << 16, maxFiredPerStep: 1024, dueIndexKeyBudget: 2 << 20, maxParcelBytes: 256 << 10,
 	}
-	// tinyTimerLimits lets a test reach every path with a few hundred messages and delays of a second.
+	// tinyTimerLimits lets a test reach every code path with a few hundred messages and delays of a second.
 	tinyTimerLimits = timerLimits{
 		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softMinDelayMs: 400, hardMinDelayMs: 50,
-		spanAlignment: 64, maxFiredPerStep: 4, dueIndexKeyBudget: 16, parcelBytes: 2 << 10,
+		spanAlignment: 64, maxFiredPerStep: 4, dueIndexKeyBudget: 16, maxParcelBytes: 2 << 10,
 	}
 )
 
@@ -72,19 +74,19 @@ type delayScheduler struct {
 	limits        timerLimits
 	clock         *turnTime
 	groups        groupTable
-	ids           *deliveryIDs
+	deliveryIDs   *deliveryIDs
 	scans         *scanner
-	readerWakeups *timerHeap[*groupReader] // the loop wakes these readers at their real times
+	readerWakeups *timerHeap[*groupReader] // points to Loop.readerWakeups, which uses monotonic time
 	spansEnabled  func() bool
 	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the read failed at
-	// that sequence.
+	// the sequence at.
 	resumeReader func(rd *groupReader, at wal.Sequence, err error)
 
 	indexes dueIndexes
 	// readersToExpire holds the readers whose cursors still have messages that the partition no longer stores. A
 	// message cannot be dropped while it is in flight or awaits a commit, so tick tries again after a delay.
 	readersToExpire timerHeap[*groupReader]
-	// monotonicWallOffset is the largest recent offset of the monotonic clock from the wall clock; see
+	// monotonicWallOffset is the largest recent value of the monotonic clock minus the wall clock; see
 	// correctWallClockRounding.
 	monotonicWallOffset time.Duration
 }
@@ -115,12 +117,12 @@ func (t *delayScheduler) tick() {
 	t.indexes.tick(t.clock.monotonicNow)
 }
 
-// nextDeadline returns when tick or the scanner has something to do, in real time, or 0.
+// nextDeadline returns the monotonic time at which tick or the scanner next has work, or 0 if there is none.
 func (t *delayScheduler) nextDeadline() time.Duration {
-	if t.scans.runnable() {
+	if t.scans.hasRunnableScan() {
 		return max(t.clock.monotonicNow, 1)
 	}
-	return earliest(t.indexes.sweepAt, t.readersToExpire.nextDeadline())
+	return earliest(t.indexes.nextSweepAt, t.readersToExpire.nextDeadline())
 }
 
 // addDelayedToSpan adds the delayed message seq, whose record is hit, to a span, along with the following messages that
@@ -131,7 +133,8 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 		return 0
 	}
 	for room := min(cur.FreshRoom(), maxAddedToSpanPerStep); ; {
-		// The clock was set back; remainingDelay bounds the wait instead.
+		// A timestamp this far ahead means that the wall clock was set back. The message stays out of spans and is
+		// deferred instead, where remainingDelay limits its wait.
 		if rec.TimestampMs > t.clock.wallMs+clockSetBackToleranceMs {
 			cur.CloseSpan()
 			return cost
@@ -141,7 +144,7 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 			return cost
 		}
 		count := min(int(ledgerSeq(rec.Last())-cur.Next()+1), room)
-		count = cur.Schedule(count, ledger.DeliveryID(t.ids.take(uint32(count))), rec.TimestampMs, due)
+		count = cur.Schedule(count, ledger.DeliveryID(t.deliveryIDs.take(uint32(count))), rec.TimestampMs, due)
 		cost += count * spanAddBudgetBytes
 		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 ||
 			!rd.part.Continues(rec, wal.Sequence(cur.Next())) {
@@ -150,8 +153,8 @@ func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, 
 	}
 }
 
-// maybeStartDelayedSpan begins a span for the cursor's next message if that is better than deferring it, and reports
-// whether it did.
+// maybeStartDelayedSpan begins a span with the cursor's next message, and reports whether it did. It does so only if
+// many messages are deferred already and this one has long enough to wait; see timerLimits.
 func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bool {
 	cur, l, least := rd.cur, &t.limits, uint64(0)
 	switch own, all := cur.Resident(); {
@@ -169,8 +172,9 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 	return dueMs >= least && t.spansEnabled() && cur.OpenSpan(until, least)
 }
 
-// adoptParcelsAndFireDue adopts parcels and fires due spans. It is called before a reader's next message is chosen, and
-// again when there is none.
+// adoptParcelsAndFireDue gives the reader's cursor spans for any parcels that lie ahead of it, and then moves due
+// messages from the spans to the cursor's window. It is called before the reader's next message is chosen, and again if
+// there was no such message.
 func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 	rd.adoptParcels()
 	if rd.cur.HasSpans() && !rd.backingOff {
@@ -178,12 +182,12 @@ func (t *delayScheduler) adoptParcelsAndFireDue(rd *groupReader) {
 	}
 }
 
-// fireDueMessages moves due messages from the reader's spans to its window. If it has to wait, the reader is woken
-// afterwards.
+// fireDueMessages moves due messages from the reader's spans to its window. If a span is not due or not indexed yet, it
+// arranges for the reader to be woken later.
 func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
 	room := min(cur.FireRoom(t.clock.leaseNow), t.limits.maxFiredPerStep)
-	if room == 0 || rd.orderedFireScan != nil {
+	if room == 0 || rd.oldestMessagesScan != nil {
 		return
 	}
 	if s, ok := cur.BlockingSpan(); ok {
@@ -211,7 +215,7 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 			return
 		}
 		if due := s.Next.DueMs(); due >= wallMs {
-			t.awaitSpan(rd, due+1-wallMs)
+			t.scheduleSpanWakeup(rd, due+1-wallMs)
 			break
 		}
 		if !cur.Seal(&s) {
@@ -237,8 +241,9 @@ func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	}
 }
 
-// awaitSpan wakes the reader in time to read, and then to fire, a span that is due in leftMs.
-func (t *delayScheduler) awaitSpan(rd *groupReader, leftMs uint64) {
+// scheduleSpanWakeup schedules a wake-up for a reader whose earliest span is due in leftMs. The reader is woken
+// spanIndexLeadMs early to build the span's index, and then again to fire the span.
+func (t *delayScheduler) scheduleSpanWakeup(rd *groupReader, leftMs uint64) {
 	if leftMs > spanIndexLeadMs {
 		leftMs -= spanIndexLeadMs
 	}
@@ -246,7 +251,7 @@ func (t *delayScheduler) awaitSpan(rd *groupReader, leftMs uint64) {
 	t.wakeAfter(rd, max(wait, minTimerWait))
 }
 
-// wakeAfter wakes the reader after a time, unless it will be woken sooner.
+// wakeAfter schedules a wake-up of the reader after the given duration, unless an earlier one is already scheduled.
 func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	if at := t.clock.monotonicNow + after; rd.wakeAt <= t.clock.monotonicNow || at < rd.wakeAt {
 		rd.wakeAt = at
@@ -254,15 +259,16 @@ func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	}
 }
 
-// fireOldestMessages fires a span's oldest messages whether or not they are due. Those that are not will be deferred.
+// fireOldestMessages moves a span's lowest sequences to the cursor's window, whether or not they are due. Messages that
+// are not due yet are then deferred in the window.
 func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room int) {
 	if !rd.cur.Seal(&s) {
 		return
 	}
 	var fired []ledger.Sequence
 	oldest := ledger.Sequence(0)
-	rd.orderedFireScan = &delayedScan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
-	rd.orderedFireScan.visit = func(rec *wal.Record) bool {
+	rd.oldestMessagesScan = &delayedScan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
+	rd.oldestMessagesScan.visit = func(rec *wal.Record) bool {
 		for seq := max(ledgerSeq(rec.Sequence), s.Oldest); seq <= min(ledgerSeq(rec.Last()), s.Last); seq++ {
 			switch {
 			case !s.Holds(seq, dueMs(rec)):
@@ -275,23 +281,24 @@ func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room
 		}
 		return true
 	}
-	rd.orderedFireScan.done = func(err error) {
-		from := rd.orderedFireScan.next
-		rd.orderedFireScan = nil
+	rd.oldestMessagesScan.done = func(err error) {
+		from := rd.oldestMessagesScan.next
+		rd.oldestMessagesScan = nil
 		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
 		t.resumeReader(rd, from, err)
 	}
-	t.scans.start(rd.orderedFireScan)
+	t.scans.start(rd.oldestMessagesScan)
 }
 
 // dropRemovedRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed
 // messages.
 const dropRemovedRetryInterval = 50 * time.Millisecond
 
-// dropRemovedMessages drops the removed messages of one reader. Those that are in flight, or in a ledger record that is
-// not committed yet, cannot be dropped now, so it repeats until none is left.
+// dropRemovedMessages makes the reader's cursor drop the messages that retention or a purge has removed. A message
+// cannot be dropped while it is in flight or in an uncommitted ledger record, so the call is repeated on a timer until
+// no removed message is left.
 func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	oldest := ledgerSeq(rd.part.Retained())
 	rd.cur.Expire(oldest)

@@ -11,20 +11,22 @@ import (
 const (
 	// indexSweepInterval is how often indexes that no group can use are dropped.
 	indexSweepInterval = 5 * time.Second
-	// indexOverheadKeys is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShareDivisor
-	// of the budget.
+	// indexOverheadKeys is the fixed memory cost of an index, expressed as a number of keys. When the indexes shrink,
+	// each may keep at least the key budget divided by minIndexShareDivisor.
 	indexOverheadKeys    = 32
 	minIndexShareDivisor = 1 << 17
-	// maxUnsortedKeys is how many keys an index collects before it discards the later half.
+	// maxUnsortedKeys is how many keys an index may collect while it is being built. At that limit it sorts them and
+	// discards the half that is due later.
 	maxUnsortedKeys = 1 << 17
 )
 
-// dueIndex lists the delayed messages of a range by ledger.Turn, which orders them by due time and then by sequence. It
-// is a cache that all groups with a span of that range share. When memory is short it keeps only the earliest keys, and
-// the range is read again once those have fired.
+// dueIndex lists the delayed messages in a range of a partition, in the order in which they become due. Its keys have
+// the type ledger.Turn, which sorts by due time and then by sequence. An index is only a cache, and all groups that
+// have a span with the same range share it. When memory is short it keeps only the earliest keys, and the range is read
+// again once those messages have fired.
 type dueIndex struct {
 	indexRange
-	// keys holds every ledger.Turn of the range in [fromKey, untilKey).
+	// keys has the key of every delayed message in the range whose key lies in [fromKey, untilKey).
 	keys              []ledger.Turn
 	fromKey, untilKey ledger.Turn
 	// firstUnindexedSeq is the lowest sequence whose key is untilKey or later, or 0 if there is none.
@@ -39,8 +41,8 @@ type dueIndex struct {
 type indexRange struct {
 	part        *partition
 	first, last ledger.Sequence
-	// fromParcel is set for a span over a parcel. It must not use an index that was read from the segments, which had
-	// more delayed messages than the parcel.
+	// fromParcel is set if the span's messages are in a parcel. Such a span must not use an index that was built from
+	// the segments, because the segments had more delayed messages than the parcel kept.
 	fromParcel bool
 }
 
@@ -48,7 +50,7 @@ func (x *dueIndex) covers(s *ledger.Span) bool {
 	return s.First == x.first && s.Last == x.last && s.Adopted == x.fromParcel && x.fromKey <= s.Next && s.Next < x.untilKey
 }
 
-func (x *dueIndex) sequence(turn ledger.Turn) ledger.Sequence {
+func (x *dueIndex) sequenceOf(turn ledger.Turn) ledger.Sequence {
 	return (&ledger.Span{First: x.first}).Sequence(turn)
 }
 
@@ -82,21 +84,21 @@ func (x *dueIndex) truncate(n int) {
 		return
 	}
 	for _, turn := range x.keys[n:] {
-		x.noteUnindexed(x.sequence(turn))
+		x.noteUnindexed(x.sequenceOf(turn))
 	}
 	x.untilKey, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
-// appendDue selects the span's messages to move into the window: the earliest that were due before wallMs, up to the
-// limit most. It appends them to fired and sorts the result by sequence. oldest and next describe the remaining
-// messages, for Cursor.Fire.
+// appendDue selects the span's messages to move into the window: the earliest ones that were due before wallMs, but no
+// more than most. It appends them to fired and sorts the result by sequence. oldest is the lowest sequence and next is
+// the earliest key among the messages that remain in the span; Cursor.Fire needs both.
 func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
 	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
 ) {
 	i, _ := slices.BinarySearch(x.keys, s.Next)
 	rest := x.keys[i:]
 	for ; len(rest) > 0; rest = rest[1:] {
-		seq := x.sequence(rest[0])
+		seq := x.sequenceOf(rest[0])
 		if seq < s.Oldest {
 			continue
 		}
@@ -113,7 +115,7 @@ func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []le
 		oldest = max(x.firstUnindexedSeq, s.Oldest)
 	}
 	for ; len(rest) > 0 && oldest != s.Oldest; rest = rest[1:] {
-		if seq := x.sequence(rest[0]); seq >= s.Oldest && (oldest == 0 || seq < oldest) {
+		if seq := x.sequenceOf(rest[0]); seq >= s.Oldest && (oldest == 0 || seq < oldest) {
 			oldest = seq
 		}
 	}
@@ -132,18 +134,20 @@ func (x *dueIndex) lowestNeededKey() (lowest ledger.Turn, used bool) {
 	return lowest, lowest != ledger.LastTurn
 }
 
-// dueIndexes are the indexes of a loop.
+// dueIndexes holds all due indexes of one loop, and limits their memory.
 type dueIndexes struct {
 	all     []*dueIndex
 	byRange map[indexRange][]*dueIndex
-	// usedKeys and keyBudget count keys. If many small indexes exceed the budget, allowedExcessKeys postpones the next
+	// usedKeys is the memory that the indexes use and keyBudget is its limit, both counted in keys. Many small indexes
+	// can exceed the budget even after a shrink. allowedExcessKeys is how far they may exceed it before the next
 	// shrink.
 	usedKeys, keyBudget, allowedExcessKeys int
-	sweepAt                                time.Duration
-	scratchDueSeqs                         []ledger.Sequence // scratch
+	nextSweepAt                            time.Duration
+	scratchDueSeqs                         []ledger.Sequence // reused for the result of appendDue
 }
 
-// indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
+// indexOf returns the index for a sealed span. If the index is not built yet, it returns nil, and the reader is woken
+// once the index is ready.
 func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 	xs, key := &t.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex
@@ -183,17 +187,17 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 		}
 	}
 	if xs.byRange == nil {
-		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.monotonicNow+indexSweepInterval
+		xs.byRange, xs.nextSweepAt = make(map[indexRange][]*dueIndex), t.clock.monotonicNow+indexSweepInterval
 	}
 	xs.all, xs.byRange[key] = append(xs.all, x), append(xs.byRange[key], x)
 	return x
 }
 
 func (xs *dueIndexes) tick(real time.Duration) {
-	if xs.sweepAt == 0 || real < xs.sweepAt {
+	if xs.nextSweepAt == 0 || real < xs.nextSweepAt {
 		return
 	}
-	xs.sweepAt = real + indexSweepInterval
+	xs.nextSweepAt = real + indexSweepInterval
 	xs.dropUnneeded()
 	if len(xs.all) == 0 {
 		*xs = dueIndexes{keyBudget: xs.keyBudget}

@@ -5,14 +5,15 @@ import "sync/atomic"
 const (
 	// deliveryIDEpochBits is how many of a delivery id's top bits hold the leader epoch.
 	deliveryIDEpochBits = 24
-	// deliveryIDBlock is how many ids a loop takes from the shared counter at once. No frame needs more.
-	deliveryIDBlock = 1 << 20
+	// deliveryIDBlockSize is how many ids a loop takes from the shared counter at once. No single frame needs more ids
+	// than that.
+	deliveryIDBlockSize = 1 << 20
 )
 
 // deliveryIDs issues one loop's delivery ids. They are unique in the broker and rise within a loop, as cumulative ACKs
 // require, even when the counter overflows into the epoch's bits.
 type deliveryIDs struct {
-	lastBlockEnd   *atomic.Uint64 // the end of the last block of any loop
+	lastBlockEnd   *atomic.Uint64 // the counter that all loops share: the end of the latest block taken
 	state          *State
 	last, blockEnd uint64 // the last id issued, and the end of its block
 }
@@ -20,8 +21,8 @@ type deliveryIDs struct {
 // take returns the first of count consecutive ids.
 func (x *deliveryIDs) take(count uint32) uint64 {
 	if x.last+uint64(count) > x.blockEnd {
-		x.blockEnd = x.lastBlockEnd.Add(deliveryIDBlock)
-		x.last = x.blockEnd - deliveryIDBlock
+		x.blockEnd = x.lastBlockEnd.Add(deliveryIDBlockSize)
+		x.last = x.blockEnd - deliveryIDBlockSize
 	}
 	first := x.last + 1
 	x.last += uint64(count)

@@ -7,17 +7,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// deliveryTimer records the time from commit to delivery. It counts the messages that are sent in the same turn in
-// which their round arrives, which leaves out backlogs, delays and retries. All are timed from the turn's oldest round
-// to its end. The zero value records nothing.
+// deliveryTimer measures the latency from a message's commit to its delivery. It measures only the messages that are
+// sent in the same turn in which their round arrives, so backlogs, delayed messages and retries are left out. All such
+// messages of a turn get the same latency: from the commit of the turn's oldest round to the end of the turn. The zero
+// value records nothing.
 type deliveryTimer struct {
 	now                   func() time.Duration
 	commitToDeliveryTimes *stat.Histogram
 
-	turn           uint64                 // counts the turns that had new messages
-	oldestCommitAt time.Duration          // of this turn's oldest round with messages, or 0
-	sentThisTurn   uint32                 // of the new messages sent in this turn
-	firstArrivals  [][]firstArrivalInTurn // by topic and partition
+	turnNumber     uint64                 // counts the turns that had new messages
+	oldestCommitAt time.Duration          // when this turn's oldest round with messages was committed, or 0
+	sentThisTurn   uint32                 // how many of this turn's new messages have been sent
+	firstArrivals  [][]firstArrivalInTurn // indexed by topic and then by partition
 }
 
 // firstArrivalInTurn is the first message that a partition got in a turn.
@@ -26,7 +27,8 @@ type firstArrivalInTurn struct {
 	first wal.Sequence
 }
 
-// TimeDeliveries makes the loops record their deliveries in l, which may be nil. Call it before they start.
+// TimeDeliveries makes the loops record the latency from commit to delivery in l, which may be nil. Call it before the
+// loops start.
 func (s *Service) TimeDeliveries(l *stat.Latency) {
 	for _, d := range s.loops {
 		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, commitToDeliveryTimes: &l.Shard(d.journal).Delivery}
@@ -34,8 +36,8 @@ func (s *Service) TimeDeliveries(l *stat.Latency) {
 	}
 }
 
-// commitTimeIfWatched returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may
-// call it.
+// commitTimeIfWatched returns the current time, to serve as a round's commit time. It returns 0 if latencies are not
+// recorded, or if watched is false, which means that the loop has no consumer or fetch. Any goroutine may call it.
 func (t *deliveryTimer) commitTimeIfWatched(watched bool) time.Duration {
 	if !watched || t.commitToDeliveryTimes == nil {
 		return 0
@@ -43,7 +45,8 @@ func (t *deliveryTimer) commitTimeIfWatched(watched bool) time.Duration {
 	return t.now()
 }
 
-// onRound notes the messages of a round that has arrived. stamp is its commit time.
+// onRound notes the first new message of each partition in a round that has arrived. stamp is the round's commit time,
+// or 0 if the round is not timed.
 func (t *deliveryTimer) onRound(entries []wal.Entry, stamp time.Duration) {
 	if stamp == 0 {
 		return
@@ -54,15 +57,15 @@ func (t *deliveryTimer) onRound(entries []wal.Entry, stamp time.Duration) {
 			continue
 		}
 		if t.oldestCommitAt == 0 {
-			t.turn, t.oldestCommitAt = t.turn+1, stamp
+			t.turnNumber, t.oldestCommitAt = t.turnNumber+1, stamp
 		}
-		if a := t.arrival(e.Stream.Topic, e.Stream.Partition); a.turn != t.turn {
-			*a = firstArrivalInTurn{t.turn, e.First}
+		if a := t.firstArrivalOf(e.Stream.Topic, e.Stream.Partition); a.turn != t.turnNumber {
+			*a = firstArrivalInTurn{t.turnNumber, e.First}
 		}
 	}
 }
 
-func (t *deliveryTimer) arrival(topic, partition uint16) *firstArrivalInTurn {
+func (t *deliveryTimer) firstArrivalOf(topic, partition uint16) *firstArrivalInTurn {
 	for int(topic) >= len(t.firstArrivals) {
 		t.firstArrivals = append(t.firstArrivals, nil)
 	}
@@ -77,7 +80,8 @@ func (t *deliveryTimer) onSent(topic, partition uint16, first wal.Sequence, coun
 	if t.oldestCommitAt == 0 {
 		return
 	}
-	if a, end := t.arrival(topic, partition), first+wal.Sequence(count); a.turn == t.turn && end > a.first {
+	if a, end := t.firstArrivalOf(topic, partition), first+wal.Sequence(count); a.turn == t.turnNumber &&
+		end > a.first {
 		t.sentThisTurn += uint32(end - max(first, a.first))
 	}
 }

@@ -8,19 +8,20 @@ import (
 )
 
 const (
-	// maxDelayBuckets bounds a delaySummary to 32 KiB.
+	// maxDelayBuckets is the most buckets of a delaySummary, which limits its size to 32 KiB.
 	maxDelayBuckets = 1024
 	// delayBucketWidthMs is how far apart the due times of consecutive messages may be for them to share a bucket.
 	delayBucketWidthMs = 1000
 )
 
-// delaySummary summarizes, in sequence order, the delayed messages that were committed to a partition since this
-// process started. A cursor learns of a delay only when it reaches the message, which never happens in a group without
-// consumers. Only statistics and Compaction.CheckDelays use the summary; delivery does not. Where it is imprecise it
-// counts a message as due, so it cannot hide a backlog in the statistics.
+// delaySummary is an approximate list, in sequence order, of the delayed messages that were committed to a partition
+// since this process started. It exists because a cursor learns of a delay only when it reaches the message, which
+// never happens in a group without consumers. Only statistics and Compaction.CheckDelays use the summary; delivery does
+// not. Where the summary is imprecise it counts a message as due, so it cannot hide a backlog in the statistics.
 type delaySummary []delayBucket
 
-// delayBucket says that count of the messages from first to last are not due before dueMs, in Unix milliseconds.
+// delayBucket describes count delayed messages among the sequences from first to last. None of them is due before
+// dueMs, which is in Unix milliseconds.
 type delayBucket struct {
 	first, last  wal.Sequence
 	count, dueMs uint64
@@ -78,7 +79,7 @@ func (x delaySummary) countNotDue(from wal.Sequence, wallMs uint64) (n uint64) {
 func (d *Loop) countDue(cur *ledger.Cursor, p *partition, unsettled uint64) uint64 {
 	later := cur.NotDue(d.leaseNow, d.wallMs)
 	if p != nil {
-		later += p.delays.countNotDue(wal.Sequence(cur.Next()), d.wallMs)
+		later += p.delaySummary.countNotDue(wal.Sequence(cur.Next()), d.wallMs)
 	}
 	return unsettled - min(later, unsettled)
 }

@@ -10,15 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Failed is RefuseWaiting for journals that have failed permanently. Committed messages are still delivered, so that
-// consumers can keep working. No further ledger record is proposed, so a message that fails is not retried.
+// Failed reports that the journals have failed permanently. Like RefuseWaiting, it responds with an error to every
+// request that waits for a commit. Committed messages are still delivered, so that consumers can keep working. No
+// further ledger record is proposed, so a message that fails is not retried.
 func (s *Service) Failed(code protocol.ErrorCode, text string) {
 	s.RefuseWaiting(code, text)
 	for _, d := range s.loops {
 		l := d.ledger
-		l.awaitsRetry, l.retryAt, l.postponedUntil = true, math.MaxInt64, 0 // the next record is never due
-		for l.proposed.Len() > 0 {
-			l.proposed.Pop()
+		// A retry time that never comes keeps any further record from being proposed.
+		l.awaitsRetry, l.retryAt, l.postponedUntil = true, math.MaxInt64, 0
+		for l.proposedRecords.Len() > 0 {
+			l.proposedRecords.Pop()
 		}
 	}
 }
@@ -33,28 +35,29 @@ func (s *Service) RefuseWaiting(code protocol.ErrorCode, text string) {
 	s.refuseMultiStepRequests(code, text)
 }
 
-// RefuseACKs is RefuseWaiting for one journal's ACKs and NACKs. At most once a second it also refuses the requests that
-// wait for several records.
+// RefuseACKs responds with an error to the ACKs, NACKs and table writes that wait for a commit in one journal. At most
+// once a second it also calls refuseMultiStepRequests, which affects all journals.
 func (s *Service) RefuseACKs(journal int, code protocol.ErrorCode, text string) {
 	d := s.loops[journal]
 	d.refuseLedgerWaiters(d.ledger, code, text)
-	if d.leaseNow >= s.nextAckRefusalScanAt { // rate-limited because it may walk through all groups
+	// This is rate-limited because refuseMultiStepRequests may walk through all groups.
+	if d.leaseNow >= s.nextAckRefusalScanAt {
 		s.nextAckRefusalScanAt = d.leaseNow + time.Second
 		s.refuseMultiStepRequests(code, text)
 	}
 }
 
 func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text string) {
-	for l.responses.Len() > 0 {
-		a := l.responses.Pop()
+	for l.pendingResponses.Len() > 0 {
+		a := l.pendingResponses.Pop()
 		d.respondNow(&a, code, text)
 	}
 	l.unproposedResponses = 0
 	d.tables.notifyStalled(code, text)
 	d.txns.RefuseQueued(code, text)
 	d.jobs.refuseQueued(code, text)
-	for i := range l.proposed.Len() {
-		l.proposed.At(i).responseCount = 0
+	for i := range l.proposedRecords.Len() {
+		l.proposedRecords.At(i).responseCount = 0
 	}
 }
 
@@ -75,7 +78,7 @@ func (s *Service) refuseMultiStepRequests(code protocol.ErrorCode, text string) 
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		for rd := range s.groups[id].readers() {
 			for _, seq := range slices.Sorted(maps.Keys(rd.deadLetters)) {
-				rd.loop.deadLetters.respond(rd.deadLetters[seq], code, text)
+				rd.loop.deadLetters.respondToNacks(rd.deadLetters[seq], code, text)
 			}
 		}
 	}

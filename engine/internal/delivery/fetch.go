@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Refusals of a node that does not lead. They come with CodeCatchupRequired, which sends the client to another
-// node.
+// Error texts for reads that a follower refuses. They are sent with CodeCatchupRequired, which makes the client try
+// another node.
 const (
 	NotReadableText = "this node serves no reads while it catches up or is repaired: use another node"
 	UnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
@@ -45,8 +45,8 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 	return nil
 }
 
-// readablePartition returns the partition for a FETCH, QUERY or TRACE, or the reason why it cannot be read. accept is
-// the node role with the stalest data that the client accepts.
+// readablePartition returns the partition that a read such as FETCH, QUERY or TRACE names, or the reason why it cannot
+// be read. accept says how stale the data may be: it is the least up-to-date node role that the client accepts.
 func (d *Loop) readablePartition(
 	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
 ) (*partition, *port.Refusal) {
@@ -63,22 +63,26 @@ func (d *Loop) readablePartition(
 	case st.Quarantined:
 		return nil, port.Refused(protocol.CodeMetadataQuarantined, "")
 	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
-		return nil, port.Refused(protocol.CodeCatchupRequired, UnknownHereText) // each journal follows at its own pace
-	case st.Standby && t.Settings.Compacted(): // its trims, parcels and files advance separately
+		// A follower's journals advance independently, so its metadata may be ahead of or behind this journal.
+		return nil, port.Refused(protocol.CodeCatchupRequired, UnknownHereText)
+	case st.Standby && t.Settings.Compacted():
+		// On a follower, the trims, parcels and segments of a compacted topic advance separately, and may not match.
 		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
 	case !ok && st.Frozen != "":
-		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen) // another leader may have created it
+		// Without a quorum, this node cannot rule out that a newer leader has created the topic.
+		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen)
 	case !ok:
 		return nil, port.Refused(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
 	case unnamed && port.IsStale(t, client):
 		return nil, port.Refused(protocol.CodeMutationFenced, port.StaleIDText)
 	}
-	// A read without a client is the Kafka listener's, which has translated the partition itself.
+	// client is nil for a read from the Kafka listener, which translates the partition numbers of spread topics itself.
 	if err := port.CheckShare(t.Route, client); err != nil && client != nil {
 		code, _ := protocol.CodeOf(err)
 		return nil, port.Refused(code, port.ErrorText(err, code))
 	}
-	switch { // another leader may have added the partition
+	// A follower or a leader without a quorum may not know of a partition that was added recently.
+	switch {
 	case id < t.Partitions:
 	case st.Standby:
 		return nil, port.Refused(protocol.CodeCatchupRequired, partitionUnknownHereText)
@@ -97,14 +101,15 @@ func (d *Loop) readablePartition(
 	return p, nil
 }
 
-// servesReads reports whether the loop's partitions may be read. A leader has checks of its own.
+// servesReads reports whether the loop's partitions may be read. It is always true on a leader, whose restrictions
+// readablePartition checks separately.
 func (d *Loop) servesReads() bool {
 	st := &d.s.state
 	if st.serving() {
 		return true
 	}
 	_, readable := d.s.cfg.Replica.Role()
-	return readable && !st.Detached && !st.Quarantined && !d.ledger.silenced && d.ledger.err == nil
+	return readable && !st.Detached && !st.Quarantined && !d.ledger.copyInProgress && d.ledger.err == nil
 }
 
 // tickStandby replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
@@ -117,17 +122,20 @@ func (d *Loop) tickStandby() (next time.Duration, due bool) {
 	return next - d.monotonicNow + d.leaseNow, next != 0
 }
 
-// refuseReads fails the reads in progress. Their connections outlive the engine, and would otherwise wait forever.
+// refuseReads fails the fetches and searches in progress. Their connections stay open when the engine closes, so the
+// clients would otherwise wait forever.
 func (d *Loop) refuseReads() {
 	d.fetcher.Refuse(protocol.CodeCatchupRequired, NotReadableText)
 	d.searches.Refuse()
 	d.flush()
 }
 
-// maxFollowerFetchReads bounds a follower's disk reads for FETCH per journal, because commits wait for the same disk.
+// maxFollowerFetchReads is how many disk reads for FETCH a follower may have in flight per journal. The limit protects
+// commits, which use the same disk.
 const maxFollowerFetchReads = 4
 
-// configureFetcher adapts the fetcher to the node's role.
+// configureFetcher limits the fetcher's disk reads and counts its bytes while the node is a follower, and removes both
+// settings otherwise.
 func (d *Loop) configureFetcher() {
 	d.fetcher.MaxReads, d.fetcher.Sent = 0, nil
 	if replica := d.s.cfg.Replica; replica != nil && d.s.state.Standby {

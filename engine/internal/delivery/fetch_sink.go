@@ -28,14 +28,14 @@ func (s frameSink) respond(req uint64, frame []byte) {
 }
 
 func (s frameSink) Send(from wal.StreamID, records []byte, owner interface{ Release() }) {
-	s.client.PushValue(s.head(from, len(records)), records, owner)
+	s.client.PushValue(s.encodeRecordsHeader(from, len(records)), records, owner)
 }
 
 func (s frameSink) SendFile(from wal.StreamID, f *wal.FileRange) {
-	s.client.(port.FileSender).PushFile(s.head(from, int(f.Length)), f.FD, f.Offset, f.Length, f)
+	s.client.(port.FileSender).PushFile(s.encodeRecordsHeader(from, int(f.Length)), f.FD, f.Offset, f.Length, f)
 }
 
-func (s frameSink) head(from wal.StreamID, length int) []byte {
+func (s frameSink) encodeRecordsHeader(from wal.StreamID, length int) []byte {
 	m := protocol.Records{TopicID: uint32(from.Topic), Partition: from.Partition}
 	*s.frame = m.AppendHeader((*s.frame)[:0], length)
 	return *s.frame

@@ -19,8 +19,8 @@ const (
 // tagFilter selects a group's messages by tag. It reads only the tags section of a batch, so it never decompresses.
 type tagFilter struct {
 	tags map[string]bool
-	// lastMatchesByJournal caches, by journal, the matches of the batch that was examined last. Each element belongs to
-	// that journal's loop.
+	// lastMatchesByJournal caches, for each journal, the matching tags of the batch that was examined last. Only a
+	// journal's own loop uses its element, so no lock is needed.
 	lastMatchesByJournal []tagMatches
 }
 
@@ -29,12 +29,13 @@ type tagFilter struct {
 type tagMatches struct {
 	part  *partition
 	first wal.Sequence
-	// entriesLen tells apart the shorter and longer parts of a sparse batch that begin at first.
+	// entriesLen is the length of the batch's list of tags. It is part of the cache key, because a sparse batch can be
+	// read as parts of different lengths that begin at the same sequence.
 	entriesLen int
 	matches    [batch.MaxTags + 1]bool
 }
 
-// newTagFilter returns nil for no tags.
+// newTagFilter returns a filter that matches the given tags, or nil if there are none.
 func newTagFilter(tags []string, loops int) *tagFilter {
 	if len(tags) == 0 {
 		return nil
@@ -59,13 +60,15 @@ func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) 
 	return v
 }
 
-// countInRecord counts the consecutive messages of a record, from seq on and up to limit, that match the filter, or
-// that do not if want is false.
+// countInRecord counts the consecutive messages of a record that match the filter, beginning at seq. If want is false,
+// it counts those that do not match instead. The result is at most limit.
 func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequence, want bool, limit int) int {
 	h := logread.Describe(rec)
 	numbers, entries := batch.TagSection(rec.Value, &h)
 	if numbers == nil {
-		if unreadable := h.Count == 0; want != unreadable { // sending reports a damaged batch; skipping would hide it
+		// A record without tags does not match. A damaged batch counts as matching, because the attempt to send it
+		// reports the damage, whereas skipping it would hide the damage.
+		if unreadable := h.Count == 0; want != unreadable {
 			return 0
 		}
 		return min(int(rec.Last()-seq)+1, limit)
@@ -81,8 +84,8 @@ func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequenc
 	return len(numbers)
 }
 
-// countConsecutive is countInRecord continued through the records that follow hit in memory. It reads no further record
-// once it has counted enough messages. A delayed record or a gap ends the count.
+// countConsecutive counts like countInRecord, but continues through the records that follow hit in memory. It examines
+// no further record once the count has reached enough. A delayed record or a gap also ends the count.
 func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Sequence, want bool, limit, enough int) (n int) {
 	rec, rest := hit.Record, hit.Data[hit.Size:]
 	for {
@@ -110,12 +113,13 @@ func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
 // skipMessages finishes n messages from seq on without delivering them.
 func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 	rd.cur.Filter(seq, n, ledger.DeliveryID(d.deliveryIDIssuer.take(uint32(n))))
-	if rd.sample.seq == seq {
-		rd.sample = latencySample{}
+	if rd.latencySample.seq == seq {
+		rd.latencySample = latencySample{}
 	}
 }
 
-// limitToMatching shortens an offer, whose first message matches the group's filter, to the messages that do.
+// limitToMatching shortens an offer so that it ends before the first message that does not match the group's filter.
+// The offer's first message must match.
 func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
 	limit := min(o.ledgerAndPullLimit.count, protocol.MaxBatchCount)
 	if o.maxOverdraftBatchBytes == 0 {

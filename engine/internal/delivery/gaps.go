@@ -5,8 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxGapSkippedPerMessage is the longest gap for which a cursor opens an entry per sequence. It passes a longer one in
-// a single step, but then has to wait for the commit.
+// maxGapSkippedPerMessage is the longest gap of aborted or compacted messages that a cursor skips by opening an entry
+// in its window for each sequence. A longer gap is skipped in a single step, but the cursor then has to wait for the
+// commit of that step.
 const maxGapSkippedPerMessage = 4096
 
 // onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
@@ -25,8 +26,8 @@ func (d *Loop) onStableEndMoved(p *partition) {
 // may skip only some of them. It returns the cost to the turn's budget.
 func (rd *groupReader) skipGap(seq ledger.Sequence, end wal.Sequence) (cost int) {
 	cur := rd.cur
-	if rd.sample.seq == seq {
-		rd.sample = latencySample{}
+	if rd.latencySample.seq == seq {
+		rd.latencySample = latencySample{}
 	}
 	to := min(ledgerSeq(end), cur.Last()+1)
 	if seq == cur.Next() && to-seq > maxGapSkippedPerMessage {

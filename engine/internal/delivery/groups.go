@@ -19,26 +19,27 @@ type groupDelivery struct {
 	id, topic uint16
 	name      string
 	broadcast bool
-	temporary bool // see isTemporaryGroup
-	// tracksRedrive marks the group whose position records which dead letters were redriven. It reports no backlog.
+	temporary bool // a tool has created the group to read briefly; see isTemporaryGroup
+	// tracksRedrive is set for the special group on a dead-letter topic whose position records which dead letters were
+	// redriven. That group reports no backlog.
 	tracksRedrive   bool
 	opts            *ledger.Options
 	handoverTimeout time.Duration
 	paused          bool
-	withheld        bool       // it is paused because its settings are not confirmed; see Withholder
+	withheld        bool       // the group is paused because its settings are not confirmed; see Withholder
 	filter          *tagFilter // nil if the group gets every message
-	maxAgeMs        uint64     // 0 if no message is too old
+	maxAgeMs        uint64     // the age at which messages are skipped, or 0 for no limit
 	workQueue       *workQueue // nil unless the group is a work queue
 	// readerSets has a single set of readers, except in a broadcast group, which has one for each member, sorted by
 	// member id.
 	readerSets []*readerSet
-	// deadLetterTopic names its dead-letter topic. deadLetterQueues is indexed by journal. Each queue belongs to that
-	// journal's loop, and is nil until first used.
+	// deadLetterTopic is the name of the group's dead-letter topic. deadLetterQueues is indexed by journal. Only that
+	// journal's loop uses a queue, which is nil until first needed.
 	deadLetterTopic  string
 	deadLetterQueues []*deadLetterQueue
 	// ownersByEpoch are the consumers that have partitions, by ownership epoch.
 	ownersByEpoch map[uint64]*consumer
-	// members are the open subscriptions, by member.
+	// members are the open subscriptions, by member id.
 	members      map[uint64]*consumer
 	disconnected disconnectedMembers
 }
@@ -46,9 +47,9 @@ type groupDelivery struct {
 // readerSet has one reader for each partition of the topic. The members of a group share one set, except in a broadcast
 // group, where each has its own.
 type readerSet struct {
-	member              uint64 // 0 unless it belongs to a member of a broadcast group
+	member              uint64 // the member's id in a broadcast group, and otherwise 0
 	readers             []*groupReader
-	knownStartedReaders int // how many leading readers are known to have a committed START
+	knownStartedReaders int // the first this many readers are known to have a committed start position
 }
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
@@ -56,13 +57,13 @@ func (g *groupDelivery) readerSetOf(member uint64) *readerSet {
 	if !g.broadcast {
 		return g.readerSets[0]
 	}
-	if at, ok := g.findSet(member); ok {
+	if at, ok := g.findReaderSet(member); ok {
 		return g.readerSets[at]
 	}
 	return nil
 }
 
-func (g *groupDelivery) findSet(member uint64) (at int, ok bool) {
+func (g *groupDelivery) findReaderSet(member uint64) (at int, ok bool) {
 	return slices.BinarySearchFunc(g.readerSets, member,
 		func(s *readerSet, id uint64) int { return cmp.Compare(s.member, id) })
 }
@@ -90,7 +91,7 @@ func (s *readerSet) hasStarted() bool {
 	return true
 }
 
-// groupTable has the groups by id. It changes only during a pause.
+// groupTable maps group ids to groups. It changes only during a pause.
 type groupTable map[uint16]*groupDelivery
 
 // reader returns the reader of a partition for a member of a group, nil if the group or member is gone.
@@ -156,10 +157,10 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 }
 
-// openReaderSet creates a reader for each partition. A cursor that is missing from the ledger starts where the policy
-// says. Either it is new, or the broker crashed before its START was committed, in which case no member was admitted
-// and nothing was delivered. added counts the partitions that were added after the set was created; those are read from
-// their first message.
+// openReaderSet creates a reader for each partition. A cursor that is missing from the ledger starts where policy says.
+// That is safe: either the cursor is new, or the broker crashed before its START was committed, and then no member was
+// admitted and nothing was delivered. added is how many partitions the topic has gained since the group or member
+// began. Those partitions are read from their first message.
 func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol.StartPolicy, added uint16) {
 	t, ok := s.cfg.Topics.Topic(g.topic)
 	if !ok {
@@ -172,7 +173,7 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 		}
 		s.openReader(g, set, policy)
 	}
-	at, _ := g.findSet(member)
+	at, _ := g.findReaderSet(member)
 	g.readerSets = slices.Insert(g.readerSets, at, set)
 }
 
@@ -180,7 +181,7 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *groupReader {
 	p := s.partition(g.topic, uint16(len(set.readers)))
 	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
-	rd.it = rd.loop.reads.Prefetcher(&p.Partition, rd)
+	rd.prefetcher = rd.loop.reads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
 	rd.cur = rd.loop.ledger.book.Cursor(k)
 	if rd.cur != nil {
@@ -195,11 +196,11 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	}
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
-	rd.loop.ageSweeps.watch(rd)
+	rd.loop.ageSweeper.startVisits(rd)
 	if g.workQueue != nil {
 		g.workQueue.limiter.countLeasesOf(rd.cur)
 		rd.dueSample = new(dueSample)
-		rd.loop.dueSamples.watch(rd)
+		rd.loop.dueSampler.scheduleSample(rd)
 	}
 	return rd
 }
@@ -243,7 +244,7 @@ func (s *Service) GroupConfigured(group uint16) {
 			rd.releaseColdReads()
 		}
 		rd.cur.Configure(g.opts)
-		rd.loop.ageSweeps.watch(rd)
+		rd.loop.ageSweeper.startVisits(rd)
 		rd.loop.wakeReader(rd)
 	}
 	if g.workQueue != nil {
@@ -267,11 +268,11 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	g.paused = g.paused || g.withheld
 }
 
-// GroupStarted reports whether the group's start in each partition is committed. For a broadcast group, see
+// GroupStarted reports whether the group's start position in each partition is committed. For a broadcast group, see
 // MemberStarted.
 func (s *Service) GroupStarted(group uint16) bool {
 	g := s.groups[group]
-	// A group that is not served, which openGroup has logged, has nothing to wait for.
+	// g is nil if openGroup could not open the group, which it has logged. There is nothing to wait for then.
 	return g == nil || g.broadcast || g.readerSets[0].hasStarted()
 }
 
@@ -287,8 +288,8 @@ func (s *Service) GroupDeleted(group uint16) {
 	}
 }
 
-// KnowsGroup reports whether a group is open or a ledger still has cursors of it. Its id must not be reused while that
-// is so.
+// KnowsGroup reports whether a group is open, or still has cursors in a ledger. The group's id must not be reused until
+// KnowsGroup returns false.
 func (s *Service) KnowsGroup(group uint16) bool {
 	return s.groups[group] != nil || slices.ContainsFunc(s.loops,
 		func(d *Loop) bool { return d.ledger.book.Knows(group) })
@@ -301,7 +302,7 @@ func (s *Service) MemberJoined(group uint16, member uint64, policy protocol.Star
 	}
 }
 
-// MemberStarted is GroupStarted for a member of a broadcast group.
+// MemberStarted reports whether the start position of a broadcast group's member is committed in each partition.
 func (s *Service) MemberStarted(group uint16, member uint64) bool {
 	g := s.groups[group]
 	if g == nil {
@@ -317,7 +318,7 @@ func (s *Service) MemberGone(group uint16, member uint64) {
 	if g == nil || !g.broadcast {
 		return
 	}
-	if at, ok := g.findSet(member); ok {
+	if at, ok := g.findReaderSet(member); ok {
 		set := g.readerSets[at]
 		g.readerSets = slices.Delete(g.readerSets, at, at+1)
 		s.closeReaderSet(set)

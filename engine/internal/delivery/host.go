@@ -13,9 +13,9 @@ type (
 	Topic   = port.Topic
 )
 
-// Host is the coordinator as the loops see it.
+// Host is the interface through which the delivery loops call the coordinator.
 type Host interface {
-	// Any loop may call these at any time.
+	// Any loop may call the following methods at any time.
 
 	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only
 	// during a pause.
@@ -24,14 +24,15 @@ type Host interface {
 	RequestPause()
 	// ReadDone asks the coordinator to pause the loops and call Service.ReadDone.
 	ReadDone(*wal.ReadRequest)
-	// Troubled and CannotFollow report failures that only an operator can repair.
+	// Troubled and CannotFollow report failures that only an operator can repair. Troubled means that delivery has
+	// stopped on a journal. CannotFollow means that a follower cannot apply a journal's ledger record.
 	Troubled(text string)
 	CannotFollow(journal int, err error)
 
-	// These are called only during a pause.
+	// The following methods are called only during a pause.
 
 	Meta() *metadata.State
-	// Writable returns why nothing can be committed, or nil.
+	// Writable returns nil if records can be committed, and otherwise the reason why they cannot.
 	Writable() error
 	// EnsureTopic creates one of the broker's own topics unless it exists. done is called once, during this pause or a
 	// later one.

@@ -13,9 +13,9 @@ import (
 
 // loopInbox is a loop's inbox. Any goroutine may call the exported methods of Loop in this file.
 type loopInbox struct {
-	inbox   *mpsc.Queue[event]
-	events  []event
-	backlog port.Backlog
+	inbox         *mpsc.Queue[event]
+	drainedEvents []event
+	backlog       port.Backlog
 	// freeMemoryQueued is set while an evFreeMemory is in the inbox.
 	freeMemoryQueued atomic.Bool
 }
@@ -46,10 +46,10 @@ type event struct {
 	client             Client
 	con                *consumer
 	deadLetter         deadLetterKey
-	do                 func()
+	funcToRun          func()
 }
 
-// Inbox is how the driver of a loop waits for it and wakes it; see mpsc.Queue.
+// Inbox has the methods with which the code that runs a loop puts it to sleep and wakes it; see mpsc.Queue.
 type Inbox interface {
 	Sleep() bool
 	Asleep() bool
@@ -62,7 +62,8 @@ type Inbox interface {
 // Inbox returns the loop's inbox.
 func (d *Loop) Inbox() Inbox { return d.inbox }
 
-// Submit queues a batch of requests; see port.Inboxes.
+// Submit queues a batch of requests; see port.Inboxes. If lend is true, the loop was not woken, and the caller must
+// call Lend soon.
 func (d *Loop) Submit(b *port.Batch) (lend bool) {
 	_, lend = port.Submit(d.inbox, &d.backlog, event{kind: evRequests, requests: b}, b, true)
 	return lend
@@ -75,18 +76,20 @@ func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	if !d.inbox.PushQuietly(event{kind: evRound, round: r, committedAt: d.deliveryTimer.commitTimeIfWatched(d.hasConsumersOrFetches.Load())}) {
 		r.Release()
 	}
-	return urgent || d.hasConsumersOrFetches.Load() // read after the push, so a loop that gets a listener later finds the round
+	// The flag is read again after the push. If the loop gets its first consumer or fetch after this read, the round is
+	// already in its inbox.
+	return urgent || d.hasConsumersOrFetches.Load()
 }
 
 // Do runs f in the loop's next turn, or in a pause before that. It reports false if the loop has stopped.
-func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, do: f}) }
+func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, funcToRun: f}) }
 
-// Written reports that the rounds up to n are in their segments.
+// Written reports that the rounds up to n have been written back to their segments.
 func (d *Loop) Written(n wal.RoundNumber) {
 	d.inbox.Push(event{kind: evRoundsWritten, writtenRoundNumber: n})
 }
 
-// FreeMemory asks the loop to release some of its journal's memory.
+// FreeMemory asks the loop to release some of the rounds and disk reads that it caches.
 func (d *Loop) FreeMemory() {
 	if !d.freeMemoryQueued.Swap(true) {
 		d.inbox.Push(event{kind: evFreeMemory})
@@ -96,26 +99,27 @@ func (d *Loop) FreeMemory() {
 // Writable reports that a client's outstanding bytes fell below port.OutboundPause.
 func (d *Loop) Writable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
 
-// Interrupt ends a client's waiting PULLs. The loop must be the client's Home, so that the PULLs come first.
+// Interrupt ends a client's waiting PULLs. It must be called on the loop that Service.Home returns for the client, so
+// that it cannot overtake PULLs that are still in that loop's inbox.
 func (d *Loop) Interrupt(c Client) { d.inbox.Push(event{kind: evInterruptPulls, client: c}) }
 
-func (d *Loop) queueRead(req *wal.ReadRequest) {
+func (d *Loop) queueFinishedRead(req *wal.ReadRequest) {
 	if !d.inbox.Push(event{kind: evReadDone, read: req}) {
 		Discard(req)
 	}
 }
 
-// Discard releases what a finished read holds.
+// Discard releases the memory or file range of a finished read that no loop will handle.
 func Discard(req *wal.ReadRequest) { logread.Discard(req) }
 
 // drainInbox handles the queued events.
 func (d *Loop) drainInbox() {
-	d.events = d.inbox.Drain(d.events)
+	d.drainedEvents = d.inbox.Drain(d.drainedEvents)
 	d.readClock()
 	d.pulse.Beat()
-	for i := range d.events {
+	for i := range d.drainedEvents {
 		d.pulse.Beat()
-		switch ev := &d.events[i]; ev.kind {
+		switch ev := &d.drainedEvents[i]; ev.kind {
 		case evWake:
 		case evRequests:
 			d.handleRequests(ev.requests)
@@ -133,7 +137,7 @@ func (d *Loop) drainInbox() {
 			if c := ev.read.Chunk; c != nil {
 				d.noteLoad(len(c.Bytes()))
 			}
-			d.readDone(ev.read)
+			d.onReadDone(ev.read)
 		case evWritable:
 			d.onWritable(ev.client)
 		case evInterruptPulls:
@@ -143,7 +147,7 @@ func (d *Loop) drainInbox() {
 		case evDeadLetterStored:
 			d.deadLetters.onCommitted(ev.deadLetter)
 		case evRunFunc:
-			ev.do()
+			ev.funcToRun()
 		}
 	}
 }
@@ -165,7 +169,7 @@ func (d *Loop) onRoundsWritten(n wal.RoundNumber) {
 	d.trimTail()
 }
 
-// Round is Loop.CommitRound for a round that came through the coordinator. It is borrowed.
+// Round applies a committed round that came through the coordinator instead of the loop's inbox. r is borrowed.
 func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
 
 // Request handles a request that came through the coordinator. payload is borrowed.
@@ -176,14 +180,14 @@ func (s *Service) Request(r *Request, payload []byte) {
 // Read starts a read that came through the coordinator.
 func (s *Service) Read(r *port.Read) { s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r) }
 
-// Interrupt is Loop.Interrupt for PULLs that came through the coordinator.
+// Interrupt ends a client's waiting PULLs, for an interruption that came through the coordinator.
 func (s *Service) Interrupt(c Client) { s.Home(c).interruptPulls(c) }
 
 // ReadDone takes a finished read that came through the coordinator.
 func (s *Service) ReadDone(req *wal.ReadRequest) {
 	for _, d := range s.loops {
 		if d.reads.Awaits(req) {
-			d.readDone(req)
+			d.onReadDone(req)
 			return
 		}
 	}

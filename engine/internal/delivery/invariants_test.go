@@ -15,13 +15,13 @@ func TestInvariants_FireOnABrokenLoop(t *testing.T) {
 		"delivery.ack_ok_after_commit": func(r *rig, cl *fakeClient) {
 			cl.ack(&cl.want(1)[0], 0)
 			r.turn()
-			r.d.ledger.responses.Push(pendingResponse{})
+			r.d.ledger.pendingResponses.Push(pendingResponse{})
 			r.d.ledger.unproposedResponses++
-			r.d.ledger.proposed.Back().responseCount++
+			r.d.ledger.proposedRecords.Back().responseCount++
 			r.commit()
 		},
 		"delivery.responses_accounted_for": func(r *rig, _ *fakeClient) {
-			r.d.ledger.responses.Push(pendingResponse{})
+			r.d.ledger.pendingResponses.Push(pendingResponse{})
 			r.d.respondToWithdrawn(r.d.ledger)
 		},
 	} {

@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxWaitingJobRequests bounds a loop's unanswered PUB_ONCE requests, and also its CANCEL requests.
+// maxWaitingJobRequests is how many PUB_ONCE requests may be queued in one loop. The same limit applies separately to
+// CANCEL requests.
 const maxWaitingJobRequests = 4096
 
 // jobRequests serves PUB_ONCE and CANCEL for one loop; see docs/internals/jobs.md.
@@ -23,13 +24,14 @@ type jobRequests struct {
 
 func (j *jobRequests) init(d *Loop) {
 	book := d.ledger.book
-	j.ids = dedupIDs{lockedTable: newLockedTable(book, ledger.DedupTable), clock: &d.turnTime, aging: d.s.cfg.Clock}
+	j.ids = dedupIDs{lockedTable: newLockedTable(book, ledger.DedupTable), clock: &d.turnTime,
+		agingClock: d.s.cfg.Clock}
 	j.marks = cancelMarks{
 		lockedTable: newLockedTable(book, ledger.CancelTable), parts: &d.parts,
-		incarnation: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
+		incarnationOf: func(topic uint16) uint64 { return d.host.JournalIncarnation(d.journal, topic) },
 	}
 	gate := jobGate{
-		tables: &d.tables, topics: d.topics, replies: &d.responder, node: d.s.cfg.Replica,
+		tables: &d.tables, topics: d.topics, replies: &d.responder, replica: d.s.cfg.Replica,
 		findPartition: d.readablePartition,
 	}
 	j.publisher = oncePublisher{jobGate: gate, ids: &j.ids, writingPerTopic: make(map[uint16]int)}
@@ -37,22 +39,22 @@ func (j *jobRequests) init(d *Loop) {
 		jobGate: gate, ids: &j.ids, marks: &j.marks, parts: &d.parts, finder: d.messageFinder(),
 	}
 	j.sweepers = [...]rowSweeper{
-		{table: &j.ids.lockedTable, expired: j.ids.rowExpired, tables: &d.tables, topics: d.topics},
-		{table: &j.marks.lockedTable, expired: j.marks.rowExpired, tables: &d.tables, topics: d.topics},
+		{table: &j.ids.lockedTable, isExpired: j.ids.rowExpired, tables: &d.tables, topics: d.topics},
+		{table: &j.marks.lockedTable, isExpired: j.marks.rowExpired, tables: &d.tables, topics: d.topics},
 	}
 }
 
-// hasRows reports whether any id is held or any message is cancelled.
+// hasRows reports whether the table of PUB_ONCE ids or the table of cancelled messages has any row.
 func (j *jobRequests) hasRows() bool { return j.ids.Len() > 0 || j.marks.Len() > 0 }
 
-// tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a row
-// needs no timer, since the end of the row's write causes a turn.
+// tick proposes the writes that are ready, and returns when to call it again, or 0. A request that waits for a locked
+// row needs no timer, because the loop takes a turn when the write that holds the lock ends.
 func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
 	if len(j.publisher.queue) > 0 {
 		j.publisher.startQueued()
 	}
-	if len(j.canceller.queue) > 0 || len(j.canceller.repairs) > 0 {
-		j.canceller.advance()
+	if len(j.canceller.queue) > 0 || len(j.canceller.repairedRowKeys) > 0 {
+		j.canceller.advanceRequests()
 	}
 	if !j.hasRows() {
 		return 0
@@ -60,32 +62,34 @@ func (j *jobRequests) tick(now time.Duration) (next time.Duration) {
 	return earliest(j.sweepers[0].tick(now), j.sweepers[1].tick(now))
 }
 
-// refuseQueued responds to the requests that wait for a write. Those in a write hear from Write.Stalled.
+// refuseQueued responds with an error to the requests that have not joined a write yet. Requests that are part of a
+// write in flight get their error through Write.Stalled.
 func (j *jobRequests) refuseQueued(code protocol.ErrorCode, text string) {
 	refusal := port.Refused(code, text)
 	j.publisher.refuseQueued(refusal)
 	j.canceller.refuseQueued(refusal)
 }
 
-// jobGate has the checks that PUB_ONCE and CANCEL share.
+// jobGate holds the request checks and the response code that PUB_ONCE and CANCEL have in common.
 type jobGate struct {
 	tables  *tableWriter
 	topics  *port.Topics
 	replies *responder
-	node    *Replica
+	replica *Replica
 	// findPartition is Loop.readablePartition.
 	findPartition func(Client, uint32, uint64, uint16, protocol.NodeRole) (*partition, *port.Refusal)
 }
 
-// resolve returns the partition that a request names and its topic, or why the request cannot be served.
-func (g *jobGate) resolve(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
+// resolvePartition returns the partition that a request names and its topic, or why the request cannot be served.
+func (g *jobGate) resolvePartition(r *Request, f feature.Feature, topic uint32, incarnation uint64, id uint16) (
 	*partition, *port.Topic, *port.Refusal,
 ) {
 	if refusal := g.tables.Unwritable(); refusal != nil && refusal.Code != protocol.CodeFeatureNotEnabled {
 		return nil, nil, refusal
 	}
-	// A repeat is answered from the tables without a commit, and a successor may have changed them.
-	if g.node.leaseHasEnded() {
+	// A repeated request gets its response from the tables, without a commit that would prove that this node still
+	// leads. The leader lease is therefore checked here, because a newer leader may have changed the tables.
+	if g.replica.leaseHasEnded() {
 		return nil, nil, port.Refused(protocol.CodeReadOnlyDegraded, "the leader's lease has expired: retry")
 	}
 	if err := g.topics.FeatureLevel().Require(f); err != nil {
@@ -107,8 +111,8 @@ func (g *jobGate) resolve(r *Request, f feature.Feature, topic uint32, incarnati
 	}
 }
 
-// respond completes r with refusal or, if that is nil, with result. It does nothing if r has had its response, as when
-// a write commits after it has stalled.
+// respond completes r with refusal or, if refusal is nil, with result. It does nothing if r already has a response.
+// That happens when a write commits after its requests were told that it had stalled.
 func (g *jobGate) respond(r *Request, result interface{ AppendOK([]byte) []byte }, refusal *port.Refusal) {
 	switch x := g.replies; {
 	case r.Client == nil:
@@ -121,7 +125,7 @@ func (g *jobGate) respond(r *Request, result interface{ AppendOK([]byte) []byte 
 	r.Client = nil
 }
 
-// JobStats is documented at coord.JobStats.
+// JobStats counts the ids of PUB_ONCE and the cancelled messages. coord.JobStats documents the fields.
 type JobStats struct {
 	IDs                                   uint64
 	IDTableUsage, CancelTableUsage        float64

@@ -15,19 +15,20 @@ const (
 	deletedRowsPerWrite = 512
 )
 
-// lockedTable is a packed table with a lock for each row. A table shows only what is committed, so a write locks its
-// rows until it ends, and nothing is decided by a locked row.
+// lockedTable is a ledger.PackedTable with a lock for each row. The table shows only committed values, so a row that is
+// being written may be about to change. A write therefore locks its rows until it ends, and a request that depends on a
+// locked row waits.
 type lockedTable struct {
 	*ledger.PackedTable
-	id     ledger.TableID
-	locked map[ledger.PackedKey]bool
+	id         ledger.TableID
+	lockedRows map[ledger.PackedKey]bool
 }
 
 func newLockedTable(book *ledger.Book, id ledger.TableID) lockedTable {
 	return lockedTable{book.Packed(id), id, make(map[ledger.PackedKey]bool)}
 }
 
-// rowWrite is a write to locked tables.
+// rowWrite is a table write that locks the rows that it changes; see lockedTable.
 type rowWrite struct {
 	port.Write
 	locks []rowLock
@@ -40,7 +41,7 @@ type rowLock struct {
 
 // set locks a row and adds its new value to the write. A nil value deletes the row.
 func (w *rowWrite) set(t *lockedTable, key ledger.PackedKey, value []byte) {
-	t.locked[key] = true
+	t.lockedRows[key] = true
 	w.locks = append(w.locks, rowLock{t, key})
 	if value == nil {
 		w.Changes.Delete(t.id, key[:])
@@ -49,11 +50,12 @@ func (w *rowWrite) set(t *lockedTable, key ledger.PackedKey, value []byte) {
 	}
 }
 
-// propose starts the write, and calls done once its rows are unlocked. That is at once if it is empty or refused.
+// propose starts the write. When the write has committed or was refused, its rows are unlocked and done is called. If
+// the write is empty or is refused immediately, done is called before propose returns.
 func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 	w.Done = func(refusal *port.Refusal) {
 		for _, l := range w.locks {
-			delete(l.table.locked, l.key)
+			delete(l.table.lockedRows, l.key)
 		}
 		done(refusal)
 	}
@@ -64,24 +66,24 @@ func (w *rowWrite) propose(tables *tableWriter, done func(*port.Refusal)) {
 	}
 }
 
-// rowSweeper deletes the rows of a table that have expired or whose topic is deleted. It walks the table in short
-// steps, so it needs no index, and a new leader has nothing to rebuild.
+// rowSweeper deletes the rows of a table that have expired or whose topic is deleted. It scans the whole table, a few
+// rows per turn. It therefore needs no index of expiry times, which a new leader would have to rebuild.
 type rowSweeper struct {
-	table   *lockedTable
-	expired func(key *ledger.PackedKey, value []byte) bool
-	tables  *tableWriter
-	topics  *port.Topics
+	table     *lockedTable
+	isExpired func(key *ledger.PackedKey, value []byte) bool
+	tables    *tableWriter
+	topics    *port.Topics
 
-	nextSweepAt time.Duration
-	rowsLeft    int // the sweep has yet to examine the rows before this index
-	candidates  []ledger.PackedKey
-	writing     bool
+	nextSweepAt        time.Duration
+	rowsLeft           int // the sweep has yet to examine the rows before this index
+	deletionCandidates []ledger.PackedKey
+	writeInFlight      bool
 }
 
-// tick takes one step, and returns when the next is due, or 0.
+// tick examines the next rows of the table, and returns when to call it again, or 0.
 func (x *rowSweeper) tick(now time.Duration) time.Duration {
 	switch {
-	case x.writing || x.table.Len() == 0:
+	case x.writeInFlight || x.table.Len() == 0:
 		return 0
 	case x.rowsLeft > 0:
 	case now < x.nextSweepAt:
@@ -90,13 +92,13 @@ func (x *rowSweeper) tick(now time.Duration) time.Duration {
 		x.rowsLeft = x.table.Len()
 	}
 	x.nextSweepAt = now + rowSweepInterval
-	for n := min(x.rowsLeft, sweptRowsPerTurn); n > 0 && len(x.candidates) < deletedRowsPerWrite; n-- {
+	for n := min(x.rowsLeft, sweptRowsPerTurn); n > 0 && len(x.deletionCandidates) < deletedRowsPerWrite; n-- {
 		x.rowsLeft--
 		if key, value := x.table.At(x.rowsLeft); x.isObsolete(key, value) {
-			x.candidates = append(x.candidates, *key)
+			x.deletionCandidates = append(x.deletionCandidates, *key)
 		}
 	}
-	if n := len(x.candidates); n == deletedRowsPerWrite || (n > 0 && x.rowsLeft == 0) {
+	if n := len(x.deletionCandidates); n == deletedRowsPerWrite || (n > 0 && x.rowsLeft == 0) {
 		x.deleteCandidates()
 	}
 	if x.rowsLeft == 0 {
@@ -108,21 +110,21 @@ func (x *rowSweeper) tick(now time.Duration) time.Duration {
 func (x *rowSweeper) isObsolete(key *ledger.PackedKey, value []byte) bool {
 	id, incarnation := key.Topic()
 	t, ok := x.topics.Registry().Topic(id)
-	return !ok || t.Incarnation != incarnation || x.expired(key, value)
+	return !ok || t.Incarnation != incarnation || x.isExpired(key, value)
 }
 
-// deleteCandidates checks each candidate again, since it may have been renewed after it was examined. Nothing else
-// deletes rows, so they all still exist.
+// deleteCandidates proposes the deletion of the candidate rows. It checks each row again, because a request may have
+// rewritten the row since the sweep examined it. Only the sweeper deletes rows, so all candidates still exist.
 func (x *rowSweeper) deleteCandidates() {
 	w := &rowWrite{Write: port.Write{Essential: true}}
-	for i := range x.candidates {
-		if key := &x.candidates[i]; !x.table.locked[*key] && x.isObsolete(key, x.table.Get(*key)) {
+	for i := range x.deletionCandidates {
+		if key := &x.deletionCandidates[i]; !x.table.lockedRows[*key] && x.isObsolete(key, x.table.Get(*key)) {
 			w.set(x.table, *key, nil)
 		}
 	}
-	x.candidates, x.writing = x.candidates[:0], true
+	x.deletionCandidates, x.writeInFlight = x.deletionCandidates[:0], true
 	w.propose(x.tables, func(refusal *port.Refusal) {
-		x.writing = false
+		x.writeInFlight = false
 		if refusal != nil {
 			x.rowsLeft = 0 // the next sweep tries again
 		}

@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A group with order per key never sends a new message directly. The loop reads its key and admits it to the cursor
-// (see ledger.Cursor.Admit), which offers it once all earlier messages of that key are finished. A message whose key
-// was not read is therefore never sent, unless it is delayed and thus unordered. (A member can still resume its lease
-// of one after a change of leader.)
+// A group with order per key never sends a new message directly. The loop first reads the message's key and "admits"
+// the message to the cursor (see ledger.Cursor.Admit). The cursor offers it once all earlier messages of that key are
+// finished. No message is therefore sent before its key has been read, except for delayed messages, which are not
+// ordered. After a change of leader, a member can still resume its lease on a message whose key has not been read yet.
 
 const (
 	// maxAdmittedPerStep bounds how many messages one call of admitMessages admits.
@@ -22,10 +22,10 @@ const (
 
 // keyReader reads the keys of messages for the cursors of one loop.
 type keyReader struct {
-	clock    *turnTime
-	ids      *deliveryIDs
-	expander *logread.Expander
-	message  logread.Message
+	clock       *turnTime
+	deliveryIDs *deliveryIDs
+	expander    *logread.Expander
+	message     logread.Message
 }
 
 // keyOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
@@ -41,8 +41,9 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 	return max(ledger.KeyHash(xxhash.Sum64(k.message.Key)), ledger.NoKey+1), nil
 }
 
-// admitMessages admits new messages, beginning with the one in hit, until want of them can be delivered. It returns how
-// many it admitted. It stops before a record that sendFrom has to check.
+// admitMessages admits new messages to the cursor, beginning with the one in hit, until want of them are ready for
+// delivery. It returns how many it admitted, including those that must wait for their key. It stops before a delayed,
+// redriven or filtered message, which sendFrom has to examine.
 func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
 	cur, rec, rest := rd.cur, hit.Record, hit.Data[hit.Size:]
 	room := min(cur.AdmitRoom(), maxAdmittedPerStep)
@@ -63,26 +64,28 @@ func (k *keyReader) admitMessages(rd *groupReader, hit *logread.Hit, want int) (
 		if err != nil {
 			return n, err
 		}
-		if cur.Admit(key, ledger.DeliveryID(k.ids.take(1)), k.clock.leaseNow) {
+		if cur.Admit(key, ledger.DeliveryID(k.deliveryIDs.take(1)), k.clock.leaseNow) {
 			want--
 		}
 	}
 	return n, nil
 }
 
-// admitNewMessages admits messages from d.currentRecord on, for a member's credit. It reports false if the partition
-// cannot be read.
+// admitNewMessages admits messages from d.currentRecord on, until enough are deliverable to use the member's credit. It
+// reports false if the partition cannot be read.
 func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
-	n, err := d.keys.admitMessages(rd, &d.currentRecord, int(con.credit.availableCount))
+	n, err := d.keyReader.admitMessages(rd, &d.currentRecord, int(con.credit.availableCount))
 	*budget -= n*admitBudgetBytes + d.expander.TakeWork()
 	if err != nil && n == 0 {
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
 	if rd.cur.Behind() > 0 {
-		rd.it.Keep(&d.currentRecord)
+		rd.prefetcher.Keep(&d.currentRecord)
 	}
-	d.delays.adoptParcelsAndFireDue(rd) // sendFrom fires spans when Peek finds nothing, which may never happen here
+	// sendFrom fires due spans when the cursor has nothing to offer. That may never happen while new messages keep
+	// being admitted, so they are fired here too.
+	d.delays.adoptParcelsAndFireDue(rd)
 	return true
 }
 
@@ -94,7 +97,8 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 		if *budget <= 0 {
 			return stopTurnEnded
 		}
-		// A removed message needs no key: it is delayed, or is dropped when the cursor offers it.
+		// The key of a removed message is not needed. Either the message is delayed and thus unordered, or it is
+		// dropped when the cursor offers it.
 		kind := logread.Removed
 		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
 			kind, _ = rd.seek(seq, &d.currentRecord)
@@ -104,7 +108,7 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 		}
 		if kind == logread.Record {
 			var err error
-			if key, err = d.keys.keyOf(rd.part, &d.currentRecord.Record, seq); err != nil {
+			if key, err = d.keyReader.keyOf(rd.part, &d.currentRecord.Record, seq); err != nil {
 				d.reportUnreadable(rd, at, err)
 				return stopAwaitsDiskRead
 			}

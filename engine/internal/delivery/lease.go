@@ -6,17 +6,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// SendLeaseTime sends a LEASE frame if the subscription has asked for those and its group's lease time differs from the
-// last one sent. It needs a pause.
+// SendLeaseTime tells a subscription its group's lease time in a LEASE frame. It does so only if the subscription has
+// SubFlagLeases and the time differs from the last one sent. The loops must be paused.
 func (s *Service) SendLeaseTime(sub *Subscription) {
 	con := sub.consumer
-	if !sub.Leases || con == nil || con.sub == nil || con.group == nil || con.reportedLease == con.group.opts.Lease {
+	if !sub.Leases || con == nil || con.sub == nil || con.group == nil ||
+		con.reportedLeaseTime == con.group.opts.Lease {
 		return
 	}
-	con.reportedLease = con.group.opts.Lease
+	con.reportedLeaseTime = con.group.opts.Lease
 	d := s.Home(sub.Client)
 	m := protocol.Lease{SubscriptionID: sub.ID,
-		LeaseMs: uint32(min(max(con.reportedLease.Milliseconds(), 1), math.MaxUint32))}
+		LeaseMs: uint32(min(max(con.reportedLeaseTime.Milliseconds(), 1), math.MaxUint32))}
 	d.frame = m.AppendFrame(d.frame[:0])
 	sub.Client.Push(d.frame)
 	d.flushLater(sub.Client)

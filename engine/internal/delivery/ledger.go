@@ -22,20 +22,22 @@ const (
 	maxLedgerRecordsInFlight = 2
 	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
 	proposeRetryDelay = 10 * time.Millisecond
-	// Deliveries are normally recorded together with the next ACK or NACK. They get a record of their own only after
-	// deliverRecordDelay, or at maxUnrecordedDeliveryRuns runs of sequences. No client waits for that record, and an
-	// extra round would delay the publishes and ACKs that follow.
+	// Deliveries are normally written to the ledger in the same record as the next ACK or NACK. They get a record of
+	// their own only after deliverRecordDelay, or once maxUnrecordedDeliveryRuns ranges of consecutive sequences have
+	// accumulated. No client waits for that record, and an extra round would delay the publishes and ACKs that follow.
 	deliverRecordDelay        = 20 * time.Millisecond
 	maxUnrecordedDeliveryRuns = 128
 	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
 	checkpointIntervalBytes   = 16 << 20
 	checkpointIntervalRecords = 1 << 16
-	// checkpointIntervalSpanMsgs is the same for messages that were added to spans.
+	// A checkpoint is also written once checkpointIntervalSpanMsgs messages have been added to spans since the last
+	// one.
 	checkpointIntervalSpanMsgs = 1 << 21
 	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
 	checkpointBytesPerRecord = 256
-	// prepareCheckpointPercent of the interval passes before the next checkpoint's memory is prepared.
+	// prepareCheckpointPercent is how far into the checkpoint interval, in percent, the memory for the next checkpoint
+	// is allocated.
 	prepareCheckpointPercent = 90
 )
 
@@ -46,8 +48,8 @@ type ledgerLog struct {
 	book    *ledger.Book
 	effects ledger.Effects
 	// err is set once the ledger cannot be trusted, for example because a committed record could not be applied.
-	err      error
-	silenced bool // see Service.Silence
+	err            error
+	copyInProgress bool // the journal is being copied from another node; see Service.Silence
 
 	recordToPropose []byte // the record that is being proposed
 	awaitsRetry     bool   // the journal has refused recordToPropose, which is proposed again at retryAt
@@ -56,14 +58,15 @@ type ledgerLog struct {
 	lastProposalID  uint64
 	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
 	postponedUntil time.Duration
-	acks           ackDelay
+	ackDelay       ackDelay
 	// clientAwaitsResponse is set if a client may be blocked on the response to a queued event. lastRecordDeferrable is
-	// set if the journal may hold the latest record until a publish needs a flush.
+	// set if the journal may hold back the latest record until it flushes a publish anyway.
 	clientAwaitsResponse, lastRecordDeferrable bool
-	// responses wait for their records to commit, in the order of their events. First come those of the records in
-	// proposed, each of which has their count. unproposedResponses counts the rest, which have no record yet.
-	responses           container.Deque[pendingResponse]
-	proposed            container.Deque[proposedRecord]
+	// pendingResponses wait for their ledger records to commit, in the order of their events. The responses that belong
+	// to proposedRecords come first, and each of those records knows how many it has. unproposedResponses counts the
+	// remaining responses, whose events are not in a record yet.
+	pendingResponses    container.Deque[pendingResponse]
+	proposedRecords     container.Deque[proposedRecord]
 	unproposedResponses int
 
 	lastApplied            wal.Sequence // the last record applied
@@ -72,9 +75,10 @@ type ledgerLog struct {
 	lastSnapshotBytes      int
 	lastPackedBytes        int // the part of lastSnapshotBytes that is in packed tables
 	checkpointBuffer       checkpointBuffer
-	// unsavedCheckpoint is the position of the checkpoint that another goroutine is completing, or 0.
-	unsavedCheckpoint wal.Sequence
-	closing           bool // no further turn follows
+	// unsavedCheckpointSeq is the ledger position of a checkpoint that a background goroutine is still assembling, or 0
+	// if there is none.
+	unsavedCheckpointSeq wal.Sequence
+	closing              bool // the service is closing, so the loop takes no further turn
 }
 
 // proposedRecord is a ledger record that is proposed and not yet committed.
@@ -85,17 +89,20 @@ type proposedRecord struct {
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
 type pendingResponse struct {
-	client               Client
-	requestID            uint64
-	op                   protocol.Op
-	notInFlightCount     uint32          // of ACK_RANGES: the messages that were not in flight
-	con                  *consumer       // of ACK_RANGES
-	proposeBy            time.Duration   // the latest time at which to propose its record; see ackDelay
-	latencySampleSinceMs uint64          // of an ACK: latencySample.deliverableAtMs, or 0 if the message was not sampled
-	nackedReader         *groupReader    // of a NACK: the message's reader
-	nackedSeq            ledger.Sequence // of a NACK: the message
-	// instead, if set, gets the outcome in place of a client. Its error is a *port.Refusal.
-	instead func(error)
+	client           Client
+	requestID        uint64
+	op               protocol.Op
+	notInFlightCount uint32        // for ACK_RANGES: how many of its messages were not in flight
+	con              *consumer     // for ACK_RANGES: the consumer that sent it
+	proposeBy        time.Duration // the latest time at which to propose its record; see ackDelay
+	// latencySampleSinceMs is when the acknowledged message became deliverable, if its latency is being sampled, and
+	// otherwise 0.
+	latencySampleSinceMs uint64
+	nackedReader         *groupReader    // for a NACK: the reader of the failed message
+	nackedSeq            ledger.Sequence // for a NACK: the sequence of the failed message
+	// onOutcome, if set, is called with the outcome, and no response is sent to a client. A non-nil error is a
+	// *port.Refusal.
+	onOutcome func(error)
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
@@ -104,12 +111,13 @@ func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 
 // respondAfterCommit queues a response that is sent when all events queued so far have committed.
 func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
-	l.responses.Push(a)
-	if l.unproposedResponses == 0 || a.proposeBy < l.acks.earliestProposeBy {
-		l.acks.earliestProposeBy = a.proposeBy
+	l.pendingResponses.Push(a)
+	if l.unproposedResponses == 0 || a.proposeBy < l.ackDelay.earliestProposeBy {
+		l.ackDelay.earliestProposeBy = a.proposeBy
 	}
 	l.unproposedResponses++
-	l.clientAwaitsResponse = l.clientAwaitsResponse || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
+	// A client that blocks until its confirmation arrives sends a plain ACK, never ACK_RANGES.
+	l.clientAwaitsResponse = l.clientAwaitsResponse || a.op != protocol.OpAckRanges
 }
 
 // proposeLedgerRecords encodes the queued events and proposes them to the journal, unless they may wait.
@@ -119,7 +127,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			if l.maybePostpone(d.leaseNow) {
 				return
 			}
-			deferrable := l.deferrable()
+			deferrable := l.canAwaitPublish()
 			l.recordToPropose = l.book.AppendRecord(l.recordToPropose[:0], d.wallMs)
 			l.clientAwaitsResponse = l.clientAwaitsResponse && l.book.Pending()
 			if len(l.recordToPropose) == 0 {
@@ -127,7 +135,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 				return
 			}
 			l.lastRecordDeferrable = deferrable
-			l.acks.onProposed(d.leaseNow)
+			l.ackDelay.onProposed(d.leaseNow)
 		}
 		l.awaitsRetry = false
 		if l.retryAt > d.leaseNow {
@@ -152,18 +160,19 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 		if !l.book.Pending() {
 			p.responseCount, l.unproposedResponses = l.unproposedResponses, 0
 		}
-		l.proposed.Push(p)
+		l.proposedRecords.Push(p)
 	}
 }
 
-// deferrable reports whether the queued events may wait to share the flush of a publish.
-func (l *ledgerLog) deferrable() bool { return !l.clientAwaitsResponse && l.book.Deferrable() }
+// canAwaitPublish reports whether the queued events may wait to share the flush of a publish.
+func (l *ledgerLog) canAwaitPublish() bool { return !l.clientAwaitsResponse && l.book.Deferrable() }
 
-// mayPropose reports whether another record may be proposed. One that cannot wait may exceed maxLedgerRecordsInFlight,
-// because the journal may be holding those before it.
+// mayPropose reports whether another ledger record may be proposed. One urgent record is allowed beyond
+// maxLedgerRecordsInFlight if the previous record was deferrable, because the journal may be holding that record back.
 func (l *ledgerLog) mayPropose() bool {
-	n := l.proposed.Len()
-	return n < maxLedgerRecordsInFlight || (n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.book.Pending() && !l.deferrable())
+	n := l.proposedRecords.Len()
+	return n < maxLedgerRecordsInFlight ||
+		(n == maxLedgerRecordsInFlight && l.lastRecordDeferrable && l.book.Pending() && !l.canAwaitPublish())
 }
 
 // submit hands recordToPropose to the journal.
@@ -174,15 +183,15 @@ func (l *ledgerLog) submit(log port.Log) error {
 	return log.ProposeLedger(l.journal, l.lastProposalID+1, l.recordToPropose)
 }
 
-// respondToWithdrawn handles the responses whose events a cursor reset has withdrawn, so that they get no record. To
-// keep the order, they follow the responses that wait for proposed records.
+// respondToWithdrawn handles the responses that will get no ledger record, because a cursor reset has withdrawn their
+// events. To keep responses in order, it sends them only after the responses that wait for proposed records.
 func (d *Loop) respondToWithdrawn(l *ledgerLog) {
-	if l.proposed.Len() > 0 {
-		l.proposed.Back().responseCount += l.unproposedResponses
+	if l.proposedRecords.Len() > 0 {
+		l.proposedRecords.Back().responseCount += l.unproposedResponses
 	} else {
-		if l.unproposedResponses != l.responses.Len() {
+		if l.unproposedResponses != l.pendingResponses.Len() {
 			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponses,
-				"waiting", l.responses.Len())
+				"waiting", l.pendingResponses.Len())
 		}
 		d.respondToOldest(l, l.unproposedResponses, 0)
 	}
@@ -194,11 +203,11 @@ func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 	until := cmp.Or(l.postponedUntil, now+deliverRecordDelay)
 	if l.unproposedResponses > 0 {
-		until = min(until, l.acks.earliestProposeBy)
+		until = min(until, l.ackDelay.earliestProposeBy)
 	}
 	l.postponedUntil = 0
 	if now < until && l.book.Pending() && ((l.unproposedResponses == 0 && l.book.OnlyDelivers(maxUnrecordedDeliveryRuns)) ||
-		(l.unproposedResponses > 0 && l.unproposedResponses < maxDelayedAcks && l.deferrable())) {
+		(l.unproposedResponses > 0 && l.unproposedResponses < maxDelayedAcks && l.canAwaitPublish())) {
 		l.postponedUntil = until
 	}
 	return l.postponedUntil != 0
@@ -230,7 +239,7 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	l.lastApplied = rec.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
-	if l.intervalHasPassed(prepareCheckpointPercent) {
+	if l.checkpointIntervalReached(prepareCheckpointPercent) {
 		l.checkpointBuffer.prepare(l.lastEncodedBytes())
 	}
 	if err := l.book.Apply(rec.Value, d.leaseNow, &l.effects); err != nil {
@@ -238,12 +247,13 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 		return
 	}
 	d.applyEffects(l)
-	// ProducerSeq carries the proposal id, which cursor records and table writes take from one counter.
-	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
-		n := l.proposed.Pop().responseCount
-		if n > l.responses.Len()-l.unproposedResponses {
+	// The record's ProducerSeq carries its proposal id. Cursor records and table writes take their ids from the same
+	// counter, so an id identifies one or the other.
+	if l.proposedRecords.Len() > 0 && l.proposedRecords.Front().id == rec.ProducerSeq {
+		n := l.proposedRecords.Pop().responseCount
+		if n > l.pendingResponses.Len()-l.unproposedResponses {
 			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
-				"proposed", l.responses.Len()-l.unproposedResponses)
+				"proposed", l.pendingResponses.Len()-l.unproposedResponses)
 		}
 		d.respondToOldest(l, n, 0)
 	} else if len(d.tables.proposedWrites) > 0 {
@@ -258,7 +268,7 @@ func (d *Loop) failLedger(l *ledgerLog, err error) {
 	d.host.Troubled("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
-	d.respondToOldest(l, l.responses.Len(), protocol.CodeInternal)
+	d.respondToOldest(l, l.pendingResponses.Len(), protocol.CodeInternal)
 	l.unproposedResponses, l.postponedUntil = 0, 0
 	d.tables.notifyStalled(protocol.CodeInternal, "")
 }
@@ -266,7 +276,7 @@ func (d *Loop) failLedger(l *ledgerLog, err error) {
 // respondToOldest sends the n oldest pending responses with code, where 0 is OK.
 func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
-		a := l.responses.Pop()
+		a := l.pendingResponses.Pop()
 		switch {
 		case code == 0 && a.nackedReader != nil:
 			d.deadLetters.onNackCommitted(&a)
@@ -296,17 +306,18 @@ func (d *Loop) applyEffects(l *ledgerLog) {
 		d.deadLetters.onExhausted(&l.effects.Exhausted[i])
 	}
 	for i := range l.effects.Parked {
-		d.deadLetters.onParked(&l.effects.Parked[i])
+		d.deadLetters.onExhaustedCommitted(&l.effects.Parked[i])
 	}
 	l.effects.Reset()
 }
 
 // checkpointDue reports whether it is time for a checkpoint. It bounds what recovery has to replay: about
 // checkpointIntervalBytes, or the size of the last checkpoint if that is larger.
-func (l *ledgerLog) checkpointDue() bool { return l.intervalHasPassed(100) }
+func (l *ledgerLog) checkpointDue() bool { return l.checkpointIntervalReached(100) }
 
-// intervalHasPassed reports whether a percentage of the interval between checkpoints has passed.
-func (l *ledgerLog) intervalHasPassed(percent int) bool {
+// checkpointIntervalReached reports whether the given percentage of the interval between two checkpoints has been used
+// up, measured in bytes, in records or in messages added to spans.
+func (l *ledgerLog) checkpointIntervalReached(percent int) bool {
 	last := l.lastSnapshotBytes
 	return 100*l.bytesSinceCheckpoint >= percent*max(checkpointIntervalBytes, last) ||
 		100*l.recordsSinceCheckpoint >= percent*max(checkpointIntervalRecords, last/checkpointBytesPerRecord) ||

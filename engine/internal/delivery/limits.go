@@ -10,66 +10,70 @@ import (
 )
 
 const (
-	// rateBurstPeriod is how much unused rate a queue may save up, unless one delivery needs more.
+	// rateBurstPeriod limits bursts. A queue may save up the tokens that it earns in this period, or one token if that
+	// is more.
 	rateBurstPeriod = 100 * time.Millisecond
-	// minRateWait keeps a high rate from waking the loop for every delivery.
+	// minRateWait is the shortest wait for a token. It keeps a high rate limit from waking the loop for every delivery.
 	minRateWait = time.Millisecond
-	// limitReportPeriod is how long statistics name a limit after it has held back a job.
+	// limitReportPeriod is how long statistics keep reporting a limit as active after it last held back a job.
 	limitReportPeriod = time.Second
 )
 
 // The names of the limits, as in the group's settings.
 const (
-	limitInFlight = "max_in_flight"
-	limitRate     = "max_rate_per_minute"
+	inFlightLimitName = "max_in_flight"
+	rateLimitName     = "max_rate_per_minute"
 )
 
 // tokenBucket limits a rate. It starts empty, so that a restart or a new leader grants no extra deliveries.
 type tokenBucket struct {
 	perMinute int64 // 0 means no limit
-	// level grows by perMinute each nanosecond, so it needs no rounding.
-	level    int64
-	filledAt time.Duration
+	// scaledTokens is the number of tokens times unitsPerToken. In this unit the bucket gains exactly perMinute every
+	// nanosecond, so no rounding is needed.
+	scaledTokens int64
+	filledAt     time.Duration
 }
 
-// tokenCost is one token, in the unit of tokenBucket.level.
-const tokenCost = int64(time.Minute)
+// unitsPerToken is the value of one token in tokenBucket.scaledTokens.
+const unitsPerToken = int64(time.Minute)
 
-// refill returns the tokens at the monotonic time now. Each loop reads the clock itself, so now may be behind filledAt.
+// refill adds the tokens earned up to the monotonic time now, and returns how many whole tokens the bucket has. Each
+// loop reads the clock itself, so now may be earlier than filledAt.
 func (b *tokenBucket) refill(now time.Duration) int64 {
 	elapsed := min(max(now-b.filledAt, 0), time.Minute)
-	capacity := max(b.perMinute*int64(rateBurstPeriod), tokenCost)
-	b.level, b.filledAt = min(b.level+b.perMinute*int64(elapsed), capacity), max(b.filledAt, now)
-	return b.level / tokenCost
+	capacity := max(b.perMinute*int64(rateBurstPeriod), unitsPerToken)
+	b.scaledTokens, b.filledAt = min(b.scaledTokens+b.perMinute*int64(elapsed), capacity), max(b.filledAt, now)
+	return b.scaledTokens / unitsPerToken
 }
 
-// nextTokenAt returns when an empty bucket has a token.
+// nextTokenAt returns the monotonic time at which an empty bucket will have its next token.
 func (b *tokenBucket) nextTokenAt() time.Duration {
-	return b.filledAt + max(time.Duration((tokenCost-b.level+b.perMinute-1)/b.perMinute), minRateWait)
+	return b.filledAt + max(time.Duration((unitsPerToken-b.scaledTokens+b.perMinute-1)/b.perMinute), minRateWait)
 }
 
-// queueLimiter keeps the deliveries of a work queue within its limits. All loops share it.
+// queueLimiter enforces a work queue's limits on its jobs in flight and on its delivery rate. All loops share it.
 //
-// A member that meets a limit joins the queue's wait list. Loop.wakeNextMember wakes nobody while the limit holds. It
-// is called again whenever a lease or a reservation ends, and by a timer when the bucket has a token.
+// A member that is stopped by a limit joins the queue's wait list. Loop.wakeNextMember wakes no member while the limit
+// applies. It is called again whenever a lease or a reservation ends, and by a timer when the bucket has a token.
 type queueLimiter struct {
-	// leaseCount is kept by the queue's cursors, so it includes resumed leases and those without a member.
+	// leaseCount is the number of the queue's jobs in flight. The cursors update it, so it includes resumed leases and
+	// leases that no member holds.
 	leaseCount atomic.Int64
 
 	// mu comes last in the lock order. The limits themselves change only during a pause.
 	mu          sync.Mutex
 	maxInFlight int64 // 0 means no limit
 	bucket      tokenBucket
-	// reserved counts the deliveries that loops may be making now.
-	reserved int64
-	// timerAt is the deadline of the latest timer that waits for a token.
-	timerAt time.Duration
-	// lastLimit is the limit that last held back a job, at lastLimitedAt.
-	lastLimit     string
+	// reservedDeliveries counts the deliveries that loops have been granted by reserve and have not yet released.
+	reservedDeliveries int64
+	// tokenTimerAt is the deadline of the latest timer that waits for a token.
+	tokenTimerAt time.Duration
+	// lastLimitName is the name of the limit that last held back a job, and lastLimitedAt is when it did.
+	lastLimitName string
 	lastLimitedAt time.Duration
 }
 
-// configureLimits applies a work queue's settings. It needs a pause.
+// configureLimits applies a work queue's settings. The loops must be paused.
 func (g *groupDelivery) configureLimits(s *metadata.GroupSettings, now time.Duration) {
 	q := g.workQueue
 	if s.Limited() {
@@ -77,8 +81,8 @@ func (g *groupDelivery) configureLimits(s *metadata.GroupSettings, now time.Dura
 			q.limiter = new(queueLimiter)
 		}
 		l := q.limiter
-		l.bucket.refill(now) // at the earlier rate
-		l.maxInFlight, l.bucket.perMinute, l.lastLimit = int64(s.MaxInFlight), int64(s.MaxRatePerMinute), ""
+		l.bucket.refill(now) // add the tokens earned at the old rate before the rate changes
+		l.maxInFlight, l.bucket.perMinute, l.lastLimitName = int64(s.MaxInFlight), int64(s.MaxRatePerMinute), ""
 	} else {
 		q.limiter = nil
 	}
@@ -96,34 +100,37 @@ func (l *queueLimiter) countLeasesOf(cur *ledger.Cursor) {
 	}
 }
 
-// allowance returns how many of the wanted deliveries may start. If none may, it names the limit. It needs l.mu.
-func (l *queueLimiter) allowance(wanted int64, now time.Duration) (allowed int64, limit string) {
+// allowedDeliveries returns how many of the wanted deliveries may start. If none may, it also returns the name of the
+// limit that prevents them. The caller must hold l.mu.
+func (l *queueLimiter) allowedDeliveries(wanted int64, now time.Duration) (allowed int64, limit string) {
 	allowed = wanted
-	tokens := l.bucket.refill(now) // always, because allowsOrSetsTimer relies on filledAt
+	// Refill in every case, because allowsOrSetsTimer relies on a current filledAt.
+	tokens := l.bucket.refill(now)
 	if l.maxInFlight > 0 {
-		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reserved)
+		allowed = min(allowed, l.maxInFlight-l.leaseCount.Load()-l.reservedDeliveries)
 		if allowed <= 0 {
-			return 0, limitInFlight
+			return 0, inFlightLimitName
 		}
 	}
 	if l.bucket.perMinute > 0 {
-		allowed = min(allowed, tokens-l.reserved)
+		allowed = min(allowed, tokens-l.reservedDeliveries)
 		if allowed <= 0 {
-			return 0, limitRate
+			return 0, rateLimitName
 		}
 	}
 	return allowed, ""
 }
 
-// reserve returns how many deliveries the caller may make. It must then call release.
+// reserve reserves up to wanted deliveries, and returns how many the caller may make. The caller must call release
+// afterwards.
 func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	allowed, limit := l.allowance(int64(wanted), now)
+	allowed, limit := l.allowedDeliveries(int64(wanted), now)
 	if allowed == 0 {
-		l.lastLimit, l.lastLimitedAt = limit, now
+		l.lastLimitName, l.lastLimitedAt = limit, now
 	}
-	l.reserved += allowed
+	l.reservedDeliveries += allowed
 	return uint32(allowed)
 }
 
@@ -131,56 +138,59 @@ func (l *queueLimiter) reserve(wanted uint32, now time.Duration) uint32 {
 func (l *queueLimiter) release(reserved, used uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reserved -= int64(reserved)
+	l.reservedDeliveries -= int64(reserved)
 	if l.bucket.perMinute > 0 {
-		l.bucket.level -= int64(used) * tokenCost
+		l.bucket.scaledTokens -= int64(used) * unitsPerToken
 	}
 }
 
-// allowsOrSetsTimer reports whether a delivery may start. If the rate forbids it, d wakes a member of q once it may.
+// allowsOrSetsTimer reports whether a delivery may start. If the rate limit forbids it, a timer is set on loop d that
+// wakes a member of q when the next token is available.
 func (l *queueLimiter) allowsOrSetsTimer(d *Loop, q *workQueue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	allowed, limit := l.allowance(1, d.monotonicNow)
-	if limit == limitRate {
+	allowed, limit := l.allowedDeliveries(1, d.monotonicNow)
+	if limit == rateLimitName {
 		// filledAt is the latest time that any loop has seen, so a timer after it has not fired yet.
-		if at := l.bucket.nextTokenAt(); l.timerAt <= l.bucket.filledAt || at < l.timerAt {
-			l.timerAt = at
+		if at := l.bucket.nextTokenAt(); l.tokenTimerAt <= l.bucket.filledAt || at < l.tokenTimerAt {
+			l.tokenTimerAt = at
 			d.queueTimers.add(at, q)
 		}
 	}
 	return allowed > 0
 }
 
-// sendWithinLimits is Loop.sendFrom for any consumer. It returns stopLimited if the limits of a work queue allow no
-// delivery.
+// sendWithinLimits calls Loop.sendFrom, within the limits of the consumer's work queue if it has any. It returns
+// stopQueueLimit if those limits allow no delivery.
 func sendWithinLimits(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
 	d := rd.loop
 	if con.workQueue == nil || con.workQueue.limiter == nil {
 		return d.sendFrom(con, rd, p, most, budget)
 	}
 	l, creditBefore := con.workQueue.limiter, con.credit.availableCount
-	if l.maxInFlight > 0 && rd.waitForHandover() { // jobs from an earlier leader may be running uncounted
+	// Jobs that an earlier leader delivered may still be running, and are not counted until their members resume them.
+	if l.maxInFlight > 0 && rd.holdDuringHandover() {
 		return stopEmpty
 	}
 	allowed := l.reserve(most, d.monotonicNow)
 	if allowed == 0 {
-		return stopLimited
+		return stopQueueLimit
 	}
 	why := d.sendFrom(con, rd, p, allowed, budget)
 	l.release(allowed, creditBefore-con.credit.availableCount)
 	return why
 }
 
-// activeLimit names the limit that holds back the queue's jobs, if one does. It needs a pause.
-func (p *workQueue) activeLimit(now time.Duration) string {
+// activeLimitName returns the name of the limit that is holding back the queue's jobs, or "" if none is. The loops must
+// be paused.
+func (p *workQueue) activeLimitName(now time.Duration) string {
 	l := p.limiter
 	if l == nil || !p.hasReadyReader() {
 		return ""
 	}
-	_, limit := l.allowance(1, now)
+	_, limit := l.allowedDeliveries(1, now)
 	if limit == "" && now < l.lastLimitedAt+limitReportPeriod {
-		return l.lastLimit
+		return l.lastLimitName
 	}
 	return limit
 }

@@ -23,7 +23,7 @@ func TestLimits_ARateStartsEmptyIsSharedFairlyAndUsesNoAttempt(t *testing.T) {
 	for i := range 200 {
 		r.advanceTime(99 * time.Millisecond)
 		workers[i%2].want(0)
-		if g := r.queueStats(); g.LimitedBy != limitRate || g.Stall.Reason != "" {
+		if g := r.queueStats(); g.LimitedBy != rateLimitName || g.Stall.Reason != "" {
 			t.Fatalf("before job %d: limited by %q, stall %+v", i, g.LimitedBy, g.Stall)
 		}
 		r.advanceTime(time.Millisecond)
@@ -60,8 +60,8 @@ func TestLimits_AChangeAppliesAtOnceAndCountsWhatIsRunning(t *testing.T) {
 	w.finish(running[1])
 	w.want(1)
 	r.queueStats()
-	r.advanceTime(2 * stallAfter)
-	if g := r.queueStats(); g.LimitedBy != limitInFlight || g.Stall.Reason != "" {
+	r.advanceTime(2 * stallThreshold)
+	if g := r.queueStats(); g.LimitedBy != inFlightLimitName || g.Stall.Reason != "" {
 		t.Errorf("limited by %q, stall %+v", g.LimitedBy, g.Stall)
 	}
 	r.reconfigure(metadata.GroupSettings{Shared: true, MaxRatePerMinute: 1})
@@ -117,10 +117,10 @@ func TestSilence_ASilentMemberGetsNoJobUntilItIsHeard(t *testing.T) {
 	silent, other := workers[0], workers[1]
 	silent.sub.Silent = true
 	r.reconfigure(metadata.GroupSettings{Shared: true, Lease: time.Hour})
-	if got := ordinarySilence + silent.sub.ExtraSilence(); got != maxSilence || other.sub.ExtraSilence() != 0 {
+	if got := defaultSilenceLimit + silent.sub.ExtraSilence(); got != maxSilenceLimit || other.sub.ExtraSilence() != 0 {
 		t.Errorf("it may be silent for %v, and the other member for %v more", got, other.sub.ExtraSilence())
 	}
-	r.advanceTime(ordinarySilence)
+	r.advanceTime(defaultSilenceLimit)
 	r.publishN(0, 3, 1)
 	r.passTime(time.Second)
 	silent.want(0)

@@ -41,17 +41,17 @@ type Loop struct {
 	ledger        *ledgerLog
 	tables        tableWriter
 	deadLetters   deadLetterWriter
-	keys          keyReader
-	leases        leaseKeeper
+	keyReader     keyReader
+	leaseKeeper   leaseKeeper
 	delays        delayScheduler
-	ageSweeps     ageSweeper
-	dueSamples    dueSampler
+	ageSweeper    ageSweeper
+	dueSampler    dueSampler
 	timerStore    timerStore
 	txns          *txn.Manager
 	jobs          jobRequests
 	latency       latencyWindow
 	deliveryTimer deliveryTimer
-	// parcelUsages are those of compact.Topic and TimerTopic.
+	// parcelUsages has the usage of the two hidden topics: compact.Topic at index 0 and TimerTopic at index 1.
 	parcelUsages [2]parcelUsage
 
 	parts           partitionTable
@@ -60,7 +60,7 @@ type Loop struct {
 	tailBudgetBytes int64
 	fetcher         logread.Fetcher
 	searches        searches
-	load            loadMeter
+	loadMeter       loadMeter
 	reads           *logread.Store
 	scans           scanner
 
@@ -75,15 +75,16 @@ type Loop struct {
 	piggyback           piggybackQueue
 	deliveryIDIssuer    deliveryIDs
 	clockSteps          stepDetector
-	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That may set a ledger
-	// timer without writing a record, so no commit would wake the loop, and tick must read the timer again.
+	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. A review may set a timer
+	// in the ledger without writing a record. No commit would then wake the loop, so tick has to read the ledger's next
+	// timer again.
 	retriesReviewedThisTurn bool
 
 	scratch
 }
 
-// turnTime is what the Clock read at the start of the turn: monotonicNow is real time, and leaseNow is the lease clock.
-// It implements txn.Clock.
+// turnTime holds the clock readings from the start of the turn. monotonicNow is the monotonic clock, which never stops,
+// and leaseNow is the lease clock (see Clock). It implements txn.Clock.
 type turnTime struct {
 	monotonicNow, leaseNow time.Duration
 	wallMs                 uint64
@@ -105,9 +106,9 @@ type scratch struct {
 	bufferedFrames *sendBuffer
 	frameHeader    []byte
 	currentRecord  logread.Hit     // the record of the message that is being sent
-	message        logread.Message // that message, if it has to be decoded
+	message        logread.Message // the message that is being sent, if it had to be decoded
 	msg            protocol.Msg
-	ranges         protocol.AckRanges
+	ackRanges      protocol.AckRanges
 	ack            protocol.Ack
 	nack           protocol.Nack
 	pullMsg        protocol.Pull
@@ -116,9 +117,11 @@ type scratch struct {
 
 // driver decides which thread runs a loop's turns.
 type driver struct {
-	// driving is held by Run's goroutine unless it sleeps, and by a caller of Lend.
+	// driving gives the right to run the loop's turns. Run's goroutine holds it except while it sleeps, and a caller of
+	// Lend holds it during an inline turn.
 	driving sync.Mutex
-	// canRunInline is set while Run's goroutine sleeps, which is until wakeAt unless it is woken.
+	// canRunInline is set while Run's goroutine sleeps. wakeAt is the monotonic time at which that sleep ends by
+	// itself.
 	canRunInline bool
 	wakeAt       time.Duration
 	// hasConsumersOrFetches is set while there are subscriptions or fetches, so that new messages must wake the loop.
@@ -132,7 +135,8 @@ type unflushedJournals struct{ ownJournal, otherJournals bool }
 
 func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
-	// However many loops share MaxOpen, one partition can still reach ledger.MaxDeferred.
+	// MaxOpen is divided among the loops, but each loop's part has a minimum, so that a single partition can still
+	// reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
@@ -146,31 +150,31 @@ func newLoop(s *Service, journal int) *Loop {
 	d.scans = scanner{parts: &d.parts, reads: d.reads}
 	d.tables = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, runOnLoop: d.Do,
-		refused: d.tables.onRefusal,
+		refusalCallback: d.tables.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.deadLetters = deadLetterWriter{
 		journal: journal, journalCount: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
-		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: d.reads,
+		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushedJournals: &d.unflushed, reads: d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
-		proposed: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
+		proposedLetters: make(map[deadLetterKey]*deadLetter), lastProposalID: uint64(journal),
 	}
-	d.keys = keyReader{clock: &d.turnTime, ids: &d.deliveryIDIssuer, expander: &d.expander}
-	d.leases = leaseKeeper{d}
+	d.keyReader = keyReader{clock: &d.turnTime, deliveryIDs: &d.deliveryIDIssuer, expander: &d.expander}
+	d.leaseKeeper = leaseKeeper{d}
 	limits := defaultTimerLimits
 	if cfg.TinyTimers {
 		limits = tinyTimerLimits
 	}
 	d.delays = delayScheduler{
-		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.deliveryIDIssuer, scans: &d.scans,
+		limits: limits, clock: &d.turnTime, groups: s.groups, deliveryIDs: &d.deliveryIDIssuer, scans: &d.scans,
 		readerWakeups: &d.readerWakeups,
 		spansEnabled:  s.TimersEnabled, resumeReader: (*groupReader).onSpanRead,
 		indexes: dueIndexes{keyBudget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
-	d.ageSweeps = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
-	d.dueSamples.loop = d
+	d.ageSweeper = ageSweeper{clock: &d.turnTime, groups: s.groups, state: &s.state}
+	d.dueSampler.loop = d
 	d.timerStore = timerStore{
-		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
+		journal: journal, maxParcelBytes: limits.maxParcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
 		journalOf: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
 		scans: &d.scans,
 	}
@@ -216,7 +220,8 @@ func (d *Loop) Step() time.Duration {
 	}
 	next, proposed := d.takeTurn()
 	d.s.pauseLock.RUnlock()
-	// A flush may write to the disk on this thread, which a pause must not wait for.
+	// The journals are flushed after pauseLock is released. A flush may write to the disk on this thread, and a pause
+	// must not wait for the disk.
 	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
@@ -241,13 +246,14 @@ func (d *Loop) Lend() {
 		d.driving.Unlock()
 	}
 	if early {
-		d.inbox.Rouse() // a timer is now due before its sleep would end
+		// The inline turn has set a timer that is due before Run's goroutine would wake by itself.
+		d.inbox.Rouse()
 	} else {
 		d.inbox.Nudge()
 	}
 }
 
-// Watched describes the loop to a watcher of its progress. Any goroutine may call it.
+// Watched returns what package loopwatch needs to detect that this loop has stalled. Any goroutine may call it.
 func (d *Loop) Watched() loopwatch.Loop {
 	return loopwatch.Loop{
 		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse,
@@ -283,9 +289,10 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 
 func (d *Loop) readClock() {
 	behind := d.monotonicNow - d.leaseNow
-	step := d.clockSteps.read(d.s.cfg.Clock, &d.turnTime)
+	step := d.clockSteps.readAndDetectStep(d.s.cfg.Clock, &d.turnTime)
 	// Delays follow real time, so the ledger has to know how long the lease clock was stopped.
-	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
+	// A follower skips this, because it computes the delays from the wall clock when it becomes the leader.
+	if missed := d.monotonicNow - d.leaseNow - behind; missed > 0 && !d.s.state.Standby {
 		d.ledger.book.LeftOut(missed)
 	}
 	if step != 0 {
@@ -305,16 +312,16 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.delays.tick()
 	d.wakeDueReaders()
 	d.releaseIdleFiles()
-	d.expireReservations()
-	d.expireDrains()
+	d.expireCreditReservations()
+	d.expireSuspectDrains()
 	for t, ok := d.queueTimers.popDue(d.monotonicNow); ok; t, ok = d.queueTimers.popDue(d.monotonicNow) {
 		t.onTimer(d)
 	}
 	d.expirePulls()
 	next = earliest(next, d.jobs.tick(now))
 	d.serveConsumers()
-	d.ageSweeps.tick()
-	d.dueSamples.tick()
+	d.ageSweeper.tick()
+	d.dueSampler.tick()
 	if at, ok := l.book.NextTimer(); ok && d.retriesReviewedThisTurn {
 		next = earliest(next, max(at, now, 1))
 	}
@@ -345,7 +352,7 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 		return d.leaseNow, true
 	}
 	next = d.nextRealTimeDeadline()
-	if at, ok := d.ledger.book.NextReal(d.leaseNow); ok { // delays keep running
+	if at, ok := d.ledger.book.NextReal(d.leaseNow); ok { // delayed messages still become due
 		next = earliest(next, at)
 	}
 	return next, next != 0
@@ -356,8 +363,8 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.earliestDeadline()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
-	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeps.visits.nextDeadline()))
-	pull = earliest(pull, earliest(d.queueTimers.nextDeadline(), d.dueSamples.nextDeadline()))
+	pull = earliest(pull, earliest(d.suspectDrainTimers.nextDeadline(), d.ageSweeper.visitTimers.nextDeadline()))
+	pull = earliest(pull, earliest(d.queueTimers.nextDeadline(), d.dueSampler.nextDeadline()))
 	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
 		earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {

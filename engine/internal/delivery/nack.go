@@ -37,7 +37,8 @@ func deadLetterHeaders(m *batch.Message, text []byte, givenUp bool) batch.Header
 	if givenUp {
 		with = with.With(nil, protocol.GivenUpHeader, []byte(protocol.GivenUpByOperator))
 	}
-	// The tag counts twice, and a long key becomes a header; see batch.Message.Check.
+	// The size includes the longest possible tag because a tag is counted twice, and the key because a long key becomes
+	// a header; see batch.Message.Check.
 	if !with.WithinLimits() || len(m.Key)+len(m.Value)+len(with)+batch.MaxTagLen > protocol.MaxValueLen {
 		return own
 	}

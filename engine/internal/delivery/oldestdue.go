@@ -9,23 +9,23 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Cursors hold no timestamps, so each loop regularly reads the oldest due job of its work queues' partitions, and
-// statistics report that sample. Timestamps never decrease. A search therefore ends at the first job without a delay,
-// which is usually the first that it reads.
+// Statistics report the age of a work queue's oldest due job. Cursors hold no timestamps, so each loop regularly reads
+// that job's record in each of its partitions, and statistics use the latest sample. Timestamps never decrease within a
+// partition. A search can therefore end at the first job without a delay, which is usually the first job that it reads.
 
 const (
 	dueSampleInterval = 5 * time.Second
 	// One search makes at most maxDueSearchReads reads of dueSearchReadBytes each.
 	maxDueSearchReads  = 16
 	dueSearchReadBytes = 64 << 10
-	// maxOpenJobsSearched bounds the open jobs whose records one search examines.
+	// maxOpenJobsSearched is how many jobs in the cursor's window one search may read.
 	maxOpenJobsSearched = 64
 	// dueStepsPerTurn bounds the work of a turn. A step examines one record or openEntriesPerStep entries of a cursor.
 	dueStepsPerTurn    = 256
 	openEntriesPerStep = 64
 )
 
-// dueJob is a job with the time at which it became due, or will. The zero value is no job.
+// dueJob is a job's sequence and its due time, which may be in the future. The zero value means that there is no job.
 type dueJob struct {
 	seq   ledger.Sequence
 	dueMs uint64
@@ -41,44 +41,46 @@ func earlierJob(a, b dueJob) dueJob {
 // dueSearch finds the job with the earliest due time among jobs that it sees in sequence order.
 type dueSearch struct {
 	first, next ledger.Sequence
-	earliest    dueJob
+	earliestJob dueJob
 	// complete is set once no later job can be due earlier.
 	complete bool
 }
 
 // dueSample is what the dueSampler has found for one reader.
 type dueSample struct {
-	job       dueJob
+	oldestJob dueJob
 	takenAtMs uint64
-	// open covers the jobs in the cursor's window, and fresh those that it has not reached. The latter continues from
-	// sample to sample, because a queue without workers can have any number of delayed jobs.
-	open, fresh dueSearch
+	// openSearch covers the jobs in the cursor's window, and freshSearch the jobs that the cursor has not reached.
+	// freshSearch continues where the previous sample stopped, because a queue without workers can have any number of
+	// delayed jobs.
+	openSearch, freshSearch dueSearch
 }
 
-// dueSampler samples the readers of one loop, one at a time.
+// dueSampler finds the oldest due job for each work-queue reader of one loop. It samples one reader at a time.
 type dueSampler struct {
-	loop   *Loop
-	visits timerHeap[*groupReader] // by real time
+	loop         *Loop
+	sampleTimers timerHeap[*groupReader] // when to sample each reader next, in monotonic time
 
-	// reader is the one that is being sampled, or nil.
+	// reader is the reader that is being sampled, or nil.
 	reader                  *groupReader
 	openJobsLeft, readsLeft int
-	it                      logread.Iterator
-	readsParcels            bool // it has Options.OnlyDelayed
+	iterator                logread.Iterator
+	readsParcels            bool // iterator was opened with Options.OnlyDelayed
 	hit                     logread.Hit
 }
 
-// watch schedules the next sample of a work queue's reader. All are due together, so that they share a turn.
-func (x *dueSampler) watch(rd *groupReader) {
-	x.visits.add(x.loop.monotonicNow.Truncate(dueSampleInterval)+dueSampleInterval, rd)
+// scheduleSample schedules the next sample of a work queue's reader. All readers get the same time, so that they share
+// a turn of the loop.
+func (x *dueSampler) scheduleSample(rd *groupReader) {
+	x.sampleTimers.add(x.loop.monotonicNow.Truncate(dueSampleInterval)+dueSampleInterval, rd)
 }
 
-// nextDeadline returns when tick has something to do, in real time, or 0.
+// nextDeadline returns the monotonic time at which tick next has work, or 0 if it needs no timer.
 func (x *dueSampler) nextDeadline() time.Duration {
 	switch {
 	case x.reader == nil:
-		return x.visits.nextDeadline()
-	case x.it.Loading():
+		return x.sampleTimers.nextDeadline()
+	case x.iterator.Loading():
 		return 0
 	default:
 		return x.loop.monotonicNow
@@ -89,15 +91,15 @@ func (x *dueSampler) tick() {
 	for range dueStepsPerTurn {
 		switch rd := x.reader; {
 		case rd == nil:
-			next, ok := x.visits.popDue(x.loop.monotonicNow)
+			next, ok := x.sampleTimers.popDue(x.loop.monotonicNow)
 			if !ok {
 				return
 			}
-			x.begin(next)
-		case x.loop.s.groups.readerOf(rd.cur.Key()) != rd: // its group was deleted
-			x.it.Close()
+			x.beginSample(next)
+		case x.loop.s.groups.readerOf(rd.cur.Key()) != rd: // the reader's group was deleted
+			x.iterator.Close()
 			x.reader = nil
-		case x.it.Loading():
+		case x.iterator.Loading():
 			return
 		case x.openJobsLeft > 0:
 			x.searchOpenJobs()
@@ -107,29 +109,30 @@ func (x *dueSampler) tick() {
 	}
 }
 
-func (x *dueSampler) begin(rd *groupReader) {
+func (x *dueSampler) beginSample(rd *groupReader) {
 	x.reader, x.openJobsLeft, x.readsLeft = rd, maxOpenJobsSearched, maxDueSearchReads
-	x.it, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition, logread.Options{}), false
+	x.iterator, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition, logread.Options{}), false
 	s, next := rd.dueSample, rd.cur.Next()
-	s.open = dueSearch{}
-	if found := s.fresh.earliest.seq; next < s.fresh.first || (found != 0 && (found < next || !rd.holdsJob(found))) {
-		s.fresh = dueSearch{}
+	s.openSearch = dueSearch{}
+	if found := s.freshSearch.earliestJob.seq; next < s.freshSearch.first ||
+		(found != 0 && (found < next || !rd.hasDeliverableJob(found))) {
+		s.freshSearch = dueSearch{}
 	}
-	s.fresh.first, s.fresh.next = next, max(s.fresh.next, next)
+	s.freshSearch.first, s.freshSearch.next = next, max(s.freshSearch.next, next)
 }
 
 func (x *dueSampler) searchOpenJobs() {
 	rd := x.reader
-	search := &rd.dueSample.open
+	search := &rd.dueSample.openSearch
 	seq, isDue := ledger.Inspect(rd.cur).NextDue(search.next, x.loop.leaseNow, openEntriesPerStep)
 	search.next = seq
 	if isDue {
 		x.openJobsLeft--
-		if !x.examine(search) {
+		if !x.examineNextRecord(search) {
 			x.openJobsLeft = 0
 		}
 	}
-	if search.complete || seq >= rd.dueSample.fresh.first {
+	if search.complete || seq >= rd.dueSample.freshSearch.first {
 		x.openJobsLeft = 0
 	}
 }
@@ -137,47 +140,52 @@ func (x *dueSampler) searchOpenJobs() {
 func (x *dueSampler) searchFreshJobs() {
 	rd := x.reader
 	s := rd.dueSample
-	if !s.open.complete && !s.fresh.complete && s.fresh.next <= rd.cur.Last() && x.examine(&s.fresh) {
+	if !s.openSearch.complete && !s.freshSearch.complete && s.freshSearch.next <= rd.cur.Last() &&
+		x.examineNextRecord(&s.freshSearch) {
 		return
 	}
-	s.job, s.takenAtMs = earlierJob(earlierJob(s.open.earliest, s.fresh.earliest), rd.earliestDelayedJob()), x.loop.wallMs
-	x.it.Close()
+	s.oldestJob, s.takenAtMs = earlierJob(earlierJob(s.openSearch.earliestJob, s.freshSearch.earliestJob),
+		rd.earliestDelayedJob()), x.loop.wallMs
+	x.iterator.Close()
 	x.reader, x.hit = nil, logread.Hit{}
-	x.watch(rd)
+	x.scheduleSample(rd)
 }
 
-// examine adds the record at search.next to the search, or starts to read it. It returns false if it may not read.
-func (x *dueSampler) examine(search *dueSearch) bool {
+// examineNextRecord adds the record at search.next to the search, or starts to read that record from disk. It returns
+// false if a read is needed but the sample has used up its reads or the partition is damaged.
+func (x *dueSampler) examineNextRecord(search *dueSearch) bool {
 	rd, seq := x.reader, search.next
 	if inParcel := wal.Sequence(seq) < rd.part.First && rd.part.Survivors == nil; inParcel != x.readsParcels {
-		x.it.Close()
-		x.it, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition, logread.Options{OnlyDelayed: inParcel}), inParcel
+		x.iterator.Close()
+		x.iterator, x.readsParcels = x.loop.reads.Iterator(&rd.part.Partition,
+			logread.Options{OnlyDelayed: inParcel}), inParcel
 	}
-	kind, next := x.it.Seek(wal.Sequence(seq), &x.hit)
+	kind, next := x.iterator.Seek(wal.Sequence(seq), &x.hit)
 	switch rec := &x.hit.Record; {
 	case kind == logread.Pending:
-		return x.read(search)
+		return x.startDiskRead(search)
 	case kind != logread.Record, rd.group.redrivenForOther(logread.OnlyGroup(rec)):
-	case !rd.holdsJob(seq):
+	case !rd.hasDeliverableJob(seq):
 		next = wal.Sequence(seq + 1)
 	default:
-		search.earliest = earlierJob(search.earliest, dueJob{seq, dueMs(rec)})
-		search.complete = rec.DelayMs == 0 || rec.TimestampMs >= search.earliest.dueMs
+		search.earliestJob = earlierJob(search.earliestJob, dueJob{seq, dueMs(rec)})
+		search.complete = rec.DelayMs == 0 || rec.TimestampMs >= search.earliestJob.dueMs
 	}
 	search.next = max(ledgerSeq(next), seq+1)
 	return true
 }
 
-func (x *dueSampler) read(search *dueSearch) bool {
+func (x *dueSampler) startDiskRead(search *dueSearch) bool {
 	if x.readsLeft == 0 || x.reader.part.damaged {
 		return false
 	}
 	x.readsLeft--
-	x.it.Load(wal.ReadRequest{From: wal.Sequence(search.next), MaxBytes: dueSearchReadBytes}, func(o logread.Outcome) {
+	x.iterator.Load(wal.ReadRequest{From: wal.Sequence(search.next),
+		MaxBytes: dueSearchReadBytes}, func(o logread.Outcome) {
 		switch {
-		case o.Overtaken: // the next step passes over what was removed
-			x.it.Close()
-		case o.Err != nil: // deliveries report it
+		case o.Overtaken: // a trim overtook the read; the next step skips the removed messages
+			x.iterator.Close()
+		case o.Err != nil: // give up; the reads for deliveries report such errors
 			x.readsLeft = 0
 		default:
 			search.next = max(search.next, ledgerSeq(o.Next))
@@ -186,39 +194,41 @@ func (x *dueSampler) read(search *dueSearch) bool {
 	return true
 }
 
-// holdsJob reports whether the partition still has seq for its groups.
-func (rd *groupReader) holdsJob(seq ledger.Sequence) bool {
+// hasDeliverableJob reports whether message seq is neither cancelled nor known to be removed or compacted.
+func (rd *groupReader) hasDeliverableJob(seq ledger.Sequence) bool {
 	kind, _ := rd.part.Gap(wal.Sequence(seq))
-	return kind == logread.Record && rd.markOf(seq) != marked
+	return kind == logread.Record && rd.cancelMarkOf(seq) != marked
 }
 
-// earliestDelayedJob returns the first of the delayed jobs whose due times the cursor knows.
+// earliestDelayedJob returns the delayed job that is due first among those whose due times the cursor knows.
 func (rd *groupReader) earliestDelayedJob() (job dueJob) {
 	d := rd.loop
-	if seq, ok := ledger.WaitlistOf(rd.cur).NextDeferred(d.leaseNow); ok && rd.holdsJob(seq) {
+	if seq, ok := ledger.WaitlistOf(rd.cur).NextDeferred(d.leaseNow); ok && rd.hasDeliverableJob(seq) {
 		job = dueJob{seq, d.wallMs - uint64((d.leaseNow - rd.cur.Progress(seq).At).Milliseconds())}
 	}
-	if span, ok := rd.cur.DueSpan(0); ok && !span.Adopted && rd.holdsJob(span.Sequence(span.Next)) {
+	if span, ok := rd.cur.DueSpan(0); ok && !span.Adopted && rd.hasDeliverableJob(span.Sequence(span.Next)) {
 		job = earlierJob(job, dueJob{span.Sequence(span.Next), span.Next.DueMs()})
 	}
 	return job
 }
 
-// oldestDue reports the reader's sample, or nil if that job is not due. It needs a pause.
+// oldestDue returns the statistics of the reader's oldest due job from the latest sample, or nil if the sample has no
+// job that is due. The loops must be paused.
 func (rd *groupReader) oldestDue() *stat.OldestDue {
 	s := rd.dueSample
-	if s.job.seq == 0 {
+	if s.oldestJob.seq == 0 {
 		return nil
 	}
-	stage, untilMs := rd.cur.Progress(s.job.seq).Stage, rd.loop.wallMs
+	stage, untilMs := rd.cur.Progress(s.oldestJob.seq).Stage, rd.loop.wallMs
 	if stage != ledger.StagePending && stage != ledger.StageLeased {
-		untilMs = s.takenAtMs // the queue has moved on, and the next job's age is not known yet
+		// The sampled job no longer waits or runs, and its successor is not known yet. Report the age as of the sample.
+		untilMs = s.takenAtMs
 	}
-	if untilMs < s.job.dueMs {
+	if untilMs < s.oldestJob.dueMs {
 		return nil
 	}
 	return &stat.OldestDue{
-		AgeMs: int64(untilMs - s.job.dueMs), Partition: int(rd.part.id), Sequence: uint64(s.job.seq),
+		AgeMs: int64(untilMs - s.oldestJob.dueMs), Partition: int(rd.part.id), Sequence: uint64(s.oldestJob.seq),
 		Running: stage == ledger.StageLeased,
 	}
 }

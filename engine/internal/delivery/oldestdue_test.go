@@ -60,11 +60,11 @@ func TestOldestDue_FindsAHungJobAmongOthersAndLeavesOutDelaysAndBackoffs(t *test
 func TestStall_AStuckKeyIsReportedWhileOtherKeysMove(t *testing.T) {
 	r := newOperatorRig(t)
 	r.wantStall("", 0)
-	for waited := time.Second; waited < 2*stuckKeyAfter; waited += time.Second {
+	for waited := time.Second; waited < 2*stuckKeyThreshold; waited += time.Second {
 		r.advanceTime(time.Second)
 		r.publishKey("c")
 		r.w.finish(r.w.want(1)...)
-		if waited < stuckKeyAfter {
+		if waited < stuckKeyThreshold {
 			r.wantStall("", 0)
 		} else if s := r.wantStall(stat.StallStuckKey, 3); s.Sequence != 1 || s.Failures != 1 {
 			t.Errorf("got %+v", s)

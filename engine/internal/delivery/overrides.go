@@ -12,18 +12,21 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxAwaitedDeadLetters is for how many stored dead letters the response to one RETRIES waits. For the other messages
-// it waits only until the ledger has the decision, so that a large request does not outlast its client's timeout.
+// maxAwaitedDeadLetters is the most dead letters that must be stored before a RETRIES request gets its response. For
+// further messages the response waits only until the ledger has committed the rejection, so that a large request does
+// not outlast its client's timeout.
 const maxAwaitedDeadLetters = 1000
 
-// retriesRequest is a RETRIES request in progress. It reads and overrides all its cursors in one pause; see
-// ledger.Overrides.
+// retriesRequest is a RETRIES request in progress. Such a request lists the messages that wait for a retry, or
+// overrides their wait by retrying or dead-lettering them at once. It reads and changes all its cursors in one pause;
+// see ledger.Overrides.
 type retriesRequest struct {
 	protocol.Retries
 	s       *Service
 	request Request
 	result  protocol.RetriesResult
-	// changedLoops have overrides to commit, and awaitedLetters are the messages whose dead letters are awaited.
+	// changedLoops are the loops that have overrides to commit. awaitedLetters are the messages whose dead letters must
+	// be stored before the response is sent.
 	changedLoops   map[*Loop]bool
 	awaitedLetters []pendingResponse
 }
@@ -43,7 +46,7 @@ func (s *Service) Retries(r *Request, payload []byte) {
 		s.loops[0].Reply(r.Client, r.Req, running.AppendOK(nil))
 		return
 	case q.Action == protocol.RetriesList:
-		q.list(readers)
+		q.listRetries(readers)
 	case q.Has(protocol.RetriesAllMessages):
 		q.overrideAll(readers)
 	default:
@@ -59,7 +62,8 @@ func (s *Service) Retries(r *Request, payload []byte) {
 // selectReaders returns the readers of the partitions that the request selects, or why it cannot be served.
 func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 	s, partition := q.s, q.Partition
-	if s.state.Frozen != "" { // another leader may have moved on
+	// Without a quorum, a newer leader may have changed the cursors.
+	if s.state.Frozen != "" {
 		return nil, port.Refused(protocol.CodeReadOnlyDegraded, s.state.Frozen)
 	}
 	if q.Has(protocol.RetriesAllPartitions) {
@@ -87,11 +91,11 @@ func (q *retriesRequest) selectReaders() ([]*groupReader, *port.Refusal) {
 	if q.Lists() {
 		return readers, nil
 	}
-	return readers, q.checkChange(readers)
+	return readers, q.checkOverridable(readers)
 }
 
-// checkChange returns why the readers' retries cannot be overridden now, or nil.
-func (q *retriesRequest) checkChange(readers []*groupReader) *port.Refusal {
+// checkOverridable returns why the readers' retries cannot be overridden now, or nil.
+func (q *retriesRequest) checkOverridable(readers []*groupReader) *port.Refusal {
 	if err := q.s.cfg.Topics.FeatureLevel().Require(feature.RetryNow); err != nil {
 		return port.Refused(protocol.CodeFeatureNotEnabled, port.ErrorText(err, protocol.CodeFeatureNotEnabled))
 	}
@@ -105,33 +109,34 @@ func (q *retriesRequest) checkChange(readers []*groupReader) *port.Refusal {
 		return port.Refused(protocol.CodeDLQPathOverflow, "the group reads a dead-letter topic, "+
 			"whose messages cannot be dead-lettered again: reset the group to skip them")
 	case rd.group.disconnected.mayResume(rd.loop.monotonicNow):
-		// Until then, a message that a worker is running looks like one that waits.
+		// Until the members have resumed their leases, a message that a worker is running looks like one that waits.
 		return port.Refused(protocol.CodeBackpressure,
 			"the leader has changed, and the group's members are still reporting their jobs: retry in a few seconds")
 	}
 	return nil
 }
 
-func (q *retriesRequest) list(readers []*groupReader) {
+func (q *retriesRequest) listRetries(readers []*groupReader) {
 	for _, rd := range readers {
-		for seq := range q.waiting(rd) {
+		for seq := range q.waitingRetries(rd) {
 			q.result.Messages++
 			switch id := rd.part.id; {
 			case id < q.Partition, id == q.Partition && uint64(seq) < q.Sequence:
 			case len(q.result.List) == int(q.Limit):
 				q.result.More = true
 			default:
-				q.result.List = append(q.result.List, q.describe(rd, seq))
+				q.result.List = append(q.result.List, q.describeRetry(rd, seq))
 			}
 		}
 	}
 }
 
-// waiting yields the messages of a reader that wait for a retry, and counts the other failed ones that are in flight.
-func (q *retriesRequest) waiting(rd *groupReader) iter.Seq[ledger.Sequence] {
+// waitingRetries yields the reader's messages that wait for a retry. As a side effect, it adds to q.result.InFlight the
+// messages that have failed before and are now in flight again.
+func (q *retriesRequest) waitingRetries(rd *groupReader) iter.Seq[ledger.Sequence] {
 	return func(yield func(ledger.Sequence) bool) {
 		for seq, standing := range ledger.OverridesOf(rd.cur).Failed() {
-			switch q.cautious(standing, rd, seq) {
+			switch q.effectiveStanding(standing, rd, seq) {
 			case ledger.AwaitsRetry:
 				if !yield(seq) {
 					return
@@ -144,15 +149,18 @@ func (q *retriesRequest) waiting(rd *groupReader) iter.Seq[ledger.Sequence] {
 	}
 }
 
-// cautious returns the standing that the request acts on. A dead letter must not free the key of a running job.
-func (q *retriesRequest) cautious(standing ledger.Standing, rd *groupReader, seq ledger.Sequence) ledger.Standing {
+// effectiveStanding returns the standing that the request acts on. When dead-lettering, it treats a waiting message as
+// held by a consumer if an attempt from before a restart or a change of leader may still be running. Dead-lettering
+// that message would let the next job of its key start too early.
+func (q *retriesRequest) effectiveStanding(standing ledger.Standing, rd *groupReader,
+	seq ledger.Sequence) ledger.Standing {
 	if standing == ledger.AwaitsRetry && q.Action == protocol.RetriesDeadLetter && rd.mayRunEarlierAttempt(seq) {
 		return ledger.WithConsumer
 	}
 	return standing
 }
 
-func (q *retriesRequest) describe(rd *groupReader, seq ledger.Sequence) protocol.WaitingRetry {
+func (q *retriesRequest) describeRetry(rd *groupReader, seq ledger.Sequence) protocol.WaitingRetry {
 	d, p := rd.loop, rd.cur.Progress(seq)
 	w := protocol.WaitingRetry{
 		Partition: rd.part.id, Sequence: uint64(seq),
@@ -172,7 +180,7 @@ func (q *retriesRequest) describe(rd *groupReader, seq ledger.Sequence) protocol
 
 func (q *retriesRequest) overrideAll(readers []*groupReader) {
 	for _, rd := range readers {
-		for seq := range q.waiting(rd) {
+		for seq := range q.waitingRetries(rd) {
 			q.override(rd, seq)
 		}
 	}
@@ -180,7 +188,7 @@ func (q *retriesRequest) overrideAll(readers []*groupReader) {
 
 func (q *retriesRequest) overrideOne(rd *groupReader) *port.Refusal {
 	seq := ledger.Sequence(q.Sequence)
-	switch q.cautious(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
+	switch q.effectiveStanding(ledger.OverridesOf(rd.cur).Standing(seq), rd, seq) {
 	case ledger.NotRetrying:
 		return port.Refused(protocol.CodeMessageNotRetrying, explainNotRetrying(rd, seq))
 	case ledger.OutcomePending:
@@ -242,8 +250,8 @@ func (q *retriesRequest) override(rd *groupReader, seq ledger.Sequence) {
 	}
 }
 
-// respondWhenDurable responds once the overrides are committed and the awaited dead letters are stored, or one of those
-// has failed. That may be on any loop.
+// respondWhenDurable responds once the overrides are committed and the awaited dead letters are stored. If any of these
+// writes fails, the response is the first error. Any loop may send the response.
 func (q *retriesRequest) respondWhenDurable() {
 	client, req, ok := q.request.Client, q.request.Req, q.result.AppendOK(nil)
 	if len(q.changedLoops) == 0 {
@@ -260,11 +268,12 @@ func (q *retriesRequest) respondWhenDurable() {
 	})
 	for _, d := range q.s.loops {
 		if q.changedLoops[d] {
-			d.ledger.respondAfterCommit(pendingResponse{instead: finish})
+			d.ledger.respondAfterCommit(pendingResponse{onOutcome: finish})
 		}
 	}
-	for _, a := range q.awaitedLetters { // each waits as the NACK that rejects a message does
-		a.instead = finish
+	// Each awaited dead letter is tracked like the response to a NACK that rejects its message.
+	for _, a := range q.awaitedLetters {
+		a.onOutcome = finish
 		a.nackedReader.loop.ledger.respondAfterCommit(a)
 	}
 }

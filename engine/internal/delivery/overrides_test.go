@@ -202,7 +202,7 @@ func TestRetries_OnlyForceTakesAJobThatAnEarlierLeaderMayHaveDelivered(t *testin
 		if got := r.do(protocol.RetriesDeadLetter, 1, protocol.RetriesForce); !got.Taken {
 			t.Errorf("by force: %+v", got)
 		}
-		r.settle(rejoinWait)
+		r.settle(rejoinTimeout)
 		if got := r.do(protocol.RetriesDeadLetter, 2, 0); got.Messages != 1 || got.Taken {
 			t.Errorf("after the members' time to rejoin: %+v", got)
 		}
@@ -227,7 +227,7 @@ func TestRetries_RefusesWhatItCannotDoSafely(t *testing.T) {
 
 	absent := &r.s.groups[jobsGroup].disconnected // as on a new leader
 	absent.resumeDeadline = r.now + time.Second
-	absent.count.Add(1)
+	absent.memberCount.Add(1)
 	r.operator.wantResponse(r.ask(protocol.RetriesDeadLetter, 0, allWaiting), protocol.CodeBackpressure)
 	r.settle(time.Second)
 

@@ -15,10 +15,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Retention removes whole segments, but a delayed message has to outlive its neighbours. Before a trim, the leader
-// copies such records unchanged into parcels. A parcel is one record of TimerTopic, in the journal of its source, and
-// one row of parcelTable; both are committed together. Replication, recovery, catch-up and backup treat them like any
-// other record and row.
+// Retention removes whole segments, but a delayed message has to outlive the other messages of its segment. Before a
+// trim, the leader therefore copies delayed records unchanged into parcels. A parcel consists of one record of
+// TimerTopic and one row of parcelTable. Both are in the same journal as the source partition, and are committed
+// together. Replication, recovery, catch-up and backup treat them like any other record and row.
 
 // TimerTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
 const TimerTopic = port.TimerTopic
@@ -33,7 +33,7 @@ const (
 	parcelValueLen                = ledger.SpanBytes + 8 + 1 + 8
 )
 
-// maxAdoptedParcels is how many parcels a cursor adopts at once.
+// maxAdoptedParcels is how many parcels one call of adoptParcels turns into spans of a cursor.
 const maxAdoptedParcels = 4096
 
 // parcel describes the delayed records of a range of a partition that were copied to TimerTopic.
@@ -41,8 +41,8 @@ type parcel struct {
 	topic, partition uint16
 	incarnation      uint64
 	span             ledger.Span
-	// removedBySizeLimit says that the range was removed by the size limit, so that the messages are kept only until
-	// they are due.
+	// removedBySizeLimit is set if the topic's size limit removed the range. The messages then expire as soon as they
+	// are due, instead of after the topic's retention time.
 	removedBySizeLimit bool
 	recordSeq          wal.Sequence
 }
@@ -70,10 +70,10 @@ func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
 	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.recordSeq > 0
 }
 
-// load gives the partitions their parcels when the node begins to lead.
-func (ts *timerStore) load(meta *metadata.State) {
+// loadParcels reads parcelTable and attaches each parcel to its partition. It runs when the node becomes the leader.
+func (ts *timerStore) loadParcels(meta *metadata.State) {
 	if t := meta.TopicByName(TimerTopic); t != nil {
-		ts.useTopic(t.ID)
+		ts.useTimerTopic(t.ID)
 	}
 	var owners []*partition
 	for key, value := range ts.tables.Table(parcelTable).All() {
@@ -133,7 +133,7 @@ func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs u
 // parcels.
 func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
-		return p.NextStored(max(seq, p.pendingTrim))
+		return p.NextStored(max(seq, p.pendingTrimTarget))
 	}
 	if list := p.parcelsBetween(seq, p.effectiveFirst()); len(list) > 0 {
 		return max(seq, wal.Sequence(list[0].span.First))
@@ -141,8 +141,9 @@ func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.effectiveFirst())
 }
 
-// startForTime returns where a group starts that wants everything stored at or after a time. found is the first such
-// message in the segments. A parcel is taken whole if any of its messages qualifies.
+// startForTime returns the sequence at which a group must start to get every message stored at or after the time ms.
+// found is the first such message in the segments. If a parcel holds such a message, the group starts at the beginning
+// of that parcel.
 func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
 		return p.compacted.CorrectTimeLookup(ms, found)

@@ -17,8 +17,8 @@ import (
 const maxMovedParcels = 1024
 
 // ExpireParcels applies a topic's retention to its parcels. A parcel stays until all its messages have expired and
-// every group that is not temporary has finished them. Without e.KeepDelayed, all are dropped. For a compacted topic it
-// returns the starts that the caller has to commit.
+// every group that is not temporary has finished them. If e.KeepDelayed is false, all parcels are dropped. For a
+// compacted topic it returns the new start sequences of the partitions, which the caller has to commit.
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.Beginning) {
 	for i := range t.Partitions {
 		p := s.knownPartition(t.ID, i)
@@ -44,7 +44,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 	return starts
 }
 
-// parcelNeeded reports whether a group that retention waits for may still get a message of the parcel.
+// parcelNeeded reports whether some group that is not temporary may still have to receive a message of the parcel.
 func (p *partition) parcelNeeded(pc *parcel) bool {
 	return slices.ContainsFunc(p.readers, func(rd *groupReader) bool {
 		return !rd.group.temporary &&
@@ -63,8 +63,9 @@ func (s *Service) ReclaimParcels() (found []wal.Beginning) {
 	return found
 }
 
-// collectGarbage returns the oldest record of the timer store that a committed row refers to. Unless a task is running,
-// it also starts to delete unused rows and to move the parcels that keep old records from being trimmed.
+// collectGarbage returns the sequence of the oldest record in the timer store that a committed row refers to. The
+// records before it may be trimmed. Unless a task is running, collectGarbage also starts one that deletes unused rows
+// and moves the parcels that keep old records from being trimmed.
 func (ts *timerStore) collectGarbage() wal.Sequence {
 	first := ts.timerTopicPartition.Last + 1
 	var live []*parcel
@@ -76,13 +77,13 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 		if pc := ts.liveParcel(&row); pc != nil {
 			live = append(live, pc)
 		} else {
-			garbage = append(garbage, key) // also those of deleted topics
+			garbage = append(garbage, key) // this includes the rows of deleted topics
 		}
 	}
 	if ts.tasks.Len() == 0 {
 		ts.unusedRowKeys = garbage
 		ts.enqueueTask(func() {
-			ts.deleteGarbage(func(err error) {
+			ts.deleteUnusedRows(func(err error) {
 				if err != nil {
 					live = nil
 				}
@@ -105,8 +106,9 @@ func (ts *timerStore) liveParcel(row *parcel) *parcel {
 	return nil
 }
 
-// parcelsToMove returns the oldest live parcels that should be rewritten at the end of the timer store: those in
-// quarantined files, and those that are followed by more expired records than there are live parcels.
+// parcelsToMove returns the oldest live parcels that should be rewritten at the end of the timer store, so that its
+// beginning can be trimmed. A parcel is chosen if its record is before suspectBefore, and thus in a quarantined file.
+// It is also chosen if the unused records after it outnumber all live parcels.
 func parcelsToMove(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
 	slices.SortFunc(live, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
 	n := 0
@@ -120,7 +122,8 @@ func parcelsToMove(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
 // moveParcels rewrites parcels at the end of the timer store, and then ends the task. After a failure, the next
 // retention check tries again.
 func (ts *timerStore) moveParcels(list []*parcel) {
-	if len(list) == 0 || ts.tasks.Len() > 1 { // done, or a trim or purge is waiting
+	// Stop if nothing is left to move, or if another task, such as a trim or a purge, is waiting.
+	if len(list) == 0 || ts.tasks.Len() > 1 {
 		ts.endTask()
 		return
 	}

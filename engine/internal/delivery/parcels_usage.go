@@ -9,24 +9,25 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Delivery pauses while parcels are counted, so a count of more than maxUncachedUsageParcels parcels is reused for
-// parcelUsageCacheTTL.
+// Delivery is paused while parcels are counted. If there are more than maxUncachedUsageParcels of them, the result is
+// therefore cached for parcelUsageCacheTTL.
 const (
 	maxUncachedUsageParcels = 4096
 	parcelUsageCacheTTL     = 10 * time.Second
 )
 
-// ParcelShare is a topic's part of one journal's partition of a hidden topic.
+// ParcelShare says what fraction of a hidden topic's partition is used by the parcels of one ordinary topic. The hidden
+// topic has one partition in each journal.
 type ParcelShare struct {
 	// Topic is the id of the hidden topic.
 	Topic   uint16
 	Journal int
-	// Fraction is between 0 and 1. Space that the hidden topic has not reclaimed yet is divided in the same way.
+	// Fraction is between 0 and 1. The fractions also apply to the space that the hidden topic has not reclaimed yet.
 	Fraction float64
 }
 
-// parcelUsage divides the parcels of one hidden topic in one journal among the topics whose messages they hold. It is
-// computed from the ledger's rows, which followers have too.
+// parcelUsage records how much each topic uses of the parcels in one hidden topic and one journal. It is computed from
+// the ledger's rows, which followers have too.
 type parcelUsage struct {
 	hiddenTopic      uint16
 	byTopic          map[uint16]topicUsage
@@ -36,8 +37,8 @@ type parcelUsage struct {
 
 type topicUsage struct{ messages, parcelBytes uint64 }
 
-// CountParcels prepares TopicStats for counting the messages that compaction and the timer store keep. It requires a
-// pause.
+// CountParcels counts the messages and bytes that each topic has in parcels, for later calls of TopicStats. The loops
+// must be paused.
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
 		if t := meta.TopicByName(compact.Topic); t != nil {
@@ -81,7 +82,9 @@ func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Ro
 		}
 		h := c.byTopic[row.Topic]
 		h.parcelBytes += uint64(row.Bytes)
-		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First { // else the segments have them
+		// A parcel that is not wholly before p.First has messages that are still in the segments, and are counted
+		// there.
+		if p := d.parts.get(row.Topic, row.Partition); p != nil && row.Last < p.First {
 			h.messages += uint64(row.Messages)
 		}
 		c.byTopic[row.Topic] = h

@@ -20,7 +20,8 @@ const (
 	// maxParcels bounds the parcels of a journal. At the limit, segments with delayed messages are kept instead of
 	// copied.
 	maxParcels = 1 << 18
-	// maxParcelCopyTime bounds a copy. The trim then removes only what has been copied.
+	// maxParcelCopyTime is how long a parcelCopyJob may run. After that time the trim is shortened, so that it removes
+	// no delayed message that has not been copied.
 	maxParcelCopyTime = 20 * time.Second
 	// maxDeletesPerWrite is the most rows that one write deletes.
 	maxDeletesPerWrite = 4096
@@ -32,25 +33,27 @@ var (
 	errNoTimerTopic         = errors.New("topic " + TimerTopic + " does not exist yet")
 )
 
-// timerStore is a leader's state of one journal's parcels. Its tasks run in order, each with one write in flight.
+// timerStore manages the parcels of delayed messages in one journal, on the leader. It runs its tasks one at a time, in
+// order, and each task has at most one write in flight.
 type timerStore struct {
-	journal     int
-	parcelBytes int
-	log         *slog.Logger
-	clock       *turnTime
-	topics      topicSource
-	journalOf   func(topic, partition uint16) int
-	parts       *partitionTable
-	partition   func(topic, id uint16) *partition // adds it to parts on first use
-	tables      *tableWriter
-	reads       *logread.Store
-	scans       *scanner
+	journal        int
+	maxParcelBytes int
+	log            *slog.Logger
+	clock          *turnTime
+	topics         topicSource
+	journalOf      func(topic, partition uint16) int
+	parts          *partitionTable
+	// partition looks up a partition of this journal, and adds it to parts on first use.
+	partition func(topic, id uint16) *partition
+	tables    *tableWriter
+	reads     *logread.Store
+	scans     *scanner
 
-	timerTopicPartition *partition // of TimerTopic; nil until that exists
-	incarnation         uint64
+	timerTopicPartition   *partition // this journal's partition of TimerTopic; nil until that topic exists
+	timerTopicIncarnation uint64
 	// unusedRowKeys has the row keys of unused parcels. Those rows are deleted before anything else is written.
 	unusedRowKeys []string
-	tasks         container.Deque[func()] // the first one is running
+	tasks         container.Deque[func()] // the queued tasks, of which the first is running
 	warnedAt      time.Duration
 }
 
@@ -77,18 +80,18 @@ func (ts *timerStore) allowWarning() bool {
 	return true
 }
 
-func (ts *timerStore) useTopic(id uint16) {
+func (ts *timerStore) useTimerTopic(id uint16) {
 	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
 		if ts.journalOf(id, i) == ts.journal {
-			ts.timerTopicPartition, ts.incarnation = ts.partition(id, i), t.Incarnation
+			ts.timerTopicPartition, ts.timerTopicIncarnation = ts.partition(id, i), t.Incarnation
 			ts.reads.Timers, ts.timerTopicPartition.Nested = ts.timerTopicPartition.Stream, true
 			return
 		}
 	}
 }
 
-// dropParcels takes the matching parcels out of use, and reports whether there were any.
+// dropParcels removes the matching parcels from p and queues their rows for deletion. It reports whether any matched.
 func (ts *timerStore) dropParcels(p *partition, matches func(*parcel) bool) bool {
 	before := len(p.parcels)
 	p.parcels = slices.DeleteFunc(p.parcels, func(pc *parcel) bool {
@@ -101,8 +104,8 @@ func (ts *timerStore) dropParcels(p *partition, matches func(*parcel) bool) bool
 	return len(p.parcels) < before
 }
 
-// deleteGarbage deletes the rows of dropped parcels.
-func (ts *timerStore) deleteGarbage(then func(error)) {
+// deleteUnusedRows deletes the rows of dropped parcels.
+func (ts *timerStore) deleteUnusedRows(then func(error)) {
 	n := min(len(ts.unusedRowKeys), maxDeletesPerWrite)
 	if n == 0 {
 		ts.unusedRowKeys = nil
@@ -119,12 +122,12 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 			return
 		}
 		ts.unusedRowKeys = ts.unusedRowKeys[n:]
-		ts.deleteGarbage(then)
+		ts.deleteUnusedRows(then)
 	})
 }
 
-// writeParcel commits a parcel's records and its row, and then sets pc.recordSeq. reclaims says that the write will
-// free more space than it takes, which lets it use the reserve of a full disk.
+// writeParcel commits a parcel's records and its row, and then sets pc.recordSeq. reclaims says that the write is part
+// of a task that frees more space than it takes. Such a write may use the reserve of a full disk.
 func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, then func(error)) {
 	key := pc.key()
 	if ts.timerTopicPartition == nil {
@@ -134,8 +137,9 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 	w := &port.Write{Reclaims: reclaims && !port.DisksOf(ts.tables.proposer).Space(ts.journal).PeersFull}
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
-		Topic: ts.timerTopicPartition.topic, Partition: ts.timerTopicPartition.id, Incarnation: ts.incarnation,
-		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
+		Topic: ts.timerTopicPartition.topic, Partition: ts.timerTopicPartition.id,
+		Incarnation: ts.timerTopicIncarnation,
+		Record:      wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
 	}}
 	port.WriteThen(ts.tables.Propose, w, func(err error) {
 		if err == nil {
@@ -160,13 +164,13 @@ type parcelCopyJob struct {
 	// trimmedMessages counts the messages that the trim removes, and copiedMessages those in its parcels.
 	trimmedMessages, copiedMessages uint64
 
-	parcel  *parcel // being filled
+	parcel  *parcel // the parcel that is being filled, or nil
 	records []byte
 }
 
-// KeepDelayed prepares a trim that retention has found, by copying the delayed messages that must outlive it into
-// parcels. done gets the trims that are then safe, which may be fewer or shorter than e.Found. It is called during this
-// pause or later on a loop.
+// KeepDelayed prepares the trims that retention proposes in e.Found. It copies the delayed messages that must outlive
+// those trims into parcels. done receives the trims that are then safe, which may be fewer or shorter than the proposed
+// ones. done is called during this pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Topics.Topic(e.Topic)
 	if t.Settings.Compacted() {
@@ -176,7 +180,8 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	ts := &s.loopOf(e.Topic, e.Found[0].Partition).timerStore
 	job := &parcelCopyJob{store: ts, topic: t, trimTargets: e.Found, done: done}
 	for _, b := range e.Found {
-		// Parcels at or after the start are left from an abandoned trim.
+		// A parcel that begins at or after the partition's start is left over from an abandoned trim. Its messages are
+		// still in the segments, so the parcel is dropped.
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
 			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.effectiveFirst()) })
 			job.trimmedMessages += uint64(b.First - min(p.effectiveFirst(), b.First))
@@ -200,26 +205,26 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	default:
 		s.cfg.Host.EnsureTopic(TimerTopic, uint16(len(s.loops)), func(id uint16, err error) {
 			if err != nil {
-				job.giveUp(job.rangesToCopy[0].First, err)
+				job.stopAndShortenTrims(job.rangesToCopy[0].First, err)
 				done(job.trimTargets)
 				return
 			}
-			ts.useTopic(id)
+			ts.useTimerTopic(id)
 			ts.enqueueTask(job.start)
 		})
 	}
 }
 
-// mayHaveUnfinished reports whether a group that retention waits for may have passed, but not finished, a message in
-// the range.
+// mayHaveUnfinished reports whether some group that is not temporary may have reached a message in the range without
+// having finished it.
 func (p *partition) mayHaveUnfinished(first, last wal.Sequence) bool {
 	return slices.ContainsFunc(p.readers, func(rd *groupReader) bool {
 		return !rd.group.temporary && rd.cur.MayHold(ledgerSeq(first), ledgerSeq(last))
 	})
 }
 
-// hasUnfinished reports whether a group that retention waits for has passed a message of a delayed record and not
-// finished it.
+// hasUnfinished reports whether some group that is not temporary has reached a message of the delayed record rec
+// without having finished it.
 func (p *partition) hasUnfinished(rec *wal.Record) bool {
 	for _, rd := range p.readers {
 		for seq := rec.Sequence; seq <= rec.Last() && !rd.group.temporary; seq++ {
@@ -233,16 +238,17 @@ func (p *partition) hasUnfinished(rec *wal.Record) bool {
 
 func (j *parcelCopyJob) start() {
 	j.deadline = j.store.clock.monotonicNow + maxParcelCopyTime
-	j.store.deleteGarbage(func(err error) {
+	j.store.deleteUnusedRows(func(err error) {
 		if err != nil {
-			// Trim nothing. A trim could bring the undeleted rows of an abandoned trim into use after a restart.
+			// The rows of an abandoned trim could not be deleted, so nothing is trimmed. After a trim and a restart,
+			// those stale rows would be taken for valid parcels.
 			j.trimTargets, j.rangesToCopy = nil, nil
 		}
 		j.fillParcel()
 	})
 }
 
-// fillParcel collects the records of the next parcel.
+// fillParcel starts a scan that collects the records of the next parcel. If nothing is left to copy, it ends the job.
 func (j *parcelCopyJob) fillParcel() {
 	ts := j.store
 	var p *partition
@@ -254,7 +260,7 @@ func (j *parcelCopyJob) fillParcel() {
 		j.trimTargets, j.rangesToCopy = nil, nil
 	}
 	if len(j.rangesToCopy) > 0 && ts.clock.monotonicNow >= j.deadline {
-		j.giveUp(j.rangesToCopy[0].First, nil)
+		j.stopAndShortenTrims(j.rangesToCopy[0].First, nil)
 	}
 	if len(j.rangesToCopy) == 0 {
 		j.done(j.trimTargets)
@@ -283,7 +289,7 @@ func (j *parcelCopyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 			topic: j.topic.ID, partition: r.Partition, incarnation: j.topic.Incarnation, removedBySizeLimit: r.BySize,
 			span: ledger.NewSpan(first, last, rec.TimestampMs, dueMs(rec)),
 		}
-	case at+size > j.store.parcelBytes || last-j.parcel.span.First >= ledger.MaxSpanWidth:
+	case at+size > j.store.maxParcelBytes || last-j.parcel.span.First >= ledger.MaxSpanWidth:
 		return false
 	default:
 		j.parcel.span.Add(first, last, rec.TimestampMs, dueMs(rec))
@@ -293,8 +299,9 @@ func (j *parcelCopyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 	return true
 }
 
-// onParcelFilled writes the parcel, which holds the records to keep from the first range up to next, and continues the
-// job. If that fails, the trim stops before the parcel's first message.
+// onParcelFilled writes the parcel that a scan has filled, and then continues the job. The scan has covered
+// rangesToCopy[0] up to, but excluding, next. If the scan or the write fails, the trim is shortened to end before the
+// parcel's first message.
 func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
 	r, pc := &j.rangesToCopy[0], j.parcel
 	safe := next
@@ -304,7 +311,7 @@ func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err erro
 	written := func(err error) {
 		switch {
 		case err != nil:
-			j.giveUp(safe, err)
+			j.stopAndShortenTrims(safe, err)
 		case next < r.Next:
 			r.First = next
 		default:
@@ -332,9 +339,9 @@ func (j *parcelCopyJob) onParcelFilled(p *partition, next wal.Sequence, err erro
 	}
 }
 
-// giveUp stops copying, and shortens the trims so that they remove nothing that has yet to be copied. In the first
-// range, that begins at safe.
-func (j *parcelCopyJob) giveUp(safe wal.Sequence, err error) {
+// stopAndShortenTrims stops copying, and shortens the trims so that they remove no message that has yet to be copied.
+// safe is the first such message in rangesToCopy[0].
+func (j *parcelCopyJob) stopAndShortenTrims(safe wal.Sequence, err error) {
 	ts := j.store
 	j.rangesToCopy[0].First = safe
 	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.allowWarning() {

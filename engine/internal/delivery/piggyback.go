@@ -7,30 +7,34 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// In a fan-out each delivery costs two writes to a socket: the message, and the response to its ACK. While messages are
-// frequent, the responses to a consumer's ACK_RANGES and CREDIT therefore wait for its next message. Only the flush is
-// delayed, so any other output on the connection sends them too.
+// When many groups read one partition, each delivery costs two socket writes: one for the message, and one for the
+// response to its ACK. While messages are frequent, the responses to a consumer's ACK_RANGES and CREDIT therefore wait,
+// and are "piggybacked" on the write of its next message. Only the flush is delayed, so any other output on the
+// connection sends the responses too.
 
 const (
-	// minReadersForPiggyback is how many cursors a partition needs for its responses to wait.
+	// minReadersForPiggyback is how many readers a partition must have before responses to its consumers may wait.
 	minReadersForPiggyback = 8
-	// maxPiggybackDelay is how long after a consumer's last delivery a response waits at most.
+	// maxPiggybackDelay is the longest that a response waits, counted from the consumer's last delivery.
 	maxPiggybackDelay = 20 * time.Millisecond
-	// piggybackWarmup is how long deliveries must have been less than maxPiggybackDelay apart before responses wait. A
-	// wait that times out restarts this period, so an application that publishes only after a response loses at most a
-	// tenth of its time.
+	// piggybackWarmup is how long a consumer's deliveries must have been less than maxPiggybackDelay apart before its
+	// responses begin to wait. A wait that times out restarts the warm-up. An application that publishes its next
+	// message only after it gets the response therefore loses at most a tenth of its time.
 	piggybackWarmup = 10 * maxPiggybackDelay
-	// maxLeasesForPiggyback is the most leases of a consumer whose responses wait. One with more may be waiting for
-	// each response, and would never catch up.
+	// maxLeasesForPiggyback is the most leases that a consumer may hold for its responses to wait. A consumer with more
+	// leases has a backlog. If it blocks on each response, delaying the responses would keep it from catching up.
 	maxLeasesForPiggyback = 4
 )
 
 // deliveryCadence tracks whether a streaming consumer gets messages often enough for a response to wait and share a
 // socket write with the next one. Its times are monotonic.
 type deliveryCadence struct {
-	steadySince, lastDeliveryAt time.Duration // start and end of the current series of deliveries; guarded by consumer.mu
-	// nextDeliveryBy is how long responses may wait for the next delivery. Only a delivery changes it, and that flushes
-	// the connection, so responses that waited under an earlier value need no flush of their own.
+	// steadySince and lastDeliveryAt are the times of the first and the latest delivery in the current series of
+	// frequent deliveries. They are guarded by consumer.mu.
+	steadySince, lastDeliveryAt time.Duration
+	// nextDeliveryBy is the time until which responses may wait for the next delivery. Only a delivery changes it, and
+	// every delivery flushes the connection. If the value has changed, the responses that waited under the old value
+	// have therefore been sent.
 	nextDeliveryBy atomic.Int64
 }
 
@@ -44,10 +48,11 @@ func (c *deliveryCadence) noteDelivery(now time.Duration) {
 	}
 }
 
-// expectsDelivery reports whether the consumer keeps up with frequent messages, and by when the next one should come.
-// ended is how many of its leases have just ended. Any loop may call it.
+// expectsDelivery reports whether the consumer gets frequent messages and keeps up with them. It also returns the time
+// by which the next delivery is expected. ended is how many leases have just ended but are still counted in heldLeases.
+// Any loop may call it.
 func (con *consumer) expectsDelivery(ended int, now time.Duration) (until time.Duration, ok bool) {
-	until = time.Duration(con.cadence.nextDeliveryBy.Load())
+	until = time.Duration(con.deliveryCadence.nextDeliveryBy.Load())
 	return until, now < until && int(con.heldLeases.Load())-ended <= maxLeasesForPiggyback
 }
 
@@ -65,9 +70,11 @@ type heldResponse struct {
 
 // respond completes a request of con, and flushes the response in this turn unless it may wait.
 func (p *piggybackQueue) respond(con *consumer, client Client, req uint64, frame []byte, now time.Duration) {
-	client.Complete(req, frame) // before until is read, since another loop may be delivering
+	// The response is queued before the deadline is read. A concurrent delivery on another loop then either flushes the
+	// response, or has already set the new deadline.
+	client.Complete(req, frame)
 	if until, ok := con.expectsDelivery(0, now); ok {
-		p.waiting.Push(heldResponse{client, &con.cadence, until})
+		p.waiting.Push(heldResponse{client, &con.deliveryCadence, until})
 	} else {
 		p.replies.flushLater(client)
 	}

@@ -18,10 +18,11 @@ import (
 const (
 	// maxQueuedOnceBytes bounds the PUB_ONCE requests that wait for their write.
 	maxQueuedOnceBytes = 32 << 20
-	// No further write starts while maxWritingOnceBytes are uncommitted, which leaves space in the rounds for other
-	// publishes.
+	// maxWritingOnceBytes bounds the uncommitted bytes of PUB_ONCE writes. No further write starts at this limit, which
+	// leaves space in the rounds for ordinary publishes.
 	maxWritingOnceBytes = 512 << 10
-	// onceOverheadBytes is what a message counts against these limits for its row and its record's header.
+	// onceOverheadBytes is added to each message's size for the two limits above. It accounts for the message's table
+	// row and record header.
 	onceOverheadBytes = 128
 )
 
@@ -32,7 +33,8 @@ type oncePublisher struct {
 
 	queue                     []*onceRequest
 	queuedBytes, writingBytes int
-	// writingIDs and writingPerTopic count the rows that uncommitted writes add.
+	// writingIDs counts the rows that uncommitted writes add to the id table. writingPerTopic has the same count for
+	// each topic.
 	writingIDs      int
 	writingPerTopic map[uint16]int
 
@@ -44,22 +46,23 @@ type onceRequest struct {
 	protocol.PubOnce
 	request   Request
 	topic     *port.Topic
-	keys      []ledger.PackedKey // of Messages
+	keys      []ledger.PackedKey // the id table's key for each of Messages
 	sizeBytes int
-	// lastLocked is the index of the key that it last had to wait for.
-	lastLocked int
-	addedRows  int
-	result     protocol.PubOnceResult
+	// lastLockedKeyIndex is the index in keys of the locked row that the request last had to wait for. That row is
+	// checked first the next time.
+	lastLockedKeyIndex int
+	newRowCount        int
+	result             protocol.PubOnceResult
 }
 
-// handle queues or refuses a PUB_ONCE. payload is borrowed. An error means that it is malformed.
+// handle queues or refuses a PUB_ONCE. payload is borrowed. An error means that the request is malformed.
 func (x *oncePublisher) handle(r *Request, payload []byte) error {
 	q := &onceRequest{request: *r}
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
 	q.sizeBytes = len(payload) + len(q.Messages)*onceOverheadBytes
-	if refusal := x.admit(q); refusal != nil {
+	if refusal := x.validateRequest(q); refusal != nil {
 		x.replies.refuseRead(r, refusal)
 	} else if !x.topics.RefuseShare(q.topic, r.Client, r.Req, r.Op) {
 		x.queue = append(x.queue, q)
@@ -68,9 +71,9 @@ func (x *oncePublisher) handle(r *Request, payload []byte) error {
 	return nil
 }
 
-// admit checks a request, and sets its topic and keys.
-func (x *oncePublisher) admit(q *onceRequest) *port.Refusal {
-	_, topic, refusal := x.resolve(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
+// validateRequest returns why a request must be refused, or nil. It also sets q.topic and q.keys.
+func (x *oncePublisher) validateRequest(q *onceRequest) *port.Refusal {
+	_, topic, refusal := x.resolvePartition(&q.request, feature.PublishOnce, q.TopicID, q.Incarnation, q.Partition)
 	switch {
 	case refusal != nil:
 		return refusal
@@ -118,11 +121,12 @@ func soleMessageID(b []byte) ([]byte, error) {
 	return id, nil
 }
 
-// startQueued starts the queued requests in order, except those with an id that is being written. Such a request finds
-// a duplicate afterwards, or stores the message itself if that write was refused.
+// startQueued starts the queued requests in order, as far as maxWritingOnceBytes allows. A request stays queued while
+// another write has locked one of its ids. When it starts later, it reports a duplicate, or stores the message itself
+// if the other write was refused.
 func (x *oncePublisher) startQueued() {
 	x.queue = slices.DeleteFunc(x.queue, func(q *onceRequest) bool {
-		if x.writingBytes >= maxWritingOnceBytes || x.awaitsRow(q) {
+		if x.writingBytes >= maxWritingOnceBytes || x.needsLockedRow(q) {
 			return false
 		}
 		x.start(q)
@@ -130,15 +134,15 @@ func (x *oncePublisher) startQueued() {
 	})
 }
 
-func (x *oncePublisher) awaitsRow(q *onceRequest) bool {
+func (x *oncePublisher) needsLockedRow(q *onceRequest) bool {
 	if mutant.Is("uncommitted-id-ignored") {
 		return false
 	}
-	if x.ids.locked[q.keys[q.lastLocked]] {
+	if x.ids.lockedRows[q.keys[q.lastLockedKeyIndex]] {
 		return true
 	}
-	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.ids.locked[key] })
-	q.lastLocked = max(i, 0)
+	i := slices.IndexFunc(q.keys, func(key ledger.PackedKey) bool { return x.ids.lockedRows[key] })
+	q.lastLockedKeyIndex = max(i, 0)
 	return i >= 0
 }
 
@@ -150,7 +154,8 @@ func (x *oncePublisher) start(q *onceRequest) {
 		switch row, ok := x.ids.find(key); {
 		case ok && !row.cancelled:
 			q.result.Outcomes[i] = protocol.OnceOutcome{Sequence: row.sequence, Status: protocol.OnceDuplicate}
-		case x.ids.locked[key] && !mutant.Is("uncommitted-id-ignored"): // by an earlier message of this request
+		case x.ids.lockedRows[key] && !mutant.Is("uncommitted-id-ignored"):
+			// An earlier message of this same request has the id.
 			q.result.Outcomes[i].Status = protocol.OnceDuplicate
 		case x.reserveRow(q, key):
 			x.addMessage(w, q, i)
@@ -164,19 +169,20 @@ func (x *oncePublisher) start(q *onceRequest) {
 	w.propose(x.tables, func(refusal *port.Refusal) { x.finish(q, refusal) })
 }
 
-// reserveRow reports whether the table has space for an id, and reserves it until finish.
+// reserveRow reports whether the id table has space for key. If the key needs a new row, it reserves that row until
+// finish is called.
 func (x *oncePublisher) reserveRow(q *onceRequest, key ledger.PackedKey) bool {
 	if x.ids.Get(key) != nil {
 		return true
 	}
 	limit := maxDedupIDs
-	if x.ids.TopicLen(key)+x.writingPerTopic[q.topic.ID] < smallTopicIDs {
+	if x.ids.TopicLen(key)+x.writingPerTopic[q.topic.ID] < smallTopicIDLimit {
 		limit += reservedDedupIDs
 	}
 	if x.ids.Len()+x.writingIDs >= limit {
 		return false
 	}
-	q.addedRows++
+	q.newRowCount++
 	x.writingIDs++
 	x.writingPerTopic[q.topic.ID]++
 	return true
@@ -199,8 +205,8 @@ func (x *oncePublisher) addMessage(w *rowWrite, q *onceRequest, i int) {
 // finish responds to a request whose write has committed or was refused.
 func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 	x.writingBytes -= q.sizeBytes
-	x.writingIDs -= q.addedRows
-	x.writingPerTopic[q.topic.ID] -= q.addedRows
+	x.writingIDs -= q.newRowCount
+	x.writingPerTopic[q.topic.ID] -= q.newRowCount
 	if refusal != nil {
 		x.respond(&q.request, nil, refusal)
 		return
@@ -214,7 +220,7 @@ func (x *oncePublisher) finish(q *onceRequest, refusal *port.Refusal) {
 		if o.Status == protocol.OnceDuplicate {
 			x.duplicates++
 		}
-		if o.Sequence == 0 { // this write has stored it
+		if o.Sequence == 0 { // this request's own write stored the message, so its row has the sequence
 			o.Sequence = decodeIDRow(x.ids.Get(q.keys[i])).sequence
 		}
 	}

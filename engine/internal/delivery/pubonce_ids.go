@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// maxDedupIDs is how many ids a journal holds. Topics with fewer than smallTopicIDs may use reservedDedupIDs more,
-	// so that one busy topic does not stop the others.
-	maxDedupIDs      = 1 << 18
-	reservedDedupIDs = 1 << 16
-	smallTopicIDs    = 1 << 14
-	// minCancelledWindowMs is the least time for which a CANCEL by id can be repeated.
+	// maxDedupIDs is how many message ids the table of one journal holds. A topic with fewer than smallTopicIDLimit ids
+	// may fill the table by reservedDedupIDs more, so that one busy topic cannot block the others.
+	maxDedupIDs       = 1 << 18
+	reservedDedupIDs  = 1 << 16
+	smallTopicIDLimit = 1 << 14
+	// minCancelledWindowMs is the minimum time for which the row of a cancelled id is kept. During that time, a
+	// repeated CANCEL by id succeeds.
 	minCancelledWindowMs = 5 * 60 * 1000
 )
 
@@ -24,7 +25,8 @@ const (
 type idRow struct {
 	sequence, dueMs uint64
 	windowMs        uint32
-	// cancelled frees the id. The row stays so that a repeated CANCEL succeeds, and dueMs is the time of the first.
+	// cancelled means that the message was cancelled, so its id may be published again. The row stays so that a
+	// repeated CANCEL succeeds. dueMs is then the time of the cancellation.
 	cancelled bool
 }
 
@@ -45,19 +47,19 @@ func (r idRow) encode() (b [ledger.DedupValueBytes]byte) {
 	return b
 }
 
-// idKey returns the key of a message id, whose name is the first half of the id's SHA-256.
+// idKey returns the table key for a message id. The key contains the first 16 bytes of the id's SHA-256 hash.
 func idKey(t *port.Topic, partition uint16, id []byte) ledger.PackedKey {
 	sum := sha256.Sum256(id)
 	return ledger.NewPackedKey(t.ID, t.Incarnation, partition, [16]byte(sum[:]))
 }
 
-// dedupIDs are the message ids that the partitions of one journal hold.
+// dedupIDs is the table of message ids with which PUB_ONCE detects duplicates in the partitions of one journal.
 type dedupIDs struct {
 	lockedTable
-	clock *turnTime
-	aging *Clock
-	// lost has the rows whose messages recovery did not find. They count as expired.
-	lost map[ledger.PackedKey]idRow
+	clock      *turnTime
+	agingClock *Clock
+	// lostRows are the rows whose messages recovery did not find. They count as expired.
+	lostRows map[ledger.PackedKey]idRow
 }
 
 // find returns the row of an id, unless there is none or it has expired.
@@ -71,32 +73,33 @@ func (x *dedupIDs) find(key ledger.PackedKey) (idRow, bool) {
 
 func (x *dedupIDs) rowExpired(key *ledger.PackedKey, value []byte) bool {
 	row := decodeIDRow(value)
-	if lost, ok := x.lost[*key]; ok && lost == row {
+	if lost, ok := x.lostRows[*key]; ok && lost == row {
 		return true
 	}
 	end := row.dueMs + uint64(row.windowMs)
 	// Comparing with wallMs first avoids the call of AgingMs for most rows.
-	return end < x.clock.wallMs && end < x.aging.AgingMs(x.clock.wallMs, uint64(row.windowMs))
+	return end < x.clock.wallMs && end < x.agingClock.AgingMs(x.clock.wallMs, uint64(row.windowMs))
 }
 
-// free adds to w the change that frees an id, if it is held for the given message.
-func (x *dedupIDs) free(w *rowWrite, key ledger.PackedKey, sequence uint64) {
+// freeID adds a change to w that marks an id as cancelled, so that it can be published again. It does nothing unless
+// the id currently belongs to the message with the given sequence.
+func (x *dedupIDs) freeID(w *rowWrite, key ledger.PackedKey, sequence uint64) {
 	if row, ok := x.find(key); ok && row.sequence == sequence {
 		value := idRow{sequence, x.clock.wallMs, max(row.windowMs, minCancelledWindowMs), true}.encode()
 		w.set(&x.lockedTable, key, value[:])
 	}
 }
 
-// expireLost frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone broker.
-// Those messages were lost with their files, so publishing them again must store them.
-func (x *dedupIDs) expireLost(parts *partitionTable) {
-	x.lost = make(map[ledger.PackedKey]idRow)
+// expireLostIDs frees the ids of messages beyond the ends of their partitions, after the recovery of a standalone
+// broker. Those messages were lost with their files, so publishing them again must store them.
+func (x *dedupIDs) expireLostIDs(parts *partitionTable) {
+	x.lostRows = make(map[ledger.PackedKey]idRow)
 	for i := range x.Len() {
 		key, value := x.At(i)
 		topic, _ := key.Topic()
 		row, p := decodeIDRow(value), parts.get(topic, key.Partition())
 		if p == nil || (!p.damaged && row.sequence > uint64(p.Last)) {
-			x.lost[*key] = row
+			x.lostRows[*key] = row
 		}
 	}
 }

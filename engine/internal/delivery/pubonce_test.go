@@ -84,7 +84,7 @@ func TestPubOnce_ASweepSparesARenewedID(t *testing.T) {
 		r.publishOnce("a", 0, storedAs(1))
 		r.now, r.wallMs = r.now+2*rigWindow, r.wallMs+uint64(2*rigWindow.Milliseconds())
 		r.step()
-		if len(r.d.jobs.sweepers[0].candidates) != 1 {
+		if len(r.d.jobs.sweepers[0].deletionCandidates) != 1 {
 			t.Fatal("the sweep's first step has not found the id")
 		}
 		req := r.app.send(protocol.OpPubOnce, onceRequestOf(0, "a").AppendFrame(nil))
@@ -101,7 +101,7 @@ func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 	const otherTopic = rigTopic + 1
 	for name, others := range map[string][2]int{
 		"a large topic":            {maxDedupIDs - 2, 0},
-		"a topic that grows large": {smallTopicIDs - 2, maxDedupIDs},
+		"a topic that grows large": {smallTopicIDLimit - 2, maxDedupIDs},
 		"the reserve":              {1, maxDedupIDs + reservedDedupIDs - 3},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -128,7 +128,7 @@ func TestPubOnce_AFullTableRefusesOnlyNewIDs(t *testing.T) {
 func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		r := newOnceRig(t, plainQueue)
-		r.holdIDs(rigTopic, smallTopicIDs)
+		r.holdIDs(rigTopic, smallTopicIDLimit)
 		r.publishOnce("a", 0, storedAs(1))
 		r.d.checkpoint(r.d.ledger)
 		if len(r.store.snapshots) > 0 {
@@ -144,7 +144,7 @@ func TestPubOnce_ALargeTableIsCheckpointedOffTheLoop(t *testing.T) {
 		}
 		r.restart()
 		r.publishOnce("a", 0, duplicateOf(1))
-		if n := r.s.JobStats().IDs; n != smallTopicIDs+1 {
+		if n := r.s.JobStats().IDs; n != smallTopicIDLimit+1 {
 			t.Errorf("%d ids are held after the restart", n)
 		}
 	}
@@ -204,6 +204,6 @@ func TestPubOnce_ALeaderWithoutItsLeaseReportsNoDuplicate(t *testing.T) {
 	r.publishOnce("a", 0, storedAs(1))
 	node, holdsLease := new(Replica), func() bool { return false }
 	node.HoldsLease.Store(&holdsLease)
-	r.d.jobs.publisher.node = node
+	r.d.jobs.publisher.replica = node
 	r.app.wantResponse(r.ask(onceRequestOf(0, "a")), protocol.CodeReadOnlyDegraded)
 }

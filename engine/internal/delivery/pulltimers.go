@@ -13,7 +13,7 @@ type pullTimers struct {
 	heap container.Heap[*pull]
 }
 
-// add starts p's timer. The caller holds the lock of p's consumer, which stopTimer requires too.
+// add starts the timer of p. The caller must hold the lock of p's consumer, as must a caller of stopTimer.
 func (t *pullTimers) add(p *pull) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

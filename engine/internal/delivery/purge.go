@@ -26,7 +26,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 			return nil, 0, fmt.Errorf("partition %d is quarantined, so its end is unknown; "+
 				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
 		}
-		b.Before = min(b.Before, uint64(p.purgeEnd()))
+		b.Before = min(b.Before, uint64(p.firstUnpurgeableSeq()))
 		before := wal.Sequence(b.Before)
 		if p.compacted != nil {
 			if err := s.checkCompactedBound(p, before); err != nil {
@@ -58,7 +58,8 @@ func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 	return nil
 }
 
-// Retained returns the first sequence that retention and purges have left, apart from delayed messages.
+// Retained returns the first sequence of a partition that retention and purges have not removed. It ignores older
+// delayed messages that survive in parcels.
 func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
 	switch p := s.knownPartition(t.ID, partition); {
 	case p == nil:
@@ -70,12 +71,13 @@ func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
 	}
 }
 
-// purgeEnd returns the first sequence that no purge may remove. Open transactions keep their messages.
-func (p *partition) purgeEnd() wal.Sequence { return p.Stable() + 1 }
+// firstUnpurgeableSeq returns the first sequence that no purge may remove. A purge stops at the stable end, so that it
+// never removes messages of an open Kafka transaction.
+func (p *partition) firstUnpurgeableSeq() wal.Sequence { return p.Stable() + 1 }
 
-// DropParcels begins the purge that PlanPurge has just planned. It deletes the parcels that are wholly below the
-// bounds, and those that an abandoned trim has left, which the purge would bring into use. done is called once, during
-// this pause or later on a loop, when that is committed or has failed.
+// DropParcels is the first step of a purge that PlanPurge has just planned. It deletes the parcels that lie wholly
+// below the bounds. It also deletes parcels left over from an abandoned trim, which would look valid after the purge.
+// done is called once, during this pause or later on a loop, when the deletions are committed or have failed.
 func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
 	done = s.Compaction().purge(t, bounds, done)
 	for _, b := range bounds {
@@ -96,12 +98,13 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	finish := doneAfterNCalls(len(s.loops), done)
 	for _, d := range s.loops {
 		ts := &d.timerStore
-		if len(ts.unusedRowKeys) == 0 { // garbage also holds the rows that an earlier attempt failed to delete
+		// unusedRowKeys also has the rows that an earlier attempt failed to delete, so every loop is checked.
+		if len(ts.unusedRowKeys) == 0 {
 			finish(nil)
 			continue
 		}
 		ts.enqueueTask(func() {
-			ts.deleteGarbage(func(err error) {
+			ts.deleteUnusedRows(func(err error) {
 				finish(err)
 				ts.endTask()
 			})
@@ -109,8 +112,9 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	}
 }
 
-// dropRemovedMessage drops a message that the cursor offers although it is no longer stored, such as one that a
-// consumer held during the trim. It reports whether the cursor may have another message right away.
+// dropRemovedMessage drops a message that the cursor offers although it is no longer stored. That happens, for example,
+// if a consumer held the message during a trim. It reports whether the cursor may be able to offer another message at
+// once.
 func (d *Loop) dropRemovedMessage(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
 	if seq < rd.cur.Next() {
 		return rd.cur.Discard(seq)

@@ -10,11 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// AlignBounds prepares the bounds of a purge, in place, for PlanPurge. done is called once, during this pause or later
-// on a loop. Its error wraps a code.
+// AlignBounds checks the bounds of a purge and adjusts them in place, before PlanPurge. done is called once, during
+// this pause or later on a loop. An error passed to done wraps a protocol.ErrorCode.
 //
-// A bound inside a delayed batch moves back to the batch's first message. Retention copies such a batch into a parcel
-// whole, and no parcel may reach below the start of its partition.
+// A bound inside a delayed batch moves back to the batch's first message. Retention may later copy that whole batch
+// into a parcel, and the parcel must not contain messages from before the partition's start.
 func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done func(error)) {
 	finish := doneAfterNCalls(len(bounds), done)
 	for i := range bounds {
@@ -69,8 +69,8 @@ func errBeyondEnd(p *partition, before uint64) error {
 		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
 }
 
-// errEndUnconfirmed replaces errBeyondEnd at feature level 1, which has no tables for the barrier. The bound may be
-// valid there, if the leader's own disk lags behind its followers.
+// errEndUnconfirmed replaces errBeyondEnd at feature level 1, where commitBarrier is not available to confirm the end
+// of the partition. The bound may in fact be valid, if the leader's own disk lags behind its followers.
 func errEndUnconfirmed(p *partition, before uint64) error {
 	return fmt.Errorf("this node has partition %d only up to sequence %d, so nothing before %d was removed. "+
 		"Check the bound and try again. Only a finalized cluster can confirm where a partition ends: %w",

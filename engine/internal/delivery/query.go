@@ -23,7 +23,7 @@ type searches struct {
 	queries, traces, scannedMessages atomic.Uint64
 }
 
-// SearchStats is documented in package coord.
+// SearchStats counts QUERY and TRACE requests and their work. port.SearchStats documents the fields.
 type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 }
 
 // SearchStats returns the loop's counters. Any goroutine may call it.
@@ -39,9 +39,9 @@ type query struct {
 	protocol.Query
 	search logread.Search
 	flags  uint16
-	// records holds the matchCount messages found so far.
-	records    []byte
-	matchCount int
+	// matchedRecords holds the matchCount messages found so far.
+	matchedRecords []byte
+	matchCount     int
 }
 
 // onQuery starts a QUERY. payload is borrowed.
@@ -50,7 +50,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if err := q.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
-	p := q.partition()
+	p := q.partitionOrRefuse()
 	if p == nil {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	q.search = logread.Search{
 		Partition: &p.Partition, From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
-		Budget: queryBudgetBytes, Visit: q.visit, Done: q.respond,
+		Budget: queryBudgetBytes, Visit: q.collectIfMatches, Done: q.respond,
 	}
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
@@ -79,8 +79,8 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	return nil
 }
 
-// partition returns the partition to search, or responds with an error and returns nil.
-func (q *query) partition() *partition {
+// partitionOrRefuse returns the partition to search, or responds with an error and returns nil.
+func (q *query) partitionOrRefuse() *partition {
 	d, r := q.d, &q.request
 	if r.Client.Outstanding() > port.OutboundPause {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure,
@@ -95,8 +95,9 @@ func (q *query) partition() *partition {
 	return p
 }
 
-// visit adds a message to the result if it matches. It compares the full key or id, because the index has only hashes.
-func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
+// collectIfMatches adds a message to the result if it matches, and reports whether the search should continue. It
+// compares the full key or id, because the index has only hashes.
+func (q *query) collectIfMatches(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
 	property := m.Key
 	if q.By == protocol.QueryByID {
 		property = m.Headers.Get(batch.IDHeader)
@@ -108,7 +109,8 @@ func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool 
 		return false
 	}
 	one := *rec
-	if rec.Flags&wal.FlagBatch != 0 { // it becomes an uncompressed batch of one
+	// A message from a batch is returned as an uncompressed batch of one.
+	if rec.Flags&wal.FlagBatch != 0 {
 		var b batch.Builder
 		b.Add(m)
 		one.Sequence, one.Value = seq, b.Finish(nil, batch.None)
@@ -116,12 +118,12 @@ func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool 
 			one.ProducerSeq += uint64(seq - rec.Sequence)
 		}
 	}
-	at, size := len(q.records), wal.RecordSize(len(one.Key), len(one.Value))
+	at, size := len(q.matchedRecords), wal.RecordSize(len(one.Key), len(one.Value))
 	if at > 0 && at+size > protocol.MaxQueryBytes {
 		return false
 	}
-	q.records = slices.Grow(q.records, size)[:at+size]
-	wal.PutRecord(q.records[at:], &one)
+	q.matchedRecords = slices.Grow(q.matchedRecords, size)[:at+size]
+	wal.PutRecord(q.matchedRecords[at:], &one)
 	q.matchCount++
 	return true
 }
@@ -138,13 +140,13 @@ func (q *query) respond(err error) {
 		d.respondErr(r.Client, r.Req, r.Op, code, text)
 		return
 	}
-	if q.partition() == nil {
+	if q.partitionOrRefuse() == nil {
 		return
 	}
 	if q.matchCount > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
-		d.frame = m.AppendHeader(d.frame[:0], len(q.records))
-		r.Client.PushValue(d.frame, q.records, gcOwned{})
+		d.frame = m.AppendHeader(d.frame[:0], len(q.matchedRecords))
+		r.Client.PushValue(d.frame, q.matchedRecords, gcOwned{})
 	}
 	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.Scanned}
 	d.frame = result.AppendOK(d.frame[:0])
@@ -152,7 +154,8 @@ func (q *query) respond(err error) {
 	d.flushLater(r.Client)
 }
 
-// gcOwned owns memory that the garbage collector frees.
+// gcOwned is the owner of a buffer on the Go heap. Its Release does nothing, because the garbage collector frees the
+// buffer.
 type gcOwned struct{}
 
 func (gcOwned) Release() {}

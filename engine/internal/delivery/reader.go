@@ -23,63 +23,69 @@ const (
 	unreadableRetryDelay = 30 * time.Second
 )
 
-// groupReader delivers one partition to one consumer group, or to one member of a broadcast group. It combines the
-// ledger's cursor with the reading of records and the link to the owner.
+// groupReader delivers one partition to one consumer group, or to one member of a broadcast group. It holds the
+// ledger's cursor, the state of reading records, and the consumer that owns the partition.
 type groupReader struct {
 	cur                     *ledger.Cursor
 	loop                    *Loop
 	part                    *partition
 	group                   *groupDelivery
 	indexInPartitionReaders int // its index in part.readers
-	// deadLetters are its messages whose dead letters are not stored yet. It is nil until first used.
+	// deadLetters are the reader's failed messages whose dead letters are not stored yet. It is nil until first used.
 	deadLetters map[ledger.Sequence]*deadLetter
 
-	// con is the partition's owner, or nil if none is connected. It is always nil in a work queue.
-	con                    *consumer
+	// owner is the consumer that owns the partition, or nil if none is connected. It is always nil in a work queue.
+	owner                  *consumer
 	ownershipEpoch         uint64
-	indexInConsumerReaders int  // its index in con.readers
-	draining               bool // being revoked: nothing new is delivered
+	indexInConsumerReaders int  // its index in owner.readers
+	draining               bool // the partition is being revoked, so nothing new is delivered
 
-	hasSuspectListed  bool            // it is listed in the suspectScheduler of its work queue or owner
-	suspectIsOversize atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
+	hasSuspectListed bool // the reader is in suspectScheduler.readersWithSuspects
+	// suspectIsOversize is set if the reader's next suspect is a message that was set aside only because it is too
+	// large for any member's credit window; see setAsideOversize.
+	suspectIsOversize atomic.Bool
 	creditWaitSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
-	inReadyList     bool // in con.readyReaders or workQueue.readyByJournal, between prev and next
+	// inReadyList is set while the reader is in owner.readyReaders or workQueue.readyByJournal. prev and next are its
+	// links in that list.
+	inReadyList     bool
 	prev, next      *groupReader
-	creditWaitIndex int    // its index in con.creditWaiters plus 1, or 0
-	neededBytes     uint64 // the credit that its next message needs
-	creditWaitOrder uint64 // consumer.lastCreditWaitOrder when it began to wait for credit, or 0
+	creditWaitIndex int    // its index in owner.creditWaiters plus 1, or 0 if it is not there
+	neededBytes     uint64 // the bytes of credit that its next message needs
+	creditWaitOrder uint64 // its position in the order of waiting for credit, or 0 if it does not wait
 	awaitsDiskRead  bool   // it waits for a disk read of its next message
 
-	it    logread.Prefetcher
-	files fileBacklog
+	prefetcher logread.Prefetcher
+	files      fileBacklog
 	// referral is nil unless its backlog was ever referred to a follower.
 	referral   *referral
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
-	// wakeAt is the real time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0 or in
-	// the past, none is pending.
-	wakeAt            time.Duration
-	orderedFireScan   *delayedScan // the scan for a span's oldest messages; see fireOldestMessages
-	inReadersToExpire bool         // in delayScheduler.readersToExpire
-	// retentionFloor is the oldest needed sequence that was last reported to retention. Any unfinished message before
-	// it is a delayed one, even if it has become due since.
+	// wakeAt is the monotonic time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0
+	// or in the past, no such wake-up is pending.
+	wakeAt             time.Duration
+	oldestMessagesScan *delayedScan // the scan that fireOldestMessages is running, or nil
+	inReadersToExpire  bool         // in delayScheduler.readersToExpire
+	// retentionFloor is the sequence that oldestNeeded last reported to retention. Any unfinished message before it is
+	// a delayed one, even if it has become due since.
 	retentionFloor wal.Sequence
 	// readFaultText is the error text for consumers if the last read failed, and otherwise empty. faultReported is set
 	// once a streaming consumer has been sent it.
 	readFaultText string
 	faultReported bool
 
-	// oversizeSeq is the last message named in a pushed CodeMessageExceedsCredit, and creditSetsAtOversize
-	// credit.setRequestCount at that time.
+	// oversizeSeq is the last message for which the consumer was sent CodeMessageExceedsCredit, and
+	// creditSetsAtOversize is credit.setRequestCount at that time. Together they limit the error to once per message
+	// and credit window.
 	oversizeSeq          wal.Sequence
 	creditSetsAtOversize uint64
-	sample               latencySample
-	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
+	latencySample        latencySample
+	// delayWarnedAt is the monotonic time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
 	stallWatch    stallWatch
 	dueSample     *dueSample // nil unless the group is a work queue
-	hasAgeSweep   bool       // ageSweeper visits it
-	// lastSeqOfEarlierLeader is the last message that an earlier leader can have delivered.
+	hasAgeSweep   bool       // the ageSweeper has a visit to this reader scheduled
+	// lastSeqOfEarlierLeader is the partition's last sequence when this node became the leader or started. No later
+	// message can have been delivered before then.
 	lastSeqOfEarlierLeader ledger.Sequence
 }
 
@@ -93,16 +99,16 @@ func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
 // seek sets hit to the record of seq, or starts to read it; see logread.Prefetcher.Seek.
 func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind, wal.Sequence) {
-	kind, next := rd.it.Seek(wal.Sequence(seq), hit)
+	kind, next := rd.prefetcher.Seek(wal.Sequence(seq), hit)
 	if kind == logread.Pending && !rd.backingOff {
-		rd.it.Load(wal.Sequence(seq), seq != rd.cur.Next())
+		rd.prefetcher.Load(wal.Sequence(seq), seq != rd.cur.Next())
 	}
 	return kind, next
 }
 
-// releaseColdReads releases what a reader has read from disk, and cancels its read.
+// releaseColdReads releases the data that the reader has read from disk, and cancels any read in progress.
 func (rd *groupReader) releaseColdReads() {
-	rd.it.Close()
+	rd.prefetcher.Close()
 	rd.files.firstRequestableSeq = 0
 }
 
@@ -114,7 +120,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 		return
 	}
 	if len(o.Records) > 0 {
-		d.load.attributeToBacklog(rd, len(o.Records))
+		d.loadMeter.attributeToBacklog(rd, len(o.Records))
 	}
 	if o.Chunk != nil || o.File != nil || o.Ranges {
 		rd.clearFault()
@@ -141,7 +147,7 @@ func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 		d.backOffReader(rd, noMemoryRetryDelay)
 	case retry && !errors.Is(err, wal.ErrCorrupt) &&
 		rd.cur.Postpone(ledgerSeq(from), d.leaseNow+unreadableRetryDelay, d.leaseNow):
-		// A sector may be bad permanently, and the other messages need not wait for this one.
+		// A disk sector may be permanently bad. Only this redelivery is postponed, so that the other messages continue.
 		d.log.Error("cannot read a message for redelivery; retrying later", logevent.RedeliveryReadFailed.Attr(),
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 			slog.Uint64("sequence", uint64(from)), slog.Duration("in", unreadableRetryDelay), slog.Any("err", err))
@@ -171,9 +177,9 @@ func (rd *groupReader) onSpanRead(at wal.Sequence, err error) {
 
 // withOwnerLocked calls do with the reader's consumer locked, if it has one.
 func (rd *groupReader) withOwnerLocked(do func()) {
-	if rd.con != nil {
-		rd.con.mu.Lock()
-		defer rd.con.mu.Unlock()
+	if rd.owner != nil {
+		rd.owner.mu.Lock()
+		defer rd.owner.mu.Unlock()
 	}
 	do()
 }
@@ -187,9 +193,9 @@ func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
 	rd.setFault(faultText(rd.part, from, err))
-	if rd.con != nil && !rd.faultReported && rd.con.sub.Stream { // a streaming consumer is notified once per fault
+	if rd.owner != nil && !rd.faultReported && rd.owner.sub.Stream { // a streaming consumer is notified once per fault
 		rd.faultReported = true
-		d.pushErr(rd.con, protocol.CodeInternal, rd.readFaultText)
+		d.pushErr(rd.owner, protocol.CodeInternal, rd.readFaultText)
 	}
 	d.backOffReader(rd, readErrorRetryDelay)
 }
@@ -205,7 +211,7 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 
 // setFault records why the partition cannot be read. An empty text clears the fault.
 func (rd *groupReader) setFault(text string) {
-	if con := rd.con; con != nil && rd.readFaultText == "" && text != "" {
+	if con := rd.owner; con != nil && rd.readFaultText == "" && text != "" {
 		con.faultyReaderCount++
 		con.setLoading(rd, false)
 	} else if con != nil && rd.readFaultText != "" && text == "" {

@@ -16,11 +16,12 @@ const (
 	minPrefetchBudgetBytes = 16 << 20
 )
 
-// newReads returns the store through which a loop's readers read. Unlike the reads of searches and compaction, these
-// count as load, and free cached memory if they run out of it.
+// newReads returns the logread.Store through which a loop's readers read from disk. Its reads count toward the loop's
+// load, and make the loop free cached memory if they fail for lack of memory. Searches and compaction use other stores,
+// which do neither.
 func newReads(d *Loop) *logread.Store {
 	s := logread.NewStore(d.s.submitRead, d.Do)
-	s.Done, s.Clock = d.queueRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
+	s.Done, s.Clock = d.queueFinishedRead, func() (time.Duration, uint64) { return d.monotonicNow, d.wallMs }
 	s.PrefetchLimit = int64(max(prefetchBudgetBytes/len(d.s.cfg.Sleepers), minPrefetchBudgetBytes))
 	return s
 }
@@ -29,8 +30,8 @@ func (s *Service) submitRead(req *wal.ReadRequest) {
 	s.cfg.Store.Read(s.loopOf(req.Stream.Topic, req.Stream.Partition).journal, req)
 }
 
-// readDone handles a finished read of d.reads.
-func (d *Loop) readDone(req *wal.ReadRequest) {
+// onReadDone handles a finished read of d.reads.
+func (d *Loop) onReadDone(req *wal.ReadRequest) {
 	if errors.Is(req.Err, wal.ErrNoMemory) {
 		if owner := d.s.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {
 			d.freeMemory()
@@ -44,7 +45,7 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 // readRefusal returns the response to a request whose read has failed. r may be nil.
 func (r *Replica) readRefusal(err error) (protocol.ErrorCode, string) {
 	if errors.Is(err, wal.ErrCorrupt) {
-		return r.damageCode(err),
+		return r.corruptionErrorCode(err),
 			"the partition's files are damaged and are not served until repaired; see the broker's log"
 	}
 	return protocol.CodeInternal, "the broker could not read the partition from disk"

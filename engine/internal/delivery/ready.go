@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// readyList is a queue of the readers that may have something to deliver. A reader is in at most one. The list is
-// doubly linked because a member may lose any of its partitions.
+// readyList is a queue of the readers that may have something to deliver. A reader is in at most one such list. The
+// list is doubly linked because a reader must be removed from any position when its consumer loses the partition.
 type readyList struct {
 	head, tail *groupReader
 	n          int
@@ -57,8 +57,8 @@ func (l *readyList) remove(rd *groupReader) {
 	l.n--
 }
 
-// creditWaitHeap holds the readers of a consumer whose next messages are larger than its credit, the smallest first, so
-// that neither a PULL nor a CREDIT has to try them all.
+// creditWaitHeap holds a consumer's readers whose next messages are larger than its available credit. The reader with
+// the smallest message is first, so that a PULL or a CREDIT does not have to try every reader.
 type creditWaitHeap = container.Heap[*groupReader]
 
 func (rd *groupReader) Before(o *groupReader) bool { return rd.neededBytes < o.neededBytes }
@@ -95,7 +95,8 @@ func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 	con.creditWaiters.Push(rd)
 }
 
-// noteServed updates the starvation state after a reader has delivered bytes, or with 0 if it has nothing to deliver.
+// noteServed updates the consumer's tracking of its starved reader after rd had its turn. bytes is how much rd has
+// delivered, which is 0 if it had nothing to deliver.
 func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
 	rd.creditWaitOrder = 0
 	switch {
@@ -129,8 +130,9 @@ func (con *consumer) updateStarvedReader() bool {
 		con.bytesSentAheadOfStarved >= con.maxWindowsAheadOfStarved*con.credit.windowBytes
 }
 
-// A reservation ends after creditReserveTimeout without returning credit, and each further one lasts longer, up to
-// maxCreditReserveTimeout. The member may be holding its messages until more arrive, or may just be slow.
+// While credit is reserved for a starved reader, the consumer's other readers send nothing. The reservation ends if no
+// credit is returned for creditReserveTimeout, because the member may be holding its messages until more arrive. The
+// member may also just be slow, so each further reservation lasts longer, up to maxCreditReserveTimeout.
 const (
 	creditReserveTimeout    = 5 * time.Second
 	maxCreditReserveTimeout = time.Minute
@@ -157,9 +159,10 @@ func (d *Loop) reserveCredit(con *consumer) bool {
 	return true
 }
 
-// expireReservations resumes the consumers whose reservation has timed out. The starved reader goes to the back of the
-// waiters, and the next reservation begins only after twice as many windows.
-func (d *Loop) expireReservations() {
+// expireCreditReservations resumes the consumers whose credit reservation has timed out. The starved reader goes to the
+// back of the waiting readers. The other readers may then send twice as many credit windows before the next reservation
+// begins.
+func (d *Loop) expireCreditReservations() {
 	for con, ok := d.creditReserveTimers.popDue(d.monotonicNow); ok; con, ok = d.creditReserveTimers.popDue(d.monotonicNow) {
 		con.mu.Lock()
 		switch con.hasCreditReserveTimer = false; {

@@ -61,7 +61,7 @@ func (s *Service) Damaged(topic, id uint16) {
 }
 
 // KeepOrphans makes Recovered keep the matching partitions that have messages, although the metadata lacks their
-// topics. It returns how many partitions each topic needs.
+// topics. It returns, by topic id, how many partitions a topic must have to include the kept ones.
 func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[uint16]uint16 {
 	counts := map[uint16]uint16{}
 	for _, d := range s.loops {
@@ -98,10 +98,10 @@ func (s *Service) Recovered() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.reconcilePartitions()
-		d.timerStore.load(d.host.Meta())
+		d.timerStore.loadParcels(d.host.Meta())
 	}
 	s.leadKafkaTransactions()
-	s.Compaction().load(s.cfg.Host.Meta())
+	s.Compaction().loadParcels(s.cfg.Host.Meta())
 	for _, g := range s.cfg.Host.Meta().Groups() {
 		s.openGroup(g)
 	}
@@ -109,7 +109,7 @@ func (s *Service) Recovered() {
 		l := d.ledger
 		for _, cur := range slices.Clone(l.book.Cursors()) {
 			if s.groups.readerOf(cur.Key()) == nil {
-				l.book.Forget(cur) // its group or member was deleted, but the ledger had not recorded that yet
+				l.book.Forget(cur) // the cursor's group or member was deleted, but the ledger had not recorded that yet
 			}
 		}
 		l.book.Hosted = s.groups.isHostedMember
@@ -121,7 +121,7 @@ func (s *Service) Recovered() {
 		d.applyEffects(l)
 		if !s.cfg.Replicated {
 			d.jobs.canceller.unmarkLostMessages()
-			d.jobs.ids.expireLost(&d.parts)
+			d.jobs.ids.expireLostIDs(&d.parts)
 		}
 		if err := d.txns.Restore(); err != nil {
 			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
@@ -134,7 +134,8 @@ func (s *Service) Recovered() {
 			rd.cur.Committed(ledgerSeq(rd.part.Stable()))
 		}
 	}
-	for cur := range s.Cursors() { // in a fixed order, unlike the groups
+	// Cursors has a fixed order, unlike the map s.groups, so the resulting ledger records are deterministic.
+	for cur := range s.Cursors() {
 		if rd := s.groups.readerOf(cur.Key()); rd != nil {
 			rd.skipCancelledWaiters()
 		}
@@ -159,10 +160,10 @@ func (d *Loop) reconcilePartitions() {
 	}
 }
 
-// checkCursorEnd handles a cursor that is beyond the end of its partition, which means that messages were lost. Their
-// sequences will be reused, so the cursor is rewound to the end or to its ack floor; otherwise the group would skip the
-// new messages. It is left alone if the messages may return: when the partition is quarantined, or other nodes have
-// them.
+// checkCursorEnd handles a cursor that is beyond the end of its partition, which means that messages were lost. New
+// messages will reuse the lost sequences, and the group would skip them. The cursor is therefore rewound to the
+// partition's end, or to its ack floor if that is lower. The cursor is left alone if the lost messages may come back,
+// because the partition is quarantined or other nodes have them.
 func (d *Loop) checkCursorEnd(rd *groupReader) {
 	last := ledgerSeq(rd.part.Last)
 	cursor := rd.cur.Stats().Last
@@ -186,7 +187,7 @@ func (d *Loop) checkCursorEnd(rd *groupReader) {
 // applyFollowerRound applies a committed round while another node leads.
 func (d *Loop) applyFollowerRound(r *wal.Round) {
 	l := d.ledger
-	if l.silenced || l.err != nil {
+	if l.copyInProgress || l.err != nil {
 		return
 	}
 	var rec wal.Record
@@ -207,7 +208,7 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 	d.addTail(r)
 }
 
-// Err returns why ledgers cannot be trusted, or nil.
+// Err returns the errors of all ledgers that can no longer be trusted, or nil if there are none.
 func (s *Service) Err() (err error) {
 	for _, d := range s.loops {
 		err = errors.Join(err, d.ledger.err)
@@ -217,13 +218,13 @@ func (s *Service) Err() (err error) {
 
 // Silence reports that a journal is being copied from another node: its rounds are ignored and its cursors are not
 // saved.
-func (s *Service) Silence(journal int) { s.loops[journal].ledger.silenced = true }
+func (s *Service) Silence(journal int) { s.loops[journal].ledger.copyInProgress = true }
 
-// Snapshot returns a journal's cursors and the last ledger record that they include. ok is false if they cannot be
-// trusted.
+// Snapshot returns a snapshot of a journal's cursors, and the sequence of the last ledger record that it includes. ok
+// is false if the journal's ledger has failed or is being copied from another node.
 func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
-	if d.ledger.silenced || d.ledger.err != nil {
+	if d.ledger.copyInProgress || d.ledger.err != nil {
 		return nil, 0, false
 	}
 	return d.ledger.book.AppendSnapshot(nil, d.leaseNow, d.wallMs), uint64(d.ledger.lastApplied), true
@@ -239,7 +240,7 @@ func (s *Service) Close() {
 	}
 	for _, d := range s.loops {
 		d.ledger.closing = true
-		if d.ledger.recordsSinceCheckpoint > 0 || d.ledger.unsavedCheckpoint != 0 {
+		if d.ledger.recordsSinceCheckpoint > 0 || d.ledger.unsavedCheckpointSeq != 0 {
 			d.checkpoint(d.ledger)
 		}
 		d.refuseReads()

@@ -10,14 +10,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A busy leader refers a backlog to a follower. It asks the consumer to fetch the records there, the consumer reports
-// each run of messages that it holds, and the leader leases them with MSG_REF without reading them. The data arrives
-// before the lease, so a slow or dead follower costs no attempt and needs no recovery: the leader stops waiting and
-// sends the records itself. Retries and delayed messages always come from the leader, and so does a message that was
-// redriven for one group (see mayReferToFollower).
+// A busy leader can "refer" a consumer's backlog to a follower. The leader asks the consumer to fetch the records from
+// a follower. The consumer reports each run of consecutive messages that it has fetched, and the leader leases them
+// with MSG_REF without reading them. The data arrives before the lease begins, so a slow or dead follower costs no
+// attempt and needs no recovery: the leader just stops waiting and sends the records itself. Retries, delayed messages
+// and messages that were redriven for one group always come from the leader (see mayReferToFollower).
 
 const (
-	// referralTimeout is how long a partition waits for the consumer's next run.
+	// referralTimeout is how long a reader waits for the consumer to report its next fetched run.
 	referralTimeout = time.Second
 	// referralCooldown is the wait before the next referral after one that ended normally, and referralTimeoutCooldown
 	// after one that timed out.
@@ -27,11 +27,11 @@ const (
 
 // referral is the state of a reader's latest referral. It belongs to the reader's loop.
 type referral struct {
-	id uint32 // counts the reader's referrals
+	id uint32 // starts at 1 and rises with each referral of the reader
 	// con and ownerEpoch identify the owner for which the referral began. con is nil once it has ended.
 	con        *consumer
 	ownerEpoch uint64
-	// nextRunFirstSeq is the first message of runs.
+	// nextRunFirstSeq is the sequence of the first message in runs, which the consumer has fetched but not been leased.
 	nextRunFirstSeq ledger.Sequence
 	runs            container.Deque[prefetchedRun]
 	// closedToNewRuns is set when no further run will be accepted.
@@ -42,28 +42,32 @@ type referral struct {
 	cooldownUntil           time.Duration
 }
 
-// prefetchedRun is count messages that cost bytes of credit each.
+// prefetchedRun is a series of consecutive messages that a consumer has fetched from a follower. Each of its count
+// messages costs bytesPerMessage of credit.
 type prefetchedRun struct {
-	count uint32
-	bytes uint64
+	count           uint32
+	bytesPerMessage uint64
 }
 
-// active reports whether the referral is in progress for the reader's current owner. f may be nil.
-func (f *referral) active(rd *groupReader) bool {
-	return f != nil && f.con != nil && f.con == rd.con && f.ownerEpoch == rd.ownershipEpoch
+// isActiveFor reports whether the referral is in progress for the reader's current owner. f may be nil.
+func (f *referral) isActiveFor(rd *groupReader) bool {
+	return f != nil && f.con != nil && f.con == rd.owner && f.ownerEpoch == rd.ownershipEpoch
 }
 
-// sendByReference tries to deliver from message seq on with MSG_REF. Unless referred is true, the caller sends the
+// sendByReference tries to deliver messages from seq on with MSG_REF. If referred is false, the caller has to send the
 // message itself.
 func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
-	if seq != rd.cur.Next() || (!rd.referral.active(rd) && !d.beginReferral(con, rd, seq)) {
+	if seq != rd.cur.Next() || (!rd.referral.isActiveFor(rd) && !d.beginReferral(con, rd, seq)) {
 		return creditAmount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.nextRunFirstSeq || !d.mayReferToFollower(con, rd.group): // the cursor was moved, or the group has changed
+	case seq != f.nextRunFirstSeq || !d.mayReferToFollower(con, rd.group):
+		// The referral ends if the cursor was moved, or if the group's settings no longer allow it.
 		d.endReferral(rd, referralCooldown)
 	case f.runs.Len() > 0:
-		rd.cur.CloseSpan() // only the client says that the run has no delayed message, and a span must not rely on that
+		// Only the client has checked that the run has no delayed message. A span must not rely on the client, so the
+		// open span ends before the run.
+		rd.cur.CloseSpan()
 		sent, why = d.sendRef(con, rd, p)
 		return sent, why, true
 	case f.closedToNewRuns || rd.part.InTail(wal.Sequence(seq)):
@@ -83,12 +87,14 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
 		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.monotonicNow < f.cooldownUntil) ||
-		!d.load.otherTrafficReaches(d.monotonicNow, con, d.s.cfg.Replica.OffloadBytes) ||
+		!d.loadMeter.otherTrafficReaches(d.monotonicNow, con, d.s.cfg.Replica.OffloadBytes) ||
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
 	if t, ok := d.topics.Registry().Topic(rd.part.topic); !ok || t.Settings.Import.Imported() {
-		return false // its segments may have gap records anywhere
+		// An imported topic may have gap records anywhere in its segments, which the leader cannot skip without
+		// reading.
+		return false
 	}
 	rd.referral = &referral{id: 1, con: con, ownerEpoch: rd.ownershipEpoch, nextRunFirstSeq: seq}
 	if f != nil {
@@ -121,21 +127,22 @@ func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 	return true
 }
 
-// sendRef leases as much of the first run as credit and ledger allow.
+// sendRef leases as many messages of the first fetched run as the credit, the PULL and the cursor allow, and announces
+// them with MSG_REF.
 func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, stopReason) {
 	f := rd.referral
 	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.nextRunFirstSeq, 1)
-	size := max(run.bytes, 1)
+	size := max(run.bytesPerMessage, 1)
 	switch {
-	case run.bytes > o.credit.bytes:
-		d.message.Size = int(run.bytes)
+	case run.bytesPerMessage > o.credit.bytes:
+		d.message.Size = int(run.bytesPerMessage)
 		return creditAmount{}, stopTooFewBytes
-	case run.bytes > o.ledgerAndPullLimit.bytes && p.sentMsgs > 0:
+	case run.bytesPerMessage > o.ledgerAndPullLimit.bytes && p.sentMsgs > 0:
 		return creditAmount{}, stopPullLimit
 	}
 	affordable := min(max(min(o.credit.bytes, o.ledgerAndPullLimit.bytes)/size, 1), math.MaxUint16)
 	n := min(run.count, o.ledgerAndPullLimit.count, o.credit.count, uint32(affordable))
-	sent := creditAmount{n, uint64(n) * run.bytes}
+	sent := creditAmount{n, uint64(n) * run.bytesPerMessage}
 	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.nextRunFirstSeq), Count: uint16(n),
 		DeliveryID: d.leaseMessages(rd, f.nextRunFirstSeq, n, 1, 0)})
 	f.nextRunFirstSeq += ledger.Sequence(n)
@@ -145,7 +152,7 @@ func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, s
 	}
 	d.s.cfg.Replica.Referred.Add(uint64(n))
 	d.noteLoad(int(sent.bytes))
-	d.load.attributeToBacklog(rd, int(sent.bytes))
+	d.loadMeter.attributeToBacklog(rd, int(sent.bytes))
 	return sent, stopNone
 }
 
@@ -156,8 +163,8 @@ func (d *Loop) pushRef(rd *groupReader, m protocol.MsgRef) {
 	d.sendFrame(f.con, d.frameHeader, nil, nil)
 }
 
-// onPrefetched queues a run that the consumer has fetched from a follower. A run for a referral that has ended is no
-// error, since the report may have crossed the RefEnd.
+// onPrefetched queues a run that the consumer has fetched from a follower. A run for a referral that has ended is
+// ignored without an error, because the client may have sent it before it received the RefEnd.
 func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
@@ -169,7 +176,7 @@ func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	}
 	d.respondOK(r.Client, r.Req, r.Op)
 	f := rd.referral
-	if !f.active(rd) || f.con != con || f.id != m.Referral || f.closedToNewRuns {
+	if !f.isActiveFor(rd) || f.con != con || f.id != m.Referral || f.closedToNewRuns {
 		return
 	}
 	f.closedToNewRuns = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns

@@ -6,40 +6,43 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loadMeter counts the bytes that a loop commits, reads from disk or refers. A referral relieves the leader for the
-// sake of its other clients, so a consumer's own backlog is no reason for one.
+// loadMeter measures how busy a loop is, to decide when backlogs are referred to followers. It counts the bytes that
+// the loop commits, reads from disk or refers. Referrals exist to protect the leader's other clients, so a consumer's
+// own backlog does not count toward referring that consumer.
 type loadMeter struct{ current, previous loadWindow }
 
 // loadWindow is the traffic of one second.
 type loadWindow struct {
-	since    time.Duration
-	bytes    int64
-	backlogs map[*consumer]backlogLoad
+	startedAt         time.Duration
+	bytes             int64
+	backlogByConsumer map[*consumer]backlogLoad
 }
 
 // backlogLoad is one consumer's part of loadWindow.bytes.
 type backlogLoad struct {
-	bytes        int64
-	latestReader *groupReader // the consumer counts as gone once it has lost this partition
+	bytes int64
+	// latestReader is the reader that last added to bytes. The consumer is assumed to have left once it no longer owns
+	// that reader.
+	latestReader *groupReader
 }
 
 func (m *loadMeter) add(now time.Duration, bytes int) {
-	if now-m.current.since >= time.Second {
-		m.previous, m.current = m.current, loadWindow{since: now}
+	if now-m.current.startedAt >= time.Second {
+		m.previous, m.current = m.current, loadWindow{startedAt: now}
 	}
 	m.current.bytes += int64(bytes)
 }
 
-// attributeToBacklog records that bytes, which were just added, are the backlog of rd's owner.
+// attributeToBacklog records that bytes, which add has just counted, were part of the backlog of rd's owner.
 func (m *loadMeter) attributeToBacklog(rd *groupReader, bytes int) {
 	w := &m.current
-	if w.bytes == 0 || rd.con == nil { // nothing is added where referrals are off
+	if w.bytes == 0 || rd.owner == nil { // w.bytes stays 0 if referrals are disabled
 		return
 	}
-	if w.backlogs == nil {
-		w.backlogs = map[*consumer]backlogLoad{}
+	if w.backlogByConsumer == nil {
+		w.backlogByConsumer = map[*consumer]backlogLoad{}
 	}
-	w.backlogs[rd.con] = backlogLoad{w.backlogs[rd.con].bytes + int64(bytes), rd}
+	w.backlogByConsumer[rd.owner] = backlogLoad{w.backlogByConsumer[rd.owner].bytes + int64(bytes), rd}
 }
 
 // otherTrafficReaches reports whether the current or the previous second had at least limit bytes of traffic, not
@@ -49,12 +52,12 @@ func (m *loadMeter) otherTrafficReaches(now time.Duration, con *consumer, limit 
 }
 
 func (w *loadWindow) otherTrafficReaches(now time.Duration, con *consumer, limit int64) bool {
-	others := w.bytes - w.backlogs[con].bytes
-	if others < limit || now-w.since >= 2*time.Second {
+	others := w.bytes - w.backlogByConsumer[con].bytes
+	if others < limit || now-w.startedAt >= 2*time.Second {
 		return false
 	}
-	for other, backlog := range w.backlogs {
-		if other != con && backlog.latestReader.con != other {
+	for other, backlog := range w.backlogByConsumer {
+		if other != con && backlog.latestReader.owner != other {
 			others -= backlog.bytes
 		}
 	}
@@ -69,12 +72,12 @@ func (d *Loop) referralsEnabled() bool {
 // noteLoad counts traffic if referrals are enabled.
 func (d *Loop) noteLoad(bytes int) {
 	if d.referralsEnabled() {
-		d.load.add(d.monotonicNow, bytes)
+		d.loadMeter.add(d.monotonicNow, bytes)
 	}
 }
 
-// roundLoad returns the traffic of a committed round. Its padding counts only if it has messages: otherwise the
-// flushes of one consumer's ACKs would make the loop busy.
+// roundLoad returns how many bytes of traffic a committed round counts as. The round's padding is included only if the
+// round has messages. Otherwise the many small rounds for one consumer's ACKs would make the loop look busy.
 func roundLoad(r *wal.Round) (bytes int) {
 	for i := range r.Entries {
 		e := &r.Entries[i]

@@ -18,11 +18,11 @@ func TestLoadMeter_CountsOnlyTheTrafficOfOthers(t *testing.T) {
 			t.Errorf("%s: busy for the first consumer: %t, for the second: %t", when, a, b)
 		}
 	}
-	rd := &groupReader{con: first}
+	rd := &groupReader{owner: first}
 	m.add(now, 50*limit)
 	m.attributeToBacklog(rd, 50*limit)
 	want("the first reads a backlog", false, true)
-	rd.con = nil
+	rd.owner = nil
 	want("it has gone", false, false)
 	m.add(now, limit-1)
 	want("publishes below the limit", false, false)

@@ -6,12 +6,14 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 )
 
-// RenewLedger saves a journal's cursors and, on a leader, appends a ledger record that changes nothing. It needs a
-// pause.
+// RenewLedger saves a checkpoint of a journal's cursors, so that the ledger's damaged files are no longer needed. On a
+// leader it also appends a ledger record that changes nothing, so that even an idle ledger moves to a new file. The
+// loops must be paused.
 func (s *Service) RenewLedger(journal int) {
 	d := s.loops[journal]
 	d.checkpoint(d.ledger)
 	w := &port.Write{Essential: true, Done: func(*port.Refusal) {}}
-	w.Changes.Trim(parcelTable, math.MaxInt32) // no table has that many rows
-	_ = d.Write(w)                             // after a refusal, any later record serves as well
+	w.Changes.Trim(parcelTable, math.MaxInt32) // this deletes nothing, because no table has that many rows
+	// A refusal can be ignored, because any later ledger record also begins a new file.
+	_ = d.Write(w)
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Replica is the state that a cluster node shares with its delivery loops, mainly for reads on followers. It outlives a
-// reopening of the engine. Any goroutine may use it. It is nil on a standalone broker, which Role accepts.
+// Replica is the state that a cluster node shares with its delivery loops, mainly for reads on followers. It stays the
+// same when the node reopens its engine. Any goroutine may use it. On a standalone broker the pointer is nil, and Role
+// may be called on a nil pointer.
 type Replica struct {
 	// Addrs are the nodes' advertised client addresses, this one's first. The slice is immutable.
 	Addrs atomic.Pointer[[]string]
@@ -24,14 +25,15 @@ type Replica struct {
 	// reported nothing in time.
 	Referred, Timeouts atomic.Uint64
 
-	// Replaceable is set while another node can be expected to serve what is damaged here.
+	// Replaceable is set while another node can be expected to have an intact copy of data that is damaged on this
+	// node.
 	Replaceable atomic.Bool
-	// HandingOver and TakingOver are the two sides of a planned leadership transfer.
+	// During a planned leadership transfer, HandingOver is set on the old leader and TakingOver on the new one.
 	HandingOver, TakingOver atomic.Bool
 	// HoldsLease reports whether the leader lease is valid at this moment. It is nil if no other node can lead.
 	HoldsLease atomic.Pointer[func() bool]
 
-	role atomic.Uint32 // protocol.NodeRole plus 1; 0: no reads
+	role atomic.Uint32 // the protocol.NodeRole plus 1, or 0 if the node serves no reads
 }
 
 // SetRole records the node's role, and whether its data is fit to be read.
@@ -43,8 +45,8 @@ func (r *Replica) SetRole(role protocol.NodeRole, readable bool) {
 	}
 }
 
-// leaseHasEnded reports whether another node may lead by now. After a pause of the process, that is so before
-// State.Frozen says it. r may be nil.
+// leaseHasEnded reports whether the leader lease has expired, so that another node may have become the leader. After
+// the process was suspended, it reports that earlier than State.Frozen does. r may be nil.
 func (r *Replica) leaseHasEnded() bool {
 	if r == nil {
 		return false
@@ -53,8 +55,8 @@ func (r *Replica) leaseHasEnded() bool {
 	return holds != nil && !(*holds)()
 }
 
-// quarantineCode returns the response code for a read of a quarantined partition. It sends the client to another node
-// for as long as one may have the partition.
+// quarantineCode returns the response code for a read of a quarantined partition. If another node may have an intact
+// copy, the code makes the client retry there. Otherwise it is CodeInternal.
 func (r *Replica) quarantineCode() protocol.ErrorCode {
 	switch role, _ := r.Role(); {
 	case r == nil || !r.Replaceable.Load():
@@ -65,9 +67,10 @@ func (r *Replica) quarantineCode() protocol.ErrorCode {
 	return protocol.CodeCatchupRequired
 }
 
-// damageCode returns the response code for a read that has failed with wal.ErrCorrupt. Only damage in a file leads to a
-// quarantine; anything else is the same on every node.
-func (r *Replica) damageCode(err error) protocol.ErrorCode {
+// corruptionErrorCode returns the response code for a read that has failed with wal.ErrCorrupt. If a file is damaged,
+// the partition will be quarantined, and another node may be able to serve it. Any other corruption is the same on
+// every node, so the code is CodeInternal.
+func (r *Replica) corruptionErrorCode(err error) protocol.ErrorCode {
 	if c := (*wal.CorruptionError)(nil); errors.As(err, &c) && c.Path != "" {
 		return r.quarantineCode()
 	}

@@ -43,10 +43,11 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 			d.onAck(r)
 		}
 	case protocol.OpAckRanges:
-		if err = d.ranges.Decode(payload); err == nil {
+		if err = d.ackRanges.Decode(payload); err == nil {
 			d.onAckRanges(r)
-			if s := d.s.subscription(r.Client, d.ranges.SubscriptionID); s != nil && !s.Stream {
-				d.ledger.clientAwaitsResponse = true // the response to its next PULL cannot overtake this one
+			if s := d.s.subscription(r.Client, d.ackRanges.SubscriptionID); s != nil && !s.Stream {
+				// Responses keep their order, so a delayed response to this ACK would hold up the consumer's next PULL.
+				d.ledger.clientAwaitsResponse = true
 			}
 		}
 	case protocol.OpFetch:
@@ -68,7 +69,7 @@ func (d *Loop) handleRequest(r *Request, payload []byte) {
 	case protocol.OpSettle:
 		var m protocol.Settle
 		if err = m.Decode(payload); err == nil {
-			d.leases.onSettle(r, &m)
+			d.leaseKeeper.onSettle(r, &m)
 		}
 	case protocol.OpPull:
 		if err = d.pullMsg.Decode(payload); err == nil {
@@ -154,13 +155,13 @@ func (d *Loop) onAck(r *Request) {
 			cumulative, d.leaseNow)
 	}
 	since := uint64(0)
-	if s := &rd.sample; verdict == ledger.Settling && s.seq != 0 &&
+	if s := &rd.latencySample; verdict == ledger.Settling && s.seq != 0 &&
 		(s.seq == ledger.Sequence(m.Sequence) || (cumulative && s.seq < ledger.Sequence(m.Sequence))) {
 		since = s.deliverableAtMs
 		*s = latencySample{}
 	}
 	if verdict == ledger.Renewed {
-		verdict = d.leases.onRenewed(rd, ledger.Sequence(m.Sequence))
+		verdict = d.leaseKeeper.onRenewed(rd, ledger.Sequence(m.Sequence))
 	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
@@ -182,22 +183,22 @@ func (d *Loop) onNack(r *Request) {
 	verdict := ledger.StaleOwner
 	switch {
 	case !rd.authorizeConsumer(con):
-	case detach && d.leases.covers(rd):
-		verdict = d.leases.detach(rd, m)
+	case detach && d.leaseKeeper.canSaveLeasesOf(rd):
+		verdict = d.leaseKeeper.detach(rd, m)
 	case release, detach:
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wakeReader(rd)
 	default:
 		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.leaseNow)
 	}
-	if rd.sample.seq == ledger.Sequence(m.Sequence) {
-		rd.sample = latencySample{}
+	if rd.latencySample.seq == ledger.Sequence(m.Sequence) {
+		rd.latencySample = latencySample{}
 	}
 	d.respondWithVerdict(r, rd, verdict, pendingResponse{nackedReader: rd, nackedSeq: ledger.Sequence(m.Sequence)})
 }
 
-// respondWithVerdict responds to an ACK or NACK. If the verdict needs a commit, it fills in the pending response
-// a and queues that instead.
+// respondWithVerdict responds to an ACK or NACK according to the ledger's verdict v. If the response has to wait for a
+// commit, it completes the pendingResponse a from r and queues it instead.
 func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
 	switch v {
 	case ledger.Settling:
@@ -242,9 +243,9 @@ func (d *Loop) onCredit(r *Request) {
 		con.suspects.cancelDrain(con)
 	}
 	if con.workQueue != nil && m.Mode == protocol.CreditSet {
-		con.workQueue.noteWindow(con.credit.windowBytes)
+		con.workQueue.noteByteWindow(con.credit.windowBytes)
 	}
-	res := con.credit.result(count, bytes)
+	res := con.credit.toCreditResult(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
 	if m.Mode == protocol.CreditAdd {
 		d.piggyback.respond(con, r.Client, r.Req, d.frame, d.monotonicNow)

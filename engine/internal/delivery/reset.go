@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxResetTimeLookups is how many lookups by time one reset has in flight.
+	// maxResetTimeLookups is how many disk reads one reset to a point in time may have in flight.
 	maxResetTimeLookups = 8
 	// maxResets is how many resets may be in progress.
 	maxResets = 64
@@ -19,20 +19,20 @@ const (
 // groupReset is a reset of a group's cursors in progress. It finds every new ack floor, then scans for the delayed
 // messages before it, and then moves all cursors. The response follows when all moves are committed.
 type groupReset struct {
-	g               *groupDelivery
+	group           *groupDelivery
 	request         protocol.Reset
 	readers         []*groupReader
-	positions       []protocol.ResetPosition // parallel to readers
+	positions       []protocol.ResetPosition // the old and the new position for each element of readers
 	nextLookupIndex int                      // the first reader whose new floor has not been looked up
 	pendingReads    int
-	committedMoves  int // how many leading readers are known to have their move committed
+	committedMoves  int // the first this many readers are known to have their new position committed
 	delayScan       *resetScan
 	err             error
 	done            func([]protocol.ResetPosition, error)
 }
 
-// Reset moves a group's cursors, unless it is a dry run. done is called once, during this pause or a later one: when
-// the moves are committed, or with an error that wraps a code.
+// Reset moves a group's cursors, unless the request is a dry run. done is called once, during this pause or a later
+// one, when the moves are committed or the reset has failed. An error passed to done wraps a protocol.ErrorCode.
 func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	g := s.groups[group]
 	switch {
@@ -57,7 +57,7 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 		return
 	}
 	s.activeResets++
-	rs := &groupReset{g: g, request: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
+	rs := &groupReset{group: g, request: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
 		s.activeResets--
 		done(p, err)
 	}}
@@ -75,7 +75,7 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 
 // findNewAckFloors looks up the remaining new floors. Once all are known, it starts the reset's next step.
 func (s *Service) findNewAckFloors(rs *groupReset) {
-	if s.groups[rs.g.id] != rs.g {
+	if s.groups[rs.group.id] != rs.group {
 		rs.err = errGroupGone
 	}
 	for rs.err == nil && rs.nextLookupIndex < len(rs.readers) && rs.pendingReads < maxResetTimeLookups {
@@ -94,8 +94,8 @@ func (s *Service) findNewAckFloors(rs *groupReset) {
 			rs.pendingReads++
 			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.request.Value, Done: s.cfg.Host.ReadDone}
 			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.onTimeFound(rs, i, o) })
-			// This result applies if the segments have no message that late. It is taken now because these rounds may
-			// have left the tail by the time the read returns.
+			// Also look up the time in the tail, in case the segments have no message that late. This is done now
+			// because the rounds may have left the tail by the time the read returns.
 			floor = p.FirstSince(rs.request.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
@@ -127,7 +127,7 @@ func (s *Service) finishResetScans() {
 	s.scanningResets = nil
 	for _, rs := range all {
 		switch {
-		case s.groups[rs.g.id] != rs.g:
+		case s.groups[rs.group.id] != rs.group:
 			rs.delayScan.abandoned = true
 			rs.done(nil, errGroupGone)
 		case rs.delayScan.finished():
@@ -177,7 +177,7 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
 		rd.loop.deadLetters.abandonLettersOf(rd)
 		rd.releaseColdReads()
-		rd.oversizeSeq, rd.sample, rd.retentionFloor = 0, latencySample{}, 0
+		rd.oversizeSeq, rd.latencySample, rd.retentionFloor = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
 			rd.loop.delays.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan
@@ -192,7 +192,7 @@ func (s *Service) finishResets() {
 	kept := s.committingResets[:0]
 	for _, rs := range s.committingResets {
 		switch {
-		case s.groups[rs.g.id] != rs.g:
+		case s.groups[rs.group.id] != rs.group:
 			rs.done(nil, errGroupGone)
 		case rs.movesCommitted():
 			rs.done(rs.positions, nil)

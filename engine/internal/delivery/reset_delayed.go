@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// maxDelayedCountScanTime bounds a scan that only counts, so that skipping a huge backlog stays quick.
+	// maxDelayedCountScanTime is the time limit of a scan that only counts delayed messages and keeps none. It keeps a
+	// reset over a huge backlog quick.
 	maxDelayedCountScanTime = 2 * time.Second
 	// maxResetScanRetries is how often a partition's scan is resumed after a temporary error.
 	maxResetScanRetries = 1000
@@ -25,11 +26,12 @@ var errResetScanAbandoned = errors.New("the reset has ended")
 // its own partitions, one at a time.
 type resetScan struct {
 	keepDelayed bool
-	// minDueMs is the due time from which an unfinished message counts. With includeUnattempted, so does one that has
-	// become due since the group passed it and was never attempted.
+	// An unfinished delayed message is kept or counted if it is due at or after minDueMs. If includeUnattempted is set,
+	// the same applies to a message that was due earlier, provided that the cursor has reached it but never delivered
+	// it.
 	minDueMs           uint64
 	includeUnattempted bool
-	// deadline is in real time; 0 means none.
+	// deadline is the monotonic time at which the scan gives up, or 0 for no limit.
 	deadline     time.Duration
 	abandoned    bool
 	parts        []*resetPartitionScan
@@ -40,20 +42,20 @@ type resetScan struct {
 type resetPartitionScan struct {
 	*resetScan
 	rd            *groupReader
-	scans         *scanner // of the reader's loop
+	scans         *scanner // the scanner of the reader's loop
 	clock         *turnTime
-	positionIndex int // in the reset's positions
+	positionIndex int // this partition's index in groupReset.positions
 	first, last   ledger.Sequence
-	next          *resetPartitionScan // of the same loop
+	nextOnLoop    *resetPartitionScan // the partition that the same loop scans next, or nil
 	retries       int
 
-	// spanAlignment aligns spans; it is 0 at a feature level without them.
-	spanAlignment   ledger.Sequence
-	kept            ledger.Kept
-	awaitedMessages uint64
+	// Spans of kept messages end at multiples of spanAlignment. It is 0 if the feature level does not allow spans.
+	spanAlignment     ledger.Sequence
+	kept              ledger.Kept
+	unfinishedDelayed uint64
 	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
-	// newest span began. That span may grow only while all its messages are due later, or it would include one of
-	// those.
+	// newest span began. A span covers every delayed message in its range that is due no earlier than its first one.
+	// The span may therefore grow only while all its messages are due after latestUnkeptDueMs.
 	latestUnkeptDueMs uint64
 
 	done bool
@@ -69,7 +71,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 		minDueMs:    d.wallMs, includeUnattempted: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.RequestPause,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
-	if rs.g.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keepDelayed || !moves)) {
+	if rs.group.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keepDelayed || !moves)) {
 		return nil
 	}
 	if to.To == protocol.ResetTime {
@@ -93,7 +95,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 				p.spanAlignment *= 2
 			}
 		}
-		p.next, heads[rd.part.journal] = heads[rd.part.journal], p
+		p.nextOnLoop, heads[rd.part.journal] = heads[rd.part.journal], p
 		v.parts = append(v.parts, p)
 	}
 	for _, p := range heads {
@@ -109,7 +111,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 
 // startScan scans from a sequence on. It yields to other scans after each step, because the range can be long.
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
-	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit,
+	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visitRecord,
 		endsAfterOneStep: true}
 	s.minDueMs = max(p.minDueMs, 1)
 	if p.includeUnattempted {
@@ -141,7 +143,7 @@ func (p *resetPartitionScan) shouldStop() bool {
 // continues.
 func (p *resetPartitionScan) finish() {
 	p.done = true
-	for next := p.next; next != nil; next = next.next {
+	for next := p.nextOnLoop; next != nil; next = next.nextOnLoop {
 		if !p.shouldStop() {
 			next.startScan(next.first)
 			return
@@ -151,7 +153,7 @@ func (p *resetPartitionScan) finish() {
 	p.requestPause()
 }
 
-func (p *resetPartitionScan) visit(rec *wal.Record) bool {
+func (p *resetPartitionScan) visitRecord(rec *wal.Record) bool {
 	cur, due := p.rd.cur, dueMs(rec)
 	for seq := max(ledgerSeq(rec.Sequence), p.first); seq <= min(ledgerSeq(rec.Last()), p.last); seq++ {
 		awaited := (due >= p.minDueMs && (seq >= cur.Next() || cur.Holds(seq, due))) || (p.includeUnattempted && cur.Untried(seq, due))
@@ -159,7 +161,7 @@ func (p *resetPartitionScan) visit(rec *wal.Record) bool {
 			p.latestUnkeptDueMs = max(p.latestUnkeptDueMs, due)
 			continue
 		}
-		switch p.awaitedMessages++; {
+		switch p.unfinishedDelayed++; {
 		case !p.keepDelayed:
 		case p.spanAlignment == 0:
 			p.err = p.addToRange(seq)
@@ -180,7 +182,7 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	} else {
 		p.kept.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
 	}
-	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.awaitedMessages > ledger.MaxDeferred {
+	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.unfinishedDelayed > ledger.MaxDeferred {
 		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
 			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
 	}
@@ -190,7 +192,8 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 // addToSpan adds a kept message to the newest span. It begins a new span if extending that one would also cover a
 // message that is not kept.
 func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
-	inParcel := seq < ledgerSeq(p.rd.part.First) // see indexRange.fromParcel
+	// A span must lie wholly in parcels or wholly in segments; see indexRange.fromParcel.
+	inParcel := seq < ledgerSeq(p.rd.part.First)
 	if n := len(p.kept.Spans); n > 0 {
 		s := &p.kept.Spans[n-1]
 		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.latestUnkeptDueMs < min(s.Next.DueMs(), dueMs) {
@@ -220,16 +223,17 @@ func (v *resetScan) finished() bool {
 	return true
 }
 
-// collectResults adds the counts to the positions and returns what each cursor keeps.
+// collectResults writes the numbers of kept or dropped delayed messages into positions. It returns the delayed messages
+// that each cursor has to keep.
 func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
 	kept := make([]ledger.Kept, len(positions))
 	for _, p := range v.parts {
 		pos := &positions[p.positionIndex]
 		switch _, refusal := protocol.CodeOf(p.err); {
 		case !v.keepDelayed:
-			pos.DroppedDelayed, pos.Uncounted = p.awaitedMessages, p.err != nil
+			pos.DroppedDelayed, pos.Uncounted = p.unfinishedDelayed, p.err != nil
 		case p.err == nil:
-			pos.KeptDelayed, kept[p.positionIndex] = p.awaitedMessages, p.kept
+			pos.KeptDelayed, kept[p.positionIndex] = p.unfinishedDelayed, p.kept
 		case refusal:
 			return nil, p.err
 		default:

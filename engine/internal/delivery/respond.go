@@ -64,10 +64,10 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 // respondNow responds to an ACK or NACK with code, where 0 is OK.
 func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text string) {
 	switch {
-	case a.instead != nil && code != 0:
-		a.instead(port.Refused(code, text))
-	case a.instead != nil:
-		a.instead(nil)
+	case a.onOutcome != nil && code != 0:
+		a.onOutcome(port.Refused(code, text))
+	case a.onOutcome != nil:
+		a.onOutcome(nil)
 	case code != 0:
 		x.respondErr(a.client, a.requestID, a.op, code, text)
 	case a.op == protocol.OpAckRanges:
@@ -78,7 +78,8 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 	}
 }
 
-// refuseRead responds with refusal unless it is nil. A stale topic id closes the connection; see Topic.RefuseStale.
+// refuseRead responds to r with refusal, and does nothing if refusal is nil. If the request used the id of a deleted
+// topic that has been reused, it also closes the connection; see Topic.RefuseStale.
 func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
 	switch {
 	case refusal == nil:

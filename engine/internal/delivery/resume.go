@@ -10,31 +10,37 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Leases are not replicated, but workers keep working through a change of leader. If the new leader gave their messages
-// to others, a key's later messages could finish first. Members of a work queue therefore resume their leases, and a
-// group with order per key delivers nothing from the start of the handover until its members are back.
-// After a planned change, a member that takes longer still finds its leases; see leaseKeeper.
+// Leases are not replicated, but workers keep running their jobs through a change of leader. If the new leader gave
+// those jobs to other workers, later messages of a key could finish first. Members of a work queue therefore resume
+// their leases with the new leader. A group with order per key delivers nothing from the start of the handover until
+// its members are back or the wait times out. After a planned change the leases are also saved, so a member that
+// returns later can still resume them; see leaseKeeper.
 
 const (
-	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
+	// These are how long a new leader waits for members to resume their leases. The wait is shorter after a failure,
+	// because some members may have died together with the old leader.
 	resumeWaitAfterTransfer = 5 * time.Second
 	resumeWaitAfterFailure  = time.Second
-	// rejoinWait is how long the members of any group have to come back to a new leader: group.SessionTimeout.
-	rejoinWait = 10 * time.Second
-	// resumePollInterval is how often a partition checks whether the wait is over.
+	// rejoinTimeout is how long the members of any group have to reconnect to a new leader. It equals
+	// group.SessionTimeout.
+	rejoinTimeout = 10 * time.Second
+	// resumePollInterval is how often a waiting reader checks whether it may deliver again.
 	resumePollInterval = 10 * time.Millisecond
 )
 
 // disconnectedMembers are the members of a work queue that may still resume leases after a restart or a change of
 // leader. Any loop may use it.
 type disconnectedMembers struct {
-	resumeDeadline time.Duration // in real time; set during a pause
-	rejoinDeadline time.Duration // likewise, but of any group; see mayRunEarlierAttempt
-	count          atomic.Int32
-	members        sync.Map // from a member's id to its []restoredLease, or nil
+	// resumeDeadline is the monotonic time until which the members may hold up deliveries. It is set during a pause.
+	resumeDeadline time.Duration
+	// rejoinDeadline is the monotonic time until which earlier members may still reconnect. It is set during a pause,
+	// for every kind of group; see mayRunEarlierAttempt.
+	rejoinDeadline time.Duration
+	memberCount    atomic.Int32
+	leasesByMember sync.Map // maps a member's id to its []restoredLease, or to nil if it has none
 }
 
-// restoredLease is a saved lease that waits for its member.
+// restoredLease is a lease that recovery has restored from the ledger, and that its member has not resumed yet.
 type restoredLease struct {
 	reader *groupReader
 	seq    ledger.Sequence
@@ -43,53 +49,56 @@ type restoredLease struct {
 // startWaiting starts the wait for the members that a new leader finds in the metadata.
 func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now time.Duration) {
 	if len(g.Members) > 0 {
-		a.rejoinDeadline = now + rejoinWait
+		a.rejoinDeadline = now + rejoinTimeout
 	}
 	if !g.Settings.Shared {
 		return
 	}
 	switch {
-	case node == nil && g.Settings.MaxInFlight == 0: // a standalone broker delivers at once whatever has no saved lease
+	case node == nil && g.Settings.MaxInFlight == 0:
+		// A standalone broker does not wait, unless it limits the jobs in flight. It at once delivers every message
+		// that has no saved lease.
 	case node == nil || node.TakingOver.Load():
 		a.resumeDeadline = now + resumeWaitAfterTransfer
 	default:
 		a.resumeDeadline = now + resumeWaitAfterFailure
 	}
 	for _, m := range g.Members {
-		a.members.Store(m.ID, nil)
-		a.count.Add(1)
+		a.leasesByMember.Store(m.ID, nil)
+		a.memberCount.Add(1)
 	}
 }
 
-// addLease notes a restored lease of a member. It needs a pause.
+// addLease notes a restored lease of a member. The loops must be paused.
 func (a *disconnectedMembers) addLease(member uint64, l restoredLease) {
-	if value, ok := a.members.Load(member); ok {
+	if value, ok := a.leasesByMember.Load(member); ok {
 		leases, _ := value.([]restoredLease)
-		a.members.Store(member, append(leases, l))
+		a.leasesByMember.Store(member, append(leases, l))
 	}
 }
 
-// markResumed notes that a member has nothing more to resume, and releases its other saved leases. It has not started
-// those messages, or never got them.
+// markResumed notes that a member has resumed all the leases that it wants to keep. Its remaining saved leases are
+// released, because the member never received those messages or has not started them.
 func (a *disconnectedMembers) markResumed(member uint64) {
-	value, was := a.members.LoadAndDelete(member)
+	value, was := a.leasesByMember.LoadAndDelete(member)
 	if !was {
 		return
 	}
 	leases, _ := value.([]restoredLease)
 	for _, l := range leases {
-		l.reader.loop.leases.releaseSoon(l.reader, l.seq, member)
+		l.reader.loop.leaseKeeper.releaseUnresumed(l.reader, l.seq, member)
 	}
-	a.count.Add(-1)
+	a.memberCount.Add(-1)
 }
 
-// mayResume reports whether a new leader still waits for members to resume their leases. now is real time.
+// mayResume reports whether a new leader still waits for members to resume their leases. now is monotonic time.
 func (a *disconnectedMembers) mayResume(now time.Duration) bool {
-	return now < a.resumeDeadline && a.count.Load() > 0
+	return now < a.resumeDeadline && a.memberCount.Load() > 0
 }
 
-// mayRunEarlierAttempt reports whether a message that waits for a retry may be running on a member that got it before a
-// restart or a change of leader. Such an attempt is restored as a retry that is due.
+// mayRunEarlierAttempt reports whether a message that seems to wait for a retry may in fact be running on a member that
+// received it before a restart or a change of leader. Recovery restores such a delivery as a retry that is already due,
+// so the two cases look the same.
 func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
 	return rd.loop.monotonicNow < rd.group.disconnected.rejoinDeadline && seq <= rd.lastSeqOfEarlierLeader &&
 		rd.cur.Progress(seq).At <= rd.loop.leaseNow
@@ -98,11 +107,12 @@ func (rd *groupReader) mayRunEarlierAttempt(seq ledger.Sequence) bool {
 // isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// waitForHandover reports whether a change of leader holds back a partition with order per key or a limit on the jobs in
-// flight. If so, it schedules a wake-up to check again.
-func (rd *groupReader) waitForHandover() bool {
+// holdDuringHandover reports whether the reader must not deliver because the leader is about to change or stop, or
+// because members may still resume their leases. If so, it schedules a wake-up to check again. It is called for groups
+// with order per key or with a limit on the jobs in flight.
+func (rd *groupReader) holdDuringHandover() bool {
 	d, a := rd.loop, &rd.group.disconnected
-	if !a.mayResume(d.monotonicNow) && !d.s.isLeaving() {
+	if !a.mayResume(d.monotonicNow) && !d.s.isStoppingOrHandingOver() {
 		return false
 	}
 	d.delays.wakeAfter(rd, resumePollInterval)
@@ -111,21 +121,23 @@ func (rd *groupReader) waitForHandover() bool {
 
 // resumeLease serves an ACK with the flag RESUME.
 func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
-	if _, absent := rd.group.disconnected.members.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
+	if _, absent := rd.group.disconnected.leasesByMember.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
-	if seq > rd.lastSeqOfEarlierLeader { // a restored backup has reused the sequence, so the member holds another message
+	// The partition did not have this sequence when this leader started. After a restore from a backup, the sequence
+	// may have been reused, so the member holds a different message.
+	if seq > rd.lastSeqOfEarlierLeader {
 		return ledger.UnknownDelivery
 	}
-	if rd.markOf(seq) != unmarked {
+	if rd.cancelMarkOf(seq) != unmarked {
 		return ledger.UnknownDelivery
 	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.leaseNow)
 	if v == ledger.Renewed {
 		con.heldLeases.Add(1)
 		if rd.cur.Suspect(seq) && !con.isProxy {
-			con.suspects.onResumed(con, rd.loop.monotonicNow)
+			con.suspects.onSuspectResumed(con, rd.loop.monotonicNow)
 		}
 	}
 	return v

@@ -9,12 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// isTemporaryGroup reports whether a group is one that a tool creates to read briefly. Retention does not wait for
-// those.
+// isTemporaryGroup reports whether a group is one that a tool creates to read briefly. Retention does not keep messages
+// for temporary groups.
 func isTemporaryGroup(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
 
-// Needed returns, by partition, the oldest message that a group needs, or 0. It returns nil if that is not known at the
-// moment. If unread is set, the groups are ignored. Messages after the stable end are always needed.
+// Needed returns, for each partition, the oldest sequence that retention must keep, or 0 if it need keep none. It
+// returns nil if that is unknown because a cursor is being created or reset. If unread is set, retention may remove
+// unread messages, so the groups are ignored. Messages after the stable end are always needed.
 func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
 	for i := range list {
@@ -68,14 +69,14 @@ func (s *Service) SetFirstSequence(topic, partition uint16, first wal.Sequence) 
 // AnnounceTrim reports that the messages before first are about to be removed, so no group may start there.
 func (s *Service) AnnounceTrim(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
-		p.pendingTrim = max(p.pendingTrim, first)
+		p.pendingTrimTarget = max(p.pendingTrimTarget, first)
 	}
 }
 
 // CancelTrim undoes AnnounceTrim after the trim has failed.
 func (s *Service) CancelTrim(topic, partition uint16, first wal.Sequence) {
-	if p := s.knownPartition(topic, partition); p != nil && p.pendingTrim == first {
-		p.pendingTrim = 0
+	if p := s.knownPartition(topic, partition); p != nil && p.pendingTrimTarget == first {
+		p.pendingTrimTarget = 0
 	}
 }
 
@@ -94,10 +95,10 @@ func (s *Service) Expire(topic, partition uint16) {
 func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
 	if p := s.knownPartition(topic, partition); p != nil {
-		for _, rd := range p.readers { // a broadcast group has one for each member
+		for _, rd := range p.readers { // a broadcast group has a reader for each member
 			from, id := s.oldestNeeded(rd), rd.group.id
 			if rd.group.temporary || rd.group.tracksRedrive ||
-				(from > p.Stable() && p.Stable() < p.Last) { // an open transaction is the cause
+				(from > p.Stable() && p.Stable() < p.Last) { // an open Kafka transaction holds these messages
 				continue
 			}
 			if needed[id] == 0 || from < needed[id] {

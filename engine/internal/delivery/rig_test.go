@@ -334,7 +334,7 @@ func (r *rig) completeReads() int {
 func (r *rig) complete(req *wal.ReadRequest) {
 	r.serve(req)
 	if r.d.reads.Awaits(req) {
-		r.d.readDone(req)
+		r.d.onReadDone(req)
 	} else {
 		req.Done(req)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// listRunning returns the page of the readers' leases that q asks for. It needs a pause.
+// listRunning lists the readers' messages that are in flight, for the page that q asks for. The loops must be paused.
 func listRunning(q *protocol.Retries, readers []*groupReader) (result protocol.RunningResult) {
 	for _, rd := range readers {
 		inspector := ledger.Inspect(rd.cur)

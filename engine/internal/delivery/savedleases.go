@@ -10,12 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// leaseKeeper carries one loop's leases with order per key through planned changes; see ledger.SavedLeases.
+// leaseKeeper preserves the leases of groups with order per key across a planned stop or change of leader, by saving
+// them in the ledger. Each loop has one; see ledger.SavedLeases.
 type leaseKeeper struct{ loop *Loop }
 
-// SaveLeases records the leases with order per key for the next leader or the next start. It follows Stopping or the
-// start of a handover, which end the deliveries of those groups. done is called, on any goroutine, when the records
-// are committed or cannot be. Any goroutine may call it.
+// SaveLeases writes the leases of groups with order per key to the ledger, for the next leader or the next start. Call
+// it after Stopping or after a handover has begun, when those groups no longer deliver. done is called, on any
+// goroutine, when the records are committed or cannot be. Any goroutine may call SaveLeases.
 func (s *Service) SaveLeases(done func(error)) {
 	if !s.usesKeyOrder.Load() {
 		done(nil)
@@ -23,29 +24,31 @@ func (s *Service) SaveLeases(done func(error)) {
 	}
 	finish := doneAfterNCalls(len(s.loops), done)
 	for _, d := range s.loops {
-		if !d.Do(func() { d.leases.saveAll(finish) }) {
-			finish(nil) // it has stopped, so it has no leases
+		if !d.Do(func() { d.leaseKeeper.saveAll(finish) }) {
+			finish(nil) // the loop has stopped, so it has no leases
 		}
 	}
 }
 
-// isLeaving reports whether the node is about to stop serving, as planned.
-func (s *Service) isLeaving() bool { return s.stopping.Load() || s.cfg.Replica.isHandingOver() }
+// isStoppingOrHandingOver reports whether the node is shutting down or transferring its leadership.
+func (s *Service) isStoppingOrHandingOver() bool {
+	return s.stopping.Load() || s.cfg.Replica.isHandingOver()
+}
 
-// covers reports whether a reader's leases can be saved.
-func (k leaseKeeper) covers(rd *groupReader) bool {
+// canSaveLeasesOf reports whether a reader's leases can be saved.
+func (k leaseKeeper) canSaveLeasesOf(rd *groupReader) bool {
 	return rd.group.opts.ByKey && k.loop.topics.FeatureLevel() >= feature.SavedLeases.Level
 }
 
-func (k leaseKeeper) of(rd *groupReader) ledger.SavedLeases {
+func (k leaseKeeper) savedLeasesOf(rd *groupReader) ledger.SavedLeases {
 	return ledger.SavedLeasesOf(rd.cur, k.loop.leaseNow, k.loop.wallMs)
 }
 
 func (k leaseKeeper) saveAll(done func(error)) {
 	d, saved := k.loop, 0
 	for _, cur := range d.ledger.book.Cursors() {
-		if rd := d.s.groups.readerOf(cur.Key()); rd != nil && k.covers(rd) && d.s.state.serving() {
-			saved += k.of(rd).SaveAll()
+		if rd := d.s.groups.readerOf(cur.Key()); rd != nil && k.canSaveLeasesOf(rd) && d.s.state.serving() {
+			saved += k.savedLeasesOf(rd).SaveAll()
 		}
 	}
 	switch refusal := d.tables.Unwritable(); {
@@ -54,35 +57,40 @@ func (k leaseKeeper) saveAll(done func(error)) {
 	case refusal != nil:
 		done(refusal)
 	default:
-		d.ledger.respondAfterCommit(pendingResponse{instead: done})
+		d.ledger.respondAfterCommit(pendingResponse{onOutcome: done})
 	}
 }
 
-// onRenewed saves a lease that was renewed or resumed too late for saveAll. It returns the request's verdict.
+// onRenewed handles a lease that was just renewed or resumed, and returns the verdict for the request. If the node is
+// stopping or handing over, saveAll may have run already. The lease is then saved here, and the response waits for that
+// commit.
 func (k leaseKeeper) onRenewed(rd *groupReader, seq ledger.Sequence) ledger.Verdict {
-	if !k.loop.s.isLeaving() || !k.covers(rd) {
+	if !k.loop.s.isStoppingOrHandingOver() || !k.canSaveLeasesOf(rd) {
 		return ledger.Renewed
 	}
-	k.of(rd).Save(seq)
+	k.savedLeasesOf(rd).Save(seq)
 	return ledger.Settling
 }
 
-// releaseSoon ends a restored lease unless its member has resumed it. Any goroutine may call it.
-func (k leaseKeeper) releaseSoon(rd *groupReader, seq ledger.Sequence, member uint64) {
+// releaseUnresumed ends a restored lease in the loop's next turn, unless its member has resumed it by then. Any
+// goroutine may call it.
+func (k leaseKeeper) releaseUnresumed(rd *groupReader, seq ledger.Sequence, member uint64) {
 	k.loop.Do(func() {
-		if k.of(rd).Release(seq, member) && k.loop.s.groups.readerOf(rd.cur.Key()) == rd {
+		if k.savedLeasesOf(rd).Release(seq, member) && k.loop.s.groups.readerOf(rd.cur.Key()) == rd {
 			k.loop.wakeReader(rd)
 		}
 	})
 }
 
-// detach serves a NACK with the flag DETACH for the selected owner.
+// detach serves a NACK with the flag DETACH. It takes the lease away from the cursor's currently selected member
+// without ending it, so that a later SETTLE can finish the message.
 func (k leaseKeeper) detach(rd *groupReader, m *protocol.Nack) ledger.Verdict {
 	left := cmp.Or(time.Duration(m.LeaseMs)*time.Millisecond, rd.group.opts.Lease)
-	return k.of(rd).Detach(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, left, m.Token)
+	return k.savedLeasesOf(rd).Detach(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID),
+		m.OwnershipEpoch, left, m.Token)
 }
 
-// onSettle serves a SETTLE request.
+// onSettle serves a SETTLE request, which acknowledges, fails or extends a lease that no member holds.
 func (k leaseKeeper) onSettle(r *Request, m *protocol.Settle) {
 	d := k.loop
 	p, refusal := d.readablePartition(r.Client, m.TopicID, m.Incarnation, m.Partition, protocol.NodeLeading)
@@ -91,7 +99,7 @@ func (k leaseKeeper) onSettle(r *Request, m *protocol.Settle) {
 		return
 	}
 	at := slices.IndexFunc(p.readers, func(rd *groupReader) bool { return rd.group.name == m.Group })
-	if at < 0 || !k.covers(p.readers[at]) {
+	if at < 0 || !k.canSaveLeasesOf(p.readers[at]) {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "")
 		return
 	}
@@ -99,12 +107,12 @@ func (k leaseKeeper) onSettle(r *Request, m *protocol.Settle) {
 	if m.Action == protocol.SettleNack {
 		response.nackedReader, response.nackedSeq = rd, ledger.Sequence(m.Sequence)
 	}
-	d.respondWithVerdict(r, rd, k.settle(rd, m), response)
+	d.respondWithVerdict(r, rd, k.settleDetached(rd, m), response)
 }
 
-func (k leaseKeeper) settle(rd *groupReader, m *protocol.Settle) ledger.Verdict {
+func (k leaseKeeper) settleDetached(rd *groupReader, m *protocol.Settle) ledger.Verdict {
 	seq, epoch := ledger.Sequence(m.Sequence), ledger.DetachedOwner.Epoch
-	id, ok := k.of(rd).Claim(seq, m.Token)
+	id, ok := k.savedLeasesOf(rd).Claim(seq, m.Token)
 	if !ok {
 		return ledger.UnknownDelivery
 	}

@@ -15,15 +15,15 @@ const (
 	tailScanBytesPerTurn = 512 << 10
 )
 
-// delayedScan visits the delayed records in a range of a partition. It leaves out aborted ones.
+// delayedScan visits the delayed records in a range of a partition. It leaves out the records of aborted transactions.
 type delayedScan struct {
 	part       *partition
 	next, last wal.Sequence
-	// visit borrows a record, which may reach beyond the range if it is a batch. If it returns false the scan ends with
-	// next at that record.
+	// visit is called for each delayed record, which it borrows. A batch may extend beyond the scanned range. If visit
+	// returns false, the scan ends without advancing next past that record.
 	visit func(*wal.Record) bool
-	// done is never called from within start. After an error the scan may be started again and continues;
-	// wal.ErrNoMemory is temporary.
+	// done is called when the scan ends, and never from within scanner.start. After an error the scan may be started
+	// again, and continues where it stopped. wal.ErrNoMemory is a temporary error.
 	done func(error)
 	// minDueMs, if set, lets the scan leave out records that are due earlier.
 	minDueMs uint64
@@ -31,8 +31,8 @@ type delayedScan struct {
 	// the end of the queue.
 	endsAfterOneStep bool
 
-	started bool
-	it      logread.Iterator
+	hasIterator bool
+	iterator    logread.Iterator
 }
 
 // scanner runs a loop's scans in order.
@@ -44,14 +44,14 @@ type scanner struct {
 	hit    logread.Hit
 }
 
-func (q *scanner) runnable() bool {
+func (q *scanner) hasRunnableScan() bool {
 	return (q.queued.Len() > 0 && len(q.active) < maxConcurrentScans) ||
-		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.it.Loading() })
+		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.iterator.Loading() })
 }
 
 func (q *scanner) start(s *delayedScan) {
-	if !s.started {
-		s.started, s.it = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
+	if !s.hasIterator {
+		s.hasIterator, s.iterator = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
 	}
 	q.queued.Push(s)
 }
@@ -62,23 +62,23 @@ func (q *scanner) tick() {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
-		if s := q.active[i]; !s.it.Loading() {
+		if s := q.active[i]; !s.iterator.Loading() {
 			q.step(s)
 		}
 	}
 }
 
-// step visits what is in memory, or else starts a read.
+// step passes the scan's next records to it if they are in memory, and otherwise starts a disk read.
 func (q *scanner) step(s *delayedScan) {
-	switch s.next = s.it.NextStored(s.next); {
+	switch s.next = s.iterator.NextStored(s.next); {
 	case s.next > s.last || !q.parts.has(s.part):
 		q.end(s, nil)
 	case !q.visitInMemory(s, tailScanBytesPerTurn):
 		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
-		s.it.Load(req, func(o logread.Outcome) {
+		s.iterator.Load(req, func(o logread.Outcome) {
 			switch {
-			case o.Overtaken: // the next step passes over what was removed
-				s.it.Close()
+			case o.Overtaken: // a trim overtook the read; the next step skips the removed messages
+				s.iterator.Close()
 			case o.Err != nil:
 				q.end(s, o.Err)
 			case o.Ranges:
@@ -95,12 +95,12 @@ func (q *scanner) step(s *delayedScan) {
 // there were any.
 func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 	seen, more := 0, true
-	for more && seen < limit && !s.it.Undecided(s.next) && s.it.Peek(s.next, &q.hit) {
+	for more && seen < limit && !s.iterator.Undecided(s.next) && s.iterator.Peek(s.next, &q.hit) {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
-	s.it.Close()
-	if !more || (seen > 0 && s.endsAfterOneStep && !s.it.Undecided(s.next)) {
+	s.iterator.Close()
+	if !more || (seen > 0 && s.endsAfterOneStep && !s.iterator.Undecided(s.next)) {
 		q.end(s, nil)
 	}
 	return seen > 0
@@ -109,7 +109,7 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 // visitRecords visits the records of hit and reports whether the scan wants more.
 func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
 	for s.next <= s.last {
-		kind, next := s.it.Next(s.next, hit)
+		kind, next := s.iterator.Next(s.next, hit)
 		if kind == logread.Pending || kind == logread.End {
 			return true
 		}

@@ -24,16 +24,16 @@ const (
 	loopTurnBytes = 4 << 20
 	// partitionTurnBytes is how much one partition sends before the consumer's next one does.
 	partitionTurnBytes = 64 << 10
-	// crossLoopTurnBytes replaces partitionTurnBytes if the next partition belongs to another loop, which may have to
-	// be woken.
+	// crossLoopTurnBytes replaces partitionTurnBytes if the consumer's next partition belongs to another loop. It is
+	// larger because passing the consumer on may require waking that loop's thread.
 	crossLoopTurnBytes = 256 << 10
 	// unsentMessageBudgetBytes is charged to the turn's byte budget for a message that is examined but not sent, so
 	// that a long series of those ends the turn too.
 	unsentMessageBudgetBytes = 256
 	// sendBufferBytes is the size of the buffers in which small frames are collected.
 	sendBufferBytes = 64 << 10
-	// maxCopiedPushBytes is the size up to which the connection copies the collected frames. Handing it a whole buffer
-	// for so little would waste memory.
+	// maxCopiedPushBytes is the size up to which collected frames are copied to the connection. Above it, the
+	// connection takes over the whole sendBuffer, which would waste memory for a few small frames.
 	maxCopiedPushBytes = 4 << 10
 )
 
@@ -59,13 +59,13 @@ const (
 	stopAwaitsDiskRead              // the next messages are being read from disk
 	stopNoCredit                    // the available credit is used up, or too small for every next message
 	stopTooFewBytes                 // the credit in bytes is too small for one partition's next message
-	stopOversize                    // every next message is larger than the whole window
+	stopOversize                    // each waiting partition's next message exceeds the whole credit window
 	stopPullLimit                   // the PULL has all it asked for
 	stopTurnEnded                   // the turn's byte budget is used up, or other consumers are next
 	stopOtherLoop                   // the next partition belongs to another loop
 	stopCongested                   // the connection has too much unsent data
 	stopSuspectNeedsIdle            // the next message is a suspect, and the consumer holds other messages
-	stopLimited                     // a limit of the work queue allows no delivery now
+	stopQueueLimit                  // a limit of the work queue allows no delivery now
 )
 
 // serveConsumers serves each queued consumer at most once, until the loop has sent loopTurnBytes.
@@ -109,7 +109,7 @@ func (d *Loop) serveConsumer(con *consumer) int {
 		case stopTurnEnded, stopOtherLoop:
 			d.enqueueConsumer(con)
 		case stopNone, stopEmpty, stopAwaitsDiskRead, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle,
-			stopLimited:
+			stopQueueLimit:
 		}
 		break
 	}
@@ -117,8 +117,8 @@ func (d *Loop) serveConsumer(con *consumer) int {
 	return consumerTurnBytes - budget
 }
 
-// maybeFinishPull responds to a PULL if it is complete, and reports whether it did. why and big are the results of
-// sendAvailable.
+// maybeFinishPull responds to a PULL if it is complete, and reports whether it did. why is the reason why sendAvailable
+// stopped. With stopOversize, big is the reader whose message is too large.
 func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 	some := p.sentMsgs > 0
 	enough := some && p.sentBytes >= p.minBytes
@@ -166,7 +166,7 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 		if !p.interrupted && !late {
 			return false
 		}
-	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle, stopLimited:
+	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle, stopQueueLimit:
 		return false
 	}
 	d.finishPull(p, 0, "")
@@ -201,7 +201,7 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		}
 		rd := con.readyReaders.pop()
 		why := d.sendFrom(con, rd, p, math.MaxUint32, budget)
-		con.suspects.setReady(rd, rd.suspectDue())
+		con.suspects.setSuspectReady(rd, rd.hasDueSuspect())
 		switch why {
 		case stopEmpty:
 			con.noteServed(rd, 0)
@@ -218,7 +218,7 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		case stopNoCredit, stopPullLimit, stopTurnEnded:
 			con.pushReady(rd)
 			return why, nil
-		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle, stopLimited:
+		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle, stopQueueLimit:
 			con.pushReady(rd)
 		}
 	}
@@ -237,13 +237,13 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 	}
 }
 
-// sendFrom sends messages of one partition, no more than most, and returns why it stopped. stopNone means that the next
-// partition should be served.
+// sendFrom sends messages of one partition to a consumer, and returns why it stopped. most limits the number of
+// messages. stopNone means that the next partition should be served.
 func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, budget *int) stopReason {
 	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
 		return stopEmpty
 	}
-	if rd.group.opts.ByKey && rd.waitForHandover() {
+	if rd.group.opts.ByKey && rd.holdDuringHandover() {
 		return stopEmpty
 	}
 	if rd.needsLeaderLease() && rd.holdWithoutLeaderLease() {
@@ -285,8 +285,8 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if rd.markOf(seq) == markInDoubt {
-			return stopEmpty // the canceller wakes the reader
+		if rd.cancelMarkOf(seq) == markInDoubt {
+			return stopEmpty // the canceller wakes the reader when its write ends
 		}
 		if con.credit.availableCount == 0 {
 			return stopNoCredit
@@ -314,7 +314,8 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			*budget -= rd.skipGap(seq, end)
 			continue
 		}
-		if d.currentRecord.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
+		// This check comes before the filter, because a span must account for every delayed message in its range.
+		if d.currentRecord.Record.DelayMs > 0 {
 			if cost := d.delays.addDelayedToSpan(rd, seq, &d.currentRecord); cost > 0 {
 				*budget -= cost
 				continue
@@ -365,12 +366,13 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
-	if con.sub.Refs && rd.markOf(seq) == unmarked { // skipping a cancelled message ends the referral
+	// A cancelled message is not referred. It is read and skipped as usual, which ends the referral.
+	if con.sub.Refs && rd.cancelMarkOf(seq) == unmarked {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
 			return sent, why, true
 		}
 	}
-	if rd.it.Files.Empty() {
+	if rd.prefetcher.Files.Empty() {
 		return creditAmount{}, stopNone, false
 	}
 	return d.sendFile(con, rd, p, seq, attempt)
@@ -399,7 +401,8 @@ func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Dura
 		return true
 	}
 	d.warnDelayLimit(rd)
-	// The message may become due before there is space, or spans may be enabled.
+	// Wake the reader later even if the window stays full, because the message may become due first, or a new feature
+	// level may enable spans.
 	d.delays.wakeAfter(rd, min(left, maxTimerWait))
 	d.releaseReadBuffers(rd)
 	return false
@@ -408,14 +411,14 @@ func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Dura
 // releaseReadBuffers releases the chunks that a reader needs only while it has something to deliver.
 func (d *Loop) releaseReadBuffers(rd *groupReader) {
 	if !rd.hasSuspectListed {
-		rd.it.ReleaseRetries()
+		rd.prefetcher.ReleaseRetries()
 	}
 	finished := logread.All
 	if rd.cur.Behind() > 0 {
 		finished = wal.Sequence(rd.cur.Floor())
 	}
-	rd.it.ReleaseKept(finished)
-	rd.it.ReleaseBefore(wal.Sequence(rd.cur.Next()))
+	rd.prefetcher.ReleaseKept(finished)
+	rd.prefetcher.ReleaseBefore(wal.Sequence(rd.cur.Next()))
 }
 
 func (d *Loop) warnDelayLimit(rd *groupReader) {
@@ -432,9 +435,9 @@ func (d *Loop) warnDelayLimit(rd *groupReader) {
 // delayWarningInterval is the minimum time between a reader's warnings about too many delayed messages.
 const delayWarningInterval = time.Minute
 
-// remainingDelay returns how much longer message seq, whose record is d.currentRecord.Record, must wait. The delay is
-// extended by the millisecond that the timestamp may have lost to rounding. The result never exceeds that total, even
-// if the wall clock was set back since the message was stored.
+// remainingDelay returns how much longer message seq, whose record is d.currentRecord.Record, must wait. One
+// millisecond is added to the record's delay, because its timestamp was rounded down. The result never exceeds that
+// extended delay, even if the wall clock was set back since the message was stored.
 func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duration {
 	if d.currentRecord.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || (mutant.Is("fired-early") && seq < rd.cur.Next()) {
 		return 0
@@ -447,8 +450,8 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 	return time.Duration(min(due-d.wallMs, delay)) * time.Millisecond
 }
 
-// sendNext sends one frame that begins with message seq, whose record is d.currentRecord, and has no more than most
-// messages. If it cannot, it returns the reason.
+// sendNext sends one frame that begins with message seq, whose record is d.currentRecord. most limits the number of
+// messages in the frame. If no frame can be sent, it returns the reason.
 func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.Batches {
@@ -461,7 +464,9 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 			return sent, stopNone
 		}
 		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.currentRecord.Record.Count() > 1 {
-			d.message.Size = 1 // any credit will do, so there is no need to decompress the batch to find out
+			// The batch may overdraw the credit, so one byte is enough. This avoids decompressing it to find the real
+			// size.
+			d.message.Size = 1
 			return creditAmount{}, stopTooFewBytes
 		}
 	}
@@ -485,10 +490,11 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	}
 }
 
-// leaseMessages puts count messages under a lease and returns the first one's delivery id. since is when that one
-// became deliverable.
+// leaseMessages leases count messages, beginning with first, and returns the delivery id of the first. since is when
+// that message became deliverable, in Unix milliseconds.
 func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
-	// Redeliveries are exempt: their sequences come from the ledger, which may outlive damaged messages.
+	// Only committed messages may be delivered. Redeliveries are exempt from the check, because the ledger may still
+	// list messages that the partition has lost through damage.
 	if last := first + ledger.Sequence(count) - 1; last > rd.cur.Last() && first >= rd.cur.Next() {
 		invariant.Fail("delivery.only_committed_messages", "cursor", rd.cur.Key(), "sequence", last,
 			"committed", rd.cur.Last())
@@ -496,8 +502,8 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 	d.deliveryTimer.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
 	id := d.deliveryIDIssuer.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.leaseNow)
-	if rd.sample.seq == 0 && attempt == 1 {
-		rd.sample = latencySample{seq: first, deliverableAtMs: since}
+	if rd.latencySample.seq == 0 && attempt == 1 {
+		rd.latencySample = latencySample{seq: first, deliverableAtMs: since}
 	}
 	return id
 }
@@ -539,9 +545,9 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 	d.bufferedFrames.b = append(append(d.bufferedFrames.b, head...), body...)
 }
 
-// checkCongested reports whether the consumer's connection has too much unsent data. If the buffered frames would take
-// it over the limit, it pushes them first, because Writable follows only if the connection itself has seen more than
-// port.OutboundPause.
+// checkCongested reports whether the consumer's connection has too much unsent data. If the loop's buffered frames
+// would take the connection over the limit, they are pushed to it first. The connection calls Writable later only if
+// its own unsent data has exceeded port.OutboundPause.
 func (d *Loop) checkCongested(con *consumer) bool {
 	client := con.sub.Client
 	if d.bufferedFrames != nil && client.Outstanding()+len(d.bufferedFrames.b) > port.OutboundPause {
@@ -566,11 +572,11 @@ func (d *Loop) pushBufferedFrames(con *consumer) {
 	d.flushLater(client)
 }
 
-// oversizeMessage returns the message for which a reader is in con.creditWaiters, or false if the reader no longer has
-// anything to deliver.
+// oversizeMessage returns the sequence of the message for which the reader waits in its owner's creditWaiters. The
+// second result is false if the reader no longer has anything to deliver.
 func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 	_, _, ok := rd.cur.Peek(rd.loop.leaseNow)
-	return rd.creditWaitSeq, ok || rd.suspectDue()
+	return rd.creditWaitSeq, ok || rd.hasDueSuspect()
 }
 
 // pushOversizeError notifies a streaming consumer, once per message and window, that the partition's next message
@@ -592,7 +598,7 @@ func (d *Loop) pushErr(con *consumer, code protocol.ErrorCode, text string) {
 	d.flushLater(con.sub.Client)
 }
 
-// oversizeText names the next message of a partition, which is in con.creditWaiters.
+// oversizeText returns the error text for a reader whose next message is larger than the whole credit window.
 func (d *Loop) oversizeText(rd *groupReader) string {
 	seq, ok := rd.oversizeMessage()
 	if !ok {

@@ -17,13 +17,14 @@ import (
 // store verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
 
 const (
-	// fileFrameBytes replaces maxFrameBytes, since each frame from a file costs four system calls.
+	// fileFrameBytes replaces maxFrameBytes for frames that are sent from a file. It is larger because each such frame
+	// costs four system calls.
 	fileFrameBytes = 512 << 10
-	// fileIdleTimeout is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk
-	// space of a segment that has been removed.
+	// fileIdleTimeout is how long a reader keeps file ranges that it does not use. A range keeps a file descriptor
+	// open, and with it the disk space of a segment that may have been removed.
 	fileIdleTimeout = time.Second
-	// After a reader could not use a file range, it uses ordinary reads for fileRangeBackoffFactor times that many
-	// messages.
+	// If a reader cannot use a file range, it falls back to ordinary reads. It requests no new range until it has
+	// passed the unused one and fileRangeBackoffFactor times as many messages again.
 	fileRangeBackoffFactor = 8
 )
 
@@ -37,10 +38,11 @@ type fileBacklog struct {
 	hasIdleTimer bool
 }
 
-// TakesFiles reports whether a reader's new messages from seq on may be read as a file range. They must be going to
-// an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
+// TakesFiles reports whether the reader's new messages from seq on may be sent from their files. The owner must accept
+// whole records and support sendfile. The group must allow more than one attempt, because sending a damaged record uses
+// up an attempt.
 func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
-	con, g := rd.con, rd.group
+	con, g := rd.owner, rd.group
 	if con == nil || con.sub == nil || seq < rd.files.firstRequestableSeq || !rd.part.InFiles(seq) {
 		return false
 	}
@@ -59,27 +61,27 @@ func (rd *groupReader) startFileIdleTimer() {
 	}
 }
 
-// releaseIdleFiles takes the ranges from readers that have not used them for fileIdleTimeout.
+// releaseIdleFiles releases the file ranges of readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
 	for rd, ok := d.fileIdleTimers.popDue(d.monotonicNow); ok; rd, ok = d.fileIdleTimers.popDue(d.monotonicNow) {
-		if f := &rd.files; !rd.it.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
+		if f := &rd.files; !rd.prefetcher.Files.Empty() && d.monotonicNow < f.usedAt+fileIdleTimeout {
 			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
-			rd.it.Files.Drop()
+			rd.prefetcher.Files.Drop()
 			f.hasIdleTimer = false
 		}
 	}
 }
 
-// sendFile tries to send a frame that begins with message seq from a file. Unless handled is true, the caller continues
-// with an ordinary read.
+// sendFile tries to send a frame that begins with message seq from a file. If handled is false, the caller has to
+// continue with an ordinary read.
 func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
 	sent creditAmount, why stopReason, handled bool,
 ) {
 	if seq != rd.cur.Next() {
 		return creditAmount{}, stopNone, false
 	}
-	file, heads := rd.it.Files.Find(wal.Sequence(seq))
+	file, heads := rd.prefetcher.Files.Find(wal.Sequence(seq))
 	if file == nil {
 		return creditAmount{}, stopNone, false
 	}
@@ -88,7 +90,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
-		!isDelayedOrRedriven(&first.Record) && rd.markOf(seq) == unmarked {
+		!isDelayedOrRedriven(&first.Record) && rd.cancelMarkOf(seq) == unmarked {
 		o := newFrameOffer(con, rd, p, seq, attempt)
 		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.Plain); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
@@ -101,7 +103,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		}
 	}
 	rd.files.firstRequestableSeq = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
-	rd.it.Files.Drop()
+	rd.prefetcher.Files.Drop()
 	return creditAmount{}, stopNone, false
 }
 
@@ -120,21 +122,24 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 	return sent, length
 }
 
-// creditNeeded returns the credit in bytes that a record waits for, or 0 if credit is not why it cannot be sent whole.
+// creditNeeded returns how many bytes of credit are needed before a record can be sent whole. It returns 0 if credit is
+// not the obstacle.
 //
-// Nothing confirms the size of a compressed batch with tags. A damaged one could ask for more than the whole window,
-// and would then never be read, so such a batch is left to an ordinary read.
+// It also returns 0 for a compressed batch with tags, whose declared size cannot be verified from its header. A damaged
+// size could exceed the whole credit window, and the batch would then wait forever without being read. An ordinary read
+// verifies it instead.
 func (o *frameOffer) creditNeeded(head *wal.RecordHead) int {
 	switch h := logread.DescribeHead(head); {
 	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0:
-		return 1 // any credit will do
+		return 1 // the batch may overdraw the credit, so one byte is enough
 	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
 		return h.RawLen
 	}
 	return 0
 }
 
-// pushFile queues a frame with length bytes of file from off on, reads ahead, and charges the bytes to the read budget.
+// pushFile queues a frame whose body is length bytes of file, starting at offset off. It also starts the read-ahead,
+// and makes the reader back off if the bytes exceed the read budget.
 func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.FileRange, off int64, length int) {
 	client := con.sub.Client
 	d.pushBufferedFrames(con)
@@ -142,10 +147,10 @@ func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.F
 	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
 	d.noteLoad(length)
-	d.load.attributeToBacklog(rd, length)
+	d.loadMeter.attributeToBacklog(rd, length)
 
 	rd.files.usedAt = d.monotonicNow
-	rd.it.FileSent(file)
+	rd.prefetcher.FileSent(file)
 	if wait := d.reads.Budget.Spend(d.monotonicNow, int64(length)); wait > 0 {
 		d.backOffReader(rd, wait)
 	}

@@ -47,7 +47,8 @@ type Config struct {
 	// Lease and MaxAttempts apply to groups without settings of their own.
 	Lease       time.Duration
 	MaxAttempts int
-	// DrainTime is how long leases outlast a group's handover time while their partition is being revoked.
+	// DrainTime is added to a group's handover time to give how long leases stay valid while their partition is being
+	// revoked.
 	DrainTime   time.Duration
 	PollMaxWait time.Duration
 	// MaxOpen and TailBytes are divided among the loops. A loop's part of MaxOpen has a minimum; see newLoop.
@@ -65,11 +66,13 @@ type Config struct {
 // State is what the loops need to know about the node.
 type State struct {
 	Epoch wal.Epoch
-	// Standby is set while another node leads, so that rounds are only applied. With Detached they are ignored.
+	// Standby is set while another node leads. The loops then apply committed rounds and serve only reads. Detached is
+	// set if this node was deposed or can no longer follow. The loops then ignore rounds.
 	Standby, Detached bool
 	// Quarantined is set if the metadata cannot be trusted.
 	Quarantined bool
-	// Frozen and Failed say why nothing can be committed, temporarily or permanently.
+	// Frozen is the reason why nothing can be committed for the moment, and Failed is the reason why nothing can ever
+	// be committed again. Each is empty if it does not apply.
 	Frozen, Failed string
 }
 
@@ -77,7 +80,8 @@ func (st *State) serving() bool { return !st.Standby && !st.Detached }
 
 // Service holds the delivery loops of a broker and the state that they share.
 type Service struct {
-	// HostPulse shows the progress of the coordinator, which waits here for the loops to pause.
+	// HostPulse shows the coordinator's progress to the watcher of stalled loops. Pause updates it while the
+	// coordinator waits for the loops and handles their inboxes.
 	HostPulse loopwatch.Pulse
 
 	cfg    Config
@@ -102,7 +106,7 @@ type Service struct {
 	activeResets         int
 	nextAckRefusalScanAt time.Duration // when RefuseACKs may walk through all groups again
 
-	lastDeliveryIDBlockEnd atomic.Uint64 // the end of the last block, see deliveryIDs
+	lastDeliveryIDBlockEnd atomic.Uint64 // the counter from which loops take blocks of ids; see deliveryIDs
 	stopping               atomic.Bool
 	usesKeyOrder           atomic.Bool // a group with order per key has been opened
 	streamingUntil         atomic.Int64
@@ -151,7 +155,7 @@ func (s *Service) Pause() {
 	}
 }
 
-// Paused reports whether Resume is still to be called. Only the coordinator calls it, at any time.
+// Paused reports whether the loops are paused. Only the coordinator may call it, with or without a pause.
 func (s *Service) Paused() bool { return s.paused }
 
 // Attend does the work for which loops have requested a pause with Host.RequestPause.
@@ -166,7 +170,8 @@ func (s *Service) Attend() {
 	}
 }
 
-// Resume ends a pause. With awaited, the loops call Host.RequestPause after each ledger record until the next pause.
+// Resume ends a pause. awaited says that the coordinator is waiting for a ledger record to commit. The loops then call
+// Host.RequestPause after each committed ledger record, until the next Resume.
 func (s *Service) Resume(awaited bool) {
 	s.paused, s.hostAwaitsLedgerCommit = false, awaited || len(s.committingResets) > 0
 	s.pauseLock.Unlock()
@@ -179,7 +184,7 @@ func (s *Service) Resume(awaited bool) {
 type pauseRequest struct {
 	paused       *bool
 	requestPause func() // Host.RequestPause
-	requested    bool   // until Service.Attend
+	requested    bool   // a pause was requested, and Service.Attend has not run since
 }
 
 // Exclusive reports whether the caller may touch the metadata and other loops' state. If not, it requests a pause in
@@ -194,7 +199,7 @@ func (p *pauseRequest) Exclusive() bool {
 
 func (p *pauseRequest) Requested() bool { return p.requested }
 
-// SetState replaces the state.
+// SetState replaces the node's state as the loops see it, and stops or restarts the lease clock to match.
 func (s *Service) SetState(st State) {
 	s.state = st
 	for _, d := range s.loops {
@@ -203,8 +208,8 @@ func (s *Service) SetState(st State) {
 	s.cfg.Clock.setFrozen(st.Frozen != "")
 }
 
-// Stopping reports that connections are about to close because the broker stops, which costs their messages no attempt.
-// Any goroutine may call it.
+// Stopping reports that the broker is shutting down and is about to close its connections. Messages in flight on those
+// connections then do not count as failed attempts. Any goroutine may call it.
 func (s *Service) Stopping() { s.stopping.Store(true) }
 
 const (

@@ -8,34 +8,38 @@ import (
 )
 
 // A job can block the only thread of its worker, which then sends no heartbeats. A member with protocol.SubFlagSilent
-// keeps its leases through such a job. It may also have died, so it gets no new jobs until it is heard from.
+// keeps its leases during such a job. The broker cannot tell a blocked member from a dead one, so a silent member gets
+// no new jobs until it sends something again.
 
 const (
-	// ordinarySilence is how long any member may send nothing: group.SessionTimeout.
-	ordinarySilence = 10 * time.Second
-	maxSilence      = protocol.MaxSilenceMs * time.Millisecond
-	// silencePollInterval is how often a silent member is checked. Heartbeats do not pass through the loops.
+	// defaultSilenceLimit is how long any member may send nothing. It equals group.SessionTimeout.
+	defaultSilenceLimit = 10 * time.Second
+	maxSilenceLimit     = protocol.MaxSilenceMs * time.Millisecond
+	// silencePollInterval is how often the loop checks whether a silent member is back. It has to poll because
+	// heartbeats do not pass through the loops.
 	silencePollInterval = 250 * time.Millisecond
 )
 
 // ExtraSilence returns how much longer than other members this one may send nothing. Only the coordinator may call it.
 func (sub *Subscription) ExtraSilence() time.Duration { return sub.extraSilence }
 
-// allowSilence lets a member stay silent until the lease of the last job that it can have got expires. It needs a pause.
+// allowSilence extends the time for which a member with SubFlagSilent may send nothing. The extension is the group's
+// lease time, so the session outlasts the lease of the member's last job, but the total is at most maxSilenceLimit. The
+// loops must be paused.
 func (sub *Subscription) allowSilence(g *groupDelivery) {
 	if !sub.Silent {
 		return
 	}
-	sub.extraSilence = min(g.opts.Lease, maxSilence-ordinarySilence)
+	sub.extraSilence = min(g.opts.Lease, maxSilenceLimit-defaultSilenceLimit)
 	if c, ok := sub.Client.(port.SilentClient); ok {
-		c.AllowSilence(ordinarySilence + sub.extraSilence)
+		c.AllowSilence(defaultSilenceLimit + sub.extraSilence)
 	}
 }
 
-// skipIfSilent reports whether a member of a work queue has been silent too long to get a job. It then leaves the wait
-// list, and a timer queues it again. It needs con.mu.
+// skipIfSilent reports whether a member of a work queue has been silent too long to get a job. If so, it removes the
+// member from the wait list and sets a timer that queues the member again. The caller must hold con.mu.
 func (con *consumer) skipIfSilent(d *Loop) bool {
-	if !con.sub.Silent || d.leaseNow < con.sub.LastOp()+ordinarySilence {
+	if !con.sub.Silent || d.leaseNow < con.sub.LastOp()+defaultSilenceLimit {
 		return false
 	}
 	con.workQueue.stopWaitingAndCheckReady(con)
@@ -46,7 +50,7 @@ func (con *consumer) skipIfSilent(d *Loop) bool {
 	return true
 }
 
-// onTimer queues a member that was silent.
+// onTimer queues a member that skipIfSilent has skipped, so that it is checked again.
 func (con *consumer) onTimer(d *Loop) {
 	con.mu.Lock()
 	defer con.mu.Unlock()

@@ -7,28 +7,32 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// stallAfter is how long a partition must have had work and no ACK before a transient reason counts as a stall. At any
-// instant a busy group may be out of credit, or wait for a key or a transaction. Stalls are found by comparing
-// successive statistics, so deliveries and ACKs pay nothing for this.
-const stallAfter = 2 * time.Second
+// stallThreshold is how long a partition must have had due messages and no ACK before it is reported as stalled for a
+// reason that is usually brief. Even a healthy group is often out of credit for a moment, or waits for a key or a
+// transaction. Stalls are found by comparing successive collections of statistics, so detecting them adds no cost to
+// deliveries and ACKs.
+const stallThreshold = 2 * time.Second
 
-// stuckKeyAfter is how long one failed job must have held back its key, if other keys are moving. A job that succeeds
-// after one or two of the default retry delays does not count.
-const stuckKeyAfter = 5 * time.Second
+// stuckKeyThreshold is how long one failed job must have blocked its key before the key is reported as stuck while
+// other keys make progress. It is long enough to ignore a job that succeeds after one or two of the default retry
+// delays.
+const stuckKeyThreshold = 5 * time.Second
 
-// stallWatch holds what earlier statistics have observed of a reader.
+// stallWatch holds the state of a reader as of the previous collection of statistics, for detecting stalls.
 type stallWatch struct {
 	// unfinishedDueMessages counts its unfinished messages that are due, and finishedMessages the acknowledged and
 	// skipped ones.
 	unfinishedDueMessages, finishedMessages uint64
-	// The reader counts as moving until movingUntil, and cannot count as stalled before earliestStallAt.
+	// The reader counts as making progress until movingUntil, and cannot count as stalled before earliestStallAt. Both
+	// times are on the lease clock.
 	movingUntil, earliestStallAt time.Duration
 	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
 	stuckKeySeq ledger.Sequence
 	failedKey   failedKeyWatch
 }
 
-// failedKeyWatch follows the oldest failed job that holds back later ones of its key.
+// failedKeyWatch tracks the oldest failed job that blocks later jobs of its key. The key counts as stuck from stuckAt
+// on.
 type failedKeyWatch struct {
 	seq     ledger.Sequence // 0 if there is none
 	stuckAt time.Duration
@@ -36,12 +40,12 @@ type failedKeyWatch struct {
 
 // observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
-	w, later := &rd.stallWatch, rd.loop.leaseNow+stallAfter
+	w, later := &rd.stallWatch, rd.loop.leaseNow+stallThreshold
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finishedMessages {
 		*w = stallWatch{finishedMessages: finished, movingUntil: later, failedKey: w.failedKey}
 	}
 	if seq := ledger.Inspect(rd.cur).FailedKeyHead(); seq != w.failedKey.seq {
-		w.failedKey = failedKeyWatch{seq, rd.loop.leaseNow + stuckKeyAfter}
+		w.failedKey = failedKeyWatch{seq, rd.loop.leaseNow + stuckKeyThreshold}
 	}
 	if w.unfinishedDueMessages == 0 {
 		w.earliestStallAt = later
@@ -52,32 +56,34 @@ func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 // countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
 func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
 
-// stallFinder explains why the partitions of one group are not moving. It needs a pause.
+// stallFinder explains why the partitions of one group are not moving. The loops must be paused.
 type stallFinder struct {
 	// groupReason is the reason that applies to every partition, if there is one.
 	groupReason stat.StallReason
-	// ownersWithRecentAck has the owners with a recent ACK. nil stands for all members of a work queue.
+	// ownersWithRecentAck is the set of consumers that own a partition which has recently made progress. Partitions of
+	// a work queue have no owner, so the key nil stands for all of its members.
 	ownersWithRecentAck map[*consumer]bool
-	// workQueueCanTake is set if some member of a work queue can take a message.
-	workQueueCanTake bool
-	// limited is set if a limit of the work queue holds jobs back, which is no stall.
-	limited bool
+	// someMemberCanReceive is set if the group is a work queue and one of its members can take a message.
+	someMemberCanReceive bool
+	// heldByQueueLimit is set if a limit of the work queue is holding jobs back. That is not reported as a stall.
+	heldByQueueLimit bool
 }
 
-// findStalls sets the stalls of g, whose readers have just been observed.
+// findStalls fills in the stalls of the group and its partitions in g. observeProgress must just have been called for
+// each reader of gd.
 func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	if gd.tracksRedrive || gd.temporary {
 		return
 	}
 	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
-	f.limited = g.LimitedBy != ""
+	f.heldByQueueLimit = g.LimitedBy != ""
 	for rd := range gd.readers() {
 		if rd.loop.leaseNow < rd.stallWatch.movingUntil {
-			f.ownersWithRecentAck[rd.con] = true
+			f.ownersWithRecentAck[rd.owner] = true
 		}
 	}
 	for _, con := range gd.members {
-		f.workQueueCanTake = f.workQueueCanTake || (con.workQueue != nil && con.canTakeMore())
+		f.someMemberCanReceive = f.someMemberCanReceive || (con.workQueue != nil && con.canTakeMore())
 	}
 	for i := range g.Parts {
 		var part stat.Stall
@@ -114,7 +120,7 @@ func (con *consumer) canTakeMore() bool {
 }
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
-	reason, seq := f.reasonOf(rd)
+	reason, seq := f.stallReasonOf(rd)
 	hidesKey := reason == "" || reason == stat.StallNoCredit || reason == stat.StallInFlight
 	if key := rd.stallWatch.failedKey; hidesKey && key.seq != 0 && key.stuckAt <= rd.loop.leaseNow {
 		reason, seq = stat.StallStuckKey, key.seq
@@ -130,7 +136,7 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	return s
 }
 
-func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
+func (f *stallFinder) stallReasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch w := &rd.stallWatch; {
 	case w.unfinishedDueMessages == 0:
 		return "", 0
@@ -144,14 +150,14 @@ func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequen
 		return "", 0
 	case w.unfinishedDueMessages == rd.countHeldByOpenTxn():
 		return stat.StallTransaction, 0
-	case rd.group.workQueue == nil && (rd.con == nil || rd.draining):
+	case rd.group.workQueue == nil && (rd.owner == nil || rd.draining):
 		return stat.StallRebalancing, 0
 	}
-	return f.cursorReason(rd)
+	return f.cursorStallReason(rd)
 }
 
-// cursorReason explains why a partition that has consumers makes no progress.
-func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
+// cursorStallReason explains why a partition that has consumers makes no progress.
+func (f *stallFinder) cursorStallReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.leaseNow, rd.stallWatch.stuckKeySeq); {
 	case obstacle == ledger.ObstacleKey:
 		rd.stallWatch.stuckKeySeq = seq
@@ -164,15 +170,15 @@ func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Se
 		return stat.StallDelayed, seq
 	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countHeldByOpenTxn() > 0:
 		return stat.StallTransaction, 0
-	case f.limited:
+	case f.heldByQueueLimit:
 		return "", 0
-	case f.ownersWithRecentAck[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
-		return "", 0 // nothing is blocked, and its consumers are at work in other partitions
+	case f.ownersWithRecentAck[rd.owner] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
+		return "", 0 // the partition is not blocked, and its consumers are busy with other partitions
 	case obstacle == ledger.ObstacleRetry:
 		return stat.StallRetries, seq
 	case obstacle == ledger.ObstacleLease:
 		return stat.StallInFlight, seq
-	case !f.workQueueCanTake && (rd.con == nil || !rd.con.canTakeMore()):
+	case !f.someMemberCanReceive && (rd.owner == nil || !rd.owner.canTakeMore()):
 		return stat.StallNoCredit, 0
 	case rd.cur.InFlight() > 0: // the next message needs more bytes of credit, or an idle member
 		return stat.StallInFlight, 0

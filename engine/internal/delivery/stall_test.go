@@ -29,7 +29,7 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	w := r.workers(1, 1)[0]
 	first := w.want(1)[0]
 	r.wantStall("", 0)
-	r.advanceTime(stallAfter)
+	r.advanceTime(stallThreshold)
 	r.wantStall(stat.StallNoCredit, 2)
 
 	w.credit(w.sub, protocol.CreditSet, 10, 1000)
@@ -42,7 +42,7 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r.turn()
 	r.commit()
 	r.wantStall("", 0)
-	r.advanceTime(stallAfter)
+	r.advanceTime(stallThreshold)
 	s := r.wantStall(stat.StallRetries, 1)
 	if s.Partition != 1 || s.Sequence != 2 || s.Failures != 1 || s.RetryInMs == 0 {
 		t.Errorf("got %+v", s)
@@ -53,7 +53,7 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r.turn()
 	r.commit()
 	r.wantStall("", 0)
-	r.advanceTime(stallAfter)
+	r.advanceTime(stallThreshold)
 	r.wantStall("", 0)
 }
 
@@ -63,7 +63,7 @@ func TestStall_ABusyGroupIsMovingAlthoughItHasNoCredit(t *testing.T) {
 	r.publishN(1, 20, 1)
 	w := r.workers(1, 1)[0]
 	for range 10 {
-		r.advanceTime(2 * stallAfter)
+		r.advanceTime(2 * stallThreshold)
 		w.ack(&w.want(1)[0], 0)
 		w.credit(w.sub, protocol.CreditSet, 1, 1000)
 		r.turn()
@@ -81,11 +81,11 @@ func TestStall_APausedGroupCountsAllItsPartitions(t *testing.T) {
 	}
 }
 
-// wantLastingStall is wantStall for a reason that shows only after stallAfter.
+// wantLastingStall is wantStall for a reason that shows only after stallThreshold.
 func (r *rig) wantLastingStall(reason stat.StallReason, messages uint64) stat.Stall {
 	r.t.Helper()
 	r.wantStall("", 0)
-	r.advanceTime(stallAfter)
+	r.advanceTime(stallThreshold)
 	return r.wantStall(reason, messages)
 }
 

@@ -12,7 +12,9 @@ import (
 // maxReportedRanges is the most ranges that RangesWithoutParcels returns.
 const maxReportedRanges = 8
 
-// Start has the fields Start, Earliest and Lost of a logread.Partition.
+// Start holds the start positions of a partition. Removed is the sequence before which retention and purges have
+// removed everything. Earliest is the start that is reported to readers of a compacted partition. Lost is the sequence
+// before which a compacted partition has lost messages.
 type Start struct{ Removed, Earliest, Lost wal.Sequence }
 
 // RaiseLogStart raises the start of a partition. Call it after SetFirstSequence.
@@ -31,8 +33,9 @@ func (s *Service) RaiseLogStart(topic, partition uint16, to Start) {
 // Range is the sequences from From up to, but excluding, To.
 type Range struct{ From, To wal.Sequence }
 
-// RangesWithoutParcels returns ranges before first in which a leader's timer store holds no message. The first one
-// begins at 1 and may be empty. The others are the widest gaps between its parcels.
+// RangesWithoutParcels returns ranges of sequences below first in which the leader's timer store holds no message of
+// the partition. The first range begins at 1 and may be empty. The other ranges are the widest gaps that follow a
+// parcel.
 func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequence) []Range {
 	list := []Range{{1, first}}
 	if p := s.knownPartition(topic, partition); p != nil {
@@ -45,7 +48,8 @@ func (s *Service) RangesWithoutParcels(topic, partition uint16, first wal.Sequen
 	return list[:min(len(list), maxReportedRanges)]
 }
 
-// ParcelRows yields a journal's rows for the parcels in a hidden topic. Followers have them too.
+// ParcelRows yields the ledger rows that describe one journal's parcels in the named hidden topic. It also works on a
+// follower.
 func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
 	if hidden == TimerTopic {
 		return timerRows(s.loops[journal])
@@ -53,8 +57,8 @@ func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
 	return compact.Rows(&s.loops[journal].tables)
 }
 
-// MissingParcels returns the rows of a journal whose records this node lacks. A follower also counts those in a
-// quarantined partition, whose end is uncertain.
+// MissingParcels returns the rows of a journal's parcels whose records this node does not have. On a follower, all
+// parcels in a quarantined partition count as missing, because the end of that partition is uncertain.
 func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 	for _, hidden := range []string{compact.Topic, TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
@@ -67,12 +71,13 @@ func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 	return missing
 }
 
-// LostParcels is MissingParcels, plus the compaction parcels that an earlier start has found missing.
+// LostParcels returns the rows that MissingParcels returns, and also the compaction parcels that were found to be
+// missing at an earlier start of the broker.
 func (s *Service) LostParcels(journal int) []compact.Row {
 	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tables))
 }
 
-// hiddenPartition returns the journal's partition of a hidden topic, or nil. It requires a pause.
+// hiddenPartition returns the journal's partition of a hidden topic, or nil. The loops must be paused.
 func (d *Loop) hiddenPartition(hidden string) *partition {
 	if t := d.host.Meta().TopicByName(hidden); t != nil {
 		for i := range t.Partitions {

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// These types are delivery's part of those with the same names in package coord, which documents the fields. The caller
-// sets the ids and Broadcast, and allocates the slices.
+// These types hold the statistics that the delivery loops contribute. Package coord has types of the same names, and
+// documents their fields. The caller sets the ids and Broadcast, and allocates the slices.
 type (
 	GroupStats struct {
 		ID, TopicID                                    uint16
@@ -49,7 +49,7 @@ type (
 	}
 )
 
-// latencyWindow holds the time from PUB to a durable ACK, sampled, over the last minute.
+// latencyWindow is a histogram of the time from a publish to its durable ACK, for sampled messages of the last minute.
 type latencyWindow struct {
 	// window is allocated by the first sample, because it takes about 100 KiB and followers never need it.
 	window         *hdrhistogram.WindowedHistogram
@@ -62,8 +62,8 @@ const (
 	maxLatencyMs          = 3_600_000
 )
 
-// record adds a sample from the wall clock now and at the publish, in milliseconds. The clock may have stepped in
-// between.
+// record adds a sample of the time from sinceMs to nowMs, both in Unix milliseconds. The sample is clamped to the
+// histogram's range, because the wall clock may have jumped in between.
 func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 	ms := int64(1)
 	if nowMs > sinceMs {
@@ -72,7 +72,7 @@ func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 	if l.window == nil {
 		l.window = hdrhistogram.NewWindowed(latencyWindowBuckets, 1, maxLatencyMs, 2)
 	}
-	_ = l.window.Current.RecordValue(ms) // it is within the histogram's range
+	_ = l.window.Current.RecordValue(ms) // this cannot fail, because ms is within the histogram's range
 }
 
 func (l *latencyWindow) rotate(now time.Duration) {
@@ -93,7 +93,8 @@ func (s *Service) EndToEnd() Quantiles {
 		switch d.latency.rotate(d.leaseNow); {
 		case d.latency.window == nil:
 		case h == nil:
-			h = d.latency.window.Merge() // scratch memory, which the next Merge resets
+			// Merge returns scratch memory, which is safe to modify because the next Merge resets it.
+			h = d.latency.window.Merge()
 		default:
 			h.Merge(d.latency.window.Merge())
 		}
@@ -139,7 +140,7 @@ func (s *Service) GroupStats(g *GroupStats) {
 		g.setMemberLag(set.member, lag)
 	}
 	if gd.workQueue != nil && !gd.paused && len(gd.members) > 0 && g.Due > g.InFlight {
-		g.LimitedBy = gd.workQueue.activeLimit(s.loops[0].monotonicNow)
+		g.LimitedBy = gd.workQueue.activeLimitName(s.loops[0].monotonicNow)
 	}
 	s.findStalls(g, gd)
 }
@@ -154,7 +155,7 @@ func (s *Service) fillPartitionEnds(g *GroupStats) {
 	}
 }
 
-// Unsettled adds the unfinished messages to what GroupStats or StandbyStats has filled in.
+// Unsettled adds each partition's ranges of unfinished messages to g. Call it after GroupStats or StandbyStats.
 func (s *Service) Unsettled(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
@@ -165,7 +166,8 @@ func (s *Service) Unsettled(g *GroupStats) {
 	}
 }
 
-// StandbyStats is GroupStats on a follower, which has no readers and takes the cursors from the ledgers.
+// StandbyStats fills in the counters of g on a follower. A follower has no readers, so it takes the cursors from the
+// ledgers.
 func (s *Service) StandbyStats(g *GroupStats) {
 	s.fillPartitionEnds(g)
 	members := []uint64{0}
@@ -198,7 +200,8 @@ func (s *Service) StandbyStats(g *GroupStats) {
 	}
 }
 
-// addCursor adds the counters of a cursor of partition i. first says that it is the partition's first cursor.
+// addCursor adds the counters of a cursor of partition i to g. first is false for the second and later cursors of the
+// same partition, which only a broadcast group has.
 func (g *GroupStats) addCursor(i int, first bool, s *ledger.Stats) {
 	g.Lag = max(g.Lag, s.Depth)
 	g.InFlight += s.InFlight

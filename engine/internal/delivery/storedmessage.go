@@ -27,7 +27,8 @@ func (m *storedMessage) set(storedAtMs uint64, delayMs uint32, headers batch.Hea
 
 func (m *storedMessage) dueMs() uint64 { return m.storedAtMs + uint64(m.delayMs) }
 
-// isFarFromDue reports whether so much of the message's delay is left that no earlier leader can have found it due.
+// isFarFromDue reports whether the message is due so far in the future that no earlier leader can have delivered it,
+// even with a clock that was slightly ahead.
 func (m *storedMessage) isFarFromDue(wallMs uint64) bool {
 	return m.storedAtMs <= wallMs && m.dueMs() > wallMs+clockSetBackToleranceMs
 }

@@ -11,7 +11,8 @@ import (
 // Subscription is one SUB of one connection. After OpenSub its exported fields change only during a pause.
 type Subscription struct {
 	Client Client
-	// ID is the wire's subscription_id, which belongs to the connection.
+	// ID is the subscription_id of the protocol, which is unique only within the connection. Group and Topic are ids
+	// too.
 	ID, Group, Topic uint16
 	Member           uint64
 	// With Stream, messages are sent whenever there is credit, without PULL. With Batches they are sent as MSG_BATCH,
@@ -19,12 +20,14 @@ type Subscription struct {
 	Stream, Batches, Plain bool
 	// Refs allows a backlog to be referred to a follower.
 	Refs bool
-	// RefsSkipRedriven says that the consumer leaves the redriven messages of a referred backlog to the leader.
+	// RefsSkipRedriven says that the client does not take redriven messages from a follower during a referral, and lets
+	// the leader send them.
 	RefsSkipRedriven bool
-	// Leases, Proxy, Hosted and Resume are the SUB flags of those names. A proxy passes messages on to workers that
-	// fail independently, so it is never isolated for a suspect.
+	// These are the SUB flags of the same names. Leases asks for LEASE frames. Proxy says that the member passes
+	// messages on to workers that fail independently, so it is never isolated for a suspect. Hosted says that a gateway
+	// holds the membership. Resume says that the member has leases from an earlier leader.
 	Leases, Proxy, Hosted, Resume bool
-	// Silent is protocol.SubFlagSilent.
+	// Silent says that the member may send no heartbeats while it runs a job; see protocol.SubFlagSilent.
 	Silent bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
@@ -32,7 +35,8 @@ type Subscription struct {
 	// MembershipEpoch and AssignmentEpoch are those of the member's last join and last confirmed assignment. Requests
 	// with older ones get CodeStaleGeneration.
 	MembershipEpoch, AssignmentEpoch uint32
-	// Ended is 0 while the subscription lives; afterwards it and EndedText are the response to every request.
+	// Ended is 0 while the subscription is open. Afterwards, every request for it fails with the code Ended and the
+	// text EndedText.
 	Ended     protocol.ErrorCode
 	EndedText string
 
@@ -41,7 +45,7 @@ type Subscription struct {
 	consumer      *consumer
 }
 
-// Touch records that the member is alive. Any goroutine may call it, and LastOp too.
+// Touch records that the member was alive at the time now. Any goroutine may call Touch and LastOp.
 func (sub *Subscription) Touch(now time.Duration) {
 	if now > sub.LastOp() {
 		sub.lastRequestAt.Store(int64(now))
@@ -92,8 +96,9 @@ func (s *Service) OpenSub(sub *Subscription) {
 	}
 }
 
-// CloseSub ends a subscription. Waiting PULLs get sub.Ended. Messages in flight become available again. Unless graceful
-// is set they count as failed attempts, with the exceptions in detachOwner.
+// CloseSub ends a subscription. Its waiting PULLs fail with the code sub.Ended, and its messages in flight become
+// available again. Unless graceful is set, those messages count as failed attempts, with the exceptions that
+// detachOwner describes.
 func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	con := sub.consumer
 	if con == nil || con.sub == nil {
@@ -111,24 +116,25 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	}
 	con.sub = nil
 	for _, d := range s.loops {
-		d.countEndedLeases() // now, so that these do not count for the member's next subscription
+		// Count the ended leases now. Later they would be subtracted from the member's next subscription.
+		d.countEndedLeases()
 	}
 	if g := con.group; g != nil && g.members[sub.Member] == con {
 		delete(g.members, sub.Member)
 	}
 }
 
-// Own lets sub receive a partition under an ownership epoch.
+// Own makes sub the owner of a partition, under the given ownership epoch, and starts its deliveries.
 func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64) {
 	con := sub.consumer
 	if con == nil || con.sub == nil || con.readerSet == nil || int(partition) >= len(con.readerSet.readers) {
 		return
 	}
 	rd := con.readerSet.readers[partition]
-	if rd.con != nil {
+	if rd.owner != nil {
 		rd.loop.detachOwner(rd, true)
 	}
-	rd.con, rd.ownershipEpoch, rd.draining = con, ownershipEpoch, false
+	rd.owner, rd.ownershipEpoch, rd.draining = con, ownershipEpoch, false
 	rd.indexInConsumerReaders = len(con.readers)
 	con.readers = append(con.readers, rd)
 	if rd.readFaultText != "" {
@@ -142,29 +148,31 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 
 // Drain stops new deliveries of a partition that is being revoked; what is in flight may still be acknowledged.
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
-	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
+		rd.ownershipEpoch == ownershipEpoch {
 		rd.draining = true
 		rd.cur.Drain(rd.loop.leaseNow + rd.group.handoverTimeout + s.cfg.DrainTime)
-		rd.con.removeFromQueues(rd)
-		rd.con.suspects.setReady(rd, false)
-		rd.loop.enqueueConsumer(rd.con) // its other partitions may have been waiting for this one
+		rd.owner.removeFromQueues(rd)
+		rd.owner.suspects.setSuspectReady(rd, false)
+		rd.loop.enqueueConsumer(rd.owner) // the owner's other partitions may have been waiting for this one
 	}
 }
 
 // Disown ends an ownership. Messages in flight become available again. Unless graceful is set they count as failed
 // attempts, with the exceptions in detachOwner.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
-	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.owner != nil &&
+		rd.ownershipEpoch == ownershipEpoch {
 		rd.loop.detachOwner(rd, graceful)
 	}
 }
 
-// detachOwner takes a partition from its owner and ends its leases. They count as failed attempts unless graceful is
-// set, the owner is a gateway (Hosted) or disconnectCostsNoAttempt applies. In a broadcast group a lost connection
-// never counts as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it
+// detachOwner takes a partition from its owner and ends the owner's leases. They count as failed attempts unless
+// graceful is set, the owner is a gateway (Hosted) or disconnectCostsNoAttempt applies. They never count in a broadcast
+// group, which allows only one attempt per message. A member that reconnects would otherwise lose the messages that it
 // had in flight.
 func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
-	con := rd.con
+	con := rd.owner
 	if con == nil {
 		return
 	}
@@ -179,44 +187,46 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con.readers[len(con.readers)-1] = nil
 	con.readers = con.readers[:len(con.readers)-1]
 	con.removeFromQueues(rd)
-	con.suspects.setReady(rd, false)
+	con.suspects.setSuspectReady(rd, false)
 	d.enqueueConsumer(con)
 	if rd.readFaultText != "" {
 		con.faultyReaderCount--
 	}
-	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con { // the partitions of a member of a broadcast group have one epoch
+	// The entry may be gone already, because all partitions of a broadcast group's member share one epoch.
+	if rd.group.ownersByEpoch[rd.ownershipEpoch] == con {
 		delete(rd.group.ownersByEpoch, rd.ownershipEpoch)
 	}
-	rd.con, rd.draining, rd.oversizeSeq, rd.faultReported, rd.sample = nil, false, 0, false, latencySample{}
+	rd.owner, rd.draining, rd.oversizeSeq, rd.faultReported, rd.latencySample = nil, false, 0, false, latencySample{}
 	rd.releaseColdReads()
 }
 
-// disconnectCostsNoAttempt reports whether a lost connection costs a reader's messages no attempt. The broker is the
-// likely cause if it is stopping, is handing over leadership, has no quorum or was just suspended. A cursor that is
-// being reset cannot record a failure.
+// disconnectCostsNoAttempt reports whether the reader's messages in flight are returned without a failed attempt when
+// their connection is lost. That is the case if the broker is the likely cause: it is stopping, is handing over
+// leadership, has no quorum or was just suspended. It is also the case while the cursor is being reset, because the
+// cursor cannot record a failure then.
 func (s *Service) disconnectCostsNoAttempt(rd *groupReader) bool {
-	return s.isLeaving() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
+	return s.isStoppingOrHandingOver() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
 }
 
 // wakeReader marks a partition as possibly having something to deliver, and queues a consumer for it.
 func (d *Loop) wakeReader(rd *groupReader) {
 	if p := rd.group.workQueue; p != nil {
-		if news := p.suspects.setReady(rd, rd.suspectDue()); p.markReady(rd) || news {
+		if news := p.suspects.setSuspectReady(rd, rd.hasDueSuspect()); p.markReady(rd) || news {
 			d.wakeNextMember(p)
 		}
 	}
-	if rd.con == nil || rd.draining {
+	if rd.owner == nil || rd.draining {
 		return
 	}
-	rd.con.mu.Lock()
-	defer rd.con.mu.Unlock()
-	rd.con.makeReady(rd)
-	rd.con.suspects.setReady(rd, rd.suspectDue())
-	d.enqueueConsumer(rd.con)
+	rd.owner.mu.Lock()
+	defer rd.owner.mu.Unlock()
+	rd.owner.makeReady(rd)
+	rd.owner.suspects.setSuspectReady(rd, rd.hasDueSuspect())
+	d.enqueueConsumer(rd.owner)
 }
 
-// enqueueConsumer queues a consumer with the loop that has to serve it next, unless it is queued or accepts no
-// messages. It needs con.mu or a pause.
+// enqueueConsumer adds a consumer to the send queue of the loop that has to serve it next. It does nothing if the
+// consumer is already queued or accepts no messages. The caller must hold con.mu, or the loops must be paused.
 func (d *Loop) enqueueConsumer(con *consumer) {
 	if con.inSendQueue || !con.acceptsMessages() {
 		return
@@ -229,7 +239,8 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:
 	case next.inReadyList && con.credit.availableCount == 0 && con.pulls[0] == nil:
-		return // not worth waking a thread: CREDIT queues it again
+		// The consumer has no credit, so waking the other loop is pointless. Its next CREDIT queues it again.
+		return
 	default:
 		to = next.loop
 	}
@@ -241,7 +252,7 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	}
 }
 
-// onWritable resumes the consumers of a connection that has drained.
+// onWritable resumes the consumers of a connection that is no longer congested.
 func (d *Loop) onWritable(client Client) {
 	d.eachConsumer(client, func(con *consumer) {
 		con.congested = false
@@ -254,8 +265,8 @@ func (d *Loop) interruptPulls(client Client) {
 	d.eachConsumer(client, d.interruptConsumer)
 }
 
-// interruptConsumer makes the consumer's waiting PULLs end with the messages that are available. tick sends those, as
-// usual.
+// interruptConsumer makes the consumer's waiting PULLs end without waiting for further messages. The PULLs still get
+// the messages that are available, when the consumer is next served.
 func (d *Loop) interruptConsumer(con *consumer) {
 	for _, p := range con.pulls {
 		if p != nil {
@@ -266,7 +277,7 @@ func (d *Loop) interruptConsumer(con *consumer) {
 	d.enqueueConsumer(con)
 }
 
-// eachConsumer calls do with each consumer of a connection, locked.
+// eachConsumer calls do for each open consumer of a connection, while holding that consumer's lock.
 func (d *Loop) eachConsumer(client Client, do func(*consumer)) {
 	for _, sub := range d.s.subscriptionsByClient[client.ID()] {
 		if sub != nil && sub.consumer.sub != nil {

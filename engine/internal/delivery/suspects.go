@@ -20,35 +20,39 @@ import (
 //     doubles whenever it was too short, so that suspects are also delivered among long jobs.
 
 const (
-	// firstDrainTimeout is the first limit on draining a consumer.
+	// firstDrainTimeout is how long the scheduler initially waits for a busy consumer to become idle. Each drain that
+	// times out doubles the wait.
 	firstDrainTimeout = time.Second
 	// After a drain has timed out, the consumer is not drained again for drainCooldownFactor times as long.
 	drainCooldownFactor = 4
-	// maxSuspectPeriod bounds the time in which a drained consumer starts further suspects. They share the drain's
-	// cost.
+	// maxSuspectPeriod is the longest time after a drain during which the drained consumer may take further suspects.
+	// One drain then serves several suspects.
 	maxSuspectPeriod = 500 * time.Millisecond
 )
 
 // suspectScheduler schedules the suspects of a work queue, or those of the partitions of one owner. Its times are
 // monotonic.
 type suspectScheduler struct {
-	// hasReadySuspects is set while readers is not empty, so that ordinary deliveries need no lock.
+	// hasReadySuspects is set while readersWithSuspects is not empty. Ordinary deliveries check it without taking mu.
 	hasReadySuspects atomic.Bool
 
 	// mu comes last in the lock order.
-	mu      sync.Mutex
-	readers []*groupReader
-	// suspectHolderCount counts the consumers that hold a suspect, out of memberCount.
+	mu                  sync.Mutex
+	readersWithSuspects []*groupReader
+	// suspectHolderCount is how many consumers hold a suspect, and memberCount is how many consumers there are.
 	suspectHolderCount, memberCount int
-	// draining gets no other messages, so that it becomes idle. It is nil unless a suspect could start.
-	draining     *consumer
-	drainSince   time.Duration
-	failedDrains int
+	// drainingConsumer is the consumer that gets no messages, so that it becomes idle and can take a suspect. It is nil
+	// whenever no suspect may start.
+	drainingConsumer *consumer
+	drainStartedAt   time.Duration
+	failedDrains     int
 }
 
 // suspectPeriod is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
 type suspectPeriod struct {
-	since, until  time.Duration // since includes the drain
+	// since is when the period began, including any drain. The consumer may take further suspects up to until. After
+	// that, it prefers other messages up to cooldownUntil.
+	since, until  time.Duration
 	cooldownUntil time.Duration
 }
 
@@ -59,40 +63,42 @@ func (con *consumer) isIdle() bool {
 }
 
 // updateSuspectIsolation ends the consumer's isolation if its suspect's lease has ended, and reports whether it is
-// still isolated. It needs con.mu.
+// still isolated. The caller must hold con.mu.
 func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
 	if con.holdsSuspect && con.isIdle() {
-		con.suspects.onFinished(con, now)
+		con.suspects.onSuspectFinished(con, now)
 	}
 	return con.holdsSuspect
 }
 
-// canStart reports whether a suspect may start. It needs s.mu.
-func (s *suspectScheduler) canStart() bool {
-	return len(s.readers) > 0 && (2*s.suspectHolderCount < s.memberCount || mutant.Is("suspects-first"))
+// canStartSuspect reports whether a suspect is ready and fewer than half of the members hold one. The caller must hold
+// s.mu.
+func (s *suspectScheduler) canStartSuspect() bool {
+	return len(s.readersWithSuspects) > 0 && (2*s.suspectHolderCount < s.memberCount || mutant.Is("suspects-first"))
 }
 
-// canStartAndDraining reports whether an idle consumer would get a suspect, and returns the consumer that is being
-// drained.
-func (s *suspectScheduler) canStartAndDraining() (open bool, draining *consumer) {
+// canStartAndDrainingConsumer reports whether an idle consumer would get a suspect, and returns the consumer that is
+// being drained.
+func (s *suspectScheduler) canStartAndDrainingConsumer() (open bool, draining *consumer) {
 	if !s.hasReadySuspects.Load() {
 		return false, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.canStart(), s.draining
+	return s.canStartSuspect(), s.drainingConsumer
 }
 
-// claimSuspect returns a reader of d whose suspect the consumer should get; the caller must then call onStarted or
-// releaseSuspectClaim. Otherwise it returns why the consumer has to wait, or stopNone if it may get other messages.
-// others says whether there may be any.
+// claimSuspect decides whether the consumer gets a suspect now. If so, it returns the reader that has the suspect,
+// which belongs to loop d, and the caller must then call onSuspectSent or releaseSuspectClaim. Otherwise it returns why
+// the consumer has to wait, or stopNone if the consumer may get other messages. others says whether such other messages
+// may be ready.
 func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*groupReader, stopReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.canStart() {
+	if !s.canStartSuspect() {
 		return nil, stopNone
 	}
-	rd, turn := s.readers[0], &con.suspectPeriod
+	rd, turn := s.readersWithSuspects[0], &con.suspectPeriod
 	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.mayExceedByteWindow())
 	coolingDown := (con.lastMessageWasSuspect || d.monotonicNow < turn.cooldownUntil) && !(able && d.monotonicNow < turn.until)
 	switch {
@@ -110,66 +116,69 @@ func (s *suspectScheduler) claimSuspect(d *Loop, con *consumer, others bool) (*g
 	return nil, stopNone
 }
 
-// trySelectForDraining reports whether a busy consumer is the one to drain. It is chosen if none is being drained, or
-// if it holds fewer leases than that one. It needs s.mu.
+// trySelectForDraining reports whether the busy consumer con is the one to drain. It selects con if no consumer is
+// being drained, or if con holds fewer leases than the consumer that is. The caller must hold s.mu.
 func (s *suspectScheduler) trySelectForDraining(d *Loop, con *consumer) bool {
-	if s.draining == nil {
-		s.draining, s.drainSince = con, d.monotonicNow
+	if s.drainingConsumer == nil {
+		s.drainingConsumer, s.drainStartedAt = con, d.monotonicNow
 		d.suspectDrainTimers.add(s.drainDeadline(), s)
-	} else if con.heldLeases.Load() < s.draining.heldLeases.Load() {
-		s.draining = con
+	} else if con.heldLeases.Load() < s.drainingConsumer.heldLeases.Load() {
+		s.drainingConsumer = con
 	}
-	return s.draining == con
+	return s.drainingConsumer == con
 }
 
 func (s *suspectScheduler) drainDeadline() time.Duration {
-	return s.drainSince + firstDrainTimeout<<s.failedDrains
+	return s.drainStartedAt + firstDrainTimeout<<s.failedDrains
 }
 
 // expireDrain ends a drain that has reached its limit, and returns its consumer or nil.
 func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	con := s.draining
+	con := s.drainingConsumer
 	if con == nil || now < s.drainDeadline() {
 		return nil
 	}
 	con.suspectPeriod.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.failedDrains
-	s.draining = nil
+	s.drainingConsumer = nil
 	s.failedDrains++
 	return con
 }
 
-// releaseSuspectClaim ends a claim for which nothing was sent.
+// releaseSuspectClaim undoes claimSuspect when no message was sent.
 func (s *suspectScheduler) releaseSuspectClaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.suspectHolderCount--
 }
 
-// onStarted ends a claim for which the consumer got a message of rd. The other partitions' suspects come next.
-func (s *suspectScheduler) onStarted(con *consumer, rd *groupReader, now time.Duration) {
+// onSuspectSent completes claimSuspect after the consumer was sent a message of rd. It moves rd to the back, so that
+// the suspects of other partitions come next.
+func (s *suspectScheduler) onSuspectSent(con *consumer, rd *groupReader, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if turn := &con.suspectPeriod; s.draining == con {
-		turn.since, turn.until = s.drainSince, now+min(now-s.drainSince, maxSuspectPeriod)
+	if turn := &con.suspectPeriod; s.drainingConsumer == con {
+		turn.since, turn.until = s.drainStartedAt, now+min(now-s.drainStartedAt, maxSuspectPeriod)
 	} else if now >= turn.until {
 		turn.since = now
 	}
 	con.lastMessageWasSuspect = true
-	if !con.holdsSuspect { // it is a proxy, or the message was merely large
+	// The consumer is not isolated if it is a proxy, or if the message was only set aside for its size.
+	if !con.holdsSuspect {
 		s.suspectHolderCount--
 	}
-	if s.draining == con || !s.canStart() {
-		s.draining = nil
+	if s.drainingConsumer == con || !s.canStartSuspect() {
+		s.drainingConsumer = nil
 	}
-	if s.readers[0] == rd {
-		s.readers = append(s.readers[1:], rd)
+	if s.readersWithSuspects[0] == rd {
+		s.readersWithSuspects = append(s.readersWithSuspects[1:], rd)
 	}
 }
 
-// onResumed isolates a consumer that has kept a suspect through a change of leader. The caller holds no lock.
-func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
+// onSuspectResumed isolates a consumer that has resumed its lease on a suspect after a change of leader. The caller
+// must hold no lock.
+func (s *suspectScheduler) onSuspectResumed(con *consumer, now time.Duration) {
 	con.mu.Lock()
 	defer con.mu.Unlock()
 	s.mu.Lock()
@@ -178,13 +187,15 @@ func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 		s.suspectHolderCount++
 	}
 	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.since = true, true, now
-	if !s.canStart() {
-		s.draining = nil // the CREDIT SET that follows from con wakes the member that was being drained
+	if !s.canStartSuspect() {
+		// The member that was being drained is woken by the CREDIT SET that con sends after resuming its leases.
+		s.drainingConsumer = nil
 	}
 }
 
-// onFinished lets a consumer get other messages again after its suspect's lease has ended, and starts its cooldown.
-func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
+// onSuspectFinished lets a consumer get other messages again after its suspect's lease has ended, and starts its
+// cooldown.
+func (s *suspectScheduler) onSuspectFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.suspectHolderCount--
@@ -195,8 +206,8 @@ func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
 func (s *suspectScheduler) cancelDrain(con *consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.draining == con {
-		s.draining = nil
+	if s.drainingConsumer == con {
+		s.drainingConsumer = nil
 	}
 }
 
@@ -204,21 +215,21 @@ func (s *suspectScheduler) cancelDrain(con *consumer) {
 func (s *suspectScheduler) removeMember(con *consumer) {
 	s.memberCount--
 	if con.holdsSuspect {
-		s.onFinished(con, 0)
+		s.onSuspectFinished(con, 0)
 	}
-	if s.draining == con || !s.canStart() {
-		s.draining = nil
+	if s.drainingConsumer == con || !s.canStartSuspect() {
+		s.drainingConsumer = nil
 	}
 }
 
-// suspectDue reports whether the reader has a suspect to deliver.
-func (rd *groupReader) suspectDue() bool {
+// hasDueSuspect reports whether the reader has a suspect to deliver.
+func (rd *groupReader) hasDueSuspect() bool {
 	return rd.cur.SuspectDue(rd.loop.leaseNow) && !rd.group.paused && !rd.draining
 }
 
-// setReady records whether a reader has a suspect ready, and reports whether that has changed. Call it on the reader's
-// loop or during a pause.
-func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
+// setSuspectReady records whether a reader has a suspect ready, and reports whether that has changed. Call it on the
+// reader's loop or during a pause.
+func (s *suspectScheduler) setSuspectReady(rd *groupReader, ready bool) bool {
 	if ready {
 		rd.suspectIsOversize.Store(ledger.WaitlistOf(rd.cur).NextIsSetAside())
 	}
@@ -229,22 +240,22 @@ func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 	defer s.mu.Unlock()
 	rd.hasSuspectListed = ready
 	if ready {
-		s.readers = append(s.readers, rd)
+		s.readersWithSuspects = append(s.readersWithSuspects, rd)
 	} else {
-		s.readers = slices.DeleteFunc(s.readers, func(o *groupReader) bool { return o == rd })
+		s.readersWithSuspects = slices.DeleteFunc(s.readersWithSuspects, func(o *groupReader) bool { return o == rd })
 	}
-	if len(s.readers) == 0 {
-		s.draining = nil
-		if !rd.suspectDue() {
+	if len(s.readersWithSuspects) == 0 {
+		s.drainingConsumer = nil
+		if !rd.hasDueSuspect() {
 			s.failedDrains = 0
 		}
 	}
-	s.hasReadySuspects.Store(len(s.readers) > 0)
+	s.hasReadySuspects.Store(len(s.readersWithSuspects) > 0)
 	return true
 }
 
-// countEndedLeases subtracts the leases that have ended from their holders, and queues those that waited to become
-// idle or for a limit. The caller holds no consumer's lock.
+// countEndedLeases subtracts the leases that have ended from their consumers' heldLeases. It also queues the consumers
+// that were waiting to become idle, or waiting for a work queue's limit. The caller must hold no consumer's lock.
 func (d *Loop) countEndedLeases() {
 	for _, ended := range d.ledger.book.TakeEnded() {
 		g := d.s.groups[ended.Group]
@@ -266,13 +277,13 @@ func (d *Loop) countEndedLeases() {
 		queued := con.inSendQueue
 		con.mu.Unlock()
 		if freed && !queued && con.workQueue != nil {
-			d.wakeNextMember(con.workQueue) // another member may take its place
+			d.wakeNextMember(con.workQueue) // another member may now be allowed to take a suspect
 		}
 	}
 }
 
-// expireDrains resumes the consumers that did not become idle in time.
-func (d *Loop) expireDrains() {
+// expireSuspectDrains resumes the consumers that did not become idle in time.
+func (d *Loop) expireSuspectDrains() {
 	for s, ok := d.suspectDrainTimers.popDue(d.monotonicNow); ok; s, ok = d.suspectDrainTimers.popDue(d.monotonicNow) {
 		if con := s.expireDrain(d.monotonicNow); con != nil {
 			con.mu.Lock()
@@ -303,12 +314,13 @@ func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
 		}
 		switch why = d.sendSuspect(con, rd, p, budget); {
 		case why == stopTooFewBytes && con.workQueue == nil && uint64(d.message.Size) > con.credit.windowBytes:
-			con.suspects.setReady(rd, false) // until the window is wider
+			// The suspect is larger than the whole credit window, so it is not offered again until the window grows.
+			con.suspects.setSuspectReady(rd, false)
 			con.removeFromQueues(rd)
 			con.waitForCredit(rd, uint64(d.message.Size))
 		case why == stopTooFewBytes:
 			return stopNoCredit
-		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded || why == stopLimited:
+		case why == stopNoCredit || why == stopPullLimit || why == stopTurnEnded || why == stopQueueLimit:
 			return why
 		case why == stopAwaitsDiskRead && con.workQueue != nil:
 			d.reportFaultOnce(con, rd)
@@ -329,17 +341,17 @@ func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int)
 	why := sendWithinLimits(con, rd, p, 1, budget)
 	rd.cur.Select(owner)
 	if con.credit.availableCount < before {
-		con.suspects.onStarted(con, rd, d.monotonicNow)
+		con.suspects.onSuspectSent(con, rd, d.monotonicNow)
 	} else {
 		con.suspects.releaseSuspectClaim()
 	}
-	con.suspects.setReady(rd, why != stopEmpty && why != stopAwaitsDiskRead && rd.suspectDue())
+	con.suspects.setSuspectReady(rd, why != stopEmpty && why != stopAwaitsDiskRead && rd.hasDueSuspect())
 	return why
 }
 
-// setAsideOversize handles the next message of a work queue, d.message, when it exceeds the member's credit. If it also
-// exceeds every member's window, only an idle member can take it, so it is queued like a suspect and later messages can
-// pass. It reports whether the message was set aside.
+// setAsideOversize handles the next message of a work queue, d.message, when it exceeds the member's credit. If the
+// message also exceeds every member's credit window, only an idle member can take it. It is then queued like a suspect,
+// so that later messages can overtake it. setAsideOversize reports whether the message was set aside.
 func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
 	if con.isIdle() || con.credit.availableBytes == 0 || con.workQueue.mayFitSomeWindow(uint64(d.message.Size)) {
 		return false

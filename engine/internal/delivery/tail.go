@@ -15,23 +15,27 @@ type partition struct {
 	topic, id uint16
 	journal   int
 	logread.Partition
-	// pendingTrim is the target of a trim in progress. Messages before it may be removed at any time.
-	pendingTrim wal.Sequence
-	// lastPurged is the last message that the latest purge removes. No span reaches across it.
-	lastPurged wal.Sequence
-	delays     delaySummary
-	parcels    []*parcel // by sequence; only a leader has them
+	// pendingTrimTarget is the sequence at which the partition will begin after a trim in progress. Messages before it
+	// may be removed at any time.
+	pendingTrimTarget wal.Sequence
+	// lastPurged is the last message that the latest purge removes. A span that begins at or before it must not extend
+	// beyond it.
+	lastPurged   wal.Sequence
+	delaySummary delaySummary
+	parcels      []*parcel // sorted by sequence; empty on a follower
 	// compacted is nil unless the topic is compacted and this node leads.
 	compacted        *compact.Partition
 	readers          []*groupReader
-	holdsDeadLetters bool // it belongs to a dead-letter topic
-	// deadLettersEnd is a copy of Last that other loops may read when they write dead letters here.
-	deadLettersEnd atomic.Uint64
-	damaged        bool // recovery has quarantined it, so it may have messages after Last
+	holdsDeadLetters bool // the partition belongs to a dead-letter topic
+	// lastDeadLetterSeq is a copy of Last for a dead-letter topic. Other loops read it when they write dead letters to
+	// this partition.
+	lastDeadLetterSeq atomic.Uint64
+	damaged           bool // recovery has quarantined the partition, so it may have messages after Last
 	// These counters begin at the broker's start.
 	producedMessages, producedBytes uint64
 	deletedGroupCounts              ledger.Counts // the totals of the cursors that were removed
-	// keptAsOrphan is set by Service.KeepOrphans.
+	// keptAsOrphan is set if recovery keeps the partition even if the metadata lacks its topic; see
+	// Service.KeepOrphans.
 	keptAsOrphan bool
 }
 
@@ -65,15 +69,16 @@ func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition
 			from = p.Last + 1
 		}
 		if data := d.tail.Add(&p.Partition, r, e, from); data != nil {
-			d.account(p, data, fresh)
+			d.noteAddedRecords(p, data, fresh)
 			added(p)
 		}
 	}
 }
 
-// account notes the delays and gaps among records that were added to the tail. If they have just committed (fresh), it
-// also counts them and finishes the messages whose dead letters they are.
-func (d *Loop) account(p *partition, data []byte, fresh bool) {
+// noteAddedRecords updates the partition's delays and gaps from the records in data, which were just added to the tail.
+// fresh means that the records have just committed. They are then also counted in the statistics, and each dead letter
+// among them finishes its original message.
+func (d *Loop) noteAddedRecords(p *partition, data []byte, fresh bool) {
 	if fresh {
 		d.reads.Budget.Live(d.monotonicNow, len(data))
 	}
@@ -84,7 +89,7 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	for len(data) > 0 {
 		if data = data[wal.PeekRecord(data, &rec):]; rec.DelayMs > 0 {
 			for seq := rec.Sequence; seq <= rec.Last(); seq++ {
-				p.delays.add(seq, dueMs(&rec), d.wallMs)
+				p.delaySummary.add(seq, dueMs(&rec), d.wallMs)
 			}
 		}
 		if rec.IsGap() && !mutant.Is("gap-served-from-tail") {
@@ -97,13 +102,13 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 			continue
 		}
 		if rec.Flags&wal.FlagRedriven != 0 {
-			d.skipOnArrival(p, &rec)
+			d.skipRedrivenOnArrival(p, &rec)
 		}
 		h := logread.Describe(&rec)
 		p.producedMessages += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
 		if p.holdsDeadLetters && !d.s.state.Standby {
-			p.deadLettersEnd.Store(uint64(p.Last))
+			p.lastDeadLetterSeq.Store(uint64(p.Last))
 			d.onDeadLetterCommitted(p, &rec)
 		}
 	}
@@ -123,7 +128,7 @@ func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
 }
 
 // effectiveFirst returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
-func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendingTrim, 1) }
+func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendingTrimTarget, 1) }
 
 // trimTail evicts the oldest rounds while the tail exceeds its budget. Rounds that are not in the segments yet stay
 // regardless, because they cannot be read from anywhere else.
@@ -135,9 +140,10 @@ func (d *Loop) trimTail() {
 	}
 }
 
-// freeMemory evicts an eighth of the tail's rounds, as far as they are in the segments. Rounds share slabs, so each can
-// pin more memory than its own size. If none can be evicted, it releases the chunks that were read for consumers which
-// cannot take them now; those are read again later.
+// freeMemory evicts an eighth of the tail's rounds, but only rounds that have been written back to the segments. It
+// counts rounds instead of bytes because rounds share slabs, so a round can pin more memory than its own size. If no
+// round can be evicted, it releases the data that was read from disk for consumers that cannot take it now. That data
+// is read again later.
 func (d *Loop) freeMemory() {
 	t, dropped := &d.tail, false
 	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
@@ -152,12 +158,12 @@ func (d *Loop) freeMemory() {
 				continue
 			}
 			for _, rd := range p.readers {
-				rd.it.ReleaseKept(logread.All)
+				rd.prefetcher.ReleaseKept(logread.All)
 				rd.withOwnerLocked(func() {
-					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.con != nil &&
-						(!rd.con.acceptsMessages() || rd.con.credit.availableCount == 0)) {
-						rd.it.ReleaseBefore(logread.All)
-						rd.it.ReleaseRetries()
+					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.owner != nil &&
+						(!rd.owner.acceptsMessages() || rd.owner.credit.availableCount == 0)) {
+						rd.prefetcher.ReleaseBefore(logread.All)
+						rd.prefetcher.ReleaseRetries()
 					}
 				})
 			}
@@ -183,8 +189,9 @@ func (t *partitionTable) add(p *partition) {
 	parts[p.id] = p
 }
 
-// forget drops the partitions of a topic and returns them. It also clears their references to the tail, since a caller
-// may still hold such a partition and the rounds are later released without updating it.
+// forget removes the partitions of a topic from the table and returns them. It also clears their references to the
+// tail. A caller may still hold such a partition, and its references would otherwise point to rounds that have been
+// released.
 func (t partitionTable) forget(topic uint16) (dropped []*partition) {
 	if int(topic) >= len(t) {
 		return nil
@@ -209,7 +216,7 @@ func (t partitionTable) get(topic, id uint16) *partition {
 	return nil
 }
 
-// has reports whether p is still in the table, which ends when its topic is deleted.
+// has reports whether p is still in the table. It is false once p's topic has been deleted.
 func (t partitionTable) has(p *partition) bool { return t.get(p.topic, p.id) == p }
 
 func (p *partition) addReader(rd *groupReader) {
@@ -225,9 +232,9 @@ func (p *partition) removeReader(rd *groupReader) {
 	p.readers = p.readers[:last]
 }
 
-// partition returns a partition, creating it on first use, or nil if the topic has no such partition. A follower
-// creates it in any case: the metadata may be in another journal and arrive after the messages. Recovered drops those
-// of topics that do not exist.
+// partition returns a partition, which it creates on first use. On a leader it returns nil if the topic has no such
+// partition. A follower creates the partition regardless, because the topic's metadata may be in another journal and
+// arrive after the messages. Recovered later drops the partitions of topics that do not exist.
 func (d *Loop) partition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
@@ -256,7 +263,8 @@ func (s *Service) TopicDropped(journal int, topic uint16) {
 	}
 }
 
-// TopicDeleted is TopicDropped for every journal. The topic's groups were deleted before.
+// TopicDeleted forgets a topic's partitions in every journal, and its transactional messages. The topic's groups must
+// have been deleted already.
 func (s *Service) TopicDeleted(topic uint16) {
 	for journal := range s.loops {
 		s.TopicDropped(journal, topic)

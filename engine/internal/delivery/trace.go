@@ -15,19 +15,22 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A TRACE reads the message, then all cursors of its partition at one moment. A cursor knows every open message, but
-// only totals of the finished ones. The outcome of a finished message is therefore found by elimination: from those
-// totals, the group's dead-letter topic and its tag filter. If several outcomes remain, the state is "finished".
+// A TRACE reports what has happened to one message in each consumer group. It reads the message, and then inspects all
+// cursors of its partition during one pause. A cursor knows the state of every unfinished message, but has only totals
+// of the finished ones. The outcome of a finished message is therefore found by elimination, using those totals, the
+// group's dead-letter topic and its tag filter. If several outcomes remain, the state is "finished".
 
 const (
-	// traceBudgetBytes is how many bytes of dead-letter topics one TRACE reads.
+	// traceBudgetBytes is the most bytes that one TRACE reads from dead-letter topics. It also limits the search for
+	// the message itself.
 	traceBudgetBytes = 256 << 20
-	// deadLetterSkewMs is how much older than its message a dead letter may look. Only the first release wrote such
-	// dead letters, when a clock was set back or differed between leaders.
+	// deadLetterSkewMs is how much earlier than its original message a dead letter's timestamp may be. Only the first
+	// release wrote such dead letters, when a clock was set back or differed between leaders.
 	deadLetterSkewMs = 10 * 60 * 1000
 )
 
-// trace is a TRACE in progress. It passes between pauses and the loops that run its searches, one at a time.
+// trace is a TRACE in progress. Its steps run either during a pause or on the loop that performs one of its searches.
+// Only one step runs at a time, so it needs no lock.
 type trace struct {
 	s       *Service
 	request Request
@@ -51,7 +54,8 @@ type traceRow struct {
 	cursorDeadLetterCount uint64
 }
 
-// Trace starts a TRACE. later must run its argument during a later pause; any goroutine calls it. payload is borrowed.
+// Trace starts a TRACE. later must run its argument during a later pause, and must be safe to call from any goroutine.
+// payload is borrowed.
 func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 	t := &trace{s: s, request: *r, inLaterPause: later, remainingReadBytes: traceBudgetBytes}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
@@ -79,7 +83,7 @@ func (t *trace) resolvePartition() bool {
 	switch st := &t.s.state; {
 	case !st.serving():
 		t.refuse(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
-	case st.Frozen != "": // another leader may have moved on
+	case st.Frozen != "": // without a quorum, a newer leader may have changed the cursors
 		t.refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
 	default:
 		d := t.s.loopOf(uint16(t.TopicID), t.Partition)
@@ -108,7 +112,7 @@ func (t *trace) onMessageRead(err error) {
 	for _, rd := range t.part.readers {
 		g := t.s.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {
-			t.rows = append(t.rows, t.rowOf(rd, g))
+			t.rows = append(t.rows, t.buildRow(rd, g))
 		}
 	}
 	if len(t.rows) == 0 && len(t.Group) > 0 && t.s.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
@@ -126,7 +130,7 @@ func (t *trace) onMessageRead(err error) {
 	t.findDeadLetters(0)
 }
 
-func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
+func (t *trace) buildRow(rd *groupReader, g *metadata.Group) traceRow {
 	d, seq := rd.loop, ledger.Sequence(t.Sequence)
 	p := rd.cur.Progress(seq)
 	if p.Stage == ledger.StageDone && t.result.DelayMs > 0 &&
@@ -151,7 +155,9 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 	case ledger.StageBefore:
 		row.State = protocol.TraceSkipped
 	case ledger.StagePending:
-		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) { // the group has no timer for it; see remainingDelay
+		// The cursor does not know this message's due time yet, so it is computed from the record, as in
+		// remainingDelay.
+		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) {
 			row.AtMs = min(t.result.StoredAtMs, d.wallMs) + uint64(t.result.DelayMs)
 		}
 		row.State = protocol.TraceDelayed
@@ -171,7 +177,7 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 			row.State = protocol.TraceFiltered
 		}
 	case ledger.StageDone:
-		t.listOutcomes(rd, &row)
+		t.setPossibleOutcomes(rd, &row)
 	}
 	t.addDetails(&row, rd, p)
 	if t.cancelled {
@@ -180,8 +186,8 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 	return row
 }
 
-// listOutcomes notes which outcomes the cursor's totals allow.
-func (t *trace) listOutcomes(rd *groupReader, row *traceRow) {
+// setPossibleOutcomes lists the outcomes that a finished message can have had, according to the cursor's totals.
+func (t *trace) setPossibleOutcomes(rd *groupReader, row *traceRow) {
 	n := rd.cur.Stats()
 	allow := func(s protocol.TraceState, possible bool) {
 		if possible {
@@ -192,10 +198,13 @@ func (t *trace) listOutcomes(rd *groupReader, row *traceRow) {
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
-	// Absent messages that retention cannot account for were passed over by a reset that kept delayed ones.
+	// Cursor.Absent counts the messages that retention removed before the cursor reached them, and those that a reset
+	// skipped while it kept delayed ones. The message may be one of them if it is no longer stored, or if retention has
+	// removed nothing since the cursor's start, so that a reset must be the cause.
 	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 &&
 		(t.result.StoredAtMs == 0 || n.Start >= ledgerSeq(rd.part.First)))
-	// Other groups give up a message without a dead letter only when it is no longer stored.
+	// A message is dropped without a dead letter only in a broadcast group, in a dead-letter topic, or when it is no
+	// longer stored.
 	allow(protocol.TraceDropped, n.Dropped > n.Buried &&
 		(rd.group.broadcast || t.part.holdsDeadLetters || t.result.StoredAtMs == 0))
 }
@@ -246,9 +255,9 @@ func (t *trace) findDeadLetters(i int) {
 	t.respond()
 }
 
-// searchDeadLetterTopic looks for the message's dead letter in p. Not finding it proves that there is none only if p
-// has lost nothing since the message was stored: it still has an older dead letter, or as many from this partition as
-// the cursor has written.
+// searchDeadLetterTopic looks for the message's dead letter in p, the partition of a dead-letter topic. Finding none
+// rules out a dead letter only if retention cannot have removed it. That is the case if p still has a dead letter that
+// is older than the message, or has as many dead letters from this partition as the cursor has written.
 func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
@@ -262,7 +271,8 @@ func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) 
 			e.Partition != t.Partition {
 			return true
 		}
-		if e.Reason == deadletter.ReasonUndecided { // from a producer group of the same name
+		// This dead letter is a transactional message of a producer group that has the same name as the consumer group.
+		if e.Reason == deadletter.ReasonUndecided {
 			return true
 		}
 		if letters++; e.Sequence != t.Sequence {
@@ -295,10 +305,12 @@ func (t *trace) resolveOutcome(row *traceRow) {
 	case t.unreadableCause == protocol.TraceAborted, t.unreadableCause != 0 && row.State == protocol.TraceWaiting:
 		row.State = t.unreadableCause
 		return
-	case t.unreadableCause != 0 && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered): // gaps count as filtered
+	case t.unreadableCause != 0 && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered):
+		// The cursor counts a compacted message as filtered, so replace that outcome with the real cause.
 		row.possibleOutcomes[slices.Index(row.possibleOutcomes, protocol.TraceFiltered)] = t.unreadableCause
 	}
-	// A message that is too old by now may have been delivered in time.
+	// A message that is too old by now may have been either delivered in time or skipped, so matching the tag filter
+	// does not rule out that it was skipped.
 	open := row.Flags&(protocol.TraceFlagTooOld|protocol.TraceFlagExcluded) == protocol.TraceFlagTooOld
 	if len(row.possibleOutcomes) > 1 && !open && slices.Contains(row.possibleOutcomes, protocol.TraceFiltered) &&
 		t.result.StoredAtMs != 0 {

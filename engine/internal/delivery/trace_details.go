@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// addDetails adds to a row why the message is withheld from its group, and why it failed.
+// addDetails adds the flags that say why the message is held back from the row's group or skipped by it, and the text
+// of the message's last error.
 func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	g, r := rd.group, &t.result
 	if p.Behind {
@@ -26,7 +27,8 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	switch {
 	case g.tracksRedrive && p.Stage == ledger.StageDone:
 		row.Flags |= protocol.TraceFlagRedriven
-	case g.tracksRedrive && p.Stage == ledger.StageRetrying: // a redrive has skipped it, and a later one may take it
+	case g.tracksRedrive && p.Stage == ledger.StageRetrying:
+		// A redrive has skipped this dead letter, and a later redrive may take it. It is waiting and has not failed.
 		row.State, row.Failures, row.LastFailure, row.AtMs = protocol.TraceWaiting, 0, 0, 0
 	case p.Stage == ledger.StageDropping && row.Flags&(protocol.TraceFlagForOthers|protocol.TraceFlagTooOld) != 0:
 		row.State = protocol.TraceFiltered
@@ -36,8 +38,10 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	}
 }
 
-// noteCancelled corrects the row of a cancelled message. A group may have finished it before, unless it is not due yet
-// or there is no other group, since a cancellation needs one that has not.
+// noteCancelled corrects the row of a cancelled message. If the group has finished the message, it may have skipped it
+// because of the cancellation, or may have processed it earlier. The cancellation is certain in two cases: the message
+// is not due yet, or the topic has no other group. A CANCEL succeeds only while some group has not finished the
+// message.
 func (t *trace) noteCancelled(row *traceRow, rd *groupReader, p ledger.Progress) {
 	skipped := slices.Index(row.possibleOutcomes, protocol.TraceFiltered)
 	hasOtherGroup := slices.ContainsFunc(t.part.readers, func(o *groupReader) bool {
@@ -61,7 +65,8 @@ func (t *trace) noteDeadLetterError(row *traceRow, letter *batch.Message) {
 	}
 }
 
-// noteRedrive marks a row whose dead letter, in p, has been redriven. It needs a pause.
+// noteRedrive sets TraceFlagRedriven on a row if its dead letter has been redriven. p is the partition of the
+// dead-letter topic. The loops must be paused.
 func noteRedrive(row *traceRow, p *partition) {
 	for _, rd := range p.readers {
 		if row.DeadLetter != 0 && rd.group.tracksRedrive &&

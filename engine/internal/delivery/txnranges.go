@@ -69,7 +69,8 @@ func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then 
 		then(nil, nil)
 	default:
 		d.reads.Get(&p.Partition, at, 1, func(o logread.Outcome) {
-			// The store may have applied a trim that this loop has not seen yet; the caller retries.
+			// If the store no longer has the record, it has applied a trim that this loop has not seen yet. That is
+			// reported as the temporary error ErrNoMemory, so that the caller retries.
 			if o.Err != nil || at < o.Oldest {
 				then(nil, cmp.Or(o.Err, wal.ErrNoMemory))
 			} else {

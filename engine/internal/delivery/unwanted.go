@@ -20,8 +20,8 @@ func isDelayedOrRedriven(rec *wal.Record) bool {
 	return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0
 }
 
-// redrivenForOther reports whether a message was redriven for a group other than g. only is the result of
-// logread.OnlyGroup.
+// redrivenForOther reports whether a message was redriven for a group other than g. only is the name of the group that
+// the message was redriven for, as logread.OnlyGroup returns it, or empty if the message is for all groups.
 func (g *groupDelivery) redrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
@@ -32,15 +32,15 @@ func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
 }
 
-// needsRecordsInMemory reports whether the group decides about each message by its record, which must therefore be in
-// memory.
+// needsRecordsInMemory reports whether the group has to examine each record before it is sent, for its tag, age or key.
+// Such a group cannot be served from files or by a follower.
 func (g *groupDelivery) needsRecordsInMemory() bool {
 	return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey
 }
 
-// countNoOlderThan returns how many messages from seq on are known to be no older than seq, whose record is rec.
-// Timestamps never decrease, so there is no limit unless rec is delayed. Its age then counts from its due time, and the
-// records after it may be older.
+// countNoOlderThan returns how many messages from seq on are known to be no older than seq, so that they need no age
+// check of their own. rec is the record of seq. Timestamps never decrease, so there is no limit unless rec is delayed.
+// The age of a delayed record counts from its due time, so the records after it may be older.
 func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
@@ -48,10 +48,10 @@ func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) u
 	return uint32(ledgerSeq(rec.Last()) - seq + 1)
 }
 
-// skipUnwanted skips the messages of d.currentRecord from seq on if the group does not get that record, or seq
-// alone if it is cancelled. It returns their number.
+// skipUnwanted skips message seq if it is cancelled. Otherwise, if d.currentRecord is too old or was redriven for
+// another group, it skips that record's messages from seq on. It returns how many messages it skipped.
 func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
-	if rd.markOf(seq) == marked {
+	if rd.cancelMarkOf(seq) == marked {
 		d.skipMessages(rd, seq, 1)
 		return 1
 	}
@@ -71,8 +71,10 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 // ageInDoubtPollInterval is how often a reader looks again at a message that holdIfAgeInDoubt has held back.
 const ageInDoubtPollInterval = 100 * time.Millisecond
 
-// holdIfAgeInDoubt reports whether a record that skipUnwanted has kept must wait, and then schedules a wake-up. Ages
-// stop while no peer confirms the time. A leader without a quorum would otherwise deliver what is too old by now.
+// holdIfAgeInDoubt reports whether a record must wait because it may be too old, and if so schedules a wake-up. The
+// clock that measures ages stops while no peer confirms the time, so on a leader without a quorum skipUnwanted keeps
+// records that the wall clock says are too old. Those records are neither delivered nor skipped until the quorum is
+// back.
 func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
 	d := rd.loop
 	if d.s.state.Frozen == "" || dueMs(rec)+rd.group.maxAgeMs >= d.wallMs {
@@ -82,8 +84,9 @@ func (rd *groupReader) holdIfAgeInDoubt(rec *wal.Record) bool {
 	return true
 }
 
-// skipUnwantedRetries skips the failed messages that an ordered group no longer wants, because of their age or its
-// tags, so that those after them need not wait for the retry. It returns stopNone when no review is due.
+// skipUnwantedRetries reviews the failed messages of a group that is ordered by partition or by key. It skips those
+// that have become too old or no longer match the group's tags, so that later messages need not wait for their retries.
+// It returns stopNone when no further message needs a review.
 func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 	list, g := ledger.WaitlistOf(rd.cur), rd.group
 	for seq, ok := list.NextReview(d.leaseNow); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.leaseNow) {
@@ -105,7 +108,9 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 		case g.maxAgeMs == 0:
 			rd.cur.Reviewed(0, d.leaseNow)
 		default:
-			left := g.maxAgeMs + 1 // if it is too old by the wall clock but not by AgingMs, it is reviewed again then
+			// By default, review the message again after the maximum age. That applies if it is too old by the wall
+			// clock, but not yet by AgingMs.
+			left := g.maxAgeMs + 1
 			if end := dueMs(&d.currentRecord.Record) + g.maxAgeMs; end >= d.wallMs {
 				left = min(end-d.wallMs+1, left)
 			}
@@ -115,7 +120,8 @@ func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 	return stopNone
 }
 
-// abandonRetryReview gives up the review of a message that cannot be read, and reports whether one was due.
+// abandonRetryReview cancels the pending review (see skipUnwantedRetries) of a message that cannot be read. It reports
+// whether the message was the next one to be reviewed.
 func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 	list := ledger.WaitlistOf(rd.cur)
 	if next, ok := list.NextReview(rd.loop.leaseNow); !ok || !rd.cur.Recorded() || next != ledgerSeq(seq) {
@@ -125,15 +131,16 @@ func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 	return true
 }
 
-// mayReferToFollower reports whether a consumer may get messages that the leader has not read. Once the feature level
-// allows a redrive to one group, that requires a client which leaves redriven messages to the leader.
+// mayReferToFollower reports whether a consumer may fetch messages from a follower, without the leader reading them. If
+// the feature level allows redriving a message for a single group, the client must also have promised to leave redriven
+// messages to the leader.
 func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
 	return !g.needsRecordsInMemory() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
 }
 
-// skipOnArrival makes the groups that have reached a newly committed record skip it if it was redriven for another
-// group. A group without members would otherwise show it as lag.
-func (d *Loop) skipOnArrival(p *partition, rec *wal.Record) {
+// skipRedrivenOnArrival handles a newly committed record that was redriven for one group. Every other group whose
+// cursor is exactly at that record skips it at once. A group without members would otherwise report the record as lag.
+func (d *Loop) skipRedrivenOnArrival(p *partition, rec *wal.Record) {
 	only, seq := logread.OnlyGroup(rec), ledgerSeq(rec.Sequence)
 	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
 		return

@@ -10,13 +10,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// workQueue matches the ready partitions of a work queue with its members. It keeps no state per pair of them.
+// workQueue matches the ready partitions of a work queue with its members. It keeps no state for each pair of a
+// partition and a member.
 //
-// A member is served like any consumer, but takes its readers from here. If none is ready, it joins the wait list.
-// Whenever a reader is ready and a member waits, some member is queued with a loop: Loop.wakeReader queues one, and
-// every member that was served queues the next (Loop.wakeNextMember).
+// A member is served like any consumer, but takes its readers from the workQueue. If no reader is ready, the member
+// joins the wait list. While a reader is ready and a member waits, some member is always in a loop's send queue:
+// Loop.wakeReader queues one, and every member that was served queues the next through Loop.wakeNextMember.
 type workQueue struct {
-	// suspects.memberCount counts the open subscriptions. It changes only during a pause.
+	// suspects schedules the queue's suspect messages. Its memberCount also serves as the number of the queue's open
+	// subscriptions, and changes only during a pause.
 	suspects suspectScheduler
 	// limiter is nil unless the queue has a limit. It is replaced only during a pause.
 	limiter *queueLimiter
@@ -36,8 +38,8 @@ type workQueue struct {
 type waitListEntry struct {
 	waiting    bool
 	prev, next *consumer
-	// firstJournalToCheck is where the member looks for messages first. It rotates, so that one loop's backlog does not
-	// starve the others.
+	// firstJournalToCheck is the journal in which the member looks for messages first. It rotates, so that one loop's
+	// backlog does not starve the other loops.
 	firstJournalToCheck int
 }
 
@@ -79,7 +81,8 @@ func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
 	return 0, false
 }
 
-// hasReadyReader reports whether there may be something to deliver. It needs p.mu or a pause.
+// hasReadyReader reports whether there may be something to deliver. The caller must hold p.mu, or the loops must be
+// paused.
 func (p *workQueue) hasReadyReader() bool {
 	return slices.ContainsFunc(p.readyByJournal, func(l readyList) bool { return l.n > 0 })
 }
@@ -103,16 +106,16 @@ func (p *workQueue) stopWaitingAndCheckReady(con *consumer) bool {
 	return ok
 }
 
-// addBlockedWaiter puts a member on the wait list although there may be messages, because it is being drained or has
-// met a limit. It is woken when that ends.
+// addBlockedWaiter puts a member on the wait list although messages may be ready. It is used while the member is being
+// drained for a suspect, or is stopped by a limit of the queue. The member is woken when the drain or the limit ends.
 func (p *workQueue) addBlockedWaiter(con *consumer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addWaiter(con)
 }
 
-// noteWindow notes a member's byte window.
-func (p *workQueue) noteWindow(window uint64) {
+// noteByteWindow raises maxWindowBytes to the size of a member's credit window, if that is larger.
+func (p *workQueue) noteByteWindow(window uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.maxWindowBytes = max(p.maxWindowBytes, window)
@@ -144,8 +147,8 @@ func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason
 }
 
 // returnReader undoes takeReader after sendFrom has stopped for the reason why. It reports whether the member must
-// yield to waiting members, and if so puts it on the wait list. A message that the member had too little credit for
-// stays first; otherwise smaller ones could pass it forever.
+// yield to waiting members, and if so puts the member on the wait list. If the member had too little credit for the
+// next message, the reader stays first in its list. Smaller messages could otherwise overtake that message forever.
 func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason, sent bool) (yields bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,7 +157,7 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 		p.readyByJournal[journal].pushFirst(rd)
 		return false
 	}
-	if why == stopLimited { // the reader has not had its turn
+	if why == stopQueueLimit { // the reader has sent nothing, so it keeps its place
 		p.readyByJournal[journal].pushFirst(rd)
 		p.addWaiter(con)
 		return true
@@ -185,7 +188,7 @@ func (p *workQueue) markReady(rd *groupReader) bool {
 func (p *workQueue) popWaiter() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open, draining := p.suspects.canStartAndDraining()
+	open, draining := p.suspects.canStartAndDrainingConsumer()
 	for con := p.firstWaiter; con != nil && open; con = con.waitEntry.next {
 		if con.isIdle() {
 			p.removeWaiter(con)
@@ -226,13 +229,14 @@ func (d *Loop) wakeNextMember(p *workQueue) {
 	}
 }
 
-// queueTimer is a work queue that waits for its rate limit, or a member that is silent.
+// queueTimer is an entry of Loop.queueTimers. It is either a work queue that waits for its rate limit, or a silent
+// member that has to be checked again.
 type queueTimer interface{ onTimer(d *Loop) }
 
 func (p *workQueue) onTimer(d *Loop) { d.wakeNextMember(p) }
 
-// sendFromWorkQueue is sendAvailable for a member of a work queue. While others wait, the member gets one fair share at
-// a time.
+// sendFromWorkQueue does the work of sendAvailable for a member of a work queue. While other members wait, this member
+// yields to them after each fair share; see fairShareMessages.
 func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason {
 	if con.skipIfSilent(d) {
 		return stopEmpty
@@ -242,7 +246,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return stopCongested
 		}
 		if con.credit.availableCount > 0 && (con.holdsSuspect || con.suspects.hasReadySuspects.Load()) {
-			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle || why == stopLimited {
+			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle || why == stopQueueLimit {
 				con.workQueue.addBlockedWaiter(con)
 				return stopEmpty
 			} else if why != stopNone {
@@ -263,7 +267,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 		} else if why == stopTooFewBytes && d.setAsideOversize(con, rd) {
 			why = stopNone
 		}
-		con.suspects.setReady(rd, rd.suspectDue())
+		con.suspects.setSuspectReady(rd, rd.hasDueSuspect())
 		sent := con.credit.availableCount < before
 		switch yields := con.workQueue.returnReader(con, rd, why, sent); {
 		case why == stopPullLimit:
@@ -294,7 +298,9 @@ func (rd *groupReader) fairShareMessages() uint32 {
 		return math.MaxUint32
 	}
 	backlog := uint64(max(rd.cur.Last(), rd.cur.Next()) - rd.cur.Next())
-	if rd.cur.Behind() > 0 { // messages wait for their keys, so only one message per key can be divided
+	// Some messages wait for earlier ones of their keys, and each key runs only one message at a time. The messages in
+	// flight are then used instead of the unread backlog.
+	if rd.cur.Behind() > 0 {
 		backlog = uint64(rd.cur.InFlight())
 	}
 	if rd.group.opts.ByKey {
@@ -303,17 +309,17 @@ func (rd *groupReader) fairShareMessages() uint32 {
 	return uint32(min(backlog/uint64(p.suspects.memberCount)+1, math.MaxUint32))
 }
 
-// selectMember makes the cursor of a work queue act for a member.
+// selectMember makes the following operations on a work queue's cursor apply to the member con.
 func (rd *groupReader) selectMember(con *consumer) {
 	rd.ownershipEpoch = con.workQueueOwnershipEpoch()
 	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.ownershipEpoch})
 }
 
 // authorizeConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
-// member may, and it is selected in the cursor.
+// member may, and authorizeConsumer also calls selectMember for it.
 func (rd *groupReader) authorizeConsumer(con *consumer) bool {
 	if con.workQueue == nil {
-		return rd.con == con
+		return rd.owner == con
 	}
 	rd.selectMember(con)
 	return true
@@ -322,8 +328,9 @@ func (rd *groupReader) authorizeConsumer(con *consumer) bool {
 // workQueueOwnershipEpoch is the ownership epoch of all deliveries to a member of a work queue.
 func (con *consumer) workQueueOwnershipEpoch() uint64 { return uint64(con.sub.MembershipEpoch) }
 
-// mayExceedByteWindow reports whether the next message may exceed the byte window. That holds for a member of a work
-// queue with no credit outstanding, so that no partition depends on the members with large windows.
+// mayExceedByteWindow reports whether the consumer's next message may be larger than its credit window in bytes. That
+// is allowed for a member of a work queue that has all its credit available. Any member can therefore take a large
+// message, and no partition has to wait for a member with a large window.
 func (con *consumer) mayExceedByteWindow() bool {
 	return con.workQueue != nil && con.credit.availableCount == con.credit.windowCount
 }

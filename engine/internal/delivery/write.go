@@ -19,7 +19,7 @@ const keyedTablesFeatureLevel feature.Level = 2
 func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id) }
 
 // Write proposes w. Call it in the loop's turn or during a pause. The writes of a loop commit in order, except for
-// those that are refused. An error is a *port.Refusal, and Done is not called then.
+// those that are refused. If Write returns an error, that error is a *port.Refusal, and w.Done is not called.
 func (d *Loop) Write(w *port.Write) error {
 	if r := d.tables.Propose(w); r != nil {
 		return r
@@ -29,13 +29,13 @@ func (d *Loop) Write(w *port.Write) error {
 
 // tableWriter reads and writes the keyed tables of a journal's ledger. It implements txn.Ledger.
 type tableWriter struct {
-	ledger    *ledgerLog
-	state     *State
-	topics    *port.Topics
-	proposer  port.Log
-	unflushed *unflushedJournals
-	runOnLoop func(func()) bool                // Loop.Do
-	refused   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
+	ledger          *ledgerLog
+	state           *State
+	topics          *port.Topics
+	proposer        port.Log
+	unflushed       *unflushedJournals
+	runOnLoop       func(func()) bool                // Loop.Do
+	refusalCallback func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
 	// proposedWrites are proposed and neither committed nor refused, in order. They are numbered by
 	// ledgerLog.lastProposalID.
 	proposedWrites []*port.Write
@@ -60,7 +60,7 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 		return port.Refused(protocol.CodeQuotaExceeded, err.Error())
 	}
 	l.lastProposalID++
-	w.Prepare(l.lastProposalID, x.refused)
+	w.Prepare(l.lastProposalID, x.refusalCallback)
 	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.book.Release(&w.Changes)
 		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
@@ -85,8 +85,8 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 	return nil
 }
 
-// onCommitted finishes the write with that proposal id, if any, after its ledger record was applied. It need not be the
-// first, because refusals of earlier writes may still be queued.
+// onCommitted finishes the write with the given proposal id, if there is one, after its ledger record was applied. That
+// write need not be the first in proposedWrites, because the refusals of earlier writes may still be in the inbox.
 func (x *tableWriter) onCommitted(proposal uint64) {
 	if i := slices.IndexFunc(x.proposedWrites, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
 		x.finishWrite(i, nil)
