@@ -2,16 +2,20 @@ package shard
 
 import "sync/atomic"
 
-// Limits on the bytes of publishes that wait for one shard. The last publish that is admitted may exceed each of them.
+// These constants limit the total bytes of the publishes that wait for one shard. A limit is checked before a publish
+// is added, so the last admitted publish may exceed it.
 const (
-	// maxQueuedBytes is open to every topic. Beyond it, those that hold more than an even share of it are refused.
+	// maxQueuedBytes is the total up to which every topic is admitted. Above it, a topic is refused if it holds more
+	// than its fair share, which is maxQueuedBytes divided by the number of topics with queued publishes.
 	maxQueuedBytes = 64 << 20
-	// maxQueuedBytesWithinShare is open to the others, so that a topic that becomes busy gets its turns.
-	maxQueuedBytesWithinShare = 72 << 20
-	// maxQueuedBytesLight is open to topics that hold at most lightQueuedBytes. The distance from the previous limit is
-	// larger than any publish.
-	maxQueuedBytesLight = 96 << 20
-	lightQueuedBytes    = 32 << 10
+	// maxQueuedBytesWithinFairShare is the total up to which topics within their fair share are admitted. It lets a
+	// topic that has just become busy enter a queue that other topics have filled.
+	maxQueuedBytesWithinFairShare = 72 << 20
+	// maxQueuedBytesForLightTopics is the total up to which light topics are admitted: those that hold at most
+	// maxLightTopicBytes. It exceeds the previous limit by more than the largest publish, so busy topics cannot reach
+	// it.
+	maxQueuedBytesForLightTopics = 96 << 20
+	maxLightTopicBytes           = 32 << 10
 )
 
 // queueUsage counts the publishes in a shard's inbox and backlog, and decides whether it admits more. Any goroutine may
@@ -19,7 +23,7 @@ const (
 type queueUsage struct {
 	// totalBytes counts a batch until its last request is handled, because its memory is held until then.
 	totalBytes   atomic.Int64
-	activeTopics atomic.Int64 // the topics whose bytes are not 0
+	activeTopics atomic.Int64 // number of topics that have queued publishes
 	topicBytes   [1 << 16]atomic.Int32
 }
 
@@ -33,27 +37,27 @@ func (u *queueUsage) admits(topic uint16, size int) bool {
 	switch {
 	case held*u.activeTopics.Load() > maxQueuedBytes:
 		return false
-	case held+int64(size) <= lightQueuedBytes:
-		return total <= maxQueuedBytesLight
+	case held+int64(size) <= maxLightTopicBytes:
+		return total <= maxQueuedBytesForLightTopics
 	default:
-		return total <= maxQueuedBytesWithinShare
+		return total <= maxQueuedBytesWithinFairShare
 	}
 }
 
 func (u *queueUsage) addBatch(b *pubBatch) {
-	u.totalBytes.Add(b.bytes)
+	u.totalBytes.Add(b.queuedBytes)
 	for i := range b.spans {
-		if span := &b.spans[i]; u.topicBytes[span.topic].Add(span.bytes) == span.bytes {
+		if span := &b.spans[i]; u.topicBytes[span.topic].Add(span.queuedBytes) == span.queuedBytes {
 			u.activeTopics.Add(1)
 		}
 	}
 }
 
 func (u *queueUsage) removeSpan(span *topicSpan) {
-	if u.topicBytes[span.topic].Add(-span.bytes) == 0 {
+	if u.topicBytes[span.topic].Add(-span.queuedBytes) == 0 {
 		u.activeTopics.Add(-1)
 	}
 }
 
-// removeBatch follows removeSpan for each of b's spans.
-func (u *queueUsage) removeBatch(b *pubBatch) { u.totalBytes.Add(-b.bytes) }
+// removeBatch subtracts b from the total. The caller must first call removeSpan for each of b's spans.
+func (u *queueUsage) removeBatch(b *pubBatch) { u.totalBytes.Add(-b.queuedBytes) }

@@ -15,16 +15,16 @@ func TestQueueUsage_RefusesTheLargestHoldersAndStaysBounded(t *testing.T) {
 			admitted = false
 			for topic := range uint16(c.topics) {
 				if u.admits(topic, c.size) {
-					b.spans, b.bytes = []topicSpan{{topic: topic, bytes: int32(c.size)}}, int64(c.size)
+					b.spans, b.queuedBytes = []topicSpan{{topic: topic, queuedBytes: int32(c.size)}}, int64(c.size)
 					u.addBatch(b)
 					spans, admitted = append(spans, b.spans[0]), true
 				}
 			}
 		}
-		if total := u.totalBytes.Load(); total <= maxQueuedBytes || total > maxQueuedBytesLight {
+		if total := u.totalBytes.Load(); total <= maxQueuedBytes || total > maxQueuedBytesForLightTopics {
 			t.Errorf("%+v: %d bytes are queued", c, total)
 		}
-		if !u.admits(quiet, lightQueuedBytes) {
+		if !u.admits(quiet, maxLightTopicBytes) {
 			t.Errorf("%+v: a light publish is refused", c)
 		}
 		if c.size < 1<<20 && !u.admits(quiet, 16<<20) {
@@ -44,11 +44,11 @@ func TestQueueUsage_BoundsLightTopicsToo(t *testing.T) {
 	t.Parallel()
 	u := new(queueUsage)
 	for topic := range uint16(10_000) {
-		if u.admits(topic, lightQueuedBytes) {
-			u.addBatch(&pubBatch{spans: []topicSpan{{topic: topic, bytes: lightQueuedBytes}}, bytes: lightQueuedBytes})
+		if u.admits(topic, maxLightTopicBytes) {
+			u.addBatch(&pubBatch{spans: []topicSpan{{topic: topic, queuedBytes: maxLightTopicBytes}}, queuedBytes: maxLightTopicBytes})
 		}
 	}
-	if total := u.totalBytes.Load(); total > maxQueuedBytesLight+lightQueuedBytes {
+	if total := u.totalBytes.Load(); total > maxQueuedBytesForLightTopics+maxLightTopicBytes {
 		t.Errorf("%d bytes are queued", total)
 	}
 }

@@ -9,21 +9,22 @@ import (
 // chooses.
 type publishBacklog struct {
 	*fairqueue.Queue[*topicSpan]
-	s *Shard
+	shard *Shard
 }
 
 func (q *publishBacklog) addBatch(b *pubBatch) {
 	b.unfinishedSpans = len(b.spans)
 	for i := range b.spans {
 		span := &b.spans[i]
-		q.Push(b.readAt, span.topic, span, int(span.bytes))
+		q.Push(b.readAt, span.topic, span, int(span.queuedBytes))
 	}
 }
 
-// appendOverdue opens an empty round with the span that would otherwise starve, if there is one.
+// appendOverdue appends the span that did not fit an earlier round, if there is one. It is called while the gathering
+// round is empty, so that a large publish cannot starve.
 func (q *publishBacklog) appendOverdue() {
-	if span := q.Overdue(); span != nil && q.s.publishRefusal() == nil {
-		q.appendSpan(*span, q.s.spaceRefusal())
+	if span := q.Overdue(); span != nil && q.shard.publishRefusal() == nil {
+		q.appendSpan(*span, q.shard.spaceRefusal())
 		q.noteAppendedSince(0)
 	}
 }
@@ -33,18 +34,18 @@ func (q *publishBacklog) appendPublishes() {
 	if q.Empty() {
 		return
 	}
-	if f := q.s.publishRefusal(); f != nil {
+	if f := q.shard.publishRefusal(); f != nil {
 		q.refuseAll(f)
 		return
 	}
-	if full := q.s.spaceRefusal(); full != nil {
+	if full := q.shard.spaceRefusal(); full != nil {
 		q.refuseNewMessages(full)
 		return
 	}
 	paused := q.busyTopicsMustWait()
-	_, before := q.s.journal.Gathered()
+	_, before := q.shard.journal.Gathered()
 	for {
-		_, gathered := q.s.journal.Gathered()
+		_, gathered := q.shard.journal.Gathered()
 		span := q.Next(gathered, paused)
 		if span == nil || !q.appendSpan(*span, nil) {
 			break
@@ -53,18 +54,20 @@ func (q *publishBacklog) appendPublishes() {
 	q.noteAppendedSince(before)
 }
 
-// busyTopicsMustWait reports whether writeback, a follower that catches up, or the quorum lags.
+// busyTopicsMustWait reports whether topics with a backlog must pause. They pause while writeback lags, while publishes
+// are throttled for a follower's catch-up, or while light topics compete with them and the commit window is full.
 func (q *publishBacklog) busyTopicsMustWait() bool {
-	s := q.s
+	s := q.shard
 	if s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
 		return true
 	}
-	return s.repl != nil && (s.repl.throttled() || (q.Contended() && s.repl.commitWindowFull()))
+	return s.repl != nil && (s.repl.mustThrottlePublishes() || (q.Contended() && s.repl.commitWindowFull()))
 }
 
-// noteAppendedSince accounts for the publishes that were appended since the round had that many bytes.
+// noteAppendedSince reports newly appended publishes to the round hold and to the catch-up throttle. before is the size
+// of the gathering round, in bytes, before those publishes.
 func (q *publishBacklog) noteAppendedSince(before int) {
-	s := q.s
+	s := q.shard
 	_, after := s.journal.Gathered()
 	if after <= before {
 		return
@@ -75,11 +78,11 @@ func (q *publishBacklog) noteAppendedSince(before int) {
 	}
 }
 
-// appendSpan handles the span that the queue has offered. It returns false if one of its requests has to wait. If full
-// is set, it refuses new messages with that error.
+// appendSpan appends the requests of the span that the queue has just returned. It returns false if one of the requests
+// has to wait. If full is not nil, new messages are refused with that error.
 func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
-	for b := span.batch; span.next < span.end; span.next++ {
-		if !q.s.publish(b, &b.requests[span.next], full) {
+	for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
+		if !q.shard.publish(b, &b.requests[span.nextRequest], full) {
 			return false
 		}
 	}
@@ -87,7 +90,8 @@ func (q *publishBacklog) appendSpan(span *topicSpan, full *port.Refusal) bool {
 	return true
 }
 
-// refuseNewMessages empties the backlog on a full disk. Duplicates and probes still succeed.
+// refuseNewMessages empties the backlog on a full disk by refusing its publishes. Duplicates, and appends that only ask
+// for a partition's end, still succeed because they store nothing.
 func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
 	for !q.Empty() {
 		q.appendSpan(*q.Any(), full)
@@ -97,17 +101,18 @@ func (q *publishBacklog) refuseNewMessages(full *port.Refusal) {
 func (q *publishBacklog) refuseAll(f *port.Refusal) {
 	for !q.Empty() {
 		span := *q.Any()
-		for b := span.batch; span.next < span.end; span.next++ {
-			q.s.refuse(&b.requests[span.next], f.Code, f.Text)
-			b.release(&b.requests[span.next])
+		for b := span.batch; span.nextRequest < span.endRequest; span.nextRequest++ {
+			q.shard.refusePublish(&b.requests[span.nextRequest], f.Code, f.Text)
+			b.releasePayload(&b.requests[span.nextRequest])
 		}
 		q.finishSpan(span)
 	}
 }
 
-// finishSpan removes the offered span once all its requests are handled, and its batch with the last span.
+// finishSpan removes a span from the queue once all its requests are handled. After a batch's last span, it recycles
+// the batch.
 func (q *publishBacklog) finishSpan(span *topicSpan) {
-	s, b := q.s, span.batch
+	s, b := q.shard, span.batch
 	q.Pop()
 	s.queueUsage.removeSpan(span)
 	b.unfinishedSpans--
@@ -115,7 +120,7 @@ func (q *publishBacklog) finishSpan(span *topicSpan) {
 		return
 	}
 	if s.repl != nil {
-		s.repl.progress.hasUnsealedRecords.Store(true) // before the queued bytes drop; see Settled
+		s.repl.progress.hasUnsealedRecords.Store(true) // must precede removeBatch; see Set.Settled
 	}
 	s.queueUsage.removeBatch(b)
 	b.recycle()

@@ -5,21 +5,22 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Barrier returns a function that the caller polls. Each call replies whether all rounds that were sealed or gathering
-// (still being filled) at the first call have reached the coordinator and the store. The reply has an error if the node
-// cannot commit.
+// Barrier returns a function with which the caller polls for the rounds that exist at the first poll, including the
+// gathering round. Each poll replies whether all those rounds have reached the coordinator and the store. The reply has
+// an error if the node cannot commit.
 func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
 		s.post(func() {
 			if s.repl != nil && s.repl.clusterPublishRefusal() != nil {
-				reply(false, errorOf(s.repl.clusterPublishRefusal()))
+				reply(false, refusalToError(s.repl.clusterPublishRefusal()))
 				return
 			}
 			if last == 0 {
-				last = s.topicRecycler.lastRound()
+				last = s.topicRecycler.newestRoundNumber()
 			}
-			pending := s.journal.NextRound() <= last || (s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)
+			pending := s.journal.NextRound() <= last ||
+				(s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().number <= last)
 			reply(!pending || s.failure.Load() != nil, nil) // a failed journal commits nothing more
 		})
 	}
@@ -41,16 +42,17 @@ func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 // HoldTrims adds delta to the number of backups for which the stores delay trims and topic deletions.
 func (set Set) HoldTrims(delta int) {
 	for _, s := range set {
-		s.store.post(func() { s.store.trims.activeBackups += delta })
+		s.store.post(func() { s.store.heldTrims.activeBackups += delta })
 	}
 }
 
-// ReadHeld is Read for a backup. done replaces req.Done, and receives the topic's incarnation in the store and whether
-// the topic's deletion is being delayed. If done returns true, the caller will read again, so writeback starts at once.
+// ReadHeld queues a read of the segments for a backup. done is called instead of req.Done. It receives the topic's
+// incarnation in the store, and whether the topic is deleted but its files are still held for backups. done returns
+// true if the caller will read again; writeback then starts at once.
 func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {
-		if _, held := l.trims.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {
+		if _, held := l.heldTrims.deletedTopicIncarnations[topic]; done(l.incarnations.Of(topic), held) {
 			l.requestWriteback()
 		}
 	}

@@ -26,7 +26,8 @@ type Batch struct {
 	readAt time.Duration // when its oldest publish was read, or 0
 }
 
-// Backdate notes that the next publish was read at an earlier time.
+// Backdate records that the next publish was read from its socket at the given earlier time, so that its measured
+// latency starts there.
 func (b *Batch) Backdate(read time.Duration) {
 	if b.readAt == 0 || read < b.readAt {
 		b.readAt = read
@@ -40,16 +41,16 @@ func (b *Batch) ensurePubs() *pubBatch {
 	return b.pubs
 }
 
-// Publish adds an admitted PUB to b, or a PUB_BATCH whose batch is p.Value. If own is nil, key and value are copied.
-// Otherwise they must stay valid until own is released.
+// Publish adds a PUB, or a PUB_BATCH whose batch is p.Value, to b. The request must have passed Admit. If own is nil,
+// the key and value are copied. Otherwise they must stay valid until the shard releases own.
 func (s *Shard) Publish(
 	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
 	own port.Releaser,
 ) {
 	pubs := b.ensurePubs()
 	r := pubRequest{
-		client: c, requestID: req, op: op, messageCount: 1, topic: p.TopicID, incarnation: t.Incarnation, partition: partition,
-		producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
+		client: c, requestID: req, op: op, messageCount: 1, topic: p.TopicID, incarnation: t.Incarnation,
+		partition: partition, producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
 		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), zeroCopyIndex: -1,
 		durability: protocol.Durability(p.Flags & protocol.PubFlagDurability),
 		redriven:   p.Flags&protocol.PubFlagRedriven != 0,
@@ -71,9 +72,10 @@ func (s *Shard) Publish(
 	s.enqueue(b, &r, len(p.Key)+len(p.Value))
 }
 
-// Append adds a to b, or refuses it if the shard takes no writes. It ignores the bound on the queue; see Congested.
+// Append adds the request a to b, or refuses the request if the shard accepts no writes. It does not enforce the
+// queue's size limit; callers check that with Congested.
 func (s *Shard) Append(b *Batch, a *port.Append) {
-	if code, text := s.writeRefusal(); code != 0 {
+	if code, text := s.checkWritable(); code != 0 {
 		refuseAppend(a, code, text, false)
 		return
 	}
@@ -92,15 +94,15 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 	s.enqueue(b, &r, len(a.Batch))
 }
 
-// enqueue adds r, whose key and value have size bytes.
+// enqueue adds the request r to b, and flushes b if it is full. size is the bytes of the request's key and value.
 func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	pubs := b.ensurePubs()
 	if b.readAt == 0 {
 		b.readAt = s.cfg.Now()
 	}
 	pubs.add(r, requestOverheadBytes+size, fairqueue.LightBytes(s.cfg.RoundBytes))
-	if pubs.bytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
-		s.Flush(b) // too large to run inline
+	if pubs.queuedBytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
+		s.Flush(b) // a full batch never runs inline, so the result can be ignored
 	}
 }
 
@@ -114,7 +116,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 	}
 	pubs.readAt = read
 	s.queueUsage.addBatch(pubs)
-	small := len(pubs.requests) <= maxInlineRequests && pubs.bytes <= maxInlineBytes
+	small := len(pubs.requests) <= maxInlineRequests && pubs.queuedBytes <= maxInlineBytes
 	ok, inline := s.queueForInlineTurn(message{kind: msgPublish, batch: pubs}, small)
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
@@ -132,7 +134,7 @@ func (s *Shard) QueuedBytes(topic uint16) uint64 {
 
 // Admit returns why a topic's publish of size bytes may not be queued now, or 0.
 func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
-	code, text := s.writeRefusal()
+	code, text := s.checkWritable()
 	if code == 0 && s.Congested(topic, size) {
 		s.stats.Refused.Add(1)
 		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
@@ -140,8 +142,9 @@ func (s *Shard) Admit(topic uint16, size int) (protocol.ErrorCode, string) {
 	return code, text
 }
 
-// writeRefusal is Admit without the limit on the queue. It counts each refusal in the statistics.
-func (s *Shard) writeRefusal() (protocol.ErrorCode, string) {
+// checkWritable returns why the shard accepts no publishes, or 0. Unlike Admit, it ignores the queue's size limit. It
+// counts each refusal in the statistics.
+func (s *Shard) checkWritable() (protocol.ErrorCode, string) {
 	f := s.failure.Load()
 	if f == nil {
 		f = s.ReadOnly()
@@ -168,7 +171,7 @@ type pubRequest struct {
 	requestID     uint64
 	producerID    uint64
 	producerSeq   uint64
-	incarnation   uint64 // of the topic
+	incarnation   uint64 // the incarnation of the topic
 	dueMs         uint64 // the due time from which delayMs was computed, or 0
 	keyOffset     uint32 // offset of the key in pubBatch.data; the value follows it
 	valueLen      uint32
@@ -178,7 +181,7 @@ type pubRequest struct {
 	durability    protocol.Durability
 	redriven      bool
 	op            protocol.Op // OpPub, or OpPubBatch with the batch as the value
-	messageCount  uint32      // of messages
+	messageCount  uint32      // 1 for a PUB; otherwise the size of the batch or imported gap
 	delayMs       uint32
 	zeroCopyIndex int32 // index in pubBatch.zeroCopyPublishes, or -1
 }
@@ -189,14 +192,14 @@ type zeroCopyPublish struct {
 	owner      port.Releaser
 }
 
-// pubBatch carries the publishes of one readable event to one shard, so that they share one lock acquisition and one
+// pubBatch carries the publishes of one socket read to one shard, so that they share one lock acquisition and one
 // wake-up.
 type pubBatch struct {
 	requests          []pubRequest
 	data              []byte
 	zeroCopyPublishes []zeroCopyPublish
-	bytes             int64
-	readAt            time.Duration // see Batch
+	queuedBytes       int64         // keys and values, plus requestOverheadBytes for each request
+	readAt            time.Duration // when the oldest publish was read from its socket
 	spans             []topicSpan
 	unfinishedSpans   int
 }
@@ -204,24 +207,25 @@ type pubBatch struct {
 // topicSpan is a sequence of requests of one topic in a batch. It is the unit that the backlog schedules.
 type topicSpan struct {
 	batch *pubBatch
-	// The requests from next up to end are not handled yet.
-	next, end int32
-	bytes     int32
-	topic     uint16
+	// batch.requests[nextRequest:endRequest] are the span's requests that are not handled yet.
+	nextRequest, endRequest int32
+	queuedBytes             int32
+	topic                   uint16
 }
 
-// add appends a request that counts for size bytes. A span ends only after it exceeds lightBytes, so that the start of
-// a burst is not taken for light traffic. A larger request is a span of its own, because it may need a whole round.
+// add appends a request that counts as size bytes, and assigns it to a span. A topic's span keeps growing until it
+// exceeds lightBytes, so that the scheduler does not mistake the start of a burst for light traffic. A request above
+// lightBytes gets its own span, because it may need a whole round.
 func (b *pubBatch) add(r *pubRequest, size, lightBytes int) {
 	last := len(b.spans) - 1
-	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].bytes), size) > lightBytes {
-		b.spans = append(b.spans, topicSpan{batch: b, next: int32(len(b.requests)), topic: r.topic})
+	if last < 0 || b.spans[last].topic != r.topic || max(int(b.spans[last].queuedBytes), size) > lightBytes {
+		b.spans = append(b.spans, topicSpan{batch: b, nextRequest: int32(len(b.requests)), topic: r.topic})
 		last++
 	}
 	b.requests = append(b.requests, *r)
-	b.bytes += int64(size)
-	b.spans[last].end = int32(len(b.requests))
-	b.spans[last].bytes += int32(size)
+	b.queuedBytes += int64(size)
+	b.spans[last].endRequest = int32(len(b.requests))
+	b.spans[last].queuedBytes += int32(size)
 }
 
 var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
@@ -233,11 +237,11 @@ func (b *pubBatch) recycle() {
 	b.data = b.data[:0]
 	clear(b.zeroCopyPublishes)
 	b.zeroCopyPublishes = b.zeroCopyPublishes[:0]
-	b.bytes = 0
+	b.queuedBytes = 0
 	pubBatchPool.Put(b)
 }
 
-// payload returns the key and the value of r. They stay valid until release or recycle.
+// payload returns the key and the value of r. They stay valid until releasePayload or recycle is called.
 func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 	if r.appendReq != nil {
 		return nil, r.appendReq.Batch
@@ -250,8 +254,8 @@ func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 	return b.data[r.keyOffset:mid:mid], b.data[mid : mid+r.valueLen]
 }
 
-// release frees the memory that was handed over with r.
-func (b *pubBatch) release(r *pubRequest) {
+// releasePayload releases the key and value of r to their owner, if r is a zero-copy publish.
+func (b *pubBatch) releasePayload(r *pubRequest) {
 	if r.zeroCopyIndex >= 0 {
 		o := &b.zeroCopyPublishes[r.zeroCopyIndex]
 		o.owner.Release()

@@ -13,18 +13,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// pendingResponse holds the OKs for count consecutive requests of one client, starting at req, whose first messages got
-// consecutive sequences, starting at seq.
+// pendingResponse stands for the OKs of requestCount consecutive requests of one client, starting at firstRequestID.
+// The requests' first messages have consecutive sequences, starting at firstSeq.
 type pendingResponse struct {
-	client       port.Client
-	appendReq    *port.Append // set by Shard.Append; replaces client
-	part         *partition
-	requestID    uint64
-	seq          wal.Sequence
-	messageCount uint32
-	op           protocol.Op
-	flags        uint8
-	durability   protocol.Durability
+	client         port.Client
+	appendReq      *port.Append // set by Shard.Append; replaces client
+	part           *partition
+	firstRequestID uint64
+	firstSeq       wal.Sequence
+	requestCount   uint32
+	op             protocol.Op
+	flags          uint8
+	durability     protocol.Durability
 }
 
 // pendingRound is a round that is gathering (being filled) or in flight (sealed, but not yet handed over), with the
@@ -33,7 +33,7 @@ type pendingRound struct {
 	number    wal.RoundNumber
 	responses []pendingResponse
 	times     roundTimes
-	repl      replicaRound // in a cluster
+	repl      replicaRound // used only in a cluster
 }
 
 // submitRounds submits the gathering round, or a follower's received rounds, as far as the disk accepts them.
@@ -43,7 +43,7 @@ func (s *Shard) submitRounds() {
 		return
 	}
 	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.maybeHoldRound(records) {
-		s.seal()
+		s.sealGatheringRound()
 	}
 }
 
@@ -51,18 +51,18 @@ func (s *Shard) submitRounds() {
 // publish.
 func (s *Shard) maybeHoldRound(records int) bool {
 	h := &s.gatheringHold
-	began := !h.active
-	h.active = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
+	began := !h.holding
+	h.holding = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
-	if h.active && began && s.stats.Held.Add(1) == 1 {
+	if h.holding && began && s.stats.Held.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
 	}
-	return h.active
+	return h.holding
 }
 
-// submitNextIfLarge submits the gathering round as soon as the previous one is flushed, before that one's responses go
-// out. Otherwise the disk would idle for a sixth of the time under load. A small round waits, because the shard writes
-// it synchronously.
+// submitNextIfLarge submits the gathering round if it is large. It is called when the previous round is flushed, before
+// that round's responses are sent. Otherwise the disk would be idle for a sixth of the time under load. A small round
+// is not submitted here, because its synchronous write would delay those responses.
 func (s *Shard) submitNextIfLarge() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
@@ -70,12 +70,12 @@ func (s *Shard) submitNextIfLarge() {
 	}
 }
 
-func (s *Shard) seal() {
+func (s *Shard) sealGatheringRound() {
 	if s.inFlightRounds.Len() == 0 {
 		s.flushingSince.Store(int64(s.cfg.Now()))
 	}
 	s.gatheringHold.onSealed()
-	s.gatheringRound.times = s.timer.onSealed(s.gatheringRound.times)
+	s.gatheringRound.times = s.publishTimer.onSealed(s.gatheringRound.times)
 	s.gatheringRound.number = s.journal.Seal()
 	s.inFlightRounds.Push(s.gatheringRound)
 	s.gatheringRound = pendingRound{}
@@ -108,7 +108,8 @@ func (s *Shard) requestSpaceOrMemory(err error) {
 	}
 }
 
-// recordWriteTime measures the write of a flushed round. Rounds that went to the disk together count once.
+// recordWriteTime reports the duration of a flushed round's write to the slow-disk, contention and latency estimators.
+// Rounds that shared one write count as one sample.
 func (s *Shard) recordWriteTime(r *wal.Round) {
 	began, bytes := r.Submitted()
 	if began == s.lastTimedWriteAt {
@@ -117,9 +118,9 @@ func (s *Shard) recordWriteTime(r *wal.Round) {
 	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
 	s.cfg.slowDisk.recordWrite(began, now)
-	if !s.inline.turnRunning.Load() { // inlineTurn measures itself
+	if !s.inline.turnRunning.Load() { // inlineTurn records its own writes
 		s.cfg.contention.recordWrite(s.id, began, now, false)
-		s.inline.backlog.addShardThreadWrite(several)
+		s.inline.followerBacklog.addShardThreadWrite(several)
 	}
 	if s.repl != nil && s.repl.receiver == nil {
 		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
@@ -149,8 +150,8 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 		r.Release()
 		return
 	}
-	s.timer.onFlushed(&pending.times)
-	s.timer.onCommitted(&pending.times)
+	s.publishTimer.onFlushed(&pending.times)
+	s.publishTimer.onCommitted(&pending.times)
 	s.submitNextIfLarge()
 	s.commit(r, &pending)
 }
@@ -167,7 +168,7 @@ func (s *Shard) commit(r *wal.Round, pending *pendingRound) {
 	s.scheduleWakeups(bytes, urgent)
 }
 
-// respondCommitted sends the OKs of a round that markCommitted has seen.
+// respondCommitted sends the OKs of a committed round. The caller must have called markCommitted for the round.
 func (s *Shard) respondCommitted(pending *pendingRound) {
 	for i := range pending.responses {
 		s.assertCommitted(&pending.responses[i])
@@ -180,7 +181,7 @@ func (s *Shard) markCommitted(r *wal.Round) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind == wal.Messages && !s.deletedTopics.has(e.Stream.Topic) {
-			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
+			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
 			if s.repl == nil {
 				p.assertContiguous(e)
 			}
@@ -210,7 +211,8 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.journal.SetCommitted(r.Number)
 	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
-	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/sweepsPerJournalCycle, s.store.minSweepBytes.Load()) {
+	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >=
+		max(capacity/sweepsPerJournalCycle, s.store.minSweepBytes.Load()) {
 		s.bytesSinceSweep = 0
 		s.store.requestSweep()
 	}
@@ -253,7 +255,7 @@ func (s *Shard) recycleResponses(pending *pendingRound) {
 // okResponseBatch gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
 type okResponseBatch struct {
 	client                       port.Client
-	firstRequestID, endRequestID uint64 // requests
+	firstRequestID, endRequestID uint64 // frames responds to these requests; the end is exclusive
 	frames                       []byte
 }
 
@@ -269,7 +271,7 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	if e.number > s.journal.Flushed() {
 		invariant.Fail("shard.local_ok_after_flush", "shard", s.id, "round", e.number, "flushed", s.journal.Flushed())
 	}
-	s.timer.onLocalDurable(&e.times)
+	s.publishTimer.onLocallyDurable(&e.times)
 	rest := e.responses[:0]
 	for i := range e.responses {
 		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
@@ -282,25 +284,26 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	e.responses = rest
 }
 
-// respondOK sends the OKs of a, at the latest with the next flushClients.
+// respondOK queues the OKs that the response stands for. They reach the client no later than the next flushClients,
+// unless heldTxnAppends delays them.
 func (s *Shard) respondOK(a *pendingResponse) {
 	if a.appendReq != nil {
 		if !s.heldTxnAppends.maybeHold(s, a) {
-			finishAppend(a.appendReq, a.part, uint64(a.seq))
+			finishAppend(a.appendReq, a.part, uint64(a.firstSeq))
 		}
 		return
 	}
 	r := &s.pendingOKResponses
 	res := protocol.PubResult{
-		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.lastCommittedSeq),
-		Flags: a.flags,
+		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch),
+		CommitSeq: uint64(a.part.lastCommittedSeq), Flags: a.flags,
 	}
-	for i := uint64(0); i < uint64(a.messageCount); i++ {
-		if r.client != a.client || r.endRequestID != a.requestID+i || len(r.frames) >= maxOKResponseBatchBytes {
+	for i := uint64(0); i < uint64(a.requestCount); i++ {
+		if r.client != a.client || r.endRequestID != a.firstRequestID+i || len(r.frames) >= maxOKResponseBatchBytes {
 			s.deliverOKResponses()
-			r.client, r.firstRequestID, r.endRequestID = a.client, a.requestID+i, a.requestID+i
+			r.client, r.firstRequestID, r.endRequestID = a.client, a.firstRequestID+i, a.firstRequestID+i
 		}
-		res.Sequence = uint64(a.seq) + i
+		res.Sequence = uint64(a.firstSeq) + i
 		if a.op == protocol.OpPubBatch {
 			r.frames = res.AppendBatchOK(r.frames)
 		} else {
@@ -329,8 +332,8 @@ func reportedDurability(asked protocol.Durability) protocol.Durability {
 	return asked
 }
 
-// markForFlush adds a client to those that flushClients flushes. It skips only an immediate repetition, which is the
-// common case.
+// markForFlush adds a client to the list that flushClients flushes. It avoids a duplicate entry only if the client is
+// the last one in the list, which is the common case.
 func (s *Shard) markForFlush(c port.Client) {
 	if n := len(s.clientsToFlush); n > 0 && s.clientsToFlush[n-1] == c {
 		return
@@ -345,7 +348,7 @@ func (s *Shard) flushClients() {
 	port.FlushAll(s.clientsToFlush)
 	clear(s.clientsToFlush)
 	s.clientsToFlush = s.clientsToFlush[:0]
-	s.timer.onResponded()
+	s.publishTimer.onResponded()
 }
 
 // stopWrites refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
@@ -371,7 +374,8 @@ func (s *Shard) fail(err error) {
 	}
 }
 
-// refuseUncommitted refuses every publish that waits for a commit. Its message may still be committed.
+// refuseUncommitted sends an error to every publish that waits for a commit. The messages stay in their rounds, so they
+// may still be committed later.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
 	s.refuseResponses(&s.gatheringRound, f)
 	for i := range s.inFlightRounds.Len() {
@@ -387,8 +391,8 @@ func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
 			continue
 		}
 		s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], f.Code, a.op, f.Text)
-		for j := uint32(0); j < a.messageCount; j++ {
-			a.client.Complete(a.requestID+uint64(j), s.scratchFrame)
+		for j := uint32(0); j < a.requestCount; j++ {
+			a.client.Complete(a.firstRequestID+uint64(j), s.scratchFrame)
 		}
 		s.markForFlush(a.client)
 	}

@@ -5,9 +5,9 @@
 // Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a
 // cluster, the replicated log. The store loop holds the segments and works off the commit path.
 //
-// The engine calls New, then Open, Restore, DropDeleted and Raise or Join for each shard, then Set.Start. From then on
-// any goroutine may call the other methods. They read atomics or post to a loop's inbox, and never wait for the loop.
-// Callbacks run on the loop and must not block.
+// The engine calls New for each shard, then Open, Restore, DropDeleted, and Raise or Join. Finally it calls Set.Start.
+// From then on any goroutine may call the other methods. Those methods read atomics or post to a loop's inbox, and
+// never wait for the loop. Callbacks run on the loop and must not block.
 package shard
 
 import (
@@ -26,7 +26,8 @@ type Config struct {
 	runloop.Env
 	// Pin binds each shard's thread to a CPU.
 	Pin bool
-	// Paced is set if a commit interval is configured. The interval takes effect only in Set.RunInline.
+	// Paced is set if a commit interval, a minimum time between inline commits, is configured. The caller passes the
+	// interval itself to Set.RunInline.
 	Paced bool
 	// SpaceReserve is how many bytes of the disk must stay free when publishes are accepted.
 	SpaceReserve int64
@@ -36,9 +37,9 @@ type Config struct {
 	RoundBytes int
 	// Epoch is the wal.Epoch that snapshots are saved with.
 	Epoch *atomic.Uint32
-	// Budgets limit the background work of each shard.
+	// Budgets limit the background disk I/O of each shard. The slice is indexed by journal.
 	Budgets []*throttle.Device
-	// Latency may be nil.
+	// Latency receives the latency statistics of publishes and flushes. It may be nil.
 	Latency *stat.Latency
 
 	Coordinator Coordinator
@@ -56,24 +57,24 @@ type Config struct {
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each
 // published message.
 type Coordinator interface {
-	// Committed rounds and their memory.
+	// These methods hand over committed rounds and manage the memory that the rounds occupy.
 	CommitRound(journal int, r *wal.Round) (urgent bool)
 	Written(journal int, n wal.RoundNumber)
 	FreeMemory(journal int)
 	Silence(journal int)
 
-	// Wake-ups and inline execution.
+	// These methods wake the coordinator and the delivery loops, or run their turns inline.
 	NudgeJournal(journal int)
 	Nudge()
 	Lend()
 	Streaming() bool
 
-	// Refusals.
+	// These methods say whether writes are fenced, and report proposals that cannot be stored.
 	Fenced() bool
 	NoRoom(journal int, text string)
 	Refused(proposal uint64, reason string)
 
-	// Topics and the reuse of their ids.
+	// These methods look up topics and coordinate the reuse of topic ids.
 	Registry() *port.Registry
 	Incarnation(topic uint16) uint64
 	IncarnationDeleted(topic uint16, incarnation uint64) bool

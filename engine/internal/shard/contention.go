@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// An inline write blocks an event loop that also feeds other shards, so their requests wait in its sockets. More load
-// does not end that, because a shard whose turns run inline stays asleep. The types here detect when it is faster to
-// write on the shards' own threads.
+// An inline write blocks an event loop that also feeds other shards, so the requests for those shards wait in the
+// loop's sockets. More load does not end inline execution by itself, because a shard whose turns run inline stays
+// asleep. The types in this file detect when it is faster to write on the shards' own threads.
 
 const (
 	// An inline turn that begins within backToBackWriteGap of the end of the previous one has probably waited for it.
@@ -22,9 +22,9 @@ const (
 // shard's, or has queued behind it, counts with half of its duration. Overlaps are also visible while the shards write
 // on their own threads, so the estimate needs no trial inline writes.
 //
-// The shards share it. Concurrent updates may lose a sample, which does no harm.
+// All shards share one writeContention. Concurrent updates may lose a sample, which does no harm.
 type writeContention struct {
-	lastWriteShard, lastWriteEndedNs atomic.Int64 // of the latest write
+	lastWriteShard, lastWriteEndedNs atomic.Int64 // the shard and the end time of the latest write
 	averageDelayNs                   atomic.Int64
 	// exceedsWakeupCost is set when averageDelayNs exceeds threadWakeupCost, and cleared when it falls below half of
 	// that.
@@ -51,21 +51,22 @@ func (c *writeContention) recordWrite(shard int, began, ended time.Duration, inl
 
 const (
 	// After writesToEnterBacklog consecutive inline writes that had to wait, a follower writes on the shard's thread.
-	// It returns to inline writes after writesToExitBacklog consecutive writes of a single round.
+	// It returns to inline writes after writesToExitBacklog consecutive writes that each held only one round.
 	writesToEnterBacklog = 8
 	writesToExitBacklog  = 32
 )
 
-// socketBacklog detects that a follower writes more slowly than its leader. When turns run inline, each round that
-// queues in the socket needs a separate flush, so the queue grows. On the shard's thread, queued rounds share a flush.
-type socketBacklog struct {
+// followerBacklogDetector detects that a follower writes more slowly than its leader. When turns run inline, each round
+// that queues in the socket needs a separate flush, so the queue grows. On the shard's thread, queued rounds share a
+// flush.
+type followerBacklogDetector struct {
 	consecutiveWaitedWrites int
 	writesUntilInline       int // writes until inline execution resumes
 }
 
-func (b *socketBacklog) active() bool { return b.writesUntilInline > 0 }
+func (b *followerBacklogDetector) inlineSuspended() bool { return b.writesUntilInline > 0 }
 
-func (b *socketBacklog) addInlineWrite(waited bool) {
+func (b *followerBacklogDetector) addInlineWrite(waited bool) {
 	b.consecutiveWaitedWrites++
 	if !waited {
 		b.consecutiveWaitedWrites = 0
@@ -75,7 +76,7 @@ func (b *socketBacklog) addInlineWrite(waited bool) {
 }
 
 // addShardThreadWrite records a write by the shard's thread. several means that it held more than one round.
-func (b *socketBacklog) addShardThreadWrite(several bool) {
+func (b *followerBacklogDetector) addShardThreadWrite(several bool) {
 	switch {
 	case b.writesUntilInline == 0:
 	case several:

@@ -41,23 +41,23 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 }
 
 func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
-	var b socketBacklog
+	var b followerBacklogDetector
 	for i := range 10 * writesToEnterBacklog {
 		b.addInlineWrite(i%writesToEnterBacklog != 0)
 	}
 	b.addShardThreadWrite(true)
-	if b.active() {
+	if b.inlineSuspended() {
 		t.Fatal("short bursts count as a backlog")
 	}
 	b.addInlineWrite(true)
 	for i := range 10 * writesToExitBacklog {
 		b.addShardThreadWrite(i%writesToExitBacklog == 0)
-		if !b.active() {
+		if !b.inlineSuspended() {
 			t.Fatalf("no backlog at write %d", i)
 		}
 	}
 	b.addShardThreadWrite(false)
-	if b.active() {
+	if b.inlineSuspended() {
 		t.Error("the backlog does not end")
 	}
 }

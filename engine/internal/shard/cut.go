@@ -7,17 +7,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Cut is a point of a log up to which everything is in segments, with the state that a follower needs to continue from
-// there. The zero value means that there is no such point now.
+// Cut is the starting point for a follower's catch-up: a log position up to which all records are in segments, with the
+// state that the follower needs to continue from there. The zero value means that there is no such position now.
 type Cut struct {
 	Point  replica.Point
 	Commit replica.Index
-	// Bytes is the size of the log's rounds up to Point, counted as by Traffic.
+	// Bytes is the total size of the log's rounds up to Point, on the same scale as the result of Shard.Traffic.
 	Bytes int64
 	// Partitions lists, for each partition, the sequence after its last committed record.
 	Partitions []peerwire.Position
-	// Dropped are the partitions without files that have records in rounds after the cut, with the first such sequence.
-	// They are listed only for a cut at a given index.
+	// Dropped lists the partitions of deleted topics that still have records in rounds after the cut, each with the
+	// sequence of its first such record. It is filled in only for a cut at a given index.
 	Dropped []peerwire.Position
 	// Damaged are the partitions whose files are damaged here.
 	Damaged []wal.StreamID
@@ -59,7 +59,7 @@ func (s *Shard) hasUnknownEnds() bool {
 
 // pinCut returns the cut at an index, or the newest cut if at is 0, and pins the later rounds in memory.
 func (r *replication) pinCut(at replica.Index) Cut {
-	s := r.s
+	s := r.shard
 	if r.receiver != nil || s.topicRecycler.adoptingTable || s.hasUnknownEnds() {
 		return Cut{} // some committed data is missing here
 	}
@@ -73,20 +73,21 @@ func (r *replication) pinCut(at replica.Index) Cut {
 			}
 		}
 		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRound {
-			at = r.firstInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
+			at = r.firstIndexInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
 		}
 	}
-	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.historyPinnedFrom < r.historyStart || now >= r.historyPinnedUntil) {
-		// There is no cut yet. Keep the newest round, which becomes one once it is written back.
+	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 &&
+		(r.historyPinnedFrom < r.historyStart || now >= r.historyPinnedUntil) {
+		// There is no cut yet. Pin the newest round, which can serve as the cut once it is written back.
 		r.historyPinnedFrom, r.historyPinnedUntil = r.historyStart+replica.Index(n)-1, now+historyPinDuration
 	}
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
-	if at == 0 || !ok || at+1 < r.firstInMemory() || r.log.Last().Index < r.topicDropRound {
+	if at == 0 || !ok || at+1 < r.firstIndexInMemory() || r.log.Last().Index < r.topicDropRoundIndex {
 		return Cut{}
 	}
 	r.historyPinnedFrom, r.historyPinnedUntil = at+1, s.cfg.Now()+historyPinDuration
-	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.bytesUpTo(at), Commit: r.log.Commit()}
+	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.logBytesUpTo(at), Commit: r.log.Commit()}
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p != nil && p.lastCommittedSeq > 0 {
@@ -111,7 +112,7 @@ func (r *replication) pinCut(at replica.Index) Cut {
 // topic was deleted. Such a partition has no files left, but a follower that continues from the cut still receives
 // those rounds and must know where its records begin. ok is false if a round that must be searched is not in memory.
 func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.Position, ok bool) {
-	if r.s.topicsWithoutFiles == (topicSet{}) {
+	if r.shard.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
 	}
 	seen := map[wal.StreamID]struct{}{}
@@ -122,7 +123,7 @@ func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.P
 		}
 		for k := range round.Entries {
 			e := &round.Entries[k]
-			if e.Stream.Kind != wal.Messages || !r.s.topicsWithoutFiles.has(e.Stream.Topic) {
+			if e.Stream.Kind != wal.Messages || !r.shard.topicsWithoutFiles.has(e.Stream.Topic) {
 				continue
 			}
 			if _, ok := seen[e.Stream]; ok {
@@ -138,7 +139,7 @@ func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.P
 // onTopicDropped prevents cuts until the gathering round is sealed. That round may hold records of the dropped topic,
 // which droppedPositionsAfter would not see.
 func (r *replication) onTopicDropped() {
-	if records, _ := r.s.journal.Gathered(); records > 0 {
-		r.topicDropRound = r.log.Last().Index + 1
+	if records, _ := r.shard.journal.Gathered(); records > 0 {
+		r.topicDropRoundIndex = r.log.Last().Index + 1
 	}
 }

@@ -19,7 +19,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{s: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log}
+	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log}
 	for _, tt := range []struct {
 		name               string
 		unwritten, written wal.RoundNumber
@@ -52,7 +52,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{s: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStart: 39}
+	r := &replication{shard: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStart: 39}
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}
 	}
@@ -84,7 +84,7 @@ func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 			t.Errorf("the cut at %d is %+v", tt.at, c)
 		}
 	}
-	r.topicDropRound = 41
+	r.topicDropRoundIndex = 41
 	if c := r.pinCut(39); c.Point.Index != 0 {
 		t.Error("there is a cut while the round that is gathering may have records of the deleted topic")
 	}

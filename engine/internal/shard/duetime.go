@@ -12,12 +12,13 @@ type dueTimeAssigner struct {
 	requestedMs, assignedMs uint64
 }
 
-// timestampAndDelay returns a record's timestamp and delay. lastTimestampMs is the partition's latest timestamp; dueMs
-// is 0 for a plain delay.
+// assignTimestampAndDelay returns a record's timestamp and delay. lastMs is the partition's latest timestamp. dueMs is
+// the requested due time, or 0 if the publish gave only a delay.
 //
-// A record stores a long delay rounded up, so its timestamp is moved back by the excess. If an earlier record prevents
-// that, the message is due a little later, and so are those that follow for the same time.
-func (d *dueTimeAssigner) timestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
+// The record format rounds a long delay up, so the timestamp is moved back by the excess to keep the due time exact.
+// The timestamp cannot precede lastMs. If that limit applies, the message is due a little later, and so are later
+// messages that request the same due time.
+func (d *dueTimeAssigner) assignTimestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
 	dueMs uint64) (timestampMs uint64, delay uint32) {
 	nowMs = max(nowMs, lastMs)
 	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {
@@ -27,7 +28,7 @@ func (d *dueTimeAssigner) timestampAndDelay(nowMs, lastMs uint64, delayMs uint32
 		d.requestedMs, d.assignedMs = dueMs, dueMs
 	}
 	if d.assignedMs <= nowMs {
-		return nowMs, 1 // still a delay, so that it does not overtake the messages that are just becoming due
+		return nowMs, 1 // keep a delay, so that the message does not overtake those that are just becoming due
 	}
 	delay = wal.RoundDelay(uint32(d.assignedMs - nowMs))
 	timestampMs = max(lastMs, d.assignedMs-uint64(delay))

@@ -17,7 +17,7 @@ func TestDueTimes_MessagesForOneTimeStayInOrder(t *testing.T) {
 			for i := range 300 {
 				now += rng.Uint64N(40)
 				sent := max(now-rng.Uint64N(30), began)
-				ms, delay := d.timestampAndDelay(now, last, uint32(began+ahead-sent), began+ahead)
+				ms, delay := d.assignTimestampAndDelay(now, last, uint32(began+ahead-sent), began+ahead)
 				due := ms + uint64(wal.RoundDelay(delay))
 				if ms < last || ms > now || due < max(previous, began+ahead) || (alone && due != began+ahead) {
 					t.Fatalf("%d ms ahead: message %d is stored at %d after %d, and due at %d after %d", ahead, i, ms, last, due, previous)
@@ -34,7 +34,7 @@ func TestDueTimes_APublisherWithAWrongClockGetsItsDelay(t *testing.T) {
 	var d dueTimeAssigner
 	const now = 1_700_000_000_000
 	for _, dueMs := range []uint64{0, 60_000, now + 3_600_000, 1<<64 - 1} {
-		if ms, delay := d.timestampAndDelay(now, 0, 60_000, dueMs); ms != now || delay != 60_000 {
+		if ms, delay := d.assignTimestampAndDelay(now, 0, 60_000, dueMs); ms != now || delay != 60_000 {
 			t.Errorf("due time %d gives a delay of %d from %d", dueMs, delay, ms)
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// A newly elected node completes its log with rounds that another node has in memory. This file has both sides.
+// A newly elected node completes its log by fetching rounds that another node has in memory. This file implements both
+// the requesting side and the serving side.
 
-// RequestRounds asks a peer for the rounds up to upTo that the log lacks. If it lacks none, RequestRounds acts like
-// AwaitAdopted with complete as the callback. The caller repeats a request that gets no response.
+// RequestRounds asks a peer for the rounds up to upTo that the log lacks. If the log lacks none, RequestRounds calls
+// complete once they are flushed, as AwaitAdopted does. The caller repeats a request that gets no response.
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
 	s.post(func() {
 		r := s.repl
@@ -24,7 +25,8 @@ func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point
 	})
 }
 
-// Agree calls done with whether the log has the round base. If so, the next RequestRounds asks only for later rounds.
+// Agree calls done with whether the log contains the round at position base. If it does, the next RequestRounds asks
+// only for later rounds.
 func (s *Shard) Agree(base replica.Point, done func(has bool)) {
 	s.post(func() {
 		r := s.repl
@@ -36,7 +38,8 @@ func (s *Shard) Agree(base replica.Point, done func(has bool)) {
 	})
 }
 
-// AwaitAdopted calls done with the log's end once the fetched rounds up to upTo are flushed here, or cannot be.
+// AwaitAdopted calls done with the log's end once the fetched rounds up to upTo are flushed here. It calls done earlier
+// if the journal has failed or the disk is full.
 func (s *Shard) AwaitAdopted(upTo replica.Point, done func(replica.End)) {
 	s.post(func() { s.repl.awaitFetched(upTo, done) })
 }
@@ -52,11 +55,11 @@ func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
 	r.maybeFinishFetch()
 }
 
-// maybeFinishFetch completes the pending AwaitAdopted once the fetched rounds are flushed. If they cannot be, it
-// reports a shorter log, and another node has to lead.
+// maybeFinishFetch completes the pending AwaitAdopted once the fetched rounds are flushed. If the journal has failed or
+// the disk is full, it completes the call with a shorter log, and another node has to lead.
 func (r *replication) maybeFinishFetch() {
 	a := r.fetchWaiter
-	if r.s.journal.Err() == nil && !r.awaitsSpace &&
+	if r.shard.journal.Err() == nil && !r.awaitsDiskSpace &&
 		(r.incomingRounds.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
 		return
 	}
@@ -68,7 +71,7 @@ func (r *replication) maybeFinishFetch() {
 func (r *replication) matchingIndex(upto replica.Point) replica.Index {
 	last := r.log.Last()
 	if last.Epoch == upto.Epoch {
-		return min(last.Index, upto.Index) // both have it from the same leader
+		return min(last.Index, upto.Index) // both logs got these rounds from the same leader
 	}
 	// Committed rounds are the same on every node. Later ones match only as far as this fetch has confirmed.
 	return max(r.fetchMatchIndex, min(r.log.Commit(), last.Index))
@@ -91,7 +94,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		end(false, fmt.Sprintf("node has not flushed round %s", req.UpTo))
 		return
 	}
-	if req.After+1 < r.firstInMemory() {
+	if req.After+1 < r.firstIndexInMemory() {
 		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fencedEpoch, Base: r.pointBeforeMemory(),
 			Committed: r.commitPoint()}
 		r.peers.Bulk(req.peer, f, nil, nil)

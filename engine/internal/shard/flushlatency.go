@@ -10,10 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// flushLatency estimates the median time that rounds take to reach one node's disk. Each sample moves it up or down by
-// a fraction, so a single stall has little effect. One goroutine adds, and any may read.
+// flushLatency estimates the median time that rounds take to reach one node's disk. Each sample moves the estimate up
+// or down by a small fraction, so a single stall has little effect. One goroutine adds samples, and any goroutine may
+// read the result.
 type flushLatency struct {
-	estimateNs       int64 // nanoseconds
+	estimateNs       int64 // the running estimate, private to the goroutine that adds samples
 	sampleCount      int
 	usableEstimateNs atomic.Int64 // the estimate, once there are minLatencySamples
 	recent           recentSamples
@@ -27,7 +28,8 @@ const (
 	minLatencySamples = 32
 )
 
-// recentSamples has the last three samples, newest first; 0 is none. One goroutine adds, and any may read.
+// recentSamples has the last three latency samples in nanoseconds, newest first. 0 means no sample. One goroutine adds
+// samples, and any goroutine may read them.
 type recentSamples [3]atomic.Int64
 
 func (r *recentSamples) add(d time.Duration) { r[2].Store(r[1].Swap(r[0].Swap(max(int64(d), 1)))) }
@@ -66,30 +68,32 @@ func (p *flushLatency) recentSamplesSlow() bool {
 func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimateNs.Load()) }
 
 // catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
-// latency says nothing about its disk. The tracker measures passes. Each pass lasts until the follower has the round
-// that was the log's last when the pass began. Passes get shorter while the follower gains; once they do not, it is as
+// latency says nothing about the follower's disk.
+//
+// The tracker measures passes. A pass lasts until the follower has flushed the round that was the newest when the pass
+// began. Passes get shorter while the follower gains on the leader. Once they stop getting shorter, the follower is as
 // close as it will get.
 type catchupTracker struct {
-	active                  bool
-	passEnd                 replica.Index
-	passBegan, lastPassTook time.Duration // of the current pass and the previous one
+	catchingUp                    bool
+	passEndIndex                  replica.Index
+	passBeganAt, lastPassDuration time.Duration // the start of this pass, and the length of the previous one
 }
 
 // begin starts the first pass, which ends at last.
 func (c *catchupTracker) begin(now time.Duration, last replica.Index) {
-	*c = catchupTracker{active: true, passEnd: last, passBegan: now, lastPassTook: math.MaxInt64}
+	*c = catchupTracker{catchingUp: true, passEndIndex: last, passBeganAt: now, lastPassDuration: math.MaxInt64}
 }
 
 // update takes a follower's flushed index and the log's last index, and reports whether the follower is still catching
 // up.
 func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bool {
-	if !c.active || index < c.passEnd {
-		return c.active
+	if !c.catchingUp || index < c.passEndIndex {
+		return c.catchingUp
 	}
-	took := now - c.passBegan
-	c.active = index < last && took < c.lastPassTook
-	c.passEnd, c.passBegan, c.lastPassTook = last, now, took
-	return true // this round still had to queue
+	took := now - c.passBeganAt
+	c.catchingUp = index < last && took < c.lastPassDuration
+	c.passEndIndex, c.passBeganAt, c.lastPassDuration = last, now, took
+	return true // even if the catch-up has just ended, this round was delayed by it
 }
 
 // replicaStats returns ShardStats.Replicas. Any goroutine may call it.
@@ -113,8 +117,9 @@ func (r *replication) replicaStats() []port.ReplicaStats {
 	return list
 }
 
-// sampleLocalWrite records a write as a sample of this node's flush latency. A leader's large backlog takes longer than
-// the followers' single rounds even on an equal disk, so it stays out of the estimate.
+// sampleLocalWrite records a write as a sample of this node's flush latency. backlog means that the write held several
+// rounds and exceeded the size of a full round. On a leader such a write counts only as a recent sample and not in the
+// estimate, because it takes longer than the followers' single rounds even on an equally fast disk.
 func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
 	if backlog && r.leading {
 		r.flushLatencies[0].recent.add(took)
@@ -143,7 +148,7 @@ func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch
 
 // sealedAt returns when the round at an index was sealed, or 0 if it is no longer in memory.
 func (r *replication) sealedAt(i replica.Index) time.Duration {
-	if f := &r.s.inFlightRounds; f.Len() > 0 {
+	if f := &r.shard.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.sealedAt
 		}
@@ -154,22 +159,24 @@ func (r *replication) sealedAt(i replica.Index) time.Duration {
 	return 0
 }
 
-// suspendSampling suspends the measurement of a follower until it has caught up.
-func (r *replication) suspendSampling(peer replica.NodeID) {
+// suspendLatencySampling stops sampling a follower's flush latency until the follower has caught up.
+func (r *replication) suspendLatencySampling(peer replica.NodeID) {
 	if i := slices.Index(r.peerIDs, peer); i >= 0 && r.leading {
-		r.followers[i].catchupTracker.begin(r.s.cfg.Now(), r.log.Last().Index)
+		r.followers[i].catchupTracker.begin(r.shard.cfg.Now(), r.log.Last().Index)
 	}
 }
 
-// Paces returns the nodes, this one first, and how long rounds take to reach each one's disk; 0 is unknown.
+// Paces returns the ids of all nodes, this node's first, and for each node the time that rounds take to reach its disk.
+// A time of 0 means unknown.
 func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
 	r := s.repl
 	return append([]replica.NodeID{r.self}, r.peerIDs...), currentFlushLatencies(r.flushLatencies)
 }
 
-// currentFlushLatencies returns the estimates, this node's first. They follow a very slow disk too late, because it
-// yields few samples. So if this node's last three writes were all slow, it returns the fastest of those, and the
-// median of the last three for the others, whose disks may have become slow at the same time.
+// currentFlushLatencies returns each node's flush latency, this node's first. Normally these are the running estimates.
+// An estimate adapts too late to a very slow disk, because such a disk yields few samples. So if this node's last three
+// writes were all slow, the function returns the fastest of the three for this node. For each other node it then
+// returns the median of the last three samples, because that disk may have become slow at the same time.
 func currentFlushLatencies(estimates []flushLatency) []time.Duration {
 	list := make([]time.Duration, len(estimates))
 	_, own, _ := estimates[0].recent.get()
@@ -186,10 +193,11 @@ func currentFlushLatencies(estimates []flushLatency) []time.Duration {
 	return list
 }
 
-// Resample makes a leader seal a round, even an empty one, if its last write was slow but not all of the last three.
-// A slow disk is then recognized without further traffic.
+// Resample makes a leader seal a round, even an empty one, to get another sample of its flush latency. It does so only
+// if the last write was slow and one of the two before it was not. A slow disk is thus recognized without traffic.
 func (s *Shard) Resample() {
-	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold && fastest <= slowFlushThreshold {
+	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold &&
+		fastest <= slowFlushThreshold {
 		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
 	}
 }

@@ -16,16 +16,17 @@ import (
 func (r *replication) enqueueIncoming(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
 		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.append.Prev.Index, pf.append.Point.Index)
-		if r.awaitsSpace { // otherwise tryAppendFrame applies the commit index
+		if r.awaitsDiskSpace { // otherwise tryAppendFrame applies the commit index
 			r.log.LeaderCommit(pf.append.Epoch, pf.append.Commit)
 			r.advanceCommit()
 		}
 	}
-	// A leader accepts no rounds, and neither does a node in a catch-up, which ends by reopening the engine. While the
-	// first round waits for disk space the backlog stays short, because a long one would hold up the other logs.
+	// A leader accepts no rounds. Neither does a node in a catch-up, which ends by reopening the engine. While the
+	// first round waits for disk space, the backlog is kept short, because a long backlog would delay the other shards'
+	// rounds in the transport.
 	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.receiver != nil ||
-		(r.awaitsSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
-		pf.drop()
+		(r.awaitsDiskSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
+		pf.releaseAndRecycle()
 		return
 	}
 	r.incomingRounds.Push(pf)
@@ -35,18 +36,18 @@ func (r *replication) dropIncoming() {
 	for r.incomingRounds.Len() > 0 {
 		pf := *r.incomingRounds.Front()
 		r.incomingRounds.Pop()
-		pf.drop()
+		pf.releaseAndRecycle()
 	}
-	r.awaitsSpace, r.quorumNeedsUpToIndex = false, 0
+	r.awaitsDiskSpace, r.quorumNeedsUpToIndex = false, 0
 }
 
 // appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
 func (r *replication) appendIncoming() {
-	// Nothing here is deferred, because it must not run after a failed assertion.
+	// Uncouple and advanceCommit are called without defer, because they must not run after a failed assertion panics.
 	fetching := r.fetchWaiter != nil
-	r.s.journal.Couple() // write the rounds that arrived while the disk was busy together
+	r.shard.journal.Couple() // the rounds that arrived while the disk was busy share one write
 	r.appendFrames()
-	r.s.journal.Uncouple()
+	r.shard.journal.Uncouple()
 	if fetching {
 		r.advanceCommit()
 	}
@@ -54,36 +55,36 @@ func (r *replication) appendIncoming() {
 
 // appendFrames handles the incoming frames until one has to wait.
 func (r *replication) appendFrames() {
-	s := r.s
+	s := r.shard
 	for r.incomingRounds.Len() > 0 && s.journal.Err() == nil {
 		pf := *r.incomingRounds.Front()
-		if len(pf.bytes()) > 0 && s.journal.Busy() {
+		if len(pf.payloadBytes()) > 0 && s.journal.Busy() {
 			return
 		}
-		if r.awaitsSpace && r.mustWaitForDiskSpace(pf) {
-			r.log.Doubt() // as in maybeHoldForSpace
+		if r.awaitsDiskSpace && r.mustWaitForDiskSpace(pf) {
+			r.log.Doubt() // this log may lack rounds that the other nodes commit
 			return
 		}
 		if !r.tryAppendFrame(pf) {
 			return
 		}
 		r.incomingRounds.Pop()
-		r.awaitsSpace = false
-		pf.drop()
+		r.awaitsDiskSpace = false
+		pf.releaseAndRecycle()
 	}
 }
 
 // tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the caller can
 // release the frame, whether it was accepted or not.
 func (r *replication) tryAppendFrame(pf *peerFrame) bool {
-	s, a := r.s, &pf.append
-	payload := pf.bytes()
+	s, a := r.shard, &pf.append
+	payload := pf.payloadBytes()
 	if len(payload) > 0 {
 		switch err := s.journal.AppendPayload(payload); {
 		case err == nil:
 		case errors.Is(err, wal.ErrPayload):
 			r.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(),
-				"peer", r.nameOf(pf.peer), "point", a.Point, "err", err)
+				"peer", r.nodeName(pf.peer), "point", a.Point, "err", err)
 			return true
 		default:
 			s.handleAppendError(err)
@@ -92,7 +93,7 @@ func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
 			s.journal.Discard()
 			r.logger.Error("rejected a round from a peer: its position differs from the announced one",
-				logevent.RoundMismatched.Attr(), "peer", r.nameOf(pf.peer), "announced", a.Point, "is", p.Point)
+				logevent.RoundMismatched.Attr(), "peer", r.nodeName(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
 		if r.maybeHoldForSpace(pf) || s.topicRecycler.mustAdoptTableFirst(a.Prev) {
@@ -131,29 +132,29 @@ func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 		if v.Kind == replica.Divergent && v.Reject {
 			r.logger.Error("this node's committed log differs from the leader's; "+
 				"replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
-				"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(pf.peer), "log", r.s.id,
+				"code", protocol.CodeDivergentCommitted, "peer", r.nodeName(pf.peer), "log", r.shard.id,
 				"point", pf.append.Point, "committed", r.log.Commit())
 		}
 		if pf.kind == frameAppend && (v.Reject || v.Kind != replica.Gap) {
 			r.peers.Reject(pf.peer, &peerwire.Reject{
-				Log: uint16(r.s.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(), End: r.log.End(),
-				Instance: r.instance,
+				Log: uint16(r.shard.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(),
+				End: r.log.End(), Instance: r.instance,
 			})
 		}
-	default: // a duplicate, or irrelevant
+	default: // the other verdicts, such as a duplicate, need no response
 	}
 }
 
 // truncateFrom discards the uncommitted rounds from an index on, because another leader has replaced them.
 func (r *replication) truncateFrom(from replica.Index) {
-	f := &r.s.inFlightRounds
+	f := &r.shard.inFlightRounds
 	if f.Len() > 0 && f.Back().repl.point.Index >= from {
-		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from,
+		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.shard.id, "from", from,
 			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
 		if f.Back().repl.responded {
-			invariant.Fail("shard.committed_never_discarded", "shard", r.s.id, "round", f.Back().repl.point,
+			invariant.Fail("shard.committed_never_discarded", "shard", r.shard.id, "round", f.Back().repl.point,
 				"from", from)
 		}
 		f.Back().repl.round.Release()
@@ -167,7 +168,7 @@ func (r *replication) sendFlushedAck() {
 	if epoch == 0 || r.leader == 0 || r.receiver != nil {
 		return
 	}
-	f := peerwire.Flushed{Log: uint16(r.s.id), Voter: r.voter, Epoch: epoch, Index: index, Instance: r.instance}
+	f := peerwire.Flushed{Log: uint16(r.shard.id), Voter: r.isVoter, Epoch: epoch, Index: index, Instance: r.instance}
 	if f == r.lastAckSent {
 		return
 	}
@@ -176,8 +177,8 @@ func (r *replication) sendFlushedAck() {
 	}
 }
 
-// applyPeerRound advances the sequences and producer windows by a round that another node sealed: a committed one, or
-// an earlier leader's that precedes this node's own. It is idempotent.
+// applyPeerRound updates the sequences and producer windows from a round that another node sealed. The round is either
+// committed, or is an earlier leader's round that this new leader will commit. Applying a round twice does no harm.
 func (s *Shard) applyPeerRound(r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {
@@ -191,7 +192,7 @@ func (s *Shard) applyPeerRound(r *wal.Round) {
 		case wal.Metadata:
 			s.metaSeq = max(s.metaSeq, e.Last())
 		case wal.Messages:
-			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
+			p := s.ensurePartition(e.Stream.Topic, e.Stream.Partition)
 			p.lastAppendedSeq = max(p.lastAppendedSeq, e.Last())
 			for records := wal.Records(r.Data(e)); records.Next(&rec); {
 				if !mutant.Is("windows-forgotten") {

@@ -10,10 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// txnProducerEpochs maps each Kafka producer with an open transaction in a partition to its epoch. Such an entry is a
-// gate: only while it is open may the producer append transactional batches. The map is nil if it is empty. Gates
-// change when a write is appended, not when it commits. That is safe because a batch commits only after the write that
-// opened its gate.
+// txnProducerEpochs maps each Kafka producer with an open transaction in a partition to its epoch. An entry is called a
+// "gate": the producer may append transactional batches only while its entry exists. The map is nil if it is empty.
+//
+// Gates open and close when a port.Write is appended, not when it commits. That is safe because a batch commits only
+// after the write that opened its gate.
 type txnProducerEpochs map[uint64]uint16
 
 // check returns why the gates refuse a publish, or 0. A producer with an open transaction may not publish outside it,
@@ -37,7 +38,7 @@ func (g txnProducerEpochs) check(r *pubRequest) (protocol.ErrorCode, string) {
 func (s *Shard) admitTxnPublish(p *partition, r *pubRequest) bool {
 	code, text := p.openTxnProducers.check(r)
 	if code != 0 {
-		s.refuse(r, code, text)
+		s.refusePublish(r, code, text)
 	}
 	return code == 0
 }
@@ -47,7 +48,7 @@ func (s *Shard) partitionOfGate(g *port.Gate) *partition {
 	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.topicRecycler.incarnationOf(g.Topic) {
 		return nil
 	}
-	return s.partitionOf(g.Topic, g.Partition)
+	return s.ensurePartition(g.Topic, g.Partition)
 }
 
 // fillPartitionEnds writes into w's ledger record, for each of w.Stamps, the partition's next sequence if the stamp
@@ -98,8 +99,9 @@ func (j *journalPort) OpenGates(journal int, list []port.Gate) {
 
 // heldTxnAppends delays the outcome of transactional appends until the delivery loop has been given their rounds.
 //
-// A leader responds as soon as a majority has a round, which may be before its own flush. The producer could then
-// commit through journal 0, and a backup's cut would hold the decision without the batches.
+// A leader responds as soon as a majority has a round, which may be before its own flush. Without the delay, the
+// producer could then commit the transaction, which is recorded in journal 0. A backup taken at that moment would hold
+// the commit without the transaction's batches.
 type heldTxnAppends struct{ container.Deque[heldTxnAppend] }
 
 type heldTxnAppend struct {
@@ -124,6 +126,6 @@ func (h *heldTxnAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 func (h *heldTxnAppends) releaseReady(s *Shard) {
 	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()
-		finishAppend(a.appendReq, a.part, uint64(a.seq))
+		finishAppend(a.appendReq, a.part, uint64(a.firstSeq))
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// hiddenTopicDamage keeps the quarantined partitions of the hidden topics, which hold compacted and delayed messages,
-// in use while no other node can repair them. Every topic of the shard depends on them. Except for
-// suspectSequenceBound, it belongs to the store's goroutine.
+// hiddenTopicDamage keeps a quarantined partition of a hidden topic writable when no other node can repair it. The
+// hidden topics hold the compacted and delayed messages of all other topics, so every topic of the shard depends on
+// them. Except for suspectSequenceBound, its methods belong to the store's goroutine.
 type hiddenTopicDamage struct {
 	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
 	quarantined          []wal.StreamID
-	suspectBoundsByTopic sync.Map // the results of wal.Store.Contain, by topic id
+	suspectBoundsByTopic sync.Map // topic id to the sequence before which records may be damaged
 }
 
 func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
@@ -25,8 +25,9 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 	}
 }
 
-// step has the store confine the damage in each hidden partition, and reopens the partitions whose quarantine has
-// ended. It does nothing while another node may take over.
+// step calls wal.Store.Contain for each quarantined partition of a hidden topic, so that new records go to new files.
+// It lets a partition accept publishes again once its quarantine has ended. It does nothing while another node may take
+// over as leader.
 func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
 		return
@@ -41,7 +42,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 			d.suspectBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
-			s.post(func() { s.partitionOf(id.Topic, id.Partition).quarantineText = "" })
+			s.post(func() { s.ensurePartition(id.Topic, id.Partition).quarantineText = "" })
 			s.cfg.Dropped(s.id, func(topic uint16) bool { return topic == id.Topic })
 		}
 		return !quarantined
@@ -56,5 +57,5 @@ func (d *hiddenTopicDamage) suspectSequenceBound(topic uint16) wal.Sequence {
 
 // SuspectBefore implements port.Disks.
 func (j *journalPort) SuspectBefore(journal int, topic uint16) wal.Sequence {
-	return j.set[journal].store.hiddenDamage.suspectSequenceBound(topic)
+	return j.set[journal].store.hiddenTopicDamage.suspectSequenceBound(topic)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// historyRound is a committed round that stays in memory for lagging followers. Its fields are as in replicaRound.
+// historyRound is a committed round that stays in memory for lagging followers. Its fields have the same meaning as
+// those of replicaRound.
 type historyRound struct {
 	round           *wal.Round
 	cumulativeBytes int64
@@ -20,7 +21,7 @@ func (r *replication) roundAt(i replica.Index) *wal.Round {
 	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
 		return r.history.At(int(i - r.historyStart)).round
 	}
-	if f := &r.s.inFlightRounds; f.Len() > 0 {
+	if f := &r.shard.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.round
 		}
@@ -28,20 +29,20 @@ func (r *replication) roundAt(i replica.Index) *wal.Round {
 	return nil
 }
 
-// firstInMemory returns the lowest index in memory, or the next index if there is none.
-func (r *replication) firstInMemory() replica.Index {
+// firstIndexInMemory returns the lowest index in memory, or the next index if there is none.
+func (r *replication) firstIndexInMemory() replica.Index {
 	switch {
 	case r.history.Len() > 0:
 		return r.historyStart
-	case r.s.inFlightRounds.Len() > 0:
-		return r.s.inFlightRounds.Front().repl.point.Index
+	case r.shard.inFlightRounds.Len() > 0:
+		return r.shard.inFlightRounds.Front().repl.point.Index
 	}
 	return r.log.Last().Index + 1
 }
 
-// pointBeforeMemory returns the round before the lowest one in memory.
+// pointBeforeMemory returns the log position just before the oldest round in memory.
 func (r *replication) pointBeforeMemory() replica.Point {
-	lowest := r.firstInMemory()
+	lowest := r.firstIndexInMemory()
 	round := r.roundAt(lowest)
 	if round == nil {
 		return r.log.Last()
@@ -49,8 +50,8 @@ func (r *replication) pointBeforeMemory() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(round.LogPrev()), Index: lowest - 1}
 }
 
-// The rounds after a cut stay in memory for historyPinDuration, unless the history reaches pinnedHistoryFactor times
-// its usual limit.
+// The rounds that a follower needs after a catch-up are pinned in the history for historyPinDuration. The pin is
+// ignored once the history has grown to pinnedHistoryFactor times its usual limit.
 const (
 	historyPinDuration  = 10 * time.Second
 	pinnedHistoryFactor = 3
@@ -60,8 +61,8 @@ const (
 // failed may lack a round of its log; see submitRound.
 func (r *replication) assertNextInHistory(i replica.Index) {
 	n := replica.Index(r.history.Len())
-	if n > 0 && i != r.historyStart+n && r.s.failure.Load() == nil {
-		invariant.Fail("shard.handover_in_order", "shard", r.s.id, "index", i, "expected", r.historyStart+n)
+	if n > 0 && i != r.historyStart+n && r.shard.failure.Load() == nil {
+		invariant.Fail("shard.handover_in_order", "shard", r.shard.id, "index", i, "expected", r.historyStart+n)
 	}
 }
 
@@ -89,7 +90,7 @@ func (r *replication) evictOldestRound() {
 // freeMemory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no round
 // that the store still holds. A follower that needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
-	written := wal.RoundNumber(r.s.store.lastWrittenRound.Load())
+	written := wal.RoundNumber(r.shard.store.lastWrittenRound.Load())
 	targetBytes := r.historyBytes - r.maxHistoryBytes/8
 	for r.history.Len() > 1 && r.historyBytes > targetBytes && r.history.Front().round.Number <= written {
 		r.evictOldestRound()
@@ -99,13 +100,13 @@ func (r *replication) freeMemory() {
 // oldestRoundIsPinned reports whether a follower that is catching up needs the oldest round of the history.
 func (r *replication) oldestRoundIsPinned() bool {
 	return r.historyStart >= r.historyPinnedFrom && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
-		r.s.cfg.Now() < r.historyPinnedUntil
+		r.shard.cfg.Now() < r.historyPinnedUntil
 }
 
-// bytesUpTo returns sealedBytes as of the round at an index. For a round that is no longer in memory, it returns the
-// value just before the history.
-func (r *replication) bytesUpTo(i replica.Index) int64 {
-	if f := &r.s.inFlightRounds; f.Len() > 0 {
+// logBytesUpTo returns the value that sealedBytes had just after round i was sealed. For a round that is no longer in
+// memory, it returns the value from just before the oldest round of the history.
+func (r *replication) logBytesUpTo(i replica.Index) int64 {
+	if f := &r.shard.inFlightRounds; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
 			return f.At(int(i - first)).repl.cumulativeBytes
 		}
@@ -120,11 +121,11 @@ func (r *replication) bytesUpTo(i replica.Index) int64 {
 	return r.history.At(min(int(i-r.historyStart), n-1)).cumulativeBytes
 }
 
-// bytesAfter returns the size of the rounds after an index. Those no longer in memory count with the history's average
-// size.
-func (r *replication) bytesAfter(i replica.Index) uint64 {
-	lag := r.sealedBytes - r.bytesUpTo(i)
-	if n := r.history.Len(); n > 0 && i > 0 && i < r.historyStart { // 0 means unknown
+// logBytesAfter returns the total size of the rounds after index i. The size of a round that is no longer in memory is
+// estimated as the average size of the history's rounds.
+func (r *replication) logBytesAfter(i replica.Index) uint64 {
+	lag := r.sealedBytes - r.logBytesUpTo(i)
+	if n := r.history.Len(); n > 0 && i > 0 && i < r.historyStart { // i is 0 if the index is unknown
 		kept := r.history.Back().cumulativeBytes - r.history.Front().cumulativeBytes +
 			int64(r.history.Front().round.Bytes())
 		lag += kept / int64(n) * int64(r.historyStart-1-i)

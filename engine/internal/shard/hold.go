@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	// frequentPublishGap is the average time between publishes below which a round waits for the next one. With longer
-	// gaps, waiting delays confirmations and saves little.
+	// frequentPublishGap is the average time between publishes below which a round of ACKs waits for the next publish.
+	// With longer gaps, waiting would delay the ACKs' confirmations and save few flushes.
 	frequentPublishGap = 700 * time.Microsecond
-	// maxRoundHold is how long after the last publish a round waits at most.
+	// maxRoundHold is the longest time after the last publish for which a round is held open.
 	maxRoundHold = 2 * frequentPublishGap
-	// maxSampledPublishGap is the most that one pause counts for in the average.
+	// maxSampledPublishGap caps each gap that enters the average, so that one long pause does not dominate it.
 	maxSampledPublishGap = 2 * maxRoundHold
 )
 
@@ -21,18 +21,18 @@ const (
 // the next publish joins it.
 type roundHold struct {
 	// lastPublishAt is when publishes were last appended. averagePublishGap is the moving average of the time between
-	// such turns.
+	// turns that appended publishes.
 	lastPublishAt, averagePublishGap time.Duration
 	// deferrableRecords counts the records of the gathering round that may wait.
 	deferrableRecords int
-	// active is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
+	// holding is set while the gathering round is held open. prevRoundHadDeferrable is set if the previous round had
 	// deferrable records.
-	active, prevRoundHadDeferrable bool
+	holding, prevRoundHadDeferrable bool
 }
 
 func newRoundHold() roundHold { return roundHold{averagePublishGap: maxSampledPublishGap} }
 
-// notePublish notes that publishes were appended at now.
+// notePublish records that publishes were appended at now, and updates the average gap.
 func (h *roundHold) notePublish(now time.Duration) {
 	h.averagePublishGap += (min(now-h.lastPublishAt, maxSampledPublishGap) - h.averagePublishGap) / 8
 	h.lastPublishAt = now
@@ -44,7 +44,7 @@ func (h *roundHold) expectsPublish(now time.Duration) bool {
 }
 
 // release stops the gathering round from waiting.
-func (h *roundHold) release() { h.deferrableRecords, h.active = 0, false }
+func (h *roundHold) release() { h.deferrableRecords, h.holding = 0, false }
 
 // onSealed resets the state for the next round.
 func (h *roundHold) onSealed() {
@@ -52,10 +52,11 @@ func (h *roundHold) onSealed() {
 	h.release()
 }
 
-// deadline returns when the shard must look at the gathering round again, or wal.Never. It anticipates the next hold if
-// one is likely, so that an inline turn can begin it without waking the shard's goroutine to set a timer.
+// deadline returns when the hold on the gathering round expires, or wal.Never. It also returns a deadline if no round
+// is held yet but one probably will be. An inline turn can then begin that hold without waking the shard's goroutine to
+// set a timer.
 func (h *roundHold) deadline(now time.Duration) time.Duration {
-	if h.active || (h.prevRoundHadDeferrable && h.expectsPublish(now)) {
+	if h.holding || (h.prevRoundHadDeferrable && h.expectsPublish(now)) {
 		return h.lastPublishAt + maxRoundHold
 	}
 	return wal.Never

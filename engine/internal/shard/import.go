@@ -8,11 +8,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// checkImport returns why the state of the topic's import refuses an append to part, or 0.
+// checkImport checks an append against the state of its topic's import from Kafka. It returns why the append to part is
+// refused, or 0.
 //
-// The state only changes from copying to finished. An outdated a.Topic can therefore refuse an ordinary append without
-// need, but never admit one too early. An imported append is checked against the current registry instead: it may have
-// been queued while the import finished, and must not follow a producer's message.
+// The state only changes from copying to finished. An outdated a.Topic can therefore refuse an ordinary append
+// needlessly, but can never admit one too early. An imported append is checked against the current registry instead.
+// The import may have finished while that append was queued, and imported messages must never follow a producer's.
 func checkImport(a *port.Append, part *partition, coord Coordinator) (protocol.ErrorCode, string) {
 	if a.Import.First == 0 {
 		if a.Topic.Settings.Import.Copying() {
@@ -39,5 +40,5 @@ func applyImport(rec *wal.Record, a *port.Append, nowMs, lastMs uint64) {
 	} else if ms == 0 {
 		ms = nowMs
 	}
-	rec.TimestampMs = max(ms, lastMs, 1) // checkpoints take 0 for an unknown time
+	rec.TimestampMs = max(ms, lastMs, 1) // at least 1, because checkpoints treat 0 as an unknown time
 }

@@ -11,19 +11,21 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Inline execution. On an idle machine, the thread wake-ups for a single publish take as long as its disk write. So an
-// event loop that has little work and finds the shard asleep runs the shard's turn on its own thread: it gathers,
-// writes, commits, responds and delivers. A delivery loop does the same for its ledger records. Requests that arrive
-// meanwhile wait in the sockets and form the next round. Under load the shards do not sleep, and nothing runs inline.
-// contention.go covers the loads under which the shards sleep although inline execution is slower.
+// This file implements inline execution. On an idle machine, the thread wake-ups for a single publish take as long as
+// its disk write. So an event loop that has little work and finds the shard asleep runs the shard's turn on its own
+// thread: it fills a round, writes it, commits it, responds and delivers. A delivery loop does the same for its ledger
+// records. Requests that arrive meanwhile wait in the sockets and form the next round.
+//
+// Under heavy load the shards do not sleep, so nothing runs inline. At some lighter loads the shards sleep although
+// inline execution is slower; contention.go detects those loads.
 
 const (
 	// maxInlineRequests and maxInlineBytes bound a batch that may run inline.
 	maxInlineRequests = 32
 	maxInlineBytes    = 32 << 10
-	// maxInlineTurns limits a shard's consecutive inline turns. maxInlinePasses limits how often one call alternates
-	// between the coordinator and the shards; an ACK needs three steps: delivery loop, shard, delivery loop. Remaining
-	// work is left to the loops' own goroutines.
+	// maxInlineTurns limits a shard's consecutive inline turns. maxInlinePasses limits how often one call of RunInline
+	// alternates between the coordinator and the shards. An ACK needs three steps: the delivery loop, the shard, and
+	// the delivery loop again. Any remaining work is left to the loops' own goroutines.
 	maxInlineTurns  = 4
 	maxInlinePasses = 3
 	// If inline writes average more than slowInlineWriteThreshold, inline execution pauses for slowWriteInlinePause.
@@ -45,26 +47,26 @@ type inlineDisk struct {
 	ops      []*ring.Op
 	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
 	shardAsleep bool
-	// journalStepAt is when that goroutine must next call Journal.Step. wroteSinceJournalStep is set if an inline turn
-	// has written since the last such call.
+	// journalStepAt is when the shard's goroutine must next call Journal.Step. wroteSinceJournalStep is set if an
+	// inline turn has written since the last such call.
 	journalStepAt         time.Duration
 	wroteSinceJournalStep bool
 	alarm                 alarm
 	// averageWriteTime is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	averageWriteTime, pausedUntil time.Duration
-	backlog                       socketBacklog
+	followerBacklog               followerBacklogDetector
 	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
 	mustWakeCoordinator bool
-	// turnRunning is set while an inline turn runs; its thread checks the inbox again afterwards. It changes under
-	// turnMu.
+	// turnRunning is set while an inline turn runs. Other threads need not wake the shard then, because the turn's
+	// thread checks the inbox again afterwards. It changes only under turnMu.
 	turnRunning atomic.Bool
 }
 
-// alarm is a sleeping goroutine's deadline, which other threads move without a lock. Moving it later costs no wake-up:
-// the sleeper finds out when its timer expires, and sleeps on.
+// alarm is a sleeping goroutine's deadline, which other threads can move without a lock. Moving it later needs no
+// wake-up: when the old timer expires, the sleeper reads the new deadline and goes back to sleep.
 type alarm struct {
 	deadlineNs  atomic.Int64
-	nextCheckAt atomic.Int64 // when the sleeper looks at due next, at the latest
+	nextCheckAt atomic.Int64 // the latest time at which the sleeper reads deadlineNs again
 }
 
 // setDeadline sets the deadline, and reports whether the sleeper must be woken to meet it.
@@ -73,8 +75,8 @@ func (a *alarm) setDeadline(due time.Duration) (wake bool) {
 	return int64(due) < a.nextCheckAt.Load()
 }
 
-// arm returns when the sleeper must wake. It reads deadlineNs again in case a concurrent setDeadline saw the previous
-// timer.
+// arm records when the sleeper will next wake, and returns that time. It reads deadlineNs twice, because a concurrent
+// setDeadline may have compared with the previous nextCheckAt and decided not to wake the sleeper.
 func (a *alarm) arm() time.Duration {
 	due := a.deadlineNs.Load()
 	a.nextCheckAt.Store(due)
@@ -92,12 +94,12 @@ func (d *inlineDisk) Poll() (n int) {
 	return n
 }
 
-// wait sleeps until a completion, a wake-up or next. Unless the shard waits for the disk, other threads may run its
-// turns meanwhile.
-func (s *Shard) wait(next time.Duration) error {
+// waitForWork sleeps until a disk operation completes, the shard is woken, or the time next arrives. If no disk
+// operation is in flight, other threads may run the shard's turns inline meanwhile.
+func (s *Shard) waitForWork(next time.Duration) error {
 	due := min(next, s.gatheringHold.deadline(s.cfg.Now()))
 	timeout := s.sleepTimeout(due)
-	allowInline := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
+	allowInline := s.supportsInlineTurns() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
 		(s.repl == nil || s.repl.inSteadyState())
 	if !allowInline {
 		_, err := s.disk.Wait(timeout)
@@ -107,15 +109,15 @@ func (s *Shard) wait(next time.Duration) error {
 	l.shardAsleep, l.journalStepAt, l.wroteSinceJournalStep = true, next, false
 	l.alarm.setDeadline(due)
 	s.turnMu.Unlock()
-	err := s.sleep()
+	err := s.sleepUntilAlarm()
 	s.turnMu.Lock()
 	l.shardAsleep = false
 	return err
 }
 
-// sleep waits for a wake-up or the alarm, without holding turnMu. If it took that lock only to learn that the deadline
-// has moved, a publish that arrived at that moment could not run inline.
-func (s *Shard) sleep() error {
+// sleepUntilAlarm waits for a wake-up or for the alarm's deadline, without holding turnMu. It follows a moved deadline
+// without taking that lock, because a publish that arrived while the lock was held could not run inline.
+func (s *Shard) sleepUntilAlarm() error {
 	for {
 		timeout := s.cfg.Until(s.inline.alarm.arm())
 		if timeout == 0 {
@@ -127,12 +129,12 @@ func (s *Shard) sleep() error {
 	}
 }
 
-func (s *Shard) canInline() bool { return s.inline.executor != nil }
+func (s *Shard) supportsInlineTurns() bool { return s.inline.executor != nil }
 
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
 // shard's goroutine. It reports whether the coordinator must see what was committed at once.
 func (s *Shard) runInline() (urgent bool) {
-	if !s.canInline() {
+	if !s.supportsInlineTurns() {
 		s.inbox.Nudge()
 		return false
 	}
@@ -159,12 +161,12 @@ func (s *Shard) runInline() (urgent bool) {
 	return urgent
 }
 
-// inlineTurn is turn on the caller's thread. It reports whether to wake the shard's goroutine, because work is left or
-// an earlier deadline is due.
+// inlineTurn runs one turn of the shard on the caller's thread, which holds turnMu. It reports whether the shard's
+// goroutine must be woken, because work is left or because its deadline has moved earlier.
 func (s *Shard) inlineTurn() (wake bool) {
 	l := &s.inline
 	now := s.cfg.Now()
-	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.active.Load() {
+	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.isSlow.Load() {
 		return true
 	}
 	l.turnRunning.Store(true)
@@ -176,7 +178,7 @@ func (s *Shard) inlineTurn() (wake bool) {
 	}
 	s.journal.SetDisk(l)
 	s.submitRounds()
-	s.flushClients() // for publishes that do not wait for the disk
+	s.flushClients() // send the OKs that need no flush before the write blocks
 	wrote := l.Poll() > 0
 	s.journal.SetDisk(s.disk)
 	began := now
@@ -198,12 +200,13 @@ func (s *Shard) inlineTurn() (wake bool) {
 	}
 	if wrote {
 		waited := s.cfg.contention.recordWrite(s.id, began, s.cfg.Now(), true)
-		l.backlog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
+		l.followerBacklog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
-	return l.alarm.setDeadline(next) || (!s.idle() && !s.gatheringHold.active) || s.mustPoll()
+	return l.alarm.setDeadline(next) || (!s.hasNoPendingWork() && !s.gatheringHold.holding) || s.mustPoll()
 }
 
-// mayWriteInline reports whether an inline turn may write what it has taken in, if anything.
+// mayWriteInline reports whether an inline turn may go on to write the records or rounds that it has collected. It also
+// returns true if there is nothing to write.
 func (s *Shard) mayWriteInline() bool {
 	_, bytes := s.journal.Gathered()
 	switch {
@@ -212,12 +215,13 @@ func (s *Shard) mayWriteInline() bool {
 	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
 		return true // there is nothing to write, as after a follower's acknowledgement
 	}
-	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inline.backlog.active()
+	return !s.cfg.contention.exceedsWakeupCost.Load() && !s.inline.followerBacklog.inlineSuspended()
 }
 
-// scheduleJournalStep is called after an inline write, after which the shard's goroutine must step the journal within
-// maxWakeDelay. The first write may postpone a step that was due earlier, because the journal is no longer idle and
-// need not write its idle mark yet. A growing journal keeps the earlier step.
+// scheduleJournalStep sets when the shard's goroutine must call Journal.Step after an inline write: at most
+// maxWakeDelay from now. The first write since the last step may postpone an earlier deadline. That deadline was for
+// the journal's mark, which is written only after a pause in the writes. While the journal prepares a new file
+// (growing), the earlier deadline stays.
 func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 	if l.wroteSinceJournalStep || growing {
 		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
@@ -227,7 +231,7 @@ func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 	l.wroteSinceJournalStep = true
 }
 
-// recordWrite adds a write's duration to the average.
+// recordWrite adds an inline write's duration to the average, and pauses inline execution if the average is too high.
 func (l *inlineDisk) recordWrite(now, took time.Duration) {
 	l.averageWriteTime += (min(took, maxInlineWriteSample) - l.averageWriteTime) / 8
 	if l.averageWriteTime > slowInlineWriteThreshold {
@@ -235,12 +239,12 @@ func (l *inlineDisk) recordWrite(now, took time.Duration) {
 	}
 }
 
-// RunInline handles, on the caller's thread, work that was queued without a wake-up. control means that work was queued
-// for the coordinator too.
+// RunInline handles, on the caller's thread, work that was queued without a wake-up. control is set if work was also
+// queued for the coordinator or a delivery loop.
 //
-// If that work commits a round, or contention leaves the write to the shard's thread, RunInline pauses for the rest of
-// interval. Requests gather in the sockets meanwhile and share the next flush. Holding the round open instead would
-// wake a thread for each of them.
+// RunInline sleeps for the rest of the commit interval if the work committed a round, or if contention moved the write
+// to the shard's thread. Requests accumulate in the sockets meanwhile and share the next flush. Holding the round open
+// instead would wake a thread for each request.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
 	if interval == 0 || cfg.Stepped || cfg.Coordinator.Streaming() {
@@ -249,7 +253,7 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	}
 	began, before := cfg.Now(), set.committedRounds()
 	set.runInline(control)
-	// Only writes lower the contention, so it is out of date once they have stopped.
+	// Only writes update the contention estimate, so it is ignored once writes have stopped.
 	writing := began-time.Duration(cfg.contention.lastWriteEndedNs.Load()) < 2*interval+slowFlushThreshold
 	if set.committedRounds() == before && !(writing && cfg.contention.exceedsWakeupCost.Load()) {
 		return
@@ -296,9 +300,11 @@ func (set Set) committedRounds() (n uint64) {
 // queueForInlineTurn queues a small message without waking a sleeping shard, if turns can run inline. It then reports
 // inline, and the caller must call Set.RunInline soon.
 func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
-	// Under contention, the shard's thread writes anyway. Only a follower's acknowledgement needs no write.
-	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
-	if small && s.canInline() && !wake {
+	// Under contention the shard's thread does the write anyway, so it is woken at once. A follower's acknowledgement
+	// needs no write and can still run inline. With a commit interval, RunInline wakes the shard.
+	wake := s.cfg.contention.exceedsWakeupCost.Load() && !s.cfg.Paced &&
+		(m.frame == nil || m.frame.kind != frameFlushed)
+	if small && s.supportsInlineTurns() && !wake {
 		return s.inbox.Offer(m)
 	}
 	return s.inbox.Push(m), false

@@ -10,7 +10,8 @@ import (
 // cluster the entry may come from a peer, or overlap a catch-up. Control records all have the same sequence.
 func (p *partition) assertContiguous(e *wal.Entry) {
 	if e.First != p.lastCommittedSeq+1 && e.Stream != wal.ControlStream() {
-		invariant.Fail("shard.sequences_contiguous", "stream", e.Stream, "first", e.First, "committed", p.lastCommittedSeq)
+		invariant.Fail("shard.sequences_contiguous", "stream", e.Stream, "first", e.First,
+			"committed", p.lastCommittedSeq)
 	}
 }
 
@@ -18,11 +19,11 @@ func (p *partition) assertContiguous(e *wal.Entry) {
 // duplicate gets its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A
 // deleted topic's partitions no longer track their commits.
 func (s *Shard) assertCommitted(a *pendingResponse) {
-	last, id := a.seq+wal.Sequence(a.messageCount)-1, a.part.stream
+	last, id := a.firstSeq+wal.Sequence(a.requestCount)-1, a.part.stream
 	if last <= a.part.lastCommittedSeq || a.flags&protocol.ResultFlagDeduplicated != 0 {
 		return
 	}
-	if !s.deletedTopics.has(id.Topic) && s.partitionOf(id.Topic, id.Partition) == a.part {
+	if !s.deletedTopics.has(id.Topic) && s.ensurePartition(id.Topic, id.Partition) == a.part {
 		invariant.Fail("shard.ok_after_commit", "stream", id, "sequence", last, "committed", a.part.lastCommittedSeq)
 	}
 }

@@ -21,7 +21,7 @@ func followerShard(t *testing.T) *Shard {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	s.repl = &replication{s: s, log: log, leader: 2}
+	s.repl = &replication{shard: s, log: log, leader: 2}
 	return s
 }
 
@@ -41,11 +41,11 @@ func TestInvariants_FireOnABrokenShard(t *testing.T) {
 			s.markCommitted(&wal.Round{Entries: []wal.Entry{{Stream: partitionStream(1, 0), First: 2, Count: 1}}})
 		},
 		"shard.sequence_never_reused": func(s *Shard) {
-			s.partitionOf(1, 0).lastCommittedSeq = 1
+			s.ensurePartition(1, 0).lastCommittedSeq = 1
 			s.publish(&pubBatch{}, &pubRequest{topic: 1, messageCount: 1}, nil)
 		},
 		"shard.ok_after_commit": func(s *Shard) {
-			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, messageCount: 1}
+			a := pendingResponse{part: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
 			s.respondCommitted(&pendingRound{responses: []pendingResponse{a}})
 		},
 		"shard.local_ok_after_flush": func(s *Shard) {
@@ -91,7 +91,7 @@ func TestInvariants_AllowOKsBeyondTheCommittedSequence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := followerShard(t)
-			a := pendingResponse{part: s.partitionOf(1, 0), seq: 1, messageCount: 1}
+			a := pendingResponse{part: s.ensurePartition(1, 0), firstSeq: 1, requestCount: 1}
 			invarianttest.Want(t, "shard.ok_after_commit", func() { s.assertCommitted(&a) })
 			cause(s, &a)
 			s.assertCommitted(&a)

@@ -6,8 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// skipApprover is a port.AppendSink that can tell a gap that a restore has left from one that a refusal has.
-type skipApprover interface {
+// sequenceSkipApprover is a port.AppendSink that can tell why a producer's sequences have a gap. A gap may be skipped
+// if a restore from a backup lost the batches, but not if the broker refused them.
+type sequenceSkipApprover interface {
 	// ApproveSkip reports whether the batch may be stored although its predecessors are missing.
 	ApproveSkip() bool
 }
@@ -22,7 +23,7 @@ func checkKafkaSequence(
 	if v != producer.Gap || a.Transactional {
 		return w, v, seq, pseq
 	}
-	if sink, ok := a.Sink.(skipApprover); ok {
+	if sink, ok := a.Sink.(sequenceSkipApprover); ok {
 		if next, ok := d.SkipLost(w, at); ok && sink.ApproveSkip() {
 			a.SkippedLost = true
 			return w, producer.Accept, 0, next
@@ -31,7 +32,8 @@ func checkKafkaSequence(
 	return w, v, seq, pseq
 }
 
-// KafkaProducers sends each shard's producer.Dedup.KafkaProducers on the returned channel, unless that shard stops.
+// KafkaProducers asks every shard for the ids of a topic's Kafka producers. Each shard sends one list on the returned
+// channel, unless it stops first.
 func (set Set) KafkaProducers(topic uint16) <-chan []int64 {
 	replies := make(chan []int64, len(set))
 	for _, s := range set {

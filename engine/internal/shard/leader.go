@@ -18,10 +18,10 @@ import (
 // commitLatency estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A slower
 // round raises the estimate by a quarter and any other lowers it by 0.5%, so it settles where one round in fifty is
 // slower, and follows a change within a few hundred rounds.
-type commitLatency struct{ ns atomic.Int64 }
+type commitLatency struct{ estimateNs atomic.Int64 }
 
 func (l *commitLatency) add(d time.Duration) {
-	q := l.ns.Load()
+	q := l.estimateNs.Load()
 	switch {
 	case q == 0:
 		q = int64(d)
@@ -30,28 +30,28 @@ func (l *commitLatency) add(d time.Duration) {
 	default:
 		q -= q / 200
 	}
-	l.ns.Store(q)
+	l.estimateNs.Store(q)
 }
 
-func (l *commitLatency) get() time.Duration { return time.Duration(l.ns.Load()) }
+func (l *commitLatency) get() time.Duration { return time.Duration(l.estimateNs.Load()) }
 
 // followerState is what a leading shard remembers of a follower.
 type followerState struct {
-	// hasUnackedRounds is set while the follower has not acknowledged all that it was sent. awaitingAckSince is when
-	// that began, when ackedIndex last advanced, or when the rounds were last resent.
+	// hasUnackedRounds is set while the follower has not acknowledged all that it was sent. awaitingAckSince is the
+	// start of the resend timeout. The timeout restarts when ackedIndex advances and when the rounds are resent.
 	hasUnackedRounds bool
 	awaitingAckSince time.Duration
 	ackedIndex       replica.Index
-	// needsCatchup is set if it needs rounds that are no longer in memory. behindNotifiedAt is when it was last
-	// notified of that.
+	// needsCatchup is set if the follower needs rounds that are no longer in memory. behindNotifiedAt is when the
+	// follower was last notified of that.
 	needsCatchup     bool
 	behindNotifiedAt time.Duration
-	// lastSampledIndex is the newest round that was sampled for its flush latency. No round is sampled while it catches
-	// up.
+	// lastSampledIndex is the newest round that was used as a sample of the follower's flush latency. No round is
+	// sampled while the follower catches up.
 	lastSampledIndex replica.Index
 	catchupTracker   catchupTracker
-	// expediteUntil is when the follower stops wanting each commit at once, or 0. expeditedCommit is the last commit
-	// index that it was sent for that reason.
+	// Until expediteUntil, the follower is sent each new commit index at once; 0 means that it has not asked for that.
+	// expeditedCommit is the last commit index that was sent in this way.
 	expediteUntil   time.Duration
 	expeditedCommit replica.Index
 }
@@ -61,37 +61,38 @@ type followerState struct {
 func (r *replication) stepDown(f *port.Refusal) {
 	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onEpochOpened, r.onProbed = false, false, false, nil, nil
 	r.notLeaderRefusal = f
-	r.s.journal.SetSlow(false)
-	r.s.refuseUncommitted(f)
-	r.s.journal.Discard()
-	r.s.gatheringHold.release()
-	r.s.rollBackDedup()
+	r.shard.journal.SetSlow(false)
+	r.shard.refuseUncommitted(f)
+	r.shard.journal.Discard()
+	r.shard.gatheringHold.release()
+	r.shard.rollBackDedup()
 }
 
-// becomeLeader starts an epoch. The uncommitted rounds of earlier epochs precede its opening round.
+// becomeLeader makes this node the leader of epoch. The uncommitted rounds of earlier epochs stay in the log, and
+// commit together with the epoch's first round, its "opening round".
 func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)) error {
 	if err := r.log.Lead(epoch); err != nil {
 		return err
 	}
 	r.dropIncoming()
-	r.s.journal.Discard()
-	r.topicDropRound = 0
+	r.shard.journal.Discard()
+	r.topicDropRoundIndex = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
 		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(),
-			"log", r.s.id, "last", last, "committed", commit)
+			"log", r.shard.id, "last", last, "committed", commit)
 	}
 	r.epoch, r.leader, r.leading, r.needsOpeningRound = epoch, 0, true, true
 	r.onEpochOpened = func() { opened(r.log.End()) }
-	r.s.epoch = wal.Epoch(epoch)
+	r.shard.epoch = wal.Epoch(epoch)
 	// Rounds from earlier epochs commit with the opening round, so new messages must continue after their sequences.
-	for i := range r.s.inFlightRounds.Len() {
+	for i := range r.shard.inFlightRounds.Len() {
 		if mutant.Is("sequence-reused") {
 			break
 		}
-		r.s.applyPeerRound(r.s.inFlightRounds.At(i).repl.round)
+		r.shard.applyPeerRound(r.shard.inFlightRounds.At(i).repl.round)
 	}
 	for i := range r.followers {
-		r.followers[i] = followerState{awaitingAckSince: r.s.cfg.Now()}
+		r.followers[i] = followerState{awaitingAckSince: r.shard.cfg.Now()}
 	}
 	return nil
 }
@@ -100,8 +101,8 @@ func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)
 // at the same time. Normally the round waits for this node's previous write. If the local disk is slow, it waits only
 // until the previous round is committed.
 func (r *replication) maybeSealRound() {
-	s := r.s
-	s.journal.SetSlow(s.cfg.slowDisk.active.Load())
+	s := r.shard
+	s.journal.SetSlow(s.cfg.slowDisk.isSlow.Load())
 	records, _ := s.journal.Gathered()
 	if s.journal.Busy() || s.journal.Err() != nil || (records == 0 && !r.needsOpeningRound && !r.needsProbeRound) {
 		return
@@ -146,14 +147,15 @@ func (r *replication) maybeSealRound() {
 	}
 }
 
-// throttled reports whether publishes must wait so that a follower can catch up.
-func (r *replication) throttled() bool {
-	return r.throttleBytesPerSecond > 0 && r.throttleBucket.Fill(r.s.cfg.Now(), r.throttleBytesPerSecond) <= 0
+// mustThrottlePublishes refills the token bucket, and reports whether publishes must wait so that a follower can catch
+// up.
+func (r *replication) mustThrottlePublishes() bool {
+	return r.throttleBytesPerSecond > 0 && r.throttleBucket.Fill(r.shard.cfg.Now(), r.throttleBytesPerSecond) <= 0
 }
 
 // measureCommit records the latency and the size of a round that has just committed.
 func (r *replication) measureCommit(round *replicaRound) {
-	now := r.s.cfg.Now()
+	now := r.shard.cfg.Now()
 	r.commitLatency.add(now - round.sealedAt)
 	if !r.commitWindow.Committed(now, round.round.Bytes()) {
 		return
@@ -167,7 +169,7 @@ func (r *replication) measureCommit(round *replicaRound) {
 
 // commitWindowFull reports whether the sealed rounds that are not committed have reached the window's limit.
 func (r *replication) commitWindowFull() bool {
-	rounds, committed := &r.s.inFlightRounds, r.respondedRoundCount()
+	rounds, committed := &r.shard.inFlightRounds, r.respondedRoundCount()
 	if committed == rounds.Len() {
 		return false
 	}
@@ -175,10 +177,11 @@ func (r *replication) commitWindowFull() bool {
 	return r.sealedBytes-oldest.cumulativeBytes+int64(oldest.round.Bytes()) >= r.commitWindow.Limit()
 }
 
-// submitRound seals the stamped gathering round and tracks it as in flight.
+// submitRound submits the gathering round, which already carries its log position p, to the disk. It adds the round to
+// Shard.inFlightRounds.
 func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
-	s := r.s
-	// A shard that has failed may have skipped a round, because SealRound below returned nil.
+	s := r.shard
+	// A failed shard is exempt from this check. It may have skipped a round when an earlier SealRound returned nil.
 	if f := &s.inFlightRounds; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
 		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
 	}
@@ -193,7 +196,7 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	s.inFlightRounds.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
 		round: round, point: p, writeTicket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
 	}})
-	s.inFlightRounds.Back().times = s.timer.onSealed(s.gatheringRound.times)
+	s.inFlightRounds.Back().times = s.publishTimer.onSealed(s.gatheringRound.times)
 }
 
 // sendToFollowers sends each follower the rounds that it lacks, as far as the transport accepts them.
@@ -208,7 +211,7 @@ func (r *replication) sendToFollowers() {
 				}
 				break
 			}
-			a := peerwire.Append{Log: uint16(r.s.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
+			a := peerwire.Append{Log: uint16(r.shard.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
 			// Index 0 stands for a probe, which carries no round.
 			if send.Index == 0 {
 				if !r.peers.Append(peer, &a, nil, nil) {
@@ -219,7 +222,7 @@ func (r *replication) sendToFollowers() {
 			}
 			round := r.roundAt(send.Index)
 			if round == nil {
-				r.notifyBehind(i)
+				r.notifyFollowerBehind(i)
 				break
 			}
 			r.followers[i].needsCatchup = false
@@ -238,38 +241,39 @@ func (r *replication) sendToFollowers() {
 	}
 }
 
-// expediteCommit reports a new commit index to a follower that has been sent every round. It uses a probe, which the
-// follower checks against its log like any other. idle is what Next has returned: zero unless the follower has joined.
+// expediteCommit sends a new commit index to follower i, which has already been sent every round. The index travels in
+// a probe, an append without a round, which the follower checks against its log as usual. idle is the result of
+// Log.Next for the follower, and is zero unless the follower has joined.
 func (r *replication) expediteCommit(i int, idle replica.Send) {
 	f := &r.followers[i]
 	if idle.Commit <= f.expeditedCommit {
 		return
 	}
-	if r.s.cfg.Now() > f.expediteUntil {
+	if r.shard.cfg.Now() > f.expediteUntil {
 		f.expediteUntil = 0
 		return
 	}
-	probe := peerwire.Append{Log: uint16(r.s.id), Epoch: idle.Epoch, Prev: idle.Prev, Commit: idle.Commit}
+	probe := peerwire.Append{Log: uint16(r.shard.id), Epoch: idle.Epoch, Prev: idle.Prev, Commit: idle.Commit}
 	if r.peers.Append(r.peerIDs[i], &probe, nil, nil) {
 		f.expeditedCommit = idle.Commit
 	}
 }
 
-// notifyBehind periodically tells a follower that it needs rounds that are no longer in memory.
-func (r *replication) notifyBehind(i int) {
-	h, now := &r.followers[i], r.s.cfg.Now()
+// notifyFollowerBehind periodically tells a follower that it needs rounds that are no longer in memory.
+func (r *replication) notifyFollowerBehind(i int) {
+	h, now := &r.followers[i], r.shard.cfg.Now()
 	if h.needsCatchup && now-h.behindNotifiedAt < roundResendTimeout {
 		return
 	}
 	h.needsCatchup, h.behindNotifiedAt = true, now
 	r.peers.Bulk(r.peerIDs[i], &peerwire.Behind{
-		Transfer: peerwire.Transfer{Log: uint16(r.s.id)}, Epoch: r.epoch, Base: r.pointBeforeMemory(),
+		Transfer: peerwire.Transfer{Log: uint16(r.shard.id)}, Epoch: r.epoch, Base: r.pointBeforeMemory(),
 		Committed: r.commitPoint(),
 	}, nil, nil)
 }
 
-// resendUnacked repeats what a follower has not acknowledged for roundResendTimeout, because the transport may have
-// lost it.
+// resendUnacked resends the rounds that a follower has not acknowledged within roundResendTimeout, because the
+// transport may have lost them. It returns when the next timeout expires.
 func (r *replication) resendUnacked(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for i, peer := range r.peerIDs {

@@ -44,13 +44,13 @@ func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 // node whose disk has failed is not reopened, so it would otherwise keep and save the outdated producer windows.
 func TestReplication_StepDownRollsBackUncommittedDedupState(t *testing.T) {
 	s := bareShard(new(time.Duration))
-	r := &replication{s: s, leading: true}
+	r := &replication{shard: s, leading: true}
 	key := producer.Key{Stream: partitionStream(1, 0), Producer: 7}
 	var w *producer.Window
 	for pseq := uint64(1); pseq <= 10; pseq++ {
 		w = s.dedup.Record(w, key, pseq, wal.Sequence(90+pseq))
 	}
-	s.partitionOf(1, 0).lastCommittedSeq = 99
+	s.ensurePartition(1, 0).lastCommittedSeq = 99
 	r.stepDown(&port.Refusal{})
 	if _, v, seq := s.dedup.Check(nil, key, 9); v != producer.Duplicate || seq != 99 {
 		t.Errorf("the last committed message again: verdict %d, sequence %d", v, seq)

@@ -5,14 +5,15 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// The peer transport calls these methods. Frames are borrowed, except for bulk frames; payloads are handed over. If a
-// method reports inline, the shard was not woken, and the caller must call Set.RunInline soon.
+// The peer transport calls the methods in this file. The shard keeps bulk frames and takes ownership of payloads, but
+// only borrows other frames. If a method reports inline, the shard was not woken, and the caller must call
+// Set.RunInline soon.
 
 // Round queues a leader's round, or a probe if payload is nil.
 func (s *Shard) Round(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) (inline bool) {
 	pf := newFrame(frameAppend, from, payload)
 	pf.append = *a
-	return s.postFrame(pf, len(pf.bytes()) <= maxInlineBytes)
+	return s.postFrame(pf, len(pf.payloadBytes()) <= maxInlineBytes)
 }
 
 // Flushed queues a follower's acknowledgement.
@@ -49,9 +50,9 @@ func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peer
 }
 
 func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
-	ok, inline := s.queueForInlineTurn(message{kind: msgPeer, frame: pf}, small)
+	ok, inline := s.queueForInlineTurn(message{kind: msgPeerFrame, frame: pf}, small)
 	if !ok {
-		pf.drop()
+		pf.releaseAndRecycle()
 	}
 	return inline
 }

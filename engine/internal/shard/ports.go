@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Ports returns the coordinator's view of the journals and of the stores. The set's elements may be filled in
-// afterwards. trimmed is called for each trim when it is requested.
+// Ports returns the interfaces through which the coordinator uses the journals and the stores. The caller may fill in
+// the set's elements after this call. trimmed is called whenever a trim is requested, before the store carries it out.
 func (set Set) Ports(
 	place port.Placement, trimmed func(id wal.StreamID, incarnation uint64, first wal.Sequence),
 ) (port.Log, port.Store) {
@@ -42,7 +42,7 @@ func (j *journalPort) ProposeRecord(topic, partition uint16, id uint64, rec *wal
 }
 
 func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
-	return j.set[journal].inbox.PushQuietly(message{kind: msgWrite, write: w})
+	return j.set[journal].inbox.PushQuietly(message{kind: msgAtomicWrite, write: w})
 }
 
 func (j *journalPort) AcknowledgedUnflushed(journal int) bool {
@@ -55,7 +55,8 @@ func (j *journalPort) Flush() {
 	}
 }
 
-// FlushJournal runs the shard's turn inline if it can, on the thread of the coordinator or of a delivery loop.
+// FlushJournal makes a shard handle what was proposed. If possible it runs the shard's turn inline, on the calling
+// coordinator's or delivery loop's thread. Otherwise it wakes the shard.
 func (j *journalPort) FlushJournal(journal int) {
 	if s := j.set[journal]; s.coord.Streaming() {
 		s.inbox.Nudge()
@@ -95,7 +96,7 @@ func (x *storePort) DropTopic(topic uint16) {
 }
 
 // DropIncarnation drops a deleted topic from one journal. The shard and the store each check the incarnation, because
-// either may have adopted a newer one first.
+// either may already have switched to a newer topic with the same id.
 func (x *storePort) DropIncarnation(journal int, topic uint16, inc uint64) {
 	s := x.set[journal]
 	s.post(func() {

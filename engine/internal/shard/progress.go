@@ -13,14 +13,15 @@ import (
 type sharedProgress struct {
 	mu          sync.Mutex
 	logProgress replica.Progress
-	changed     bool
-	sealedBytes int64 // replication.sealedBytes
+	changed     bool  // logProgress has changed since the last call of Progress
+	sealedBytes int64 // a copy of replication.sealedBytes
 	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
 	writingSince time.Duration
 	// hasUnsealedRecords is set while accepted records are not in a sealed round yet. It is set without mu, and cleared
 	// under it.
 	hasUnsealedRecords atomic.Bool
-	// queuedStaleHeartbeats counts the calls of LeaderCommit with doubt set that log does not reflect yet.
+	// queuedStaleHeartbeats counts the possibly outdated heartbeats that LeaderCommit has queued and that logProgress
+	// does not reflect yet.
 	queuedStaleHeartbeats atomic.Int32
 }
 
@@ -71,14 +72,15 @@ func (r *replication) publishProgress() {
 	r.log.Progress(p)
 	for i := range p.Peers {
 		q := &p.Peers[i]
-		q.LagBytes = r.bytesAfter(q.Flushed)
+		q.LagBytes = r.logBytesAfter(q.Flushed)
 	}
 	writingSince := time.Duration(0)
-	if f := &r.s.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
-		writingSince = r.s.journal.WritingSince()
-		r.s.timer.stats.Flushing.Store(int64(writingSince)) // queued rounds start their write later than their seal
+	if f := &r.shard.inFlightRounds; f.Len() > 0 && !f.Back().repl.flushed {
+		writingSince = r.shard.journal.WritingSince()
+		// A queued round starts its write later than it was sealed, so the statistics use the start of the write.
+		r.shard.publishTimer.stats.Flushing.Store(int64(writingSince))
 	}
-	gathered, _ := r.s.journal.Gathered()
+	gathered, _ := r.shard.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()

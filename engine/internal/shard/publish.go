@@ -23,25 +23,27 @@ type proposal struct {
 	// value holds a message's key, of keyLen bytes, followed by its value.
 	value             []byte
 	keyLen            int
-	sourceIncarnation uint64 // of a dead letter: the incarnation of its source topic
-	flags             uint16 // of a dead letter's record
+	sourceIncarnation uint64 // for a dead letter, the incarnation of its source topic
+	flags             uint16 // for a dead letter, the flags of its record
 	minTimestampMs    uint64 // lower bound of a dead letter's timestamp
 	// deferrable is set for a ledger record that may wait for the next publish; see roundHold.
 	deferrable bool
 }
 
 const (
-	// A sweep is requested after each 1/sweepsPerJournalCycle of the journal, or later if sweeps have many files to
-	// flush.
+	// sweepsPerJournalCycle is how many sweeps are requested while the journal's capacity is written once. Sweeps are
+	// less frequent if they have many files to flush; see storeLoop.minSweepBytes.
 	sweepsPerJournalCycle = 4
-	// maxPooledProposalBytes keeps a proposal that once held a huge message out of the pool.
+	// maxPooledProposalBytes is the largest buffer that a pooled proposal may have, so that the pool does not retain
+	// the memory of a huge message.
 	maxPooledProposalBytes = 1 << 20
-	// The coordinator and the store are woken at most maxWakeDelay after a round is handed over, or once
-	// wakeAfterHandedOverBytes have been.
+	// The coordinator and the store are woken at most maxWakeDelay after a round is handed to them. They are woken
+	// earlier if wakeAfterHandedOverBytes have accumulated.
 	maxWakeDelay             = 50 * time.Millisecond
 	wakeAfterHandedOverBytes = 1 << 20
-	// journalTrimWait is how long ledger and metadata records wait for a full journal on a full disk to be trimmed.
-	journalTrimWait = time.Second
+	// journalTrimTimeout is how long ledger and metadata records wait for a trim when both the journal and the disk are
+	// full. After that, the clients that wait for those records get an error.
+	journalTrimTimeout = time.Second
 )
 
 var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
@@ -49,7 +51,7 @@ var proposalPool = sync.Pool{New: func() any { return new(proposal) }}
 // submitRecord queues a record of the ledger or the metadata log, without waking the shard. value is copied.
 func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
 	if f := s.failure.Load(); f != nil {
-		return errorOf(f)
+		return refusalToError(f)
 	}
 	p := proposalPool.Get().(*proposal)
 	p.stream, p.id, p.keyLen, p.value = stream, id, 0, append(p.value[:0], value...)
@@ -60,7 +62,7 @@ func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, defer
 // submitMessage is like submitRecord, for a message of a system topic. Key, head and value are copied.
 func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
-		return errorOf(f)
+		return refusalToError(f)
 	}
 	p := proposalPool.Get().(*proposal)
 	key, value := rec.Key, rec.Value
@@ -107,7 +109,7 @@ func (s *Shard) appendBacklogs() {
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
 func (s *Shard) appendProposal(p *proposal) bool {
 	if s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
-		return true // it never commits; the engine tells the coordinator of the failure
+		return true // the record is dropped; the engine reports the cause to the coordinator
 	}
 	if p.stream.Kind == wal.Messages {
 		return s.appendProposedMessage(p)
@@ -121,7 +123,7 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	}
 	if err := s.journal.Append(p.stream, &s.scratchRecord); err != nil {
 		s.handleAppendError(err)
-		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() || s.keepWaitingForTrim() {
+		if !errors.Is(err, wal.ErrJournalFull) || !s.diskNearlyFull() || s.keepWaitingForTrim() {
 			return false
 		}
 		// On a full disk the journal cannot be trimmed. Clients get an error instead of waiting, and the record stays
@@ -137,24 +139,24 @@ func (s *Shard) appendProposal(p *proposal) bool {
 	return true
 }
 
-// keepWaitingForTrim reports whether the journal has been full for less than journalTrimWait; the first call starts
-// that time. Until then the store may still trim the journal, as it does if it finds any disk space.
+// keepWaitingForTrim reports whether the journal has been full for less than journalTrimTimeout. The first call starts
+// the timer. Waiting is worthwhile because the store trims the journal as soon as it finds any disk space.
 func (s *Shard) keepWaitingForTrim() bool {
 	now := s.cfg.Now()
 	if s.journalFullSince == 0 {
 		s.journalFullSince = now
 	}
-	return now-s.journalFullSince < journalTrimWait
+	return now-s.journalFullSince < journalTrimTimeout
 }
 
-// appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. One
-// that would wait longer is refused, because ledger and metadata records are queued behind it.
+// appendProposedMessage appends a proposed message. It returns false if the message has to wait for the next round. A
+// message that would have to wait longer is refused, because it would block the ledger and metadata records behind it.
 func (s *Shard) appendProposedMessage(p *proposal) bool {
 	if s.deletedTopics.has(p.stream.Topic) {
 		s.coord.Refused(p.id, port.DeletedText)
 		return true
 	}
-	part := s.partitionOf(p.stream.Topic, p.stream.Partition)
+	part := s.ensurePartition(p.stream.Topic, p.stream.Partition)
 	if part.quarantineText != "" {
 		s.coord.Refused(p.id, part.quarantineText)
 		return true
@@ -189,23 +191,23 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	}
 }
 
-// publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. If full is set,
-// only duplicates succeed.
+// publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. A non-nil full
+// means that the disk is nearly full: new messages are refused with it, but duplicates still get their OK.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if s.deletedTopics.has(r.topic) || r.incarnation != s.topicRecycler.incarnationOf(r.topic) {
-		s.refuse(r, protocol.CodeUnknownTopic, port.DeletedText)
-		b.release(r)
+		s.refusePublish(r, protocol.CodeUnknownTopic, port.DeletedText)
+		b.releasePayload(r)
 		return true
 	}
-	part := s.partitionOf(r.topic, r.partition)
+	part := s.ensurePartition(r.topic, r.partition)
 	if part.quarantineText != "" {
 		// Another node with an intact copy is about to lead, so the producer gets an error that it retries.
 		if s.repl != nil && !s.repl.leadsDespiteDamage.Load() {
-			s.refuse(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
+			s.refusePublish(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
 		} else {
-			s.refuse(r, protocol.CodeInternal, part.quarantineText)
+			s.refusePublish(r, protocol.CodeInternal, part.quarantineText)
 		}
-		b.release(r)
+		b.releasePayload(r)
 		return true
 	}
 	if r.appendReq != nil && r.messageCount == 0 {
@@ -214,12 +216,12 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	if r.appendReq != nil {
 		if code, text := checkImport(r.appendReq, part, s.coord); code != 0 {
-			s.refuse(r, code, text)
+			s.refusePublish(r, code, text)
 			return true
 		}
 	}
 	if (part.openTxnProducers != nil || r.appendReq != nil) && !s.admitTxnPublish(part, r) {
-		b.release(r)
+		b.releasePayload(r)
 		return true
 	}
 	var key producer.Key
@@ -250,13 +252,13 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		// On a full disk a gap may come from refusing the producer's earlier messages, so the full disk is reported.
 		if v != producer.Accept && (v != producer.Gap || full == nil) {
 			s.respondOutOfOrder(part, r, v, seq)
-			b.release(r)
+			b.releasePayload(r)
 			return true
 		}
 	}
 	if full != nil {
-		s.refuse(r, full.Code, full.Text)
-		b.release(r)
+		s.refusePublish(r, full.Code, full.Text)
+		b.releasePayload(r)
 		return true
 	}
 	if part.lastAppendedSeq < part.lastCommittedSeq {
@@ -264,7 +266,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			"committed", part.lastCommittedSeq)
 	}
 	keyBytes, value := b.payload(r)
-	ms, delayMs := part.dueTimes.timestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
+	ms, delayMs := part.dueTimes.assignTimestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
 	s.scratchRecord = wal.Record{
 		Sequence: part.lastAppendedSeq + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
 		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: delayMs, Key: keyBytes, Value: value,
@@ -288,8 +290,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	if err := s.journal.AppendVerified(part.stream, &s.scratchRecord); err != nil {
 		if errors.Is(err, wal.ErrRecordTooLarge) {
-			s.refuse(r, protocol.CodeInternal, err.Error())
-			b.release(r)
+			s.refusePublish(r, protocol.CodeInternal, err.Error())
+			b.releasePayload(r)
 			return true
 		}
 		if errors.Is(err, wal.ErrRoundFull) {
@@ -308,12 +310,12 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	default:
 		part.cachedProducerWindow = s.dedup.Record(w, key, r.producerSeq, first)
 	}
-	b.release(r)
+	b.releasePayload(r)
 	a := pendingResponse{
-		client: r.client, appendReq: r.appendReq, part: part, requestID: r.requestID, op: r.op, seq: first, messageCount: 1,
-		durability: r.durability,
+		client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: first,
+		requestCount: 1, durability: r.durability,
 	}
-	s.timer.onAppended(&s.gatheringRound.times, b.readAt, r.durability)
+	s.publishTimer.onAppended(&s.gatheringRound.times, b.readAt, r.durability)
 	if r.durability == protocol.DurabilityMemory {
 		s.respondOK(&a)
 	} else {
@@ -322,36 +324,38 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	return true
 }
 
-// respondAfterCommit records a response for when the gathering round commits, merged with the previous one if they are
-// consecutive.
+// respondAfterCommit queues a response to be sent when the gathering round commits. It merges the response into the
+// previous one if their requests and sequences are consecutive.
 func (s *Shard) respondAfterCommit(a pendingResponse) {
 	if n := len(s.gatheringRound.responses); n > 0 && a.appendReq == nil {
 		l := &s.gatheringRound.responses[n-1]
 		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability &&
-			l.flags == a.flags && l.requestID+uint64(l.messageCount) == a.requestID && l.seq+wal.Sequence(l.messageCount) == a.seq {
-			l.messageCount += a.messageCount
+			l.flags == a.flags && l.firstRequestID+uint64(l.requestCount) == a.firstRequestID &&
+			l.firstSeq+wal.Sequence(l.requestCount) == a.firstSeq {
+			l.requestCount += a.requestCount
 			return
 		}
 	}
 	s.gatheringRound.responses = append(s.gatheringRound.responses, a)
 }
 
-// respondOutOfOrder responds to a publish that is not its producer's next one.
+// respondOutOfOrder responds to a publish that does not have its producer's next sequence. A duplicate gets an OK, and
+// any other verdict gets an error.
 func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
 		a := pendingResponse{
-			client: r.client, appendReq: r.appendReq, part: part, requestID: r.requestID, op: r.op, seq: seq, messageCount: 1,
-			flags: protocol.ResultFlagDeduplicated, durability: r.durability,
+			client: r.client, appendReq: r.appendReq, part: part, firstRequestID: r.requestID, op: r.op, firstSeq: seq,
+			requestCount: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability,
 		}
 		if seq+wal.Sequence(r.messageCount)-1 <= part.lastCommittedSeq || r.durability == protocol.DurabilityMemory ||
 			mutant.Is("duplicate-answered-early") {
 			s.respondOK(&a)
 			return
 		}
-		// The original is not committed yet, so this response must not precede those of its round.
+		// The original is not committed yet, so the duplicate's OK must wait for the original's round.
 		s.log.Debug("publish resent while the original is in flight", logevent.DuplicateInFlight.Attr())
 		if records, _ := s.journal.Gathered(); records == 0 && s.inFlightRounds.Len() > 0 {
 			last := s.inFlightRounds.Back()
@@ -364,19 +368,19 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 		}
 		s.respondAfterCommit(a)
 	case producer.Overlap:
-		s.refuse(r, protocol.CodeBatchOverlap, protocol.CodeBatchOverlap.Text())
+		s.refusePublish(r, protocol.CodeBatchOverlap, protocol.CodeBatchOverlap.Text())
 	case producer.Fenced:
-		s.refuse(r, protocol.CodeProducerEpochStale, "the producer has written with a newer epoch")
+		s.refusePublish(r, protocol.CodeProducerEpochStale, "the producer has written with a newer epoch")
 	case producer.Gap:
-		s.refuse(r, protocol.CodeSeqGap,
+		s.refusePublish(r, protocol.CodeSeqGap,
 			"producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
 	case producer.Expired:
-		s.refuse(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: "+
+		s.refusePublish(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: "+
 			"a producer that restarts its sequence needs a new producer_id")
 	}
 }
 
-func (s *Shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
+func (s *Shard) refusePublish(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.stats.Refused.Add(1)
 	if r.appendReq != nil {
 		refuseAppend(r.appendReq, code, text, false)
@@ -387,7 +391,7 @@ func (s *Shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.markForFlush(r.client)
 }
 
-// refuseBatch refuses every request of b. Whoever holds b may call it, on any goroutine.
+// refuseBatch refuses every request of b and recycles b. The owner of b may call it on any goroutine.
 func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 	var frame []byte
 	for i := range b.requests {
@@ -399,7 +403,7 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 		frame = protocol.AppendErr(frame[:0], code, r.op, text)
 		r.client.Complete(r.requestID, frame)
 		r.client.Flush()
-		b.release(r)
+		b.releasePayload(r)
 	}
 	for i := range b.spans {
 		s.queueUsage.removeSpan(&b.spans[i])

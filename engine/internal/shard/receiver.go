@@ -13,12 +13,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catchupReceiver receives a bulk catch-up. The source's records go through the journal to the store, in rounds that
-// are not part of the log, and snapshots replace the history of the ledger and the metadata log. The engine is reopened
-// once the last round is flushed, so the coordinator is not notified of any of this. It belongs to the shard's
-// goroutine.
+// catchupReceiver receives a bulk catch-up from another node, the source. The source's records go through the journal
+// to the store, in rounds that are not part of the replicated log. Snapshots replace the history of the ledger and the
+// metadata log. The coordinator is not notified of any of this, because the engine is reopened once the last round is
+// flushed. The receiver belongs to the shard's goroutine.
 type catchupReceiver struct {
-	r             *replication
+	repl          *replication
 	peer          replica.NodeID
 	transfer      peerwire.Transfer
 	frames        container.Deque[queuedFrame]
@@ -28,28 +28,29 @@ type catchupReceiver struct {
 	// must finish before the transfer starts.
 	awaitsStore        bool
 	pendingStoreResets int
-	refill             *localRefill  // precedes the transfer, or nil
+	refill             *localRefill  // a local refill that runs before the transfer, or nil
 	splicer            recordSplicer // keeps its fragments from one transfer to the next
-	// gatheringPayloadBytes counts the payloads whose last record is in the gathering round. payloadBytesPerRound has
-	// the same count for each round that is being written. They are acknowledged when their round is flushed.
+	// gatheringPayloadBytes is the total size of the payloads whose last record is in the gathering round.
+	// payloadBytesPerRound has the same total for each round that is being written. These bytes are acknowledged to the
+	// source when their round is flushed.
 	gatheringPayloadBytes int64
 	payloadBytesPerRound  container.Deque[int64]
 	ackedBytes            int64
-	partialSnapshots      map[uint8][]byte
-	lastStoredRound       wal.RoundNumber // newest round that the store was given
-	finalRoundSealed      bool            // the last round is being written
+	partialSnapshots      map[uint8][]byte // bytes received so far, by peerwire.Snapshot.What
+	lastStoredRound       wal.RoundNumber  // newest round that the store was given
+	finalRoundSealed      bool             // the last round is being written
 	// previousTransferEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that
 	// later catch-up rounds record.
 	previousTransferEnd replica.Index
-	awaitsSpace         bool // the next record waits for disk space
+	awaitsDiskSpace     bool // the next record waits for disk space
 	ignoreFullDisk      bool // records do not wait for disk space
 	// sweepRequestedAtRound is the value of lastStoredRound when a sweep was requested to free space.
 	sweepRequestedAtRound wal.RoundNumber
 	// incarnationsMatch is set once the journal has the source's incarnations. purgedTopics is set if it had to drop
 	// topics to adopt them.
 	incarnationsMatch, purgedTopics bool
-	// hasSealedRound is set once a round of this catch-up is sealed. Such a round shows recovery that earlier
-	// uncommitted rounds were discarded.
+	// hasSealedRound is set once a round of this catch-up is sealed. When recovery finds such a round in the journal,
+	// it knows that the uncommitted rounds before it were discarded.
 	hasSealedRound bool
 	err            error
 	done           func(error)
@@ -72,7 +73,8 @@ var (
 // behind if the log really lacks them.
 func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 	s.post(func() {
-		// If the log has the base, the leader has missed the last FLUSHED and sends no rounds until it is repeated.
+		// If the log already has b.Base, the leader has missed the last acknowledgement and sends no rounds until it
+		// gets one. Forgetting lastAckSent makes this node send the acknowledgement again.
 		s.repl.lastAckSent = peerwire.Flushed{}
 		if s.repl.log.Behind(b.Epoch, b.Base) {
 			behind()
@@ -88,7 +90,8 @@ func (s *Shard) Positions(send func([]peerwire.Position)) {
 	})
 }
 
-// ReclaimSetAside lets the store remove the segments that were set aside in dataDir as it replaces them.
+// ReclaimSetAside lets the store free space during a resync. Each old segment that was set aside in dataDir is removed
+// as soon as the resync has replaced it.
 func (s *Shard) ReclaimSetAside(dataDir string) {
 	s.store.post(func() { s.store.store.ReclaimSetAside(dataDir) })
 }
@@ -97,9 +100,11 @@ func (s *Shard) ReclaimSetAside(dataDir string) {
 func (s *Shard) Resume() { s.post(func() { s.repl.log.Resume() }) }
 
 // BeginCatchup discards the uncommitted rounds and accepts the frames of transfer t from now on, replacing any earlier
-// transfer. floor must be committed and persisted. A small transfer is accepted even if the disk is nearly full.
-// positions is called with the sequence at which each stream continues; if it is nil, the transfer must start from the
-// last result of Positions. done is called with the outcome.
+// transfer. floor is a committed log position that the caller has persisted; see replica.Log.SetFloor. If small is set,
+// the transfer is accepted even if the disk is nearly full.
+//
+// positions is called with the sequence at which each stream continues. If positions is nil, the transfer must start
+// from the last result of Positions. done is called with the outcome.
 func (s *Shard) BeginCatchup(
 	from replica.NodeID, t peerwire.Transfer, floor replica.Point, small bool,
 	positions func([]peerwire.Position), done func(error),
@@ -124,32 +129,32 @@ func (s *Shard) BeginCatchup(
 func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	f := r.receiver
 	if f == nil {
-		f = &catchupReceiver{r: r, lastStoredRound: r.s.lastHandedOverRound}
+		f = &catchupReceiver{repl: r, lastStoredRound: r.shard.lastHandedOverRound}
 		f.saveRecoveredRounds()
 		r.discardUncommitted(floor)
-		r.s.coord.Silence(r.s.id)
+		r.shard.coord.Silence(r.shard.id)
 		r.receiver = f
-		r.s.store.inbox.Push(storeMessage{kind: storeAbandonMetadata})
+		r.shard.store.inbox.Push(storeMessage{kind: storeAbandonMetadata})
 		f.resetDamagedPartitions()
 	}
 	f.dropFrames()
 	f.partialSnapshots = map[uint8][]byte{}
-	f.partsReceived, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsSpace, f.err =
+	f.partsReceived, f.ackedBytes, f.gatheringPayloadBytes, f.finalRoundSealed, f.awaitsDiskSpace, f.err =
 		0, 0, 0, false, false, nil
 	f.incarnationsMatch, f.purgedTopics = false, false
 	for i := range f.payloadBytesPerRound.Len() {
-		*f.payloadBytesPerRound.At(i) = 0 // of the previous transfer
+		*f.payloadBytesPerRound.At(i) = 0 // those bytes belong to the previous transfer
 	}
 	return f
 }
 
-// saveRecoveredRounds saves the messages of the rounds that recovery has left pending, before the journal discards
-// them.
+// saveRecoveredRounds has the store copy to separate files the messages of the rounds that recovery found but did not
+// know to be committed. The catch-up is about to discard those rounds.
 func (f *catchupReceiver) saveRecoveredRounds() {
-	s, found := f.r.s, false
+	s, found := f.repl.shard, false
 	var records wal.PendingRecords
 	for i := range s.inFlightRounds.Len() {
-		if round := &s.inFlightRounds.At(i).repl; round.recovered && round.point.Index > f.r.log.Commit() {
+		if round := &s.inFlightRounds.At(i).repl; round.recovered && round.point.Index > f.repl.log.Commit() {
 			records.Add(round.round)
 			found = true
 		}
@@ -165,11 +170,11 @@ func (f *catchupReceiver) saveRecoveredRounds() {
 // checkRequestedPositions returns an error if a partition may now end before the position in the catch-up request, so
 // that the transfer would leave a gap.
 func (r *replication) checkRequestedPositions() error {
-	if r.requestedPositions == nil { // data may have turned out damaged since
+	if r.requestedPositions == nil { // the reopening may have found damage that moved the ends back
 		return errors.New("the engine was reopened after the catch-up request")
 	}
 	now := map[peerwire.Stream]uint64{}
-	for _, p := range r.s.nextStreamPositions() {
+	for _, p := range r.shard.nextStreamPositions() {
 		now[p.Stream] = p.Next
 	}
 	for _, p := range r.requestedPositions {
@@ -180,17 +185,18 @@ func (r *replication) checkRequestedPositions() error {
 	return nil
 }
 
-// discardUncommitted drops every round that is not known to be committed. floor must be committed and persisted.
+// discardUncommitted drops every round that is not known to be committed. floor is a committed log position that the
+// caller has persisted; see replica.Log.SetFloor.
 func (r *replication) discardUncommitted(floor replica.Point) {
 	r.dropIncoming()
-	r.s.journal.Discard()
+	r.shard.journal.Discard()
 	commit := r.log.Commit()
 	r.truncateFrom(commit + 1)
 	e, _ := r.log.EpochAt(commit)
 	nodes := append([]replica.NodeID{r.self}, r.peerIDs...)
 	log, err := replica.NewLog(r.self, nodes, replica.Point{Epoch: e, Index: commit}, nil)
 	if err != nil {
-		r.s.fail(err)
+		r.shard.fail(err)
 		return
 	}
 	log.Fence(max(r.fencedEpoch, r.epoch))
@@ -221,13 +227,14 @@ func (s *Shard) nextStreamPositions() []peerwire.Position {
 
 // resetDamagedPartitions empties the damaged partitions. The store keeps their segments until they are replaced.
 func (f *catchupReceiver) resetDamagedPartitions() {
-	s := f.r.s
+	s := f.repl.shard
 	for _, parts := range s.partitionsByTopic {
 		for _, p := range parts {
 			if p == nil || p.quarantineText == "" {
 				continue
 			}
-			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineText, p.endUnknown = 0, 0, 0, "", false
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs, p.quarantineText, p.endUnknown =
+				0, 0, 0, "", false
 			f.pendingStoreResets++
 			s.store.inbox.Push(storeMessage{kind: storeReplacePartition, stream: p.stream, position: 1, done: func() {
 				s.post(func() { f.pendingStoreResets-- })
@@ -250,8 +257,8 @@ func (f *catchupReceiver) enqueueFrame(pf *peerFrame) {
 				pf.payload.Release()
 			}
 			if part.PartNumber() > f.partsReceived {
-				// No later check would notice the gap. The last frame would declare the log complete without a
-				// partition or a snapshot.
+				// A part is missing, and no later check would notice that. The last frame would declare the log
+				// complete although a partition or a snapshot is absent.
 				f.fail(fmt.Errorf("%w: received part %d after part %d", errTransferLost, part.PartNumber(),
 					f.partsReceived))
 			}
@@ -262,8 +269,8 @@ func (f *catchupReceiver) enqueueFrame(pf *peerFrame) {
 	f.frames.Push(queuedFrame{pf.bulk, pf.payload})
 }
 
-// dropFrames releases the queued frames. Records in the gathering round stay: their partitions already count them, and
-// they are committed whichever node sent them.
+// dropFrames releases the queued frames. Records that are already in the gathering round stay there. Their partitions'
+// sequences include them, and they remain valid for any source because a catch-up sends only committed records.
 func (f *catchupReceiver) dropFrames() {
 	for ; f.frames.Len() > 0; f.frames.Pop() {
 		if p := f.frames.Front().payload; p != nil {
@@ -282,7 +289,7 @@ func (f *catchupReceiver) fail(err error) {
 }
 
 func (f *catchupReceiver) step() {
-	s := f.r.s
+	s := f.repl.shard
 	if r := f.refill; r != nil && !f.awaitsStore && f.pendingStoreResets == 0 && s.journal.Err() == nil && r.step() {
 		f.payloadOffset, f.refill = 0, nil
 		r.done()
@@ -305,15 +312,16 @@ func (f *catchupReceiver) step() {
 		f.payloadOffset = 0
 	}
 	if records, _ := s.journal.Gathered(); records > 0 {
-		f.seal(wal.LogPosition{Flags: wal.CatchupRound})
+		f.sealCatchupRound(wal.LogPosition{Flags: wal.CatchupRound})
 	}
 	if f.allRecordsStored() {
-		// Snapshots and duplicate records are in no round, so no flush acknowledges them.
+		// Snapshots and duplicate records enter no round, so their bytes are acknowledged here instead of after a
+		// flush.
 		f.acknowledge(f.gatheringPayloadBytes)
 		f.gatheringPayloadBytes = 0
-		if f.awaitsSpace && f.sweepRequestedAtRound != f.lastStoredRound {
+		if f.awaitsDiskSpace && f.sweepRequestedAtRound != f.lastStoredRound {
 			f.sweepRequestedAtRound = f.lastStoredRound
-			s.store.requestSweep() // a checkpoint releases the kept segments that these rounds replace
+			s.store.requestSweep() // a checkpoint deletes the damaged segments that these rounds replace
 		}
 	}
 }
@@ -322,14 +330,14 @@ func (f *catchupReceiver) step() {
 func (f *catchupReceiver) acknowledge(bytes int64) {
 	if bytes > 0 {
 		f.ackedBytes += bytes
-		f.r.peers.Bulk(f.peer, &peerwire.CatchupAck{Transfer: f.transfer, Bytes: uint64(f.ackedBytes)}, nil, nil)
+		f.repl.peers.Bulk(f.peer, &peerwire.CatchupAck{Transfer: f.transfer, Bytes: uint64(f.ackedBytes)}, nil, nil)
 	}
 }
 
 // awaitsCapacity reports whether the transfer waits for journal space or writeback. The shard must poll for those.
 func (f *catchupReceiver) awaitsCapacity() bool {
 	pending := f.frames.Len() > 0 || (f.refill != nil && !f.refill.awaitsStore)
-	return pending && !f.awaitsStore && f.pendingStoreResets == 0 && !f.awaitsSpace
+	return pending && !f.awaitsStore && f.pendingStoreResets == 0 && !f.awaitsDiskSpace
 }
 
 // handleFrame handles the first queued frame. It returns false if the frame has to wait.
@@ -366,15 +374,16 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 			return false, err
 		}
 	}
-	r := &f.r.s.topicRecycler
+	r := &f.repl.shard.topicRecycler
 	if (r.adoptingTable || !r.savedTopicIDs.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
 		f.purgedTopics = true
 		if !f.hasSealedRound {
-			// Otherwise recovery could replay discarded rounds, with records of the old topics, after the purge.
-			f.seal(wal.LogPosition{Flags: wal.CatchupRound})
+			// Seal a catch-up round before the purge. Without one, recovery could replay the discarded rounds, and so
+			// restore records of the purged topics.
+			f.sealCatchupRound(wal.LogPosition{Flags: wal.CatchupRound})
 			return false, nil
 		}
-		if !f.allRecordsStored() || f.r.s.inFlightRounds.Len() > 0 || !r.tryAdoptTable(table) {
+		if !f.allRecordsStored() || f.repl.shard.inFlightRounds.Len() > 0 || !r.tryAdoptTable(table) {
 			return false, nil
 		}
 	}
@@ -386,7 +395,7 @@ func (f *catchupReceiver) adoptIncarnations(first *queuedFrame) (ok bool, err er
 }
 
 func (f *catchupReceiver) handleRecords(frame *peerwire.Records, b []byte) (bool, error) {
-	s := f.r.s
+	s := f.repl.shard
 	id := streamID(frame.Stream)
 	if frame.Stream.Kind == peerwire.FragmentStream {
 		return f.handleFragment(frame, b)
@@ -411,7 +420,7 @@ func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (boo
 	if err != nil {
 		return false, fmt.Errorf("sequence %d of %v from the leader: %w", frame.First, id, err)
 	}
-	if !f.r.s.deletedTopics.has(id.Topic) {
+	if !f.repl.shard.deletedTopics.has(id.Topic) {
 		if taken, err := f.appendRecords(id, f.splicer.add(id, fragment)); !taken {
 			return false, err
 		}
@@ -423,20 +432,21 @@ func (f *catchupReceiver) handleFragment(frame *peerwire.Records, b []byte) (boo
 // appendRecords adds a partition's records, from f.payloadOffset on, to the journal. It skips those that the partition
 // already has, and returns false if the rest has to wait.
 func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error) {
-	s := f.r.s
-	p := s.partitionOf(id.Topic, id.Partition)
+	s := f.repl.shard
+	p := s.ensurePartition(id.Topic, id.Partition)
 	var rec wal.Record
 	for f.payloadOffset < len(b) {
 		n, err := wal.DecodeRecord(b[f.payloadOffset:], &rec)
 		switch {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
-		case rec.Sequence != p.lastAppendedSeq+1 && rec.Last() > p.lastAppendedSeq: // a gap, or a batch that straddles the end
+		// The record leaves a gap, or is a batch that straddles the partition's end.
+		case rec.Sequence != p.lastAppendedSeq+1 && rec.Last() > p.lastAppendedSeq:
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
 				errTransferOrder, rec.Sequence, id, p.lastAppendedSeq+1)
 		case rec.Sequence == p.lastAppendedSeq+1:
-			f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsFreeDiskSpace(n)
-			if f.awaitsSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
+			f.awaitsDiskSpace = !f.ignoreFullDisk && f.repl.exceedsFreeDiskSpace(n)
+			if f.awaitsDiskSpace || s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {
@@ -446,7 +456,8 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 				s.handleAppendError(err)
 				return false, nil
 			}
-			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = rec.Last(), rec.Last(), max(p.lastTimestampMs, rec.TimestampMs)
+			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs =
+				rec.Last(), rec.Last(), max(p.lastTimestampMs, rec.TimestampMs)
 			s.dedup.Replay(id, &rec)
 		}
 		f.payloadOffset += n
@@ -456,13 +467,13 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 
 // allRecordsStored reports whether all accepted records have reached the store.
 func (f *catchupReceiver) allRecordsStored() bool {
-	records, _ := f.r.s.journal.Gathered()
+	records, _ := f.repl.shard.journal.Gathered()
 	return records == 0 && f.payloadBytesPerRound.Len() == 0
 }
 
 // handleSkip advances a partition past records that the source no longer has.
 func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
-	s := f.r.s
+	s := f.repl.shard
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
 		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d",
 			errTransferOrder, frame.Stream.Kind, frame.Next)
@@ -470,7 +481,7 @@ func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 	if s.deletedTopics.has(frame.Stream.Topic) {
 		return true, nil
 	}
-	p := s.partitionOf(frame.Stream.Topic, frame.Stream.Partition)
+	p := s.ensurePartition(frame.Stream.Topic, frame.Stream.Partition)
 	if uint64(p.lastAppendedSeq)+1 >= frame.Next {
 		return true, nil
 	}
@@ -484,7 +495,7 @@ func (f *catchupReceiver) handleSkip(frame *peerwire.Skip) (bool, error) {
 
 // callStore sends a request to the store. The transfer pauses until it is done.
 func (f *catchupReceiver) callStore(m storeMessage) {
-	s := f.r.s
+	s := f.repl.shard
 	f.awaitsStore = true
 	m.done = func() {
 		s.post(func() { f.awaitsStore = false })
@@ -497,7 +508,7 @@ const maxSnapshotBytes = 1 << 30
 
 // handleSnapshot collects a piece of a snapshot, and installs the snapshot when it is complete.
 func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (bool, error) {
-	s := f.r.s
+	s := f.repl.shard
 	var b []byte
 	if payload != nil {
 		b = payload.Bytes()
@@ -519,9 +530,9 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 	}
 	delete(f.partialSnapshots, frame.What)
 	if frame.What == peerwire.SnapshotIncarnations {
-		return true, nil // see adoptIncarnations
+		return true, nil // adoptIncarnations has already handled this snapshot
 	}
-	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id,
+	f.repl.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id,
 		"what", frame.What, "position", frame.Position)
 	m := storeMessage{kind: storeInstallSnapshot, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
 	switch frame.What {
@@ -537,37 +548,39 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows
-		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.lastStoredRound), s.topicRecycler.savedTopicIDs.Wrap(have)
+		m.snapshotKind, m.position, m.data =
+			wal.SnapshotDedup, uint64(f.lastStoredRound), s.topicRecycler.savedTopicIDs.Wrap(have)
 	}
 	f.callStore(m)
 	return true, nil
 }
 
-// handleDone seals the round that records up to where the log is complete. After a repair that may be before this
-// node's old commit index; the later rounds are sent again.
+// handleDone seals the catch-up's last round, which records the log position up to which this node is now complete.
+// After a repair, that position may precede this node's old commit index. The leader then sends the later rounds again.
 func (f *catchupReceiver) handleDone(frame *peerwire.CatchupDone) (bool, error) {
-	if !f.allRecordsStored() || f.r.s.journal.Busy() {
+	if !f.allRecordsStored() || f.repl.shard.journal.Busy() {
 		return false, nil
 	}
 	if len(f.partialSnapshots) > 0 || frame.Point.Index == 0 {
 		return false, fmt.Errorf("%w: the transfer ended with an incomplete snapshot", errTransferOrder)
 	}
 	p := wal.LogPosition{Point: logPoint(frame.Point), Flags: wal.CatchupRound}
-	if !f.seal(p) {
+	if !f.sealCatchupRound(p) {
 		return false, nil
 	}
 	f.finalRoundSealed, f.previousTransferEnd = true, frame.Point.Index
 	return true, nil
 }
 
-// seal submits the gathered records as a round outside the log or, if p has an index, as the catch-up's last round.
-func (f *catchupReceiver) seal(p wal.LogPosition) bool {
-	s := f.r.s
+// sealCatchupRound submits the gathered records as a round outside the replicated log. If p has an index, the round is
+// the last one of the catch-up. It returns false if the round could not be sealed.
+func (f *catchupReceiver) sealCatchupRound(p wal.LogPosition) bool {
+	s := f.repl.shard
 	if s.journal.Busy() || s.journal.Err() != nil {
 		return false
 	}
 	// Recovery must know how much of the old log was committed, because these records continue it.
-	commit := f.r.log.Commit()
+	commit := f.repl.log.Commit()
 	if f.previousTransferEnd != 0 {
 		commit = min(commit, f.previousTransferEnd)
 	}
@@ -578,7 +591,7 @@ func (f *catchupReceiver) seal(p wal.LogPosition) bool {
 	if s.journal.SealRound() == nil {
 		return false
 	}
-	f.r.writeTickets.Push(0)
+	f.repl.writeTickets.Push(0)
 	f.payloadBytesPerRound.Push(f.gatheringPayloadBytes)
 	f.gatheringPayloadBytes, f.hasSealedRound = 0, true
 	return true
@@ -586,7 +599,7 @@ func (f *catchupReceiver) seal(p wal.LogPosition) bool {
 
 // onRoundFlushed passes a flushed round of the catch-up to the store. round is borrowed.
 func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
-	s := f.r.s
+	s := f.repl.shard
 	bytes := *f.payloadBytesPerRound.Front()
 	f.payloadBytesPerRound.Pop()
 	f.lastStoredRound = round.Number

@@ -31,7 +31,7 @@ func TestFill_AcknowledgesSnapshots(t *testing.T) {
 	const piece, pieces = 1 << 20, 3 * peerwire.FlowWindow >> 20
 	flow := &peerwire.Flow{}
 	s := bareShard(new(time.Duration))
-	f := &catchupReceiver{r: &replication{s: s, peers: ackedPeers{flow: flow}}, partialSnapshots: map[uint8][]byte{}}
+	f := &catchupReceiver{repl: &replication{shard: s, peers: ackedPeers{flow: flow}}, partialSnapshots: map[uint8][]byte{}}
 	for i := range uint64(pieces) {
 		if flow.Unacknowledged() >= peerwire.FlowWindow {
 			t.Fatalf("the leader waits for an acknowledgement of %d bytes after %d pieces", flow.Unacknowledged(), i)

@@ -12,13 +12,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots
-// and records go to h.
+// Open recovers the journal and its store. The shard itself handles the deduplication snapshot and the message records.
+// It passes all other snapshots and records to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
 	s.dir, s.journalFileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
 	o.Deleted = s.topicRecycler.isDeleted
 	open := func() (err error) {
-		s.journal, rec, err = s.store.open(o, replayer{s, h})
+		s.journal, rec, err = s.store.open(o, recoveryHandler{s, h})
 		return err
 	}
 	if s.cfg.Stepped {
@@ -31,40 +31,43 @@ func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err e
 	return rec, err
 }
 
-// replayer is the wal.Handler and wal.PurgeHistory of a shard's recovery.
-type replayer struct {
-	s           *Shard
+// recoveryHandler is the wal.Handler and wal.PurgeHistory of a shard's recovery.
+type recoveryHandler struct {
+	shard       *Shard
 	nextHandler wal.Handler
 }
 
-func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) (err error) {
+func (h recoveryHandler) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) (err error) {
 	if kind != wal.SnapshotDedup {
 		return h.nextHandler.Snapshot(kind, position, data)
 	}
-	h.s.topicRecycler.savedTopicIDs, err = dedupsnap.DecodeTopicIDs(data)
+	h.shard.topicRecycler.savedTopicIDs, err = dedupsnap.DecodeTopicIDs(data)
 	if err != nil {
 		return err
 	}
-	return h.s.dedup.Restore(data)
+	return h.shard.dedup.Restore(data)
 }
 
-func (h replayer) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error {
+func (h recoveryHandler) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error {
 	if id.Kind != wal.Messages {
 		return h.nextHandler.Record(id, r, fromJournal)
 	}
 	if fromJournal {
-		h.s.dedup.Replay(id, r)
+		h.shard.dedup.Replay(id, r)
 	}
 	return nil
 }
 
-func (h replayer) PurgedRound() wal.RoundNumber {
-	return wal.RoundNumber(h.s.topicRecycler.savedTopicIDs.PurgedRound)
+func (h recoveryHandler) PurgedRound() wal.RoundNumber {
+	return wal.RoundNumber(h.shard.topicRecycler.savedTopicIDs.PurgedRound)
 }
 
-func (h replayer) Purged(topic uint16) bool { return h.s.topicRecycler.incarnationOf(topic) != 0 }
+func (h recoveryHandler) Purged(topic uint16) bool {
+	return h.shard.topicRecycler.incarnationOf(topic) != 0
+}
 
-// Restore takes over the positions that Open found, once all journals are open. epoch is the highest of all journals.
+// Restore initializes the shard's sequences from rec, the result of Open. Call it once all journals are open. epoch is
+// the highest epoch found in any journal.
 func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
@@ -77,14 +80,14 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 		case wal.Metadata:
 			s.metaSeq = last
 		case wal.Messages:
-			p := s.partitionOf(id.Topic, id.Partition)
+			p := s.ensurePartition(id.Topic, id.Partition)
 			p.lastAppendedSeq, p.lastCommittedSeq, p.lastTimestampMs = last, last, rec.LastTimes[id]
-		case wal.Replica: // positions of rounds, not records
+		case wal.Replica: // this stream holds the log positions of rounds, and has no sequence to restore
 		}
 	}
 	for _, q := range rec.Quarantined {
 		if q.Stream.Kind == wal.Messages {
-			p := s.partitionOf(q.Stream.Topic, q.Stream.Partition)
+			p := s.ensurePartition(q.Stream.Topic, q.Stream.Partition)
 			p.quarantineText, p.endUnknown = quarantinedText, !q.EndKnown
 		}
 	}
@@ -96,8 +99,9 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	s.topicRecycler.savedTopicIDs.Incarnations, s.store.incarnations = table, table
 }
 
-// DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still
-// arrive, because a catch-up's metadata snapshot can be newer than the rounds that follow it.
+// DropDeleted marks as deleted each topic id up to lastTopic that the metadata has deleted, so that its records are
+// ignored. In a cluster such records may still arrive, because a catch-up's metadata snapshot can be newer than the
+// rounds that follow it.
 func (s *Shard) DropDeleted(lastTopic uint16) {
 	s.dedup.DropTopics(s.topicRecycler.isDeleted)
 	for topic := range int(lastTopic) {
@@ -109,10 +113,10 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 	}
 }
 
-// Raise advances a partition whose next sequence is below first, so that it continues at first, and reports whether it
-// did. If keep is set, its segments stay until they are trimmed.
+// Raise makes a partition continue at sequence first if its next sequence is lower, and reports whether it did. If keep
+// is set, the partition's existing segments stay until they are trimmed.
 func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
-	p := s.partitionOf(topic, partition)
+	p := s.ensurePartition(topic, partition)
 	if p.lastAppendedSeq+1 >= first {
 		return false, nil
 	}
@@ -126,9 +130,10 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (r
 	return raised, err
 }
 
-// Join makes a restored shard part of a cluster, neither leading nor following, and takes over rec.Pending. The log
-// must not end before floor, and is suspended if its catch-up is unfinished. history bounds the bytes of committed
-// rounds that it keeps in memory for lagging followers.
+// Join makes a restored shard part of a cluster, at first neither leading nor following. It takes ownership of the
+// rounds in rec.Pending. floor is the persisted position for replica.Log.SetFloor. unfinished means that a catch-up was
+// interrupted, and suspends the log. history bounds the bytes of committed rounds that stay in memory for lagging
+// followers.
 func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {
@@ -144,7 +149,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 		log.Suspend()
 	}
 	r := &replication{
-		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
+		shard: s, self: c.Self, log: log, peers: c.Peers, nodeName: c.Name, logger: s.log,
 		notLeaderRefusal: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
 		commitWindow: fairqueue.NewWindow(s.cfg.RoundBytes),
 	}
@@ -152,7 +157,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
 	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatency, len(c.Nodes))
 	for _, id := range r.peerIDs {
-		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.timer.stats.Follower(r.nameOf(id))})
+		r.ackTimers = append(r.ackTimers, ackTimer{ackLatencies: s.publishTimer.stats.Follower(r.nodeName(id))})
 	}
 	// These rounds are on disk but not known to be committed. They stay in flight until a leader commits or replaces
 	// them.

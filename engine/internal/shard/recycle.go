@@ -22,13 +22,13 @@ import (
 //
 // Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
 type topicIDRecycler struct {
-	s             *Shard
+	shard         *Shard
 	savedTopicIDs dedupsnap.TopicIDs
 	// adoptingTable is set while the store purges the old topics or saves the new table.
 	adoptingTable bool
 
-	// On the leader, these hold the table to announce, the phase of the announcement, and the round that the present
-	// phase waits for.
+	// Only the leader uses these fields. To announce a table is to adopt it and append it to the log as a control
+	// record. awaitedRound is the round whose commit ends the current phase.
 	tableToAnnounce incarnation.Table
 	phase           announcePhase
 	awaitedRound    wal.RoundNumber
@@ -39,8 +39,8 @@ type announcePhase uint8
 const (
 	announceIdle       announcePhase = iota
 	announceDraining                 // rounds that may hold records of the old topics are in flight
-	announceAdopting                 // until the control record is appended
-	announceCommitting               // until it is committed
+	announceAdopting                 // the journal adopts the table; ends when the control record is appended
+	announceCommitting               // the control record is not committed yet
 )
 
 // incarnationOf returns the incarnation that the journal's records under an id belong to.
@@ -48,13 +48,13 @@ func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 {
 	return r.savedTopicIDs.Incarnations.Of(topic)
 }
 
-// tryAdoptTable starts to switch the journal to a table, and reports whether the switch is complete; call it until it
-// is. The store must have every record of the old topics before the first call.
+// tryAdoptTable starts to switch the journal to a table, and reports whether the switch is complete. The caller repeats
+// the call until it returns true. The store must have every record of the old topics before the first call.
 func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
 	if r.adoptingTable || r.savedTopicIDs.Incarnations.Equal(table) {
 		return !r.adoptingTable
 	}
-	s, ids := r.s, r.savedTopicIDs.Incarnations.Diff(table)
+	s, ids := r.shard, r.savedTopicIDs.Incarnations.Diff(table)
 	r.adoptingTable = true
 	s.dropTopicState(ids...)
 	s.store.post(func() {
@@ -65,9 +65,10 @@ func (r *topicIDRecycler) tryAdoptTable(table incarnation.Table) bool {
 	return false
 }
 
-// saveTable makes the table durable once its ids are purged, and then opens them to new records.
+// saveTable is called once the old topics with the given ids are purged. It makes the table durable, and then lets the
+// ids accept new records.
 func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
-	s := r.s
+	s := r.shard
 	r.savedTopicIDs = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
 	s.saveDedupSnapshot(max(s.lastHandedOverRound, purged))
 	s.store.post(func() {
@@ -79,7 +80,7 @@ func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purge
 }
 
 func (r *topicIDRecycler) reopenIDs(ids []uint16) {
-	s := r.s
+	s := r.shard
 	for _, id := range ids {
 		s.deletedTopics.remove(id)
 		s.topicsWithoutFiles.remove(id)
@@ -89,14 +90,15 @@ func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
-// startAnnouncement starts the leader's part. The shard has already been told of the deletions, so later rounds hold no
-// record of the old topics.
+// startAnnouncement makes the leader begin to adopt a table and replicate it. The shard has already dropped the deleted
+// topics, so rounds after the current one hold none of their records.
 func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
-	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.lastRound()
+	r.tableToAnnounce, r.phase, r.awaitedRound = table, announceDraining, r.newestRoundNumber()
 }
 
-func (r *topicIDRecycler) step() {
-	s := r.s
+// advanceAnnouncement moves the leader's announcement through as many phases as it can without waiting.
+func (r *topicIDRecycler) advanceAnnouncement() {
+	s := r.shard
 	if r.phase == announceIdle || s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
 		r.phase = announceIdle
 		return
@@ -105,12 +107,13 @@ func (r *topicIDRecycler) step() {
 		r.phase = announceAdopting
 	}
 	if r.phase == announceAdopting && r.tryAdoptTable(r.tableToAnnounce) {
-		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.tableToAnnounce.Append(nil)}
+		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch,
+			Value: r.tableToAnnounce.Append(nil)}
 		if err := s.journal.Append(wal.ControlStream(), &rec); err != nil {
 			s.handleAppendError(err)
 			return
 		}
-		r.phase, r.awaitedRound = announceCommitting, r.lastRound()
+		r.phase, r.awaitedRound = announceCommitting, r.newestRoundNumber()
 	}
 	if r.phase == announceCommitting && r.awaitedRoundCommitted() {
 		r.phase = announceIdle
@@ -118,25 +121,26 @@ func (r *topicIDRecycler) step() {
 	}
 }
 
-// lastRound returns the number of the newest round, counting the one that is gathering.
-func (r *topicIDRecycler) lastRound() wal.RoundNumber {
-	if records, _ := r.s.journal.Gathered(); records > 0 {
-		return r.s.journal.NextRound()
+// newestRoundNumber returns the number of the newest round, counting the one that is gathering.
+func (r *topicIDRecycler) newestRoundNumber() wal.RoundNumber {
+	if records, _ := r.shard.journal.Gathered(); records > 0 {
+		return r.shard.journal.NextRound()
 	}
-	return r.s.journal.NextRound() - 1
+	return r.shard.journal.NextRound() - 1
 }
 
 // awaitedRoundCommitted reports whether the rounds up to r.awaitedRound have gone to the store.
 func (r *topicIDRecycler) awaitedRoundCommitted() bool {
-	s := r.s
+	s := r.shard
 	return s.journal.NextRound() > r.awaitedRound &&
 		(s.inFlightRounds.Len() == 0 || s.inFlightRounds.Front().number > r.awaitedRound)
 }
 
-// mustAdoptTableFirst starts to adopt the table that the gathered round announces, if it is newer than the journal's.
-// It reports whether the round must wait for that. The round comes from another node, and follows prev in the log.
+// mustAdoptTableFirst reports whether the gathering round, which came from another node, must wait until the journal
+// has adopted the incarnation table in the round's control record. If that table is newer than the journal's, it starts
+// the adoption. prev is the log position before the round.
 func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
-	s := r.s
+	s := r.shard
 	data := s.journal.GatheredRecords(wal.ControlStream())
 	if data == nil || mutant.Is("announcement-ignored") {
 		return false
@@ -157,10 +161,11 @@ func (r *topicIDRecycler) mustAdoptTableFirst(prev replica.Point) bool {
 		return false // the log will refuse the round
 	}
 	s.repl.advanceCommit()
-	return (s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().repl.point.Index <= commit) || !r.tryAdoptTable(table)
+	return (s.inFlightRounds.Len() > 0 && s.inFlightRounds.Front().repl.point.Index <= commit) ||
+		!r.tryAdoptTable(table)
 }
 
 // isDeleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
 func (r *topicIDRecycler) isDeleted(topic uint16) bool {
-	return r.s.coord.IncarnationDeleted(topic, r.incarnationOf(topic))
+	return r.shard.coord.IncarnationDeleted(topic, r.incarnationOf(topic))
 }

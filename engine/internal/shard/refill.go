@@ -5,23 +5,23 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// localRefill copies records back into the partitions under repair from this node's own kept segments (the damaged
-// files that the store retains during a repair), as far as those are intact. It runs before a catch-up request is
-// repeated, because the source may have stopped at damage of its own. It belongs to the shard's goroutine.
+// localRefill restores records to the partitions under repair from this node's own "kept segments": the damaged files
+// that the store retains during a repair. It copies as far as those files are intact. It runs before a catch-up request
+// is repeated, because the other node may have stopped at damage in its own copy. It belongs to the shard's goroutine.
 type localRefill struct {
 	receiver *catchupReceiver
 	done     func()
 
 	partitionsListed bool
-	partitions       []wal.StreamID // those that remain
+	partitions       []wal.StreamID // the partitions that are still to be refilled
 	awaitsStore      bool           // the store's reply is pending
-	records          []byte         // of the first partition, waiting for the journal
-	firstSequence    wal.Sequence   // where that partition's refill began, or 0
+	records          []byte         // records of partitions[0] that wait for the journal
+	firstSequence    wal.Sequence   // where the refill of partitions[0] began, or 0
 }
 
 // step advances the refill, and reports whether it has ended.
 func (r *localRefill) step() bool {
-	s := r.receiver.r.s
+	s := r.receiver.repl.shard
 	for !r.awaitsStore {
 		if !r.partitionsListed {
 			r.listPartitions()
@@ -32,25 +32,25 @@ func (r *localRefill) step() bool {
 		}
 		switch id := r.partitions[0]; {
 		case s.deletedTopics.has(id.Topic) || s.topicsWithoutFiles.has(id.Topic) ||
-			s.partitionOf(id.Topic, id.Partition).quarantineText != "":
+			s.ensurePartition(id.Topic, id.Partition).quarantineText != "":
 			r.nextPartition()
 		case r.records == nil:
 			r.readKeptRecords(id)
 		default:
 			taken, err := r.receiver.appendRecords(id, r.records)
-			if err != nil || r.receiver.awaitsSpace {
-				r.nextPartition() // the source is asked for these records
+			if err != nil || r.receiver.awaitsDiskSpace {
+				r.nextPartition() // the catch-up will request these records from the other node
 			} else if !taken {
 				return false
 			}
-			r.records, r.receiver.payloadOffset, r.receiver.awaitsSpace = nil, 0, false
+			r.records, r.receiver.payloadOffset, r.receiver.awaitsDiskSpace = nil, 0, false
 		}
 	}
 	return false
 }
 
 func (r *localRefill) listPartitions() {
-	s := r.receiver.r.s
+	s := r.receiver.repl.shard
 	r.partitionsListed, r.awaitsStore = true, true
 	s.store.post(func() {
 		kept := s.store.store.Kept()
@@ -60,8 +60,8 @@ func (r *localRefill) listPartitions() {
 
 // readKeptRecords asks the store for the records that continue a partition.
 func (r *localRefill) readKeptRecords(id wal.StreamID) {
-	s := r.receiver.r.s
-	next := s.partitionOf(id.Topic, id.Partition).lastAppendedSeq + 1
+	s := r.receiver.repl.shard
+	next := s.ensurePartition(id.Topic, id.Partition).lastAppendedSeq + 1
 	r.awaitsStore = true
 	if r.firstSequence == 0 {
 		r.firstSequence = next
@@ -75,7 +75,7 @@ func (r *localRefill) readKeptRecords(id wal.StreamID) {
 			return
 		}
 		if next > r.firstSequence {
-			r.receiver.r.logger.Info("copied messages back from this node's kept segments",
+			r.receiver.repl.logger.Info("copied messages back from this node's kept segments",
 				logevent.CatchupRefilled.Attr(), "stream", id, "first", r.firstSequence, "last", next-1)
 		}
 		r.nextPartition()

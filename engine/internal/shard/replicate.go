@@ -34,11 +34,11 @@ const (
 
 // replicaRound is the replication state of a round in flight.
 type replicaRound struct {
-	round       *wal.Round // with one reference
-	point       replica.Point
-	writeTicket uint64
+	round       *wal.Round    // holds one reference to the round
+	point       replica.Point // the round's epoch and index in the log
+	writeTicket uint64        // identifies the round's write to replica.Log.Flushed
 	sealedAt    time.Duration
-	// cumulativeBytes is replication.sealedBytes including this round.
+	// cumulativeBytes is the value of replication.sealedBytes just after this round was sealed.
 	cumulativeBytes int64
 	// flushed is set once the round is on this node's disk. responded is set once it is committed and its producers
 	// have their responses.
@@ -51,7 +51,7 @@ type frameKind uint8
 
 const (
 	frameAppend  frameKind = iota // a round or probe from the leader
-	frameFetched                  // a round that this node has fetched in order to lead
+	frameFetched                  // a round that this node fetched to complete its log before leading
 	frameFlushed                  // a follower's acknowledgement
 	frameReject                   // a follower's refusal
 	frameCatchup                  // a part of a bulk catch-up
@@ -66,7 +66,7 @@ type peerFrame struct {
 	reject    peerwire.Reject
 	bulk      peerwire.BulkFrame
 	payload   peerwire.Payload
-	arrivedAt time.Duration // of a frameFlushed
+	arrivedAt time.Duration // set only for a frameFlushed
 }
 
 var framePool = sync.Pool{New: func() any { return new(peerFrame) }}
@@ -82,33 +82,33 @@ func (pf *peerFrame) recycle() {
 	framePool.Put(pf)
 }
 
-func (pf *peerFrame) drop() {
+func (pf *peerFrame) releaseAndRecycle() {
 	if pf.payload != nil {
 		pf.payload.Release()
 	}
 	pf.recycle()
 }
 
-func (pf *peerFrame) bytes() []byte {
+func (pf *peerFrame) payloadBytes() []byte {
 	if pf.payload == nil {
 		return nil
 	}
 	return pf.payload.Bytes()
 }
 
-// replication is a shard's part in a cluster: which rounds the log has, who gets them, and what is committed. Except
-// for the atomics, its state belongs to the shard's goroutine.
+// replication is a shard's cluster state. It tracks which rounds the log has, which of them each follower needs, and
+// which are committed. Except for the atomics, its state belongs to the shard's goroutine.
 //
 // Rounds stay in Shard.inFlightRounds, in log order, until they are both committed and flushed here. Then the newest
 // are kept in history, so that a follower that was briefly away gets them from memory.
 type replication struct {
-	s           *Shard
+	shard       *Shard
 	self        replica.NodeID
 	log         *replica.Log
-	fencedEpoch replica.Epoch    // lower epochs are refused
+	fencedEpoch replica.Epoch    // the highest epoch passed to Fence; lower ones are refused
 	receiver    *catchupReceiver // set during a bulk catch-up
 	peers       port.Peers
-	nameOf      func(replica.NodeID) string
+	nodeName    func(replica.NodeID) string
 	peerIDs     []replica.NodeID
 	logger      *slog.Logger
 
@@ -116,13 +116,14 @@ type replication struct {
 	commitWindow  fairqueue.Window
 	// quorumPeer is the follower whose acknowledgement last advanced the commit index.
 	quorumPeer replica.NodeID
-	// flushLatencies has this node's estimate first and then, while it leads, those of peerIDs.
+	// flushLatencies has one estimate for each node: this node's first, then the peers' in the order of peerIDs. The
+	// peers' estimates are updated only while this node leads.
 	flushLatencies []flushLatency
-	// readOnlyRefusal refuses publishes while nothing can be committed, and quorumFullRefusal while no majority has
-	// disk space.
-	readOnlyRefusal   atomic.Pointer[port.Refusal]
-	quorumFullRefusal atomic.Pointer[port.Refusal]
-	progress          sharedProgress
+	// readOnlyRefusal is the error for publishes while nothing can be committed. quorumDiskFullRefusal is the error
+	// while no majority of the nodes has disk space. Each is nil otherwise.
+	readOnlyRefusal       atomic.Pointer[port.Refusal]
+	quorumDiskFullRefusal atomic.Pointer[port.Refusal]
+	progress              sharedProgress
 	// leadsDespiteDamage is set if this node goes on leading despite damaged partitions. Otherwise damage means that
 	// another node is about to take over.
 	leadsDespiteDamage atomic.Bool
@@ -131,10 +132,11 @@ type replication struct {
 	epoch    replica.Epoch
 	leader   replica.NodeID // the node that this node follows
 	instance replica.Instance
-	voter    bool
-	// notLeaderRefusal refuses publishes while this node does not lead.
+	isVoter  bool
+	// notLeaderRefusal is the error for publishes while this node does not lead.
 	notLeaderRefusal *port.Refusal
-	// These are set while the epoch's opening round, or a probe's round, must be sealed even if it is empty.
+	// needsOpeningRound is set until a new leader seals the first round of its epoch. needsProbeRound is set while
+	// Probe or Resample waits for a round. Either makes the leader seal a round even if it is empty.
 	needsOpeningRound, needsProbeRound bool
 	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
 	loggedSlowDisk bool
@@ -143,30 +145,33 @@ type replication struct {
 	onEpochOpened func()
 	onProbed      func(replica.Index)
 
-	// pendingFetch is the rest of a peer's request for rounds, while the bulk connection to that peer is full.
+	// pendingFetch is the unsent part of a peer's request for rounds. It is set while the bulk connection to that peer
+	// is full.
 	pendingFetch *fetchRequest
 
-	writeTickets container.Deque[uint64] // of the rounds being written; 0 for a catch-up round
+	writeTickets container.Deque[uint64] // one for each round being written; 0 for a catch-up round
 	history      container.Deque[historyRound]
 	// maxHistoryBytes bounds history.
 	maxHistoryBytes int64
 	historyStart    replica.Index // index of the oldest round in history, if any
-	historyBytes    int64         // bytes of history
+	historyBytes    int64         // total size of the rounds in history
 	// The rounds from historyPinnedFrom on stay in history until historyPinnedUntil, for a follower that catches up.
 	historyPinnedFrom  replica.Index
 	historyPinnedUntil time.Duration
-	// topicDropRound is the index of a round that was gathering when a topic was dropped, and so may hold its records.
-	topicDropRound replica.Index
-	// sealedBytes adds up the bytes of all rounds of the log since the start.
+	// topicDropRoundIndex is the index of the round that was gathering when a topic was last dropped. That round may
+	// hold records of the dropped topic.
+	topicDropRoundIndex replica.Index
+	// sealedBytes is the total size of the rounds that have entered the log since the shard was opened.
 	sealedBytes int64
 	// throttleBytesPerSecond limits publishes, in bytes per second, unless it is 0. throttleBucket is its token bucket.
 	throttleBytesPerSecond uint64
 	throttleBucket         peerwire.Bucket
 	incomingRounds         container.Deque[*peerFrame]
-	// awaitsSpace is set while the first incoming round waits for disk space. The leader's commit index has been
-	// lastSeenLeaderCommit since leaderCommitSeenAt. Rounds up to quorumNeedsUpToIndex do not wait; see
-	// mustWaitForDiskSpace. highestOfferedIndex is the newest round that the leader has sent.
-	awaitsSpace          bool
+	// awaitsDiskSpace is set while the first incoming round waits for disk space. mustWaitForDiskSpace uses the next
+	// four fields to decide when that wait ends. The leader's commit index has been lastSeenLeaderCommit since
+	// leaderCommitSeenAt. Rounds up to quorumNeedsUpToIndex are written despite the lack of space, because the quorum
+	// needs them. highestOfferedIndex is the newest round that the leader has sent.
+	awaitsDiskSpace      bool
 	leaderCommitSeenAt   time.Duration
 	lastSeenLeaderCommit replica.Index
 	quorumNeedsUpToIndex replica.Index
@@ -175,14 +180,15 @@ type replication struct {
 	// requestedPositions holds the positions in the last catch-up request.
 	requestedPositions []peerwire.Position
 	fetchWaiter        *fetchWaiter
-	// fetchMatchIndex is the index up to which the log has matched the node that it fetches from, since the last fence.
+	// fetchMatchIndex is the index up to which this log is known to match the log of the node that it fetches rounds
+	// from. Fence resets it for each new epoch.
 	fetchMatchIndex replica.Index
 	followers       []followerState // in the order of peerIDs
-	ackTimers       []ackTimer      // likewise
+	ackTimers       []ackTimer      // in the order of peerIDs
 	scratchProgress replica.Progress
 }
 
-// clusterPublishRefusal returns why the cluster takes no publishes here now, or nil.
+// clusterPublishRefusal returns the error for publishes if this node does not lead or cannot commit, and otherwise nil.
 func (r *replication) clusterPublishRefusal() *port.Refusal {
 	if !r.leading {
 		return r.notLeaderRefusal
@@ -203,8 +209,8 @@ func (r *replication) handleFrame(pf *peerFrame) {
 		}
 		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrivedAt)
 		// After an isolated stall, give the local write a moment to finish first; see heldFollowerAcks.
-		if r.s.cfg.slowDisk.active.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
-			r.heldAcks.maybeHold(pf, r.s.journal.WritingSince()) {
+		if r.shard.cfg.slowDisk.isSlow.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
+			r.heldAcks.maybeHold(pf, r.shard.journal.WritingSince()) {
 			return
 		}
 		r.applyFollowerAck(pf)
@@ -213,7 +219,7 @@ func (r *replication) handleFrame(pf *peerFrame) {
 		r.logDivergence(pf.peer, r.log.Rejected(pf.peer, f.Epoch, f.Instance, f.Verdict, f.End))
 	case frameCatchup:
 		if r.receiver == nil {
-			pf.drop()
+			pf.releaseAndRecycle()
 			return
 		}
 		r.receiver.enqueueFrame(pf)
@@ -228,30 +234,31 @@ func (r *replication) applyFollowerAck(pf *peerFrame) {
 	}
 }
 
-// applyHeldFollowerAcks counts the acknowledgements that have waited long enough for this node's write.
+// applyHeldFollowerAcks applies the followers' acknowledgements that were held back for this node's write, once that
+// write has ended or the hold has timed out.
 func (r *replication) applyHeldFollowerAcks() {
-	for _, pf := range r.heldAcks.release(r.s.cfg.Now, r.s.journal.WritingSince()) {
+	for _, pf := range r.heldAcks.takeReadyFrames(r.shard.cfg.Now, r.shard.journal.WritingSince()) {
 		r.applyFollowerAck(pf)
 		pf.recycle()
 	}
 }
 
-// logDivergence logs why a peer's log could not join, if err is not nil.
+// logDivergence logs err, the reason why replication to a peer cannot proceed. It does nothing if err is nil.
 func (r *replication) logDivergence(peer replica.NodeID, err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, replica.ErrDivergent):
 		r.logger.Error("a peer's committed log differs from this node's; "+
 			"replication to it has stopped and its data must be rebuilt", logevent.PeerDiverged.Attr(),
-			"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(peer), "err", err)
+			"code", protocol.CodeDivergentCommitted, "peer", r.nodeName(peer), "err", err)
 	default:
-		r.logger.Debug("peer's log did not join replication", "peer", r.nameOf(peer), "err", err)
+		r.logger.Debug("peer's log did not join replication", "peer", r.nodeName(peer), "err", err)
 	}
 }
 
 // awaitsJournal reports whether something waits for journal capacity, for which the shard must poll.
 func (r *replication) awaitsJournal() bool {
-	return (r.incomingRounds.Len() > 0 && !r.awaitsSpace) || r.needsOpeningRound || r.needsProbeRound ||
+	return (r.incomingRounds.Len() > 0 && !r.awaitsDiskSpace) || r.needsOpeningRound || r.needsProbeRound ||
 		(r.receiver != nil && r.receiver.awaitsCapacity())
 }
 
@@ -260,8 +267,8 @@ func (r *replication) inSteadyState() bool {
 	return r.receiver == nil && r.fetchWaiter == nil && !r.needsOpeningRound && !r.needsProbeRound
 }
 
-// turn seals and sends, or receives, rounds before the disk is polled. It reports progress before that too, because the
-// poll may be a write that hangs.
+// turn does the replication work that precedes a poll of the disk: a leader seals and sends a round, and any other node
+// appends what it has received. It also publishes the log's progress, because the poll may block in a write that hangs.
 func (r *replication) turn() {
 	defer r.publishProgress()
 	switch {
@@ -274,21 +281,22 @@ func (r *replication) turn() {
 	}
 }
 
-// onRoundFlushed is Shard.onRoundFlushed in a cluster.
+// onRoundFlushed handles a round that has reached this node's disk, or failed to, and advances the commit index. It
+// takes over the reference to round.
 func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	defer round.Release()
 	ticket := *r.writeTickets.Front()
 	r.writeTickets.Pop()
 	if err != nil {
-		r.s.fail(err)
+		r.shard.fail(err)
 		return
 	}
 	// The round is not in inFlightRounds if it belongs to a catch-up, or was truncated during its write.
-	f, at := &r.s.inFlightRounds, -1
+	f, at := &r.shard.inFlightRounds, -1
 	for i := range f.Len() {
 		if e := f.At(i); e.repl.writeTicket == ticket {
 			e.repl.flushed, at = true, i
-			r.s.timer.onFlushed(&e.times)
+			r.shard.publishTimer.onFlushed(&e.times)
 			break
 		}
 	}
@@ -301,13 +309,14 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 &&
 		!slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
 		round.Retain()
-		r.s.scheduleWakeups(0, r.s.coord.CommitRound(r.s.id, round))
+		r.shard.scheduleWakeups(0, r.shard.coord.CommitRound(r.shard.id, round))
 	}
 	if r.leading {
-		r.s.submitNextIfLarge() // this may append to f, so entries are looked up again below
-		// While this node cannot commit, another may already lead without this round.
+		r.shard.submitNextIfLarge() // this may append to f, so entries are looked up again below
+		// Publishes with local durability get no OK while this node cannot commit, because another node may already
+		// lead without this round.
 		if at >= 0 && !f.At(at).repl.responded && r.readOnlyRefusal.Load() == nil {
-			r.s.respondLocalDurability(f.At(at))
+			r.shard.respondLocalDurability(f.At(at))
 		}
 	}
 	r.advanceCommit()
@@ -316,14 +325,14 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 // respondedRoundCount returns how many rounds at the front of Shard.inFlightRounds are committed. A slow disk can leave
 // thousands there.
 func (r *replication) respondedRoundCount() int {
-	f := &r.s.inFlightRounds
+	f := &r.shard.inFlightRounds
 	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
 }
 
 // advanceCommit responds to the producers of committed rounds, and hands those that are also flushed here to the
 // coordinator and the store.
 func (r *replication) advanceCommit() {
-	s, commit := r.s, r.log.Commit()
+	s, commit := r.shard, r.log.Commit()
 	if n := replica.Index(r.history.Len()); n > 0 && commit < r.historyStart+n-1 {
 		invariant.Fail("shard.commit_never_decreases", "shard", s.id, "commit", commit,
 			"handed_over", r.historyStart+n-1)
@@ -343,7 +352,7 @@ func (r *replication) advanceCommit() {
 				s.hasAckedUnflushedRound.Store(true)
 			}
 		}
-		s.timer.onCommitted(&e.times)
+		s.publishTimer.onCommitted(&e.times)
 		s.markCommitted(e.repl.round)
 		s.respondCommitted(e)
 	}
@@ -360,7 +369,7 @@ func (r *replication) advanceCommit() {
 		}
 		round := e.repl.round
 		bytes += round.Bytes()
-		round.Retain() // handOverRound takes one, history keeps the other
+		round.Retain() // one reference goes to handOverRound, and the other to history
 		urgent = s.handOverRound(round) || urgent
 		r.addToHistory(e.repl.point.Index, historyRound{round, e.repl.cumulativeBytes, e.repl.sealedAt})
 		s.inFlightRounds.Pop()
@@ -392,7 +401,7 @@ func (r *replication) sendAfterDiskPoll(now time.Duration) (next time.Duration) 
 		next = min(r.resendUnacked(now), r.heldAcks.deadline())
 	} else {
 		r.sendFlushedAck()
-		if r.awaitsSpace || (r.receiver != nil && r.receiver.awaitsSpace) {
+		if r.awaitsDiskSpace || (r.receiver != nil && r.receiver.awaitsDiskSpace) {
 			next = now + spacePollInterval
 		}
 	}
@@ -410,7 +419,7 @@ func (r *replication) releaseRounds() {
 	if r.receiver != nil {
 		r.receiver.dropFrames()
 	}
-	for f := &r.s.inFlightRounds; f.Len() > 0; f.Pop() {
+	for f := &r.shard.inFlightRounds; f.Len() > 0; f.Pop() {
 		f.Front().repl.round.Release()
 	}
 	for ; r.history.Len() > 0; r.history.Pop() {

@@ -12,8 +12,9 @@ import (
 // The node's control loop sets a shard's role in the cluster with these methods. They take effect in the order of the
 // calls.
 
-// Fence makes the log refuse lower epochs, and calls done with the log's end. A leader of a lower epoch steps down and
-// refuses publishes with the error why. If resume is set, a log that was behind accepts rounds again in a new epoch.
+// Fence makes the log refuse epochs below the given one, and calls done with the log's end. If this shard leads in a
+// lower epoch, it steps down and refuses publishes with the error why. If resume is set and the epoch is new, a log
+// that was suspended for a catch-up accepts rounds again.
 func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.post(func() {
 		r := s.repl
@@ -35,7 +36,8 @@ func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done 
 	})
 }
 
-// Lead opens an epoch. opened gets the log's end once the opening round is committed and has reached the coordinator.
+// Lead makes this shard the leader of its log in epoch. opened is called with the log's end once the epoch's first
+// round is committed and has reached the coordinator. failed is called instead if the log cannot lead.
 func (s *Shard) Lead(epoch replica.Epoch, opened func(replica.End), failed func(error)) {
 	s.post(func() {
 		if err := s.repl.becomeLeader(epoch, opened); err != nil {
@@ -52,7 +54,7 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 			failed(err)
 			return
 		}
-		r.leading, r.epoch, r.leader, r.instance, r.voter = false, o.Epoch, o.Leader, o.Instance, o.Voter
+		r.leading, r.epoch, r.leader, r.instance, r.isVoter = false, o.Epoch, o.Leader, o.Instance, o.Voter
 		r.lastAckSent, r.highestOfferedIndex = peerwire.Flushed{}, 0
 	})
 }
@@ -73,7 +75,7 @@ func (s *Shard) PeerJoined(o replica.PeerJoined) {
 	s.post(func() {
 		r := s.repl
 		r.logDivergence(o.Peer, r.log.Join(o.Peer, o.Epoch, o.Instance, o.Voter, end))
-		r.suspendSampling(o.Peer)
+		r.suspendLatencySampling(o.Peer)
 		r.advanceCommit()
 	})
 }
@@ -90,8 +92,8 @@ func (s *Shard) ExpediteCommits(peer replica.NodeID, d time.Duration) {
 	})
 }
 
-// LeaderCommit applies the commit index from a heartbeat. doubt means that the heartbeat may be outdated, so the log
-// does not count as complete.
+// LeaderCommit applies the commit index from a leader's heartbeat. doubt means that the heartbeat may be outdated. The
+// log then no longer counts as having every committed round; see replica.Log.Doubt.
 func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
 	if doubt {
 		s.repl.progress.queuedStaleHeartbeats.Add(1)
@@ -129,7 +131,7 @@ func (s *Shard) AfterResponses(done func()) {
 }
 
 // SetNoRoom refuses new publishes with the error why, because no majority has free space. nil accepts them again.
-func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumFullRefusal.Store(why) }
+func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumDiskFullRefusal.Store(why) }
 
 // KeepLeading records that no other node can take over the damaged partitions, so publishes to them fail instead of
 // being retried. It reports whether this is the first call.

@@ -13,7 +13,7 @@ import (
 // Set is the shards of one engine, indexed by journal.
 type Set []*Shard
 
-// Start starts the loops once every shard is recovered. Close must follow, even if it fails.
+// Start starts the loops. Call it once every shard is recovered. The caller must call Close later, even if Start fails.
 func (set Set) Start() error {
 	set.shareDeviceCounters()
 	for _, s := range set {
@@ -77,7 +77,8 @@ func (set Set) Close(ctx context.Context) error {
 	return nil
 }
 
-// closeStepped runs the last turns of stepped loops and waits on their disks.
+// closeStepped is Close for a simulation, whose loops have no goroutines. It runs each loop's turns until the loop
+// ends, and waits for the loop's disk in between.
 func (set Set) closeStepped() error {
 	for _, s := range set {
 		if !s.started {
@@ -85,8 +86,8 @@ func (set Set) closeStepped() error {
 			continue
 		}
 		s.closing = true
-		for !s.ended {
-			if progress, _ := s.turn(); !progress && !s.ended && s.inbox.Empty() {
+		for !s.loopEnded {
+			if progress, _ := s.turn(); !progress && !s.loopEnded && s.inbox.Empty() {
 				if _, err := s.disk.Wait(pollInterval); err != nil {
 					return err
 				}
@@ -101,8 +102,8 @@ func (set Set) closeStepped() error {
 			continue
 		}
 		l.inbox.Push(storeMessage{kind: storeClose})
-		for !l.ended {
-			if progress, next := l.turn(); !progress && !l.ended && l.inbox.Empty() {
+		for !l.loopEnded {
+			if progress, next := l.turn(); !progress && !l.loopEnded && l.inbox.Empty() {
 				if _, err := l.disk.Wait(l.cfg.Until(next)); err != nil {
 					return err
 				}
@@ -119,29 +120,29 @@ func (set Set) closeStepped() error {
 func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 	next = wal.Never
 	for _, s := range set {
-		if s.ended || !s.started {
+		if s.loopEnded || !s.started {
 			continue
 		}
-		if s.nap.Ends(now, s.inbox, s.disk) {
+		if s.steppedSleep.Ends(now, s.inbox, s.disk) {
 			more, at := s.turn()
 			at = min(at, s.gatheringHold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}
-			progress = !s.nap.Begin(more, at, s.inbox) || progress
+			progress = !s.steppedSleep.Begin(more, at, s.inbox) || progress
 		}
-		next = min(next, s.nap.Next)
+		next = min(next, s.steppedSleep.Next)
 	}
 	for _, s := range set {
 		l := s.store
-		if l.ended || l.store == nil {
+		if l.loopEnded || l.store == nil {
 			continue
 		}
-		if l.nap.Ends(now, l.inbox, l.disk) {
+		if l.steppedSleep.Ends(now, l.inbox, l.disk) {
 			more, at := l.turn()
-			progress = !l.nap.Begin(more, at, l.inbox) || progress
+			progress = !l.steppedSleep.Begin(more, at, l.inbox) || progress
 		}
-		next = min(next, l.nap.Next)
+		next = min(next, l.steppedSleep.Next)
 	}
 	return progress, next
 }
@@ -150,12 +151,13 @@ func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 func (set Set) Queued() bool {
 	return slices.ContainsFunc(set, func(s *Shard) bool {
 		l := s.store
-		return (!s.ended && !s.inbox.Empty()) || (!l.ended && l.store != nil && !l.inbox.Empty())
+		return (!s.loopEnded && !s.inbox.Empty()) || (!l.loopEnded && l.store != nil && !l.inbox.Empty())
 	})
 }
 
-// Settled reports whether everything that a cluster's shards accepted is committed. It checks in the order in which a
-// publish advances: queued, gathering, in the log.
+// Settled reports whether every publish that a cluster's shards have accepted is committed. It checks the stages in the
+// order in which a publish passes them (queued, gathering, sealed), so that it cannot miss a publish that advances
+// meanwhile.
 func (set Set) Settled() bool {
 	for _, s := range set {
 		queued, g := s.queueUsage.totalBytes.Load() > 0, &s.repl.progress

@@ -26,20 +26,21 @@ type messageKind uint8
 const (
 	msgPublish         messageKind = iota // batch of publishes from an event loop
 	msgPropose                            // one record for the ledger, the metadata log or a system topic
-	msgWrite                              // a ledger record and messages for one round
-	msgTrim                               // the store made everything up to round durable
-	msgReleaseRunFiles                    // no run file up to round is needed
+	msgAtomicWrite                        // a ledger record and messages that must share one round
+	msgTrimJournal                        // the segments are durable up to round, so the journal can be trimmed
+	msgReleaseRunFiles                    // the store no longer needs the run files of the rounds up to round
 	msgDedupSnapshot                      // the store begins a sweep up to round and needs the producer windows
-	msgRunFunc                            // run fn
+	msgRunFunc                            // call fn on the shard's loop
 	msgQuarantine                         // the files of a partition turned out to be damaged
-	msgPeer                               // a frame from another node
+	msgPeerFrame                          // a frame from another node
 	msgClose                              // finish what is queued and stop
 )
 
+// message is an entry in a shard's inbox. Its kind determines which other fields are set.
 type message struct {
 	kind      messageKind
 	topic     uint16
-	partition uint16 // for msgQuarantine, as is topic
+	partition uint16 // topic and partition name the damaged partition of a msgQuarantine
 	batch     *pubBatch
 	proposal  *proposal
 	write     *port.Write
@@ -59,16 +60,17 @@ type partition struct {
 	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
 	// producer.
 	cachedProducerWindow *producer.Window
-	// quarantineText is the error text for publishes if the partition is quarantined: its sequences cannot be continued
-	// without knowing where they end.
+	// quarantineText is the error text for publishes while the partition is quarantined, and otherwise empty. Publishes
+	// are refused because damaged files may hide which sequence comes next.
 	quarantineText string
-	// endUnknown is set if damage hides where the partition ends, so last and committed may be too low.
+	// endUnknown is set if damage hides where the partition ends, so lastAppendedSeq and lastCommittedSeq may be too
+	// low.
 	endUnknown       bool
 	openTxnProducers txnProducerEpochs
 }
 
-// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one decides to keep
-// leading.
+// damagedLeaderText is the error text for publishes to a damaged partition. It is used until another node takes over,
+// or until this node decides to keep leading.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
 var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
@@ -76,7 +78,7 @@ var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
 const quarantinedText = "this partition's files are damaged and quarantined: " +
 	"see the report beside them in the broker's data directory"
 
-func errorOf(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code, r.Text) }
+func refusalToError(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code, r.Text) }
 
 // Shard appends to one journal and responds when its rounds are committed.
 type Shard struct {
@@ -89,22 +91,24 @@ type Shard struct {
 	done  chan struct{}
 	// started is set once the shard has opened its device.
 	started bool
-	// dir holds the shard's files. journalFileBytes is the size of one journal file, and runFileBytes that of a run
-	// file, which holds records that are written only once.
+	// dir holds the shard's files. journalFileBytes is the size of one journal file, and runFileBytes is the size of
+	// one run file. A run file takes the records of a busy partition and later becomes a segment, so those records are
+	// written only once.
 	dir                            string
 	journalFileBytes, runFileBytes int64
 
-	// Read by other goroutines.
+	// Other goroutines read the fields of this group.
 	queueUsage   *queueUsage
 	journalBytes atomic.Int64 // bytes of the journal in use
 	// deviceJournalBytes is the sum of journalBytes over all shards on the same device.
 	deviceJournalBytes *atomic.Int64
-	// flushingSince is when the oldest round in flight was submitted, or 0. A cluster uses sharedProgress.writingSince.
+	// flushingSince is when the oldest round in flight was submitted, or 0 if there is none. Only a standalone broker
+	// sets it; a cluster node uses sharedProgress.writingSince instead.
 	flushingSince atomic.Int64
-	failure       atomic.Pointer[port.Refusal] // why nothing more is acknowledged
+	failure       atomic.Pointer[port.Refusal] // nil until the shard fails; then the refusal for all writes
 	stats         shardStats
-	device        runloop.DeviceRef
-	pulse         loopwatch.Pulse
+	deviceRef     runloop.DeviceRef
+	pulse         loopwatch.Pulse // counts the loop's progress, to detect a stall
 
 	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
@@ -120,67 +124,67 @@ type Shard struct {
 	topicRecycler      topicIDRecycler
 	partitionsByTopic  [][]*partition // by topic id, by partition
 	deletedTopics      topicSet       // deleted topics, whose publishes and records may still arrive
-	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion is no longer known to be committed
-	ledgerSeq          wal.Sequence   // last appended of the ledger stream
-	metaSeq            wal.Sequence   // last appended of the metadata stream
+	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion may be uncommitted
+	ledgerSeq          wal.Sequence   // sequence of the last ledger record appended
+	metaSeq            wal.Sequence   // sequence of the last metadata record appended
 	epoch              wal.Epoch
-	// closing is set when the shard must finish what is queued and stop, and ended when it has.
-	closing, ended bool
+	// closing is set when the shard must finish what is queued and stop. loopEnded is set once it has done so.
+	closing, loopEnded bool
 	// lastHandedOverRound is the newest round that the coordinator and the store were given.
 	lastHandedOverRound wal.RoundNumber
 	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
 	lastTimedWriteAt time.Duration
 	// lastUnwrittenRound is the newest round that recovery could not write to segments because the disk was full, or 0.
 	lastUnwrittenRound wal.RoundNumber
-	// bytesSinceSweep were committed since the last sweep request.
+	// bytesSinceSweep counts the bytes that were committed since sendToStore last requested a sweep.
 	bytesSinceSweep int64
-	// bytesSinceWake were handed to the coordinator and the store without waking them. wakeCoordAndStoreAt is when they
-	// must be woken, or 0.
+	// bytesSinceWake counts the bytes that were handed to the coordinator and the store since both were last woken.
+	// wakeCoordAndStoreAt is the deadline for waking them, or 0 if there is none.
 	bytesSinceWake      int
 	wakeCoordAndStoreAt time.Duration
 
 	publishBacklog   publishBacklog
-	proposals        container.Deque[*proposal] // backlog; served before publishes
-	journalFullSince time.Duration              // since when the first proposal has found the journal full, or 0
-	writeBacklog     writeQueue                 // backlog
-	spareMessages    []message
+	proposals        container.Deque[*proposal] // records that wait to be appended, ahead of publishes
+	journalFullSince time.Duration              // when the first proposal found the journal full, or 0
+	writeBacklog     writeQueue                 // atomic writes that wait to be appended
+	spareInboxSlice  []message                  // the slice of the last inbox drain, kept for reuse
 
 	gatheringRound         pendingRound                  // the round being filled
 	inFlightRounds         container.Deque[pendingRound] // sealed rounds that are not yet handed over
-	hasAckedUnflushedRound atomic.Bool                   // a round in inFlightRounds is acknowledged but not flushed here
-	gatheringHold          roundHold                     // of the gathering round
-	heldTxnAppends         heldTxnAppends                // of committed rounds
-	nap                    runloop.Nap                   // of a stepped engine
-	timer                  publishTimer
+	hasAckedUnflushedRound atomic.Bool                   // a round has had its OKs but is not flushed here
+	gatheringHold          roundHold                     // decides whether gatheringRound waits for a publish
+	heldTxnAppends         heldTxnAppends                // Kafka transactional appends whose OKs are delayed
+	steppedSleep           runloop.Nap                   // the sleep between turns when a simulation steps the loop
+	publishTimer           publishTimer
 
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
 	pendingOKResponses okResponseBatch     // OKs not yet passed to their client
 	clientsToFlush     []port.Client       // clients with responses to flush
 	scratchFrame       []byte
 	scratchRecord      wal.Record
-	nowMs              uint64
+	nowMs              uint64 // wall-clock time at which appendBacklogs last began
 }
 
-// New returns the shard of journal id. Open comes next.
+// New returns the shard for the journal with the given id. The caller must call Open next.
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
-		gatheringHold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
+		gatheringHold: newRoundHold(), publishTimer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 		queueUsage: new(queueUsage),
 	}
 	s.publishBacklog = publishBacklog{fairqueue.New[*topicSpan](cfg.RoundBytes), s}
-	s.topicRecycler.s, s.store = s, newStoreLoop(s)
+	s.topicRecycler.shard, s.store = s, newStoreLoop(s)
 	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
-	s.inbox = mpsc.New[message](s.device.Wake)
+	s.inbox = mpsc.New[message](s.deviceRef.Wake)
 	return s
 }
 
 // post queues f to run in the shard's next turn.
 func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgRunFunc, fn: f}) }
 
-// partitionOf returns the state of a partition, created on first use.
-func (s *Shard) partitionOf(topic, index uint16) *partition {
+// ensurePartition returns the state of a partition, and creates that state on first use.
+func (s *Shard) ensurePartition(topic, index uint16) *partition {
 	for int(topic) >= len(s.partitionsByTopic) {
 		s.partitionsByTopic = append(s.partitionsByTopic, nil)
 	}
@@ -227,7 +231,7 @@ func (s *Shard) openDevice() error {
 	}
 	s.disk = d
 	s.inline.executor, _ = d.(executor)
-	s.device.Set(d)
+	s.deviceRef.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
 	s.journal.OnFlushed(s.onRoundFlushed)
@@ -239,7 +243,7 @@ func (s *Shard) closeUnstarted() {
 	if s.journal == nil {
 		return
 	}
-	runtime.LockOSThread() // for the ring
+	runtime.LockOSThread() // an I/O ring must be used from a single thread
 	defer runtime.UnlockOSThread()
 	if err := s.openDevice(); err != nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
@@ -257,7 +261,7 @@ func (s *Shard) closeJournalAndDevice() {
 	if err := s.journal.Close(runloop.Waiter{Device: d}); err != nil && s.failure.Load() == nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 	}
-	s.device.Clear()
+	s.deviceRef.Clear()
 	if err := d.Close(); err != nil {
 		s.log.Error("failed to close the shard's I/O ring", logevent.IOCloseFailed.Attr(), "err", err)
 	}
@@ -277,7 +281,7 @@ func (s *Shard) refuseLateMessages() {
 		switch {
 		case m.kind == msgPublish:
 			s.refuseBatch(m.batch, f.Code, f.Text)
-		case m.kind == msgPeer && m.frame.payload != nil:
+		case m.kind == msgPeerFrame && m.frame.payload != nil:
 			m.frame.payload.Release()
 		}
 	}
@@ -286,13 +290,13 @@ func (s *Shard) refuseLateMessages() {
 func (s *Shard) loop() {
 	for {
 		progress, next := s.turn()
-		if s.ended {
+		if s.loopEnded {
 			return
 		}
 		if progress || !s.inbox.Sleep() {
 			continue
 		}
-		err := s.wait(next)
+		err := s.waitForWork(next)
 		if err != nil {
 			s.fail(fmt.Errorf("waiting for the disk: %w", err))
 			time.Sleep(10 * time.Millisecond) // the error may persist
@@ -302,14 +306,15 @@ func (s *Shard) loop() {
 	}
 }
 
-// turn does everything that can be done without blocking. It reports whether something completed, so that there may be
-// more to do at once, and otherwise when there will be, apart from the hold's deadline. The last turn sets ended.
+// turn does everything that can be done without blocking. progress reports that a disk operation completed, so the
+// caller should run another turn at once. Otherwise next is when the next turn is due, not counting the deadline of a
+// held round. The last turn sets loopEnded.
 func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.drainInbox()
-	s.topicRecycler.step()
+	s.topicRecycler.advanceAnnouncement()
 	s.fillRound()
 	s.submitRounds()
-	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
+	s.flushClients() // send the OKs that need no flush now, because Poll may block in the write
 	now := s.cfg.Now()
 	s.updateSpaceLimits(now)
 	next = s.journal.Step(now)
@@ -322,22 +327,23 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	}
 	progress = s.disk.Poll() > 0
 	if err := s.journal.Err(); err != nil && s.failure.Load() == nil {
-		s.fail(err) // a write failed that no round waits for
+		s.fail(err) // a write that belongs to no round has failed
 	}
 	if s.repl != nil {
 		next = min(next, s.repl.sendAfterDiskPoll(now))
 	}
 	s.flushClients()
-	if !progress && s.closing && s.idle() {
+	if !progress && s.closing && s.hasNoPendingWork() {
 		s.wakeCoordAndStore()
 		if s.repl == nil && s.journal.Err() == nil {
-			// Nothing is in flight, so the snapshot also covers the START rounds, which the journal writes by itself. A
-			// round whose write failed may still be on the disk but is not in the windows, so the next start must
-			// replay it.
+			// Nothing is in flight, so the deduplication snapshot is valid up to the journal's last round. That
+			// includes the START rounds, which the journal writes by itself. This does not hold after a journal error:
+			// the failed round may be on the disk without being in the producer windows, so the next start must replay
+			// it.
 			s.lastHandedOverRound = s.journal.NextRound() - 1
 		}
 		s.saveDedupSnapshot(s.lastHandedOverRound)
-		s.ended = true
+		s.loopEnded = true
 	}
 	return progress, next
 }
@@ -360,7 +366,7 @@ func (s *Shard) mustPoll() bool {
 		s.writeBacklog.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
 }
 
-func (s *Shard) idle() bool {
+func (s *Shard) hasNoPendingWork() bool {
 	records, _ := s.journal.Gathered()
 	return s.publishBacklog.Empty() && s.proposals.Len() == 0 && s.writeBacklog.Len() == 0 && records == 0 &&
 		s.journal.InFlight() == 0
@@ -375,7 +381,7 @@ func (s *Shard) drainInbox() {
 	if records, _ := s.journal.Gathered(); records == 0 {
 		s.publishBacklog.BeginRound()
 	}
-	items := s.inbox.Drain(s.spareMessages)
+	items := s.inbox.Drain(s.spareInboxSlice)
 	for i := range items {
 		m := &items[i]
 		switch m.kind {
@@ -383,9 +389,9 @@ func (s *Shard) drainInbox() {
 			s.publishBacklog.addBatch(m.batch)
 		case msgPropose:
 			s.proposals.Push(m.proposal)
-		case msgWrite:
+		case msgAtomicWrite:
 			s.writeBacklog.Push(m.write)
-		case msgTrim:
+		case msgTrimJournal:
 			s.journal.Trim(m.round)
 		case msgReleaseRunFiles:
 			s.journal.ReleaseRunFiles(m.round)
@@ -397,19 +403,19 @@ func (s *Shard) drainInbox() {
 			s.pulse.Beat()
 		case msgQuarantine:
 			if !s.deletedTopics.has(m.topic) {
-				s.partitionOf(m.topic, m.partition).quarantineText = quarantinedText
+				s.ensurePartition(m.topic, m.partition).quarantineText = quarantinedText
 			}
-		case msgPeer:
+		case msgPeerFrame:
 			s.repl.handleFrame(m.frame)
 		case msgClose:
 			s.closing = true
 		}
 	}
-	s.spareMessages = items
+	s.spareInboxSlice = items
 }
 
-// dropTopicState drops the state of deleted topics and refuses their publishes from now on. Their records in flight are
-// committed, and removed with the files.
+// dropTopicState drops the state of deleted topics and refuses their publishes from now on. Records of those topics
+// that are already in flight still commit, and are removed together with the topics' files.
 func (s *Shard) dropTopicState(topics ...uint16) {
 	for _, topic := range topics {
 		s.deletedTopics.add(topic)
@@ -441,15 +447,16 @@ func (s *Shard) newDedup() *producer.Dedup {
 	return d
 }
 
-// committedSequence returns a partition's commit point.
+// committedSequence returns a partition's last committed sequence.
 func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
-	return s.partitionOf(id.Topic, id.Partition).lastCommittedSeq
+	return s.ensurePartition(id.Topic, id.Partition).lastCommittedSeq
 }
 
-// saveDedupSnapshot gives the store the producer windows as of the last committed round. That is at least round,
-// because a sweep covers only committed rounds.
+// saveDedupSnapshot has the store save the committed part of the producer windows, labelled with round. The snapshot
+// reflects every committed round. It therefore covers round, because a sweep includes only committed rounds.
 func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
-	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.topicRecycler.savedTopicIDs.Wrap(s.dedup.Snapshot(s.committedSequence)))
+	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round),
+		s.topicRecycler.savedTopicIDs.Wrap(s.dedup.Snapshot(s.committedSequence)))
 }
 
 func partitionStream(topic, partition uint16) wal.StreamID {

@@ -11,53 +11,56 @@ import (
 const (
 	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
 	slowFlushThreshold = 20 * time.Millisecond
-	// The disk then counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow one.
-	// After an isolated stall, fastWritesToRecover fast writes are enough, so that a pause of the host costs little.
+	// The disk counts as slow until a fast write ends at least slowDiskRecoveryDelay after the last slow write. After
+	// an isolated slow write, fastWritesToRecover fast writes also end that state, so that a brief pause of the host
+	// costs little.
 	slowDiskRecoveryDelay = 10 * time.Second
 	fastWritesToRecover   = 100
 )
 
-// slowDiskDetector tracks whether the journals' writes are slow. No turn runs inline then, and a leader neither blocks
-// in its writes nor waits for them before the next round. The shards share it, because they usually share the disk and
-// would otherwise each block once.
+// slowDiskDetector tracks whether the journals' writes are slow. While they are, no turn runs inline, and a leader
+// seals the next round without waiting for its own write. All shards share one detector, because they usually share the
+// disk. With separate detectors, each shard would have to block once to find out.
 type slowDiskDetector struct {
-	active atomic.Bool
+	isSlow atomic.Bool
 
 	mu                    sync.Mutex
 	lastSlowWriteEndedAt  time.Duration // when the last slow write ended, or 0
-	hadRepeatedSlowWrites bool          // another one preceded it within slowDiskRecoveryDelay
+	hadRepeatedSlowWrites bool          // the last two slow writes were within slowDiskRecoveryDelay
 	fastWritesSinceSlow   int           // fast writes since the last slow one
 }
 
 // recordWrite records a finished write.
 func (d *slowDiskDetector) recordWrite(began, ended time.Duration) {
 	slow := ended-began > slowFlushThreshold
-	if !slow && !d.active.Load() {
+	if !slow && !d.isSlow.Load() {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if slow {
 		if began >= d.lastSlowWriteEndedAt { // overlapping writes saw the same stall
-			d.hadRepeatedSlowWrites = d.lastSlowWriteEndedAt != 0 && began-d.lastSlowWriteEndedAt < slowDiskRecoveryDelay
+			d.hadRepeatedSlowWrites = d.lastSlowWriteEndedAt != 0 &&
+				began-d.lastSlowWriteEndedAt < slowDiskRecoveryDelay
 		}
 		d.lastSlowWriteEndedAt, d.fastWritesSinceSlow = max(d.lastSlowWriteEndedAt, ended), 0
-		d.active.Store(true)
+		d.isSlow.Store(true)
 		return
 	}
 	d.fastWritesSinceSlow++
-	if ended-d.lastSlowWriteEndedAt >= slowDiskRecoveryDelay || (!d.hadRepeatedSlowWrites && d.fastWritesSinceSlow >= fastWritesToRecover) {
-		d.active.Store(false)
+	if ended-d.lastSlowWriteEndedAt >= slowDiskRecoveryDelay ||
+		(!d.hadRepeatedSlowWrites && d.fastWritesSinceSlow >= fastWritesToRecover) {
+		d.isSlow.Store(false)
 	}
 }
 
-// heldFollowerAcks holds followers' acknowledgements until the leader's own write ends, for at most slowFlushThreshold
-// from its start. A blocking write has the same effect, but without the bound. Readers see a message only after the
-// leader's flush, so without this delay one stall of a healthy disk would let producers get many OKs before their
-// messages are readable.
+// heldFollowerAcks delays followers' acknowledgements until the leader's own write ends, but for at most
+// slowFlushThreshold from the start of that write. Readers see a message only after the leader has flushed it. Without
+// the delay, one stall of a healthy disk would give producers many OKs for messages that are not readable yet. A
+// blocking write would prevent that too, but could block for any length of time.
 type heldFollowerAcks struct {
-	frames     []*peerFrame
-	writeBegan time.Duration // when the awaited write began
+	frames       []*peerFrame
+	writeBeganAt time.Duration // when the awaited write began
 }
 
 // maybeHold keeps pf if it has to wait, and reports whether it did. writing is when the oldest unfinished write began,
@@ -67,7 +70,7 @@ func (a *heldFollowerAcks) maybeHold(pf *peerFrame, writing time.Duration) bool 
 		if writing == 0 || pf.arrivedAt >= writing+slowFlushThreshold {
 			return false
 		}
-		a.writeBegan = writing
+		a.writeBeganAt = writing
 	}
 	a.frames = append(a.frames, pf)
 	return true
@@ -78,12 +81,13 @@ func (a *heldFollowerAcks) deadline() time.Duration {
 	if len(a.frames) == 0 {
 		return wal.Never
 	}
-	return a.writeBegan + slowFlushThreshold
+	return a.writeBeganAt + slowFlushThreshold
 }
 
-// release returns the frames if they need not wait any longer. The slice is valid until the next maybeHold.
-func (a *heldFollowerAcks) release(now func() time.Duration, writing time.Duration) (frames []*peerFrame) {
-	if len(a.frames) > 0 && (writing != a.writeBegan || now() >= a.deadline()) {
+// takeReadyFrames removes and returns the frames if they need not wait any longer. The slice is valid until the next
+// maybeHold.
+func (a *heldFollowerAcks) takeReadyFrames(now func() time.Duration, writing time.Duration) (frames []*peerFrame) {
+	if len(a.frames) > 0 && (writing != a.writeBeganAt || now() >= a.deadline()) {
 		frames, a.frames = a.frames, a.frames[:0]
 	}
 	return frames

@@ -14,7 +14,7 @@ func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
 			now += takes
 			d.recordWrite(now-takes, now)
 		}
-		if d.active.Load() != want {
+		if d.isSlow.Load() != want {
 			t.Fatalf("%s: slow is %t", what, !want)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 // Messages need free disk space. Ledger and metadata records are accepted as long as they fit in the journal, so
 // consumers continue on a full disk.
 
-// noSpaceForAcksText refuses an ACK or NACK once the journal's reserve for them is used up too.
+// noSpaceForAcksText is the error text for an ACK or NACK when the disk is full and the journal space that is reserved
+// for ledger records is used up too.
 const noSpaceForAcksText = "the broker's disk is full and its journal has no space for acknowledgements: " +
 	"free space in its data directory, then retry"
 
@@ -37,12 +38,12 @@ func (s *Shard) freeDiskBytesGivenJournal(used int64) int64 {
 	return free - used - others - s.cfg.SpaceReserve
 }
 
-// minFreeRunFiles is how many run files must fit on the disk for the journal to use any. They are allocated ahead, and
-// the free space is known only with a delay.
+// minFreeRunFiles is how many run files must fit in the free disk space before the journal uses run files at all. The
+// margin is needed because run files are allocated in advance, and the free space is known only with a delay.
 const minFreeRunFiles = 16
 
-// journalUsedBytes returns the bytes in the journal that may still have to be copied to segments. Run files count in
-// full, and from before they are allocated, so that the shards of a disk see each other's.
+// journalUsedBytes returns the bytes in the journal that may still have to be copied to segments. A run file counts
+// with its full size even before its allocation ends, so that the other shards on the disk take it into account.
 func (s *Shard) journalUsedBytes() int64 {
 	used, _ := s.journal.Usage()
 	return used + s.journal.RunFileBytes()
@@ -53,21 +54,22 @@ func (s *Shard) freeDiskBytes() int64 {
 	return s.freeDiskBytesGivenJournal(s.journalUsedBytes())
 }
 
-func (s *Shard) spaceLow() bool { return s.freeDiskBytes() < 0 }
+func (s *Shard) diskNearlyFull() bool { return s.freeDiskBytes() < 0 }
 
 // spaceRefusal returns the refusal for publishes if this node's disk, or a majority's, is nearly full, or nil.
 func (s *Shard) spaceRefusal() *port.Refusal {
-	if s.spaceLow() {
+	if s.diskNearlyFull() {
 		return diskFullRefusal
 	}
 	if s.repl != nil {
-		return s.repl.quorumFullRefusal.Load()
+		return s.repl.quorumDiskFullRefusal.Load()
 	}
 	return nil
 }
 
-// fitsInReserve reports whether a write that will free space may use the disk's reserve: it must leave half of it.
-// While writeback lags, such a write is refused rather than queued, because essential writes would wait behind it.
+// fitsInReserve reports whether a write that will later free space may use the disk's reserve. The write must leave
+// half of the reserve free. It also returns false while writeback lags, so that the write is refused: if it waited in
+// the queue, it would block the essential writes behind it.
 func (s *Shard) fitsInReserve(w *port.Write) bool {
 	size := int64(w.Changes.Len())
 	for i := range w.Messages {
@@ -76,12 +78,12 @@ func (s *Shard) fitsInReserve(w *port.Write) bool {
 	return s.freeDiskBytes() >= size-s.cfg.SpaceReserve/2 && s.store.pendingWritebackBytes.Load() <= s.cfg.MaxPending
 }
 
-// Space implements port.Disks. While the peers' disks are full, this node cannot see how much of their reserve is left,
-// so each journal gets an equal part of the usable half.
+// Space implements port.Disks. While a majority's disks are full, this node cannot see how much of the peers' reserve
+// is left. Each journal is then limited to an equal part of the half of the reserve that reclaiming writes may use.
 func (j *journalPort) Space(journal int) port.Space {
 	s := j.set[journal]
 	room, half := min(s.lastFreeDiskBytes(), port.AmpleSpace), s.cfg.SpaceReserve/2
-	if s.repl != nil && s.repl.quorumFullRefusal.Load() != nil {
+	if s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil {
 		return port.Space{Room: min(room, -1), Spare: min(room+half, half/int64(len(j.set))), PeersFull: true}
 	}
 	return port.Space{Room: room, Spare: room + half}
@@ -92,7 +94,8 @@ func (j *journalPort) Budgets(journal int) *throttle.Device {
 	return j.set[journal].cfg.Budgets[journal]
 }
 
-// updateSpaceLimits publishes the journal's use, and keeps the journal from growing into the reserve.
+// updateSpaceLimits shares the journal's size with other goroutines, and keeps the journal and its run files from
+// growing into the disk's reserve.
 func (s *Shard) updateSpaceLimits(now time.Duration) {
 	used := s.journalUsedBytes()
 	if was := s.journalBytes.Load(); used != was {
@@ -101,8 +104,10 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 	}
 	free := s.freeDiskBytesGivenJournal(used)
 	s.journal.HoldGrowth(free < s.journalFileBytes)
-	// A follower that catches up needs the segments to reach the rounds in memory, so writeback must not wait then.
-	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes && (s.repl == nil || now >= s.repl.historyPinnedUntil) &&
+	// Run files delay writeback, so they are off while a follower catches up. That follower needs the segments to
+	// extend up to the rounds that are still in memory.
+	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes &&
+		(s.repl == nil || now >= s.repl.historyPinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
@@ -112,7 +117,7 @@ func (s *Shard) lastFreeDiskBytes() int64 { return s.freeDiskBytesGivenJournal(s
 // JournalUsed returns how many bytes of the journal are in use.
 func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
 
-// Room returns how many bytes of messages fit the fullest disk. It is negative if that disk is nearly full.
+// Room returns how many more bytes of messages fit on the fullest disk. It is negative if that disk is nearly full.
 func (set Set) Room() int64 {
 	room := int64(math.MaxInt64)
 	for _, s := range set {
@@ -143,10 +148,11 @@ func (set Set) shareDeviceCounters() {
 // of the reserve, which covers what a leader seals before it learns that the disk is nearly full. This node needs the
 // other half to start, lead and serve reads.
 func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
-	return r.s.freeDiskBytes() < int64(bytes)-r.s.cfg.SpaceReserve/2
+	return r.shard.freeDiskBytes() < int64(bytes)-r.shard.cfg.SpaceReserve/2
 }
 
-// needsRound reports whether the log would accept a peer's round. It does not if it is behind or already has the round.
+// needsRound reports whether the log would accept a peer's round. The log refuses a round that it already has. It also
+// refuses a leader's rounds while it cannot acknowledge them, for example because it needs a catch-up.
 func (r *replication) needsRound(pf *peerFrame) bool {
 	epoch, _ := r.log.Ack()
 	return (pf.kind == frameFetched || epoch != 0) && !r.log.Has(pf.append.Point)
@@ -161,27 +167,30 @@ const (
 	maxDiskFullQuorumWait = 5 * time.Second
 )
 
-// mustWaitForDiskSpace reports whether the first incoming round, which has messages, must wait for disk space, and
-// tracks how long the leader's commit index has stood still. The round waits while the others commit without this node,
-// which then lags. If they do not, the received rounds may depend on this node, as when all disks filled up at once or
-// the third node is gone. Those rounds fit in the journal, and by then the leader refuses publishes.
+// mustWaitForDiskSpace reports whether the first incoming round, which has messages, must wait for disk space. It also
+// tracks how long the leader's commit index has not advanced.
+//
+// The round waits as long as the other nodes commit without this one. If their commits stop, they may need this node
+// for a quorum, for example because all disks filled up at once or the third node is down. The rounds received so far
+// are then written despite the lack of space. They fit in the journal, and by then the leader refuses new publishes.
 func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
-	i, now, committed := pf.append.Point.Index, r.s.cfg.Now(), r.log.LeaderCommitted()
+	i, now, committed := pf.append.Point.Index, r.shard.cfg.Now(), r.log.LeaderCommitted()
 	switch {
-	case !r.needsRound(pf) || !r.exceedsFreeDiskSpace(len(pf.bytes())):
+	case !r.needsRound(pf) || !r.exceedsFreeDiskSpace(len(pf.payloadBytes())):
 		return false
 	case pf.kind == frameFetched:
-		return true // another node can lead
+		return true // this node need not lead: another node with disk space can
 	case i <= r.quorumNeedsUpToIndex:
 		return false
-	case !r.awaitsSpace || committed != r.lastSeenLeaderCommit || committed >= r.highestOfferedIndex:
+	case !r.awaitsDiskSpace || committed != r.lastSeenLeaderCommit || committed >= r.highestOfferedIndex:
 		// The wait has just begun, or the others are committing without this node: restart the timer.
 		r.leaderCommitSeenAt, r.lastSeenLeaderCommit = now, committed
-	case now-r.leaderCommitSeenAt >= diskFullQuorumWait && i > committed, now-r.leaderCommitSeenAt >= maxDiskFullQuorumWait:
+	case now-r.leaderCommitSeenAt >= diskFullQuorumWait && i > committed,
+		now-r.leaderCommitSeenAt >= maxDiskFullQuorumWait:
 		r.quorumNeedsUpToIndex = max(i, r.highestOfferedIndex)
 		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node",
 			logevent.FullDiskNeededForQuorum.Attr(),
-			"log", r.s.id, "from", i, "to", r.quorumNeedsUpToIndex, "committed", committed)
+			"log", r.shard.id, "from", i, "to", r.quorumNeedsUpToIndex, "committed", committed)
 		return false
 	}
 	return true
@@ -189,13 +198,13 @@ func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
 
 // maybeHoldForSpace reports whether the gathered round of a peer must wait for disk space.
 func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
-	if !r.s.spaceLow() || !r.s.journal.GatheredMessages() || !r.mustWaitForDiskSpace(pf) {
+	if !r.shard.diskNearlyFull() || !r.shard.journal.GatheredMessages() || !r.mustWaitForDiskSpace(pf) {
 		return false
 	}
-	if !r.awaitsSpace {
+	if !r.awaitsDiskSpace {
 		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(),
-			"log", r.s.id, "from", pf.append.Point)
-		r.awaitsSpace = true
+			"log", r.shard.id, "from", pf.append.Point)
+		r.awaitsDiskSpace = true
 	}
 	r.log.Doubt() // this log lacks rounds that the others commit
 	return true

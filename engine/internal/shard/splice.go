@@ -6,28 +6,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxPartialRecords bounds the partitions whose fragments are kept. Each may hold a record of the largest size.
+// maxPartialRecords bounds the number of partitions for which a partial record is kept. The bound is small because each
+// record may have the maximum size.
 const maxPartialRecords = 4
 
-// recordSplicer puts together records of which no node has an intact copy, from the fragments of this node and of
-// successive sources. For each partition it holds one record: the one at which the catch-up is stuck.
-type recordSplicer struct{ partial []partialRecord } // the oldest first
+// recordSplicer reassembles records of which no node has an intact copy. It combines the intact fragments from this
+// node and from successive catch-up sources. For each partition it holds one record: the one at which the catch-up is
+// stuck.
+type recordSplicer struct{ partialRecords []partialRecord } // the oldest first
 
 type partialRecord struct {
-	id       wal.StreamID
+	stream   wal.StreamID
 	combined *wal.Fragment
 }
 
 // add merges a fragment of a partition's next record, and returns the record once it is complete.
 func (p *recordSplicer) add(id wal.StreamID, f *wal.Fragment) []byte {
-	i := slices.IndexFunc(p.partial, func(r partialRecord) bool { return r.id == id })
+	i := slices.IndexFunc(p.partialRecords, func(r partialRecord) bool { return r.stream == id })
 	if i < 0 {
-		if len(p.partial) == maxPartialRecords {
-			p.partial = slices.Delete(p.partial, 0, 1)
+		if len(p.partialRecords) == maxPartialRecords {
+			p.partialRecords = slices.Delete(p.partialRecords, 0, 1)
 		}
-		i, p.partial = len(p.partial), append(p.partial, partialRecord{id: id})
+		i, p.partialRecords = len(p.partialRecords), append(p.partialRecords, partialRecord{stream: id})
 	}
-	r := &p.partial[i]
+	r := &p.partialRecords[i]
 	r.combined = r.combined.Combine(f)
 	return r.combined.Record()
 }

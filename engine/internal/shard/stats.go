@@ -12,7 +12,7 @@ type shardStats struct {
 	Rounds, Records, RoundBytes, Held, Duplicates, Refused, Evicted atomic.Uint64
 }
 
-// Stats returns the shard's figures, except for MemoryBytes and Searches.
+// Stats returns the shard's statistics. It leaves MemoryBytes and Searches for the caller to fill in.
 func (s *Shard) Stats() port.ShardStats {
 	c, l := &s.stats, s.store
 	st := port.ShardStats{
@@ -22,7 +22,7 @@ func (s *Shard) Stats() port.ShardStats {
 		FreeBytes:  l.freeBytes.Load(),
 		TrashBytes: l.trashBytes.Load(),
 		Scrub:      *l.scrubStats.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
-		CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),
+		CommitRing: s.deviceRef.Stats(), StoreRing: l.deviceRef.Stats(),
 	}
 	if s.repl != nil {
 		st.Replicas = s.repl.replicaStats()
@@ -30,11 +30,11 @@ func (s *Shard) Stats() port.ShardStats {
 	return st
 }
 
-// Health returns how long a standalone shard's oldest write has been at the disk, and whether a cluster's shard refuses
-// publishes because no majority has free space.
+// Health returns two signs of trouble. On a standalone broker, flushing is how long the oldest unfinished write has
+// taken so far. In a cluster, noRoom is set if publishes are refused because no majority has free disk space.
 func (s *Shard) Health() (flushing time.Duration, noRoom bool) {
 	if since := time.Duration(s.flushingSince.Load()); since != 0 {
 		flushing = s.cfg.Now() - since
 	}
-	return flushing, s.repl != nil && s.repl.quorumFullRefusal.Load() != nil
+	return flushing, s.repl != nil && s.repl.quorumDiskFullRefusal.Load() != nil
 }

@@ -23,7 +23,7 @@ const (
 	storeAddRound storeMessageKind = iota
 	storeRead
 	storeSnapshot
-	storeRunFunc // run done
+	storeRunFunc // call the message's done function
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
@@ -35,6 +35,7 @@ const (
 	storeClose
 )
 
+// storeMessage is an entry in a store loop's inbox. Its kind determines which other fields are set.
 type storeMessage struct {
 	kind         storeMessageKind
 	snapshotKind wal.SnapshotKind
@@ -44,7 +45,8 @@ type storeMessage struct {
 	epoch        wal.Epoch
 	data         []byte
 	expiry       *wal.Expiry
-	// For a catch-up. done runs on the store's goroutine.
+	// stream is the partition that a catch-up skips ahead or replaces. done runs on the store's goroutine when the
+	// request has finished; for storeRunFunc, it is the function to run.
 	stream wal.StreamID
 	done   func()
 }
@@ -61,48 +63,50 @@ type storeLoop struct {
 	recovered       chan struct{}
 	done            chan struct{}
 
-	// Read by the shard.
+	// The shard and other goroutines read the fields of this group.
 	lastWrittenRound      atomic.Uint64 // the newest round that is in the segments
 	pendingWritebackBytes atomic.Int64  // bytes committed and not yet written to segments
 	freeBytes             atomic.Int64  // bytes free on the file system, -1 if unknown
 	trashBytes            atomic.Int64  // bytes of removed files that are still to be freed
-	writtenOnceBytes      atomic.Uint64 // bytes that were written only once
+	writtenOnceBytes      atomic.Uint64 // bytes of run files that became segments without being copied
 	scrubStats            atomic.Pointer[wal.ScrubStats]
-	usage                 diskUsage
+	diskUsage             diskUsage
 	pulse                 loopwatch.Pulse
-	// minSweepBytes is the least number of committed bytes between sweep requests; see sweepsPerJournalCycle.
+	// minSweepBytes is the minimum number of committed bytes between two sweep requests; see sweepsPerJournalCycle.
 	minSweepBytes        atomic.Int64
 	sweepRequested       atomic.Bool // a sweep was requested and has not begun
 	freeMemoryRequested  atomic.Bool // a storeFreeMemory is in the inbox
 	urgentSweepRequested atomic.Bool // the journal was reported full, and no sweep has ended since
 
-	device        runloop.DeviceRef
-	disk          runloop.Device
-	store         *wal.Store
-	spareMessages []storeMessage
-	failed        bool
-	// registry is the one that the store's key indexes were last reviewed against.
-	registry *port.Registry
-	// incarnations are those of the topics in the store, see topicIDRecycler.
-	incarnations incarnation.Table
-	trims        heldTrims
-	hiddenDamage hiddenTopicDamage
-	// installedSnapshots are the positions of snapshots from another node, by kind.
-	installedSnapshots map[wal.SnapshotKind]uint64
-	// closing is set when the store must write everything back and checkpoint, and ended when it has.
-	closing, ended bool
-	nap            runloop.Nap // of a stepped engine
+	deviceRef       runloop.DeviceRef
+	disk            runloop.Device
+	store           *wal.Store
+	spareInboxSlice []storeMessage
+	failed          bool
+	// lastReviewedRegistry is the topic registry for which the store last reviewed which topics need key indexes.
+	lastReviewedRegistry *port.Registry
+	// incarnations says which incarnation of each topic id the store's files belong to; see topicIDRecycler.
+	incarnations      incarnation.Table
+	heldTrims         heldTrims
+	hiddenTopicDamage hiddenTopicDamage
+	// installedSnapshotPositions has, for each kind, the position of the newest snapshot installed by a catch-up.
+	installedSnapshotPositions map[wal.SnapshotKind]uint64
+	// closing is set when the store must write everything back and checkpoint. loopEnded is set once it has done so, or
+	// has failed while closing.
+	closing, loopEnded bool
+	steppedSleep       runloop.Nap // the sleep between turns when a simulation steps the loop
 }
 
 func newStoreLoop(s *Shard) *storeLoop {
 	l := &storeLoop{
 		shard: s, cfg: s.cfg, log: s.cfg.Log.With("store", s.id),
-		recovered: make(chan struct{}), done: make(chan struct{}), installedSnapshots: map[wal.SnapshotKind]uint64{},
+		recovered: make(chan struct{}), done: make(chan struct{}),
+		installedSnapshotPositions: map[wal.SnapshotKind]uint64{},
 	}
 	l.signalRecovered = sync.OnceFunc(func() { close(l.recovered) })
 	l.freeBytes.Store(-1)
 	l.scrubStats.Store(&wal.ScrubStats{})
-	l.inbox = mpsc.New[storeMessage](l.device.Wake)
+	l.inbox = mpsc.New[storeMessage](l.deviceRef.Wake)
 	return l
 }
 
@@ -143,8 +147,8 @@ func (l *storeLoop) requestWriteback() {
 	}
 }
 
-// run is the store's goroutine. It calls open and, if that succeeds, waits for start and then serves until the store is
-// closed.
+// run is the store's goroutine. It calls open and sends the result on opened. After a success it waits until all
+// journals are recovered, and then serves until the store is closed.
 func (l *storeLoop) run(open func() error, opened chan<- error) {
 	runloop.Dedicate("store")
 	defer close(l.done)
@@ -158,14 +162,14 @@ func (l *storeLoop) run(open func() error, opened chan<- error) {
 	l.closeDevice()
 }
 
-// open recovers the journal and its store, on a device that the store keeps.
+// open recovers the journal and its store. It opens the device that the store uses from then on.
 func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.Recovery, error) {
 	d, err := l.cfg.OpenDevice()
 	if err != nil {
 		return nil, nil, err
 	}
 	l.disk = d
-	l.device.Set(d)
+	l.deviceRef.Set(d)
 	o.Store.Keys = l.keyIndexOptions()
 	if o.Store.PaceRemovals {
 		o.Journal.Discard = func(path string) { l.post(func() { l.store.Discard(path) }) }
@@ -178,12 +182,13 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	l.store = store
 	l.pendingWritebackBytes.Store(store.PendingBytes())
 	l.freeBytes.Store(store.FreeBytes())
-	l.hiddenDamage.addReports(recovery.Quarantined...)
+	l.hiddenTopicDamage.addReports(recovery.Quarantined...)
 	l.registerCallbacks()
 	return journal, recovery, nil
 }
 
-// keyIndexOptions lets the store index the topics that ask for it, in the disk space that messages could use.
+// keyIndexOptions tells the store which topics need a key index, and limits the indexes to the disk space that is free
+// for messages.
 func (l *storeLoop) keyIndexOptions() wal.KeyOptions {
 	return wal.KeyOptions{
 		Indexed: func(topic uint16) (indexed, known bool) {
@@ -195,7 +200,7 @@ func (l *storeLoop) keyIndexOptions() wal.KeyOptions {
 }
 
 func (l *storeLoop) closeDevice() {
-	l.device.Clear()
+	l.deviceRef.Clear()
 	if err := l.disk.Close(); err != nil {
 		l.log.Error("closing the store's I/O ring failed", logevent.StorageCloseFailed.Attr(), "err", err)
 	}
@@ -208,7 +213,7 @@ func (l *storeLoop) registerCallbacks() {
 		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
 	l.store.OnDurable(func(n wal.RoundNumber) {
-		sh.inbox.Push(message{kind: msgTrim, round: n})
+		sh.inbox.Push(message{kind: msgTrimJournal, round: n})
 	})
 	l.store.OnRunsReleased(func(n wal.RoundNumber) {
 		sh.inbox.Push(message{kind: msgReleaseRunFiles, round: n})
@@ -217,7 +222,7 @@ func (l *storeLoop) registerCallbacks() {
 		if id := r.Stream; id.Kind == wal.Messages {
 			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
 		}
-		l.hiddenDamage.addReports(r)
+		l.hiddenTopicDamage.addReports(r)
 		l.cfg.Quarantined(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
@@ -230,11 +235,11 @@ func (l *storeLoop) loop() {
 	d := l.disk
 	for {
 		progress, next := l.turn()
-		if l.ended {
+		if l.loopEnded {
 			return
 		}
 		if progress || l.cfg.Until(next) == 0 || !l.inbox.Sleep() {
-			ring.Yield() // to the threads of the commit path
+			ring.Yield() // let the threads of the commit path run first
 			continue
 		}
 		if _, err := d.Wait(l.cfg.Until(next)); err != nil {
@@ -245,13 +250,13 @@ func (l *storeLoop) loop() {
 	}
 }
 
-// turn is like Shard.turn.
+// turn does all of the store's work that can be done without blocking. Its results are those of Shard.turn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.drainInbox()
 	l.resumeTrims()
-	l.hiddenDamage.step(l.store, l.shard)
-	if r := l.cfg.Coordinator.Registry(); r != l.registry {
-		l.registry = r
+	l.hiddenTopicDamage.step(l.store, l.shard)
+	if r := l.cfg.Coordinator.Registry(); r != l.lastReviewedRegistry {
+		l.lastReviewedRegistry = r
 		l.store.ReviewKeys()
 	}
 	next = l.store.Step(l.cfg.Now())
@@ -261,28 +266,29 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.writtenOnceBytes.Store(l.store.LinkedBytes())
 	l.minSweepBytes.Store(l.store.SweepBytes())
 	if st := l.store.Scrubbed(); st != *l.scrubStats.Load() {
-		changed := st // st itself stays off the heap
+		changed := st // copy, so that st does not escape to the heap in every turn
 		l.scrubStats.Store(&changed)
 	}
 	l.failOnStoreError()
 	progress = l.disk.Poll() > 0
-	// Either a sweep has ended, or the request is still in the inbox, in which case repeating it does no harm.
+	// The store is not hurrying, so allow a new urgent request. Either the requested sweep has ended, or the request is
+	// still in the inbox, in which case repeating it does no harm.
 	if l.urgentSweepRequested.Load() && !l.store.Hurries() {
 		l.urgentSweepRequested.Store(false)
 	}
-	l.ended = l.closing && (l.store.Closed() || l.failed)
+	l.loopEnded = l.closing && (l.store.Closed() || l.failed)
 	return progress, next
 }
 
 func (l *storeLoop) drainInbox() {
 	l.pulse.Beat()
-	items := l.inbox.Drain(l.spareMessages)
+	items := l.inbox.Drain(l.spareInboxSlice)
 	for i := range items {
 		l.pulse.Beat()
 		m := &items[i]
 		switch m.kind {
 		case storeAddRound:
-			if l.failed { // a later round must not pass one that was refused
+			if l.failed { // no round may be stored after one that the store has refused
 				m.round.Release()
 				continue
 			}
@@ -292,7 +298,7 @@ func (l *storeLoop) drainInbox() {
 		case storeRead:
 			l.store.Read(m.read)
 		case storeSnapshot:
-			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshots[m.snapshotKind] {
+			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshotPositions[m.snapshotKind] {
 				continue // older than the snapshot that a catch-up has installed
 			}
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
@@ -303,7 +309,7 @@ func (l *storeLoop) drainInbox() {
 		case storeReplacePartition:
 			l.store.Replace(m.stream, wal.Sequence(m.position), m.done)
 		case storeInstallSnapshot:
-			l.installedSnapshots[m.snapshotKind] = max(l.installedSnapshots[m.snapshotKind], m.position)
+			l.installedSnapshotPositions[m.snapshotKind] = max(l.installedSnapshotPositions[m.snapshotKind], m.position)
 			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)
 		case storeAbandonMetadata:
 			l.store.GiveUpMetadata()
@@ -321,7 +327,7 @@ func (l *storeLoop) drainInbox() {
 			l.store.StartClose()
 		}
 	}
-	l.spareMessages = items
+	l.spareInboxSlice = items
 }
 
 // failOnStoreError stops writes if the store has failed. The journal's data is safe, but it can no longer be trimmed.

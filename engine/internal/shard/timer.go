@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// waitingPublishes counts publishes and remembers when the oldest was read. All are timed as that one, so a round is
-// recorded once, and the histograms are upper bounds.
+// waitingPublishes counts publishes and remembers when the oldest was read. Every publish is given the latency of the
+// oldest. That needs only one histogram update for each round, and makes the histograms upper bounds.
 type waitingPublishes struct {
 	count        uint32
 	oldestReadAt time.Duration
@@ -29,7 +29,7 @@ type roundTimes struct {
 	awaitingLocalFlush, awaitingQuorumCommit waitingPublishes
 	publishCount                             uint32 // number of waiting publishes when the round was sealed
 	sealedAt                                 time.Duration
-	flushTook                                time.Duration // from seal to flush, or 0 until the flush
+	flushDuration                            time.Duration // from seal to flush, or 0 until the flush
 }
 
 // clearWaiting forgets the waiting publishes, which will get no OK.
@@ -41,12 +41,13 @@ func (r *roundTimes) clearWaiting() {
 type publishTimer struct {
 	now   func() time.Duration
 	stats *stat.ShardLatency
-	// The OKs of these publishes are about to be handed to their connections.
+	// These two fields hold the publishes whose OKs are about to be handed to their connections.
 	memoryDurabilityPublishes waitingPublishes
 	awaitingResponse          []durablePublishes
 }
 
-// durablePublishes are publishes that became as durable as they asked for, at a given time.
+// durablePublishes are publishes that reached their requested durability at durableAt. stages has the time that they
+// spent in each stage.
 type durablePublishes struct {
 	waitingPublishes
 	durableAt time.Duration
@@ -70,7 +71,7 @@ func (t *publishTimer) onAppended(r *roundTimes, read time.Duration, durability 
 	}
 }
 
-// onSealed returns the times of the gathering round r, which is on its way to the disk from now on.
+// onSealed records that the gathering round was submitted to the disk, and returns its updated times.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
 	r.sealedAt, r.publishCount = t.now(), r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count
 	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
@@ -80,19 +81,20 @@ func (t *publishTimer) onSealed(r roundTimes) roundTimes {
 // onFlushed notes that r is on this node's disk.
 func (t *publishTimer) onFlushed(r *roundTimes) {
 	now := t.now()
-	r.flushTook = now - r.sealedAt
+	r.flushDuration = now - r.sealedAt
 	t.stats.Flushing.Store(0)
-	t.stats.Flush.Add(r.flushTook, 1)
-	t.stats.Stages[stat.StageFlush].Add(r.flushTook, r.publishCount)
-	if r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count == 0 { // no response will report it
-		t.stats.Check(&stat.SlowCommit{Took: r.flushTook,
-			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushTook}})
+	t.stats.Flush.Add(r.flushDuration, 1)
+	t.stats.Stages[stat.StageFlush].Add(r.flushDuration, r.publishCount)
+	// If no publish waits for the round, onResponded will not see it, so a slow flush is reported here.
+	if r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count == 0 {
+		t.stats.Check(&stat.SlowCommit{Took: r.flushDuration,
+			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushDuration}})
 	}
 }
 
-// onLocalDurable notes that the publishes with local durability get their OKs ahead of r's commit.
-func (t *publishTimer) onLocalDurable(r *roundTimes) {
-	t.markDurable(r, &r.awaitingLocalFlush, r.sealedAt+r.flushTook, 0)
+// onLocallyDurable notes that the publishes with local durability get their OKs ahead of r's commit.
+func (t *publishTimer) onLocallyDurable(r *roundTimes) {
+	t.markDurable(r, &r.awaitingLocalFlush, r.sealedAt+r.flushDuration, 0)
 }
 
 // onCommitted notes that r is committed. In a cluster that may precede the local flush.
@@ -112,7 +114,7 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quor
 		return
 	}
 	t.awaitingResponse = append(t.awaitingResponse, durablePublishes{*w, now, [stat.Stages]time.Duration{
-		stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushTook, stat.StageQuorum: quorum,
+		stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushDuration, stat.StageQuorum: quorum,
 	}})
 	*w = waitingPublishes{}
 }
@@ -123,7 +125,7 @@ func (t *publishTimer) onResponded() {
 		return
 	}
 	now := t.now()
-	if m := t.memoryDurabilityPublishes; m.count > 0 { // all of their time is queueing
+	if m := t.memoryDurabilityPublishes; m.count > 0 { // these wait for no flush, so all their time is queueing
 		t.awaitingResponse = append(t.awaitingResponse,
 			durablePublishes{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.oldestReadAt}})
 	}
@@ -144,8 +146,9 @@ type ackTimer struct {
 	ackedIndex   replica.Index
 }
 
-// maxTimedAcks bounds the work for one acknowledgement. Beyond that many rounds, each sample stands for several.
-const maxTimedAcks = 16
+// maxSamplesPerAck bounds the latency samples taken for one acknowledgement. If the acknowledgement covers more rounds
+// than that, each sample stands for several rounds.
+const maxSamplesPerAck = 16
 
 // onAck times every round up to index that is newly acknowledged. Timing only the last one would hide a
 // follower that stalls and then acknowledges many at once. sealedAt returns 0 for a round that has left memory.
@@ -153,8 +156,8 @@ func (t *ackTimer) onAck(index replica.Index, now time.Duration, sealedAt func(r
 	if index <= t.ackedIndex {
 		return
 	}
-	if t.ackedIndex != 0 { // the first one may cover rounds of earlier leaders
-		step := (index-t.ackedIndex-1)/maxTimedAcks + 1
+	if t.ackedIndex != 0 { // skip the first acknowledgement, which may cover rounds of earlier leaders
+		step := (index-t.ackedIndex-1)/maxSamplesPerAck + 1
 		for i := t.ackedIndex + 1; i <= index; i += step {
 			if sealed := sealedAt(i); sealed != 0 {
 				t.ackLatencies.Add(now-sealed, uint32(min(step, index-i+1)))

@@ -40,7 +40,7 @@ func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
 			'm': func() { timer.onAppended(&r, now, protocol.DurabilityMemory) },
 			'S': func() { r = timer.onSealed(r) },
 			'F': func() { timer.onFlushed(&r) },
-			'L': func() { timer.onLocalDurable(&r) },
+			'L': func() { timer.onLocallyDurable(&r) },
 			'C': func() { timer.onCommitted(&r) },
 			'.': func() { now += time.Second },
 			'X': r.clearWaiting, 'R': timer.onResponded,

@@ -2,9 +2,9 @@ package shard
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// minSpaceToHoldTrims is the free space below which trims are not delayed. Publishes matter more than a backup, which
-// can start again from a new cut.
-const minSpaceToHoldTrims = 256 << 20
+// minFreeBytesToDelayTrims is the free space below which trims are not delayed. Publishes matter more than a backup,
+// which can start again from a new cut.
+const minFreeBytesToDelayTrims = 256 << 20
 
 // heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
 // goroutine.
@@ -16,21 +16,21 @@ type heldTrims struct {
 }
 
 type heldTrim struct {
-	incarnation uint64
-	first       wal.Sequence
+	incarnation  uint64
+	firstKeptSeq wal.Sequence
 }
 
 // trim removes a partition's segments before first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
-	switch was := l.trims.trimsByStream[id]; {
+	switch was := l.heldTrims.trimsByStream[id]; {
 	// The trim is for another incarnation of this topic id, so it must not touch these segments.
 	case incarnation != l.incarnations.Of(id.Topic):
-	case !l.holdsTrims():
+	case !l.mustDelayTrims():
 		l.store.Trim(id, first)
-	case l.trims.trimsByStream == nil:
-		l.trims.trimsByStream = map[wal.StreamID]heldTrim{id: {incarnation, first}}
-	case was.incarnation != incarnation || was.first < first:
-		l.trims.trimsByStream[id] = heldTrim{incarnation, first}
+	case l.heldTrims.trimsByStream == nil:
+		l.heldTrims.trimsByStream = map[wal.StreamID]heldTrim{id: {incarnation, first}}
+	case was.incarnation != incarnation || was.firstKeptSeq < first:
+		l.heldTrims.trimsByStream[id] = heldTrim{incarnation, first}
 	}
 }
 
@@ -40,30 +40,30 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	switch {
 	// The id has been reused since, and the files belong to the new topic.
 	case incarnation < l.incarnations.Of(topic):
-	case !l.holdsTrims():
+	case !l.mustDelayTrims():
 		l.store.DropTopic(topic)
-	case l.trims.deletedTopicIncarnations == nil:
-		l.trims.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
+	case l.heldTrims.deletedTopicIncarnations == nil:
+		l.heldTrims.deletedTopicIncarnations = map[uint16]uint64{topic: incarnation}
 	default:
-		l.trims.deletedTopicIncarnations[topic] = max(l.trims.deletedTopicIncarnations[topic], incarnation)
+		l.heldTrims.deletedTopicIncarnations[topic] = max(l.heldTrims.deletedTopicIncarnations[topic], incarnation)
 	}
 }
 
-func (l *storeLoop) holdsTrims() bool {
-	return l.trims.activeBackups > 0 && l.shard.lastFreeDiskBytes() >= minSpaceToHoldTrims
+func (l *storeLoop) mustDelayTrims() bool {
+	return l.heldTrims.activeBackups > 0 && l.shard.lastFreeDiskBytes() >= minFreeBytesToDelayTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.
 func (l *storeLoop) resumeTrims() {
-	waiting, deleted := l.trims.trimsByStream, l.trims.deletedTopicIncarnations
-	if (waiting == nil && deleted == nil) || l.holdsTrims() {
+	waiting, deleted := l.heldTrims.trimsByStream, l.heldTrims.deletedTopicIncarnations
+	if (waiting == nil && deleted == nil) || l.mustDelayTrims() {
 		return
 	}
-	l.trims.trimsByStream, l.trims.deletedTopicIncarnations = nil, nil
+	l.heldTrims.trimsByStream, l.heldTrims.deletedTopicIncarnations = nil, nil
 	for topic, incarnation := range deleted {
 		l.dropTopic(topic, incarnation)
 	}
 	for id, t := range waiting {
-		l.trim(id, t.incarnation, t.first)
+		l.trim(id, t.incarnation, t.firstKeptSeq)
 	}
 }

@@ -20,7 +20,7 @@ type diskUsage struct {
 	measuring atomic.Bool
 
 	mu           sync.Mutex
-	bytesByTopic map[uint16]int64 // by topic; without the empty ones
+	bytesByTopic map[uint16]int64 // the latest known sizes; empty topics have no entry
 }
 
 // TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
@@ -28,9 +28,9 @@ type diskUsage struct {
 func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
-	u := &s.store.usage
-	if files := u.refresh(ctx, s.store, topics); len(files) > 0 && u.measure(ctx, files, s.store.done) {
-		u.refresh(ctx, s.store, topics)
+	u := &s.store.diskUsage
+	if files := u.refreshSizes(ctx, s.store, topics); len(files) > 0 && u.measureFiles(ctx, files, s.store.done) {
+		u.refreshSizes(ctx, s.store, topics)
 	}
 	sizes := make([]int64, len(topics))
 	u.mu.Lock()
@@ -41,8 +41,8 @@ func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
 	return sizes
 }
 
-// refresh updates the latest sizes, and returns the files whose size the store has guessed.
-func (u *diskUsage) refresh(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
+// refreshSizes updates the latest sizes, and returns the files whose size the store has guessed.
+func (u *diskUsage) refreshSizes(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
 	var files []wal.Unmeasured
 	sizes, done := make([]int64, len(topics)), make(chan struct{})
 	l.post(func() {
@@ -73,9 +73,9 @@ func (u *diskUsage) refresh(ctx context.Context, l *storeLoop, topics []uint16) 
 	return files
 }
 
-// measure reports whether it has measured the files before ctx ended. Otherwise it continues in the background until
-// stop is closed. One measurement runs at a time.
-func (u *diskUsage) measure(ctx context.Context, files []wal.Unmeasured, stop <-chan struct{}) bool {
+// measureFiles finds the sizes of the files, and reports whether it finished before ctx ended. If not, the work
+// continues in the background until stop is closed. It returns false at once if another measurement is running.
+func (u *diskUsage) measureFiles(ctx context.Context, files []wal.Unmeasured, stop <-chan struct{}) bool {
 	if !u.measuring.CompareAndSwap(false, true) {
 		return false
 	}
@@ -89,7 +89,7 @@ func (u *diskUsage) measure(ctx context.Context, files []wal.Unmeasured, stop <-
 				return
 			default:
 			}
-			if size, err := sizeOf(f.Path()); err == nil || errors.Is(err, fs.ErrNotExist) {
+			if size, err := fileOrDirBytes(f.Path()); err == nil || errors.Is(err, fs.ErrNotExist) {
 				f.Set(size)
 			}
 		}
@@ -102,8 +102,8 @@ func (u *diskUsage) measure(ctx context.Context, files []wal.Unmeasured, stop <-
 	}
 }
 
-// sizeOf returns the length of a file, or the sum of those in a directory.
-func sizeOf(path string) (bytes int64, err error) {
+// fileOrDirBytes returns the length of a file, or the sum of those in a directory.
+func fileOrDirBytes(path string) (bytes int64, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return 0, err
@@ -113,7 +113,7 @@ func sizeOf(path string) (bytes int64, err error) {
 	}
 	entries, err := os.ReadDir(path)
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil { // else it was just removed
+		if info, err := entry.Info(); err == nil { // an error means that the file was just removed
 			bytes += info.Size()
 		}
 	}

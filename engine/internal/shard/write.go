@@ -11,13 +11,14 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// writeQueue is a shard's backlog of atomic writes: a ledger record and messages that share a round. They wait and are
-// refused like publishes, so they never hold up acknowledgements.
+// writeQueue is a shard's backlog of atomic writes. An atomic write is a ledger record and messages that must share a
+// round. These writes are throttled and refused like publishes. They have their own queue so that they never delay the
+// ledger records of ACKs.
 type writeQueue struct {
 	container.Deque[*port.Write]
 	// firstMissedLastRound is set if the first write did not fit the last round. It goes first in the next one.
 	firstMissedLastRound bool
-	appends              []wal.Append // scratch
+	appends              []wal.Append // reused by appendWriteRecords
 }
 
 // fillRound fills the gathering round from all backlogs.
@@ -58,12 +59,12 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	case w.Essential:
 	case full != nil && w.Reclaims:
 		if !s.fitsInReserve(w) {
-			s.store.requestSweep() // until a sweep, data in both the journal and the segments counts twice
+			s.store.requestSweep() // a sweep frees space: until then, journal data is counted twice
 			return full, false
 		}
 	case full != nil:
 		return full, false
-	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
+	case s.store.pendingWritebackBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.mustThrottlePublishes():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
@@ -92,25 +93,25 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
-		if code, text := s.checkPartition(m.Topic, m.Partition, m.Incarnation); code != 0 {
+		if code, text := s.checkPartitionWritable(m.Topic, m.Partition, m.Incarnation); code != 0 {
 			return &port.Refusal{Code: code, Text: text, Message: i}
 		}
 	}
 	for _, st := range w.Stamps {
-		if code, text := s.checkPartition(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
+		if code, text := s.checkPartitionWritable(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
 			return port.Refused(code, text)
 		}
 	}
 	return nil
 }
 
-// checkPartition returns why a partition takes no records, or 0.
-func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
+// checkPartitionWritable returns why a partition takes no records, or 0.
+func (s *Shard) checkPartitionWritable(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
 	if s.deletedTopics.has(topic) || incarnation != s.topicRecycler.incarnationOf(topic) {
 		return protocol.CodeUnknownTopic, port.DeletedText
 	}
-	switch text := s.partitionOf(topic, partition).quarantineText; {
-	case text == "", s.store.hiddenDamage.suspectSequenceBound(topic) != 0:
+	switch text := s.ensurePartition(topic, partition).quarantineText; {
+	case text == "", s.store.hiddenTopicDamage.suspectSequenceBound(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText
@@ -124,12 +125,14 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	list, value, nowMs := s.writeBacklog.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
-		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
+		part, rec := s.ensurePartition(m.Topic, m.Partition), m.Record
 		rec.Sequence, rec.LeaderEpoch = part.lastAppendedSeq+1, s.epoch
-		rec.TimestampMs, rec.DelayMs = part.dueTimes.timestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
+		rec.TimestampMs, rec.DelayMs =
+			part.dueTimes.assignTimestampAndDelay(nowMs, part.lastTimestampMs, rec.DelayMs, m.DueMs)
 		part.lastAppendedSeq, part.lastTimestampMs = rec.Last(), rec.TimestampMs
 		if m.DueAt != 0 {
-			// The timestamp is in the future if the clock was set back. Deliveries do not wait for that either.
+			// The timestamp is in the future if the clock was set back. Delivery does not wait for a future timestamp,
+			// so the due time counts from the present in that case.
 			dueMs := min(rec.TimestampMs, nowMs) + uint64(wal.RoundDelay(rec.DelayMs))
 			binary.BigEndian.PutUint64(value[m.DueAt:], dueMs)
 		}
@@ -155,7 +158,7 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	} else {
 		for i := range w.Messages {
 			m := &w.Messages[i]
-			s.partitionOf(m.Topic, m.Partition).lastAppendedSeq -= wal.Sequence(m.Record.Count())
+			s.ensurePartition(m.Topic, m.Partition).lastAppendedSeq -= wal.Sequence(m.Record.Count())
 		}
 	}
 	clear(list)
