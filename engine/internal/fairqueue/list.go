@@ -34,10 +34,10 @@ func (l *list[T]) pop() *node[T] {
 	return n
 }
 
-// maxCachedNodes is enough for a steady load to allocate nothing.
+// maxCachedNodes bounds a nodeCache. It is large enough that a steady load allocates no nodes.
 const maxCachedNodes = 16 << 10
 
-// nodeCache keeps unused nodes.
+// nodeCache is a free list of nodes, which avoids an allocation for each item.
 type nodeCache[T any] struct {
 	first *node[T]
 	count int

@@ -13,19 +13,20 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// The limits are fractions of a full round. The sizes in parentheses are for the default of 1 MiB.
+// Each limit is the size of a full round divided by one of these. The sizes in parentheses are for the default round of
+// 1 MiB.
 const (
-	lightTopicDivisor = 32 // one topic's light items in a round (32 KiB)
-	lightShareDivisor = 4  // all light items in a round (256 KiB)
-	reserveDivisor    = 16 // what busy topics leave free while the queue is Contended (64 KiB)
-	quantumDivisor    = 4  // what a busy topic earns with each turn (256 KiB)
+	lightTopicDivisor   = 32 // one topic's light items in a round (32 KiB)
+	lightShareDivisor   = 4  // all light items in a round (256 KiB)
+	lightReserveDivisor = 16 // what busy topics leave free while the queue is Contended (64 KiB)
+	quantumDivisor      = 4  // what a busy topic may append in each of its turns (256 KiB)
 )
 
 const (
-	// A light item that arrives within busyMemory of another topic's busy item makes the queue Contended for
-	// contendedDuration. That is long enough to cover a topic with one message every few seconds.
-	busyMemory        = time.Second
-	contendedDuration = 10 * time.Second
+	// The queue becomes Contended when a light item arrives within recentlyBusyDuration of another topic's busy item.
+	// It stays so for contendedDuration, which is long enough to cover a topic with one message every few seconds.
+	recentlyBusyDuration = time.Second
+	contendedDuration    = 10 * time.Second
 )
 
 // LightBytes returns how much one topic may add to a round of roundBytes and still be light.
@@ -33,35 +34,37 @@ func LightBytes(roundBytes int) int { return roundBytes / lightTopicDivisor }
 
 // Queue holds items of type T, each of which belongs to a topic and has a size. It does not limit their total.
 type Queue[T any] struct {
-	roundBytes int
-	topics     []topicState[T] // by topic id
-	light      list[T]
-	// busyTopics has the topics with a backlog, in the order of their turns. The first has earned its quantum if
-	// turnStarted is set.
+	fullRoundBytes int
+	topics         []topicState[T] // by topic id
+	lightItems     list[T]
+	// busyTopics has the topics with a backlog, in round-robin order. turnStarted is set once the first topic's deficit
+	// has been increased for its current turn.
 	busyTopics  container.Deque[uint16]
 	turnStarted bool
-	spare       nodeCache[T]
-	// offered is the list whose first item was last returned.
-	offered *list[T]
+	freeNodes   nodeCache[T]
+	// offeredList is the list whose first item was last returned by Next, Any or Overdue. Pop removes that item.
+	offeredList *list[T]
 
 	round roundState
-	// overdue is set if the next busy item did not fit a round that had no other busy item.
-	overdue bool
-	// bypassedBytes of light items have left since busy topics were last allowed to.
-	bypassedBytes int
+	// hasOverdueItem is set if the next busy item did not fit a round that had no other busy item. That item must go
+	// first in the next round.
+	hasOverdueItem bool
+	// lightBytesSinceUnpaused counts the bytes of light items that were popped since Next was last called without
+	// paused.
+	lightBytesSinceUnpaused int
 
-	now                       time.Duration
-	lastBusyTopic             uint16
-	busyUntil, contendedUntil time.Duration
+	latestArrival                     time.Duration
+	lastBusyTopic                     uint16
+	recentlyBusyUntil, contendedUntil time.Duration
 }
 
 type topicState[T any] struct {
 	backlog list[T]
-	// deficit is how many bytes of the backlog may leave before the topic's turn ends.
-	deficit int
-	// roundBytes is what the topic has added to the round with that number, including light items that still wait.
-	roundNumber uint64
-	roundBytes  int
+	// deficitBytes is how many bytes of the backlog may leave before the topic's turn ends.
+	deficitBytes int
+	// bytesInRound is what the topic has added to round roundNumber, including its light items that still wait.
+	roundNumber  uint64
+	bytesInRound int
 }
 
 // roundState describes the gathering round.
@@ -72,35 +75,36 @@ type roundState struct {
 }
 
 // New returns an empty queue for rounds of up to roundBytes.
-func New[T any](roundBytes int) *Queue[T] { return &Queue[T]{roundBytes: roundBytes} }
+func New[T any](roundBytes int) *Queue[T] { return &Queue[T]{fullRoundBytes: roundBytes} }
 
 // Empty reports whether no item waits.
-func (q *Queue[T]) Empty() bool { return q.light.empty() && q.busyTopics.Len() == 0 }
+func (q *Queue[T]) Empty() bool { return q.lightItems.empty() && q.busyTopics.Len() == 0 }
 
-// Contended reports whether a light topic has recently published beside a busy one.
-func (q *Queue[T]) Contended() bool { return q.now < q.contendedUntil }
+// Contended reports whether a light topic has recently published while another topic was busy.
+func (q *Queue[T]) Contended() bool { return q.latestArrival < q.contendedUntil }
 
-// BeginRound notes that the gathering round is empty.
+// BeginRound resets the accounting for a new round. Call it when the gathering round is empty.
 func (q *Queue[T]) BeginRound() {
-	// Light items that missed their round keep counting, or one topic could take the whole share while rounds stall.
-	if q.light.empty() {
+	// While light items from an earlier round still wait, the per-topic counts are not reset. Otherwise one topic could
+	// take all the space for light items while rounds stall.
+	if q.lightItems.empty() {
 		q.round.number++
 	}
-	q.round.lightBytes, q.round.hasBusyItem = q.light.bytes, false
+	q.round.lightBytes, q.round.hasBusyItem = q.lightItems.bytes, false
 }
 
 // Push adds an item that arrived at now.
 func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
-	q.now = max(q.now, now)
-	t, n := q.topicState(topic), q.spare.get(item, bytes)
+	q.latestArrival = max(q.latestArrival, now)
+	t, n := q.ensureTopicState(topic), q.freeNodes.get(item, bytes)
 	idle := t.backlog.empty() || mutant.Is("publish-overtakes-backlog")
-	if idle && t.roundBytes+bytes <= LightBytes(q.roundBytes) &&
-		q.round.lightBytes+bytes <= q.roundBytes/lightShareDivisor {
-		t.roundBytes += bytes
+	if idle && t.bytesInRound+bytes <= LightBytes(q.fullRoundBytes) &&
+		q.round.lightBytes+bytes <= q.fullRoundBytes/lightShareDivisor {
+		t.bytesInRound += bytes
 		q.round.lightBytes += bytes
-		q.light.push(n)
-		if topic != q.lastBusyTopic && q.now < q.busyUntil {
-			q.contendedUntil = q.now + contendedDuration
+		q.lightItems.push(n)
+		if topic != q.lastBusyTopic && q.latestArrival < q.recentlyBusyUntil {
+			q.contendedUntil = q.latestArrival + contendedDuration
 		}
 		return
 	}
@@ -111,16 +115,19 @@ func (q *Queue[T]) Push(now time.Duration, topic uint16, item T, bytes int) {
 	q.noteBusy(topic)
 }
 
-func (q *Queue[T]) noteBusy(topic uint16) { q.lastBusyTopic, q.busyUntil = topic, q.now+busyMemory }
+func (q *Queue[T]) noteBusy(topic uint16) {
+	q.lastBusyTopic, q.recentlyBusyUntil = topic, q.latestArrival+recentlyBusyDuration
+}
 
-// topicState returns a topic's state, with roundBytes counting for the gathering round.
-func (q *Queue[T]) topicState(topic uint16) *topicState[T] {
+// ensureTopicState returns a topic's state, and creates it on first use. It resets bytesInRound if that count belongs
+// to an earlier round.
+func (q *Queue[T]) ensureTopicState(topic uint16) *topicState[T] {
 	for int(topic) >= len(q.topics) {
 		q.topics = append(q.topics, topicState[T]{})
 	}
 	t := &q.topics[topic]
 	if t.roundNumber != q.round.number {
-		t.roundNumber, t.roundBytes = q.round.number, 0
+		t.roundNumber, t.bytesInRound = q.round.number, 0
 	}
 	return t
 }
@@ -128,47 +135,48 @@ func (q *Queue[T]) topicState(topic uint16) *topicState[T] {
 // Next returns the item to append to a round that has gatheredBytes, or nil if all have to wait. The item stays queued
 // unless the next call is Pop.
 //
-// While paused is set, busy topics wait. Light items continue for the bytes of one round and then wait too. Without
-// that bound they could defeat the limit that caused the pause, and starve the busy topics.
+// While paused is set, busy topics wait. Light items continue until they add up to one full round, and then wait too.
+// Without that bound, light items could exceed the limit that caused the pause, and starve the busy topics.
 func (q *Queue[T]) Next(gatheredBytes int, paused bool) *T {
 	if !paused {
-		q.bypassedBytes = 0
+		q.lightBytesSinceUnpaused = 0
 	}
 	// A topic's light items are older than its backlog, so no busy item may pass them.
-	if !q.light.empty() {
-		if q.bypassedBytes >= q.roundBytes {
+	if !q.lightItems.empty() {
+		if q.lightBytesSinceUnpaused >= q.fullRoundBytes {
 			return nil
 		}
-		return q.offer(&q.light)
+		return q.offerFirstItem(&q.lightItems)
 	}
 	if paused || q.busyTopics.Len() == 0 {
 		return nil
 	}
 	backlog := q.advanceTurn()
-	busyLimit := q.roundBytes - q.roundBytes/reserveDivisor
+	busyLimit := q.fullRoundBytes - q.fullRoundBytes/lightReserveDivisor
 	if q.Contended() && q.round.hasBusyItem && gatheredBytes+backlog.first.bytes > busyLimit {
 		return nil
 	}
-	return q.offer(backlog)
+	return q.offerFirstItem(backlog)
 }
 
 // Any is like Next for a caller that refuses the items, and so needs no space in a round. The queue must not be empty.
 func (q *Queue[T]) Any() *T {
-	if !q.light.empty() {
-		return q.offer(&q.light)
+	if !q.lightItems.empty() {
+		return q.offerFirstItem(&q.lightItems)
 	}
-	return q.offer(q.advanceTurn())
+	return q.offerFirstItem(q.advanceTurn())
 }
 
-// advanceTurn passes the turn on until a topic has earned its first item, and returns that topic's backlog.
+// advanceTurn rotates through the busy topics until one has a deficit that covers its first item. It returns that
+// topic's backlog.
 func (q *Queue[T]) advanceTurn() *list[T] {
 	for {
 		t := &q.topics[*q.busyTopics.Front()]
 		if !q.turnStarted {
-			t.deficit += q.roundBytes / quantumDivisor
+			t.deficitBytes += q.fullRoundBytes / quantumDivisor
 			q.turnStarted = true
 		}
-		if t.backlog.first.bytes <= t.deficit {
+		if t.backlog.first.bytes <= t.deficitBytes {
 			return &t.backlog
 		}
 		q.busyTopics.Push(q.busyTopics.Take())
@@ -176,51 +184,54 @@ func (q *Queue[T]) advanceTurn() *list[T] {
 	}
 }
 
-func (q *Queue[T]) offer(from *list[T]) *T {
-	q.offered = from
+func (q *Queue[T]) offerFirstItem(from *list[T]) *T {
+	q.offeredList = from
 	return &from.first.item
 }
 
 // MissedRound notes that the item from Next did not fit the gathering round.
 func (q *Queue[T]) MissedRound() {
-	if q.offered != &q.light && !q.round.hasBusyItem {
-		q.overdue = true
+	if q.offeredList != &q.lightItems && !q.round.hasBusyItem {
+		q.hasOverdueItem = true
 	}
 }
 
-// Overdue is like Next for an empty round. It returns the busy item that must open the round, if there is one. A large
-// item would otherwise starve, because rounds begin with ledger records and light items.
+// Overdue returns the busy item that must go first in an empty round, or nil if there is none. As with Next, the item
+// stays queued until Pop. Without this rule a large item could starve, because rounds begin with ledger records and
+// light items.
 //
-// Its topic has no light items: none waited when Next offered it, and a busy topic gets no new ones.
+// The item overtakes no light item of its own topic. No light item waited when Next returned it, and a topic with a
+// backlog gets no new light items.
 func (q *Queue[T]) Overdue() *T {
-	if !q.overdue {
+	if !q.hasOverdueItem {
 		return nil
 	}
-	return q.offer(q.advanceTurn())
+	return q.offerFirstItem(q.advanceTurn())
 }
 
 // Pop removes the item that Next, Any or Overdue has just returned.
 func (q *Queue[T]) Pop() {
-	n := q.offered.pop()
-	if q.offered == &q.light {
-		q.bypassedBytes += n.bytes
+	n := q.offeredList.pop()
+	if q.offeredList == &q.lightItems {
+		q.lightBytesSinceUnpaused += n.bytes
 	} else {
-		q.chargeTurn(n.bytes)
+		q.chargeBusyTopic(n.bytes)
 	}
-	q.offered = nil
-	q.spare.put(n)
+	q.offeredList = nil
+	q.freeNodes.put(n)
 }
 
-// chargeTurn accounts for a busy item that has left.
-func (q *Queue[T]) chargeTurn(bytes int) {
+// chargeBusyTopic charges a popped item to the busy topic whose turn it is, and ends that turn if the topic's backlog
+// is empty.
+func (q *Queue[T]) chargeBusyTopic(bytes int) {
 	topic := *q.busyTopics.Front()
-	t := q.topicState(topic)
-	t.deficit -= bytes
-	t.roundBytes += bytes
-	q.round.hasBusyItem, q.overdue = true, false
+	t := q.ensureTopicState(topic)
+	t.deficitBytes -= bytes
+	t.bytesInRound += bytes
+	q.round.hasBusyItem, q.hasOverdueItem = true, false
 	q.noteBusy(topic)
 	if t.backlog.empty() {
-		t.deficit, q.turnStarted = 0, false
+		t.deficitBytes, q.turnStarted = 0, false
 		q.busyTopics.Pop()
 	}
 }

@@ -141,8 +141,8 @@ func TestQueue_TenThousandBusyTopicsDelayNoLightItem(t *testing.T) {
 			t.Fatalf("a round begins with %+v", first)
 		}
 	}
-	if len(m.left) != 10_001 || m.q.spare.count > maxCachedNodes {
-		t.Errorf("%d topics were served, and %d nodes are kept", len(m.left), m.q.spare.count)
+	if len(m.left) != 10_001 || m.q.freeNodes.count > maxCachedNodes {
+		t.Errorf("%d topics were served, and %d nodes are kept", len(m.left), m.q.freeNodes.count)
 	}
 }
 
@@ -208,8 +208,8 @@ func TestWindow_GrowsWithTheRoundTripButNotWithQueueing(t *testing.T) {
 	run := func(roundTrip time.Duration) (rate float64) {
 		for i := range 2 * roundTripSamples {
 			rate = min(diskRate, float64(w.Limit())/(roundTrip.Seconds()+roundBytes/diskRate))
-			now += windowInterval
-			if w.Committed(now, int(rate*windowInterval.Seconds())) {
+			now += windowResizeInterval
+			if w.Committed(now, int(rate*windowResizeInterval.Seconds())) {
 				w.Resize(now, roundTrip+time.Duration(i%10)*time.Millisecond)
 			}
 		}

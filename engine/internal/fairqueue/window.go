@@ -3,12 +3,13 @@ package fairqueue
 import "time"
 
 const (
-	// windowInterval is how often a Window is resized.
-	windowInterval = 100 * time.Millisecond
-	// roundTripSamples is over how many intervals a Window takes the shortest round trip. Longer ones include waits for
-	// the CPU or in the network's queues, which a larger window would only lengthen.
+	// windowResizeInterval is how often a Window is resized.
+	windowResizeInterval = 100 * time.Millisecond
+	// roundTripSamples is the number of recent intervals from which a Window takes the shortest round trip. Longer
+	// round trips include waits for the CPU or in network queues, and a larger window would only lengthen those waits.
 	roundTripSamples = 30
-	// windowGain lets a window that limits the rate grow with each interval.
+	// windowGain multiplies the bytes that commit during one round trip. It is above 1 so that the window grows with
+	// each interval while the window itself limits the commit rate.
 	windowGain = 2
 )
 
@@ -16,36 +17,40 @@ const (
 // before it. The limit is enough to keep the disks and the network busy: a little more than one round, plus twice the
 // bytes that commit during one network round trip.
 type Window struct {
-	diskBytes, networkBytes int64
-	// committedBytes have committed since intervalStart.
+	// The limit is the sum of these two: a little more than one round, and the part that depends on the round trip.
+	diskAllowanceBytes, networkAllowanceBytes int64
+	// committedBytes counts the bytes that have committed since intervalStart.
 	committedBytes int64
 	intervalStart  time.Duration
 	roundTrips     [roundTripSamples]time.Duration // 0 where unknown
-	intervals      uint
+	intervalCount  uint
 }
 
 // NewWindow returns a window for rounds of up to roundBytes.
-func NewWindow(roundBytes int) Window { return Window{diskBytes: int64(roundBytes + roundBytes/8)} }
+func NewWindow(roundBytes int) Window {
+	return Window{diskAllowanceBytes: int64(roundBytes + roundBytes/8)}
+}
 
 // Limit returns the uncommitted bytes at which busy topics pause.
-func (w *Window) Limit() int64 { return w.diskBytes + w.networkBytes }
+func (w *Window) Limit() int64 { return w.diskAllowanceBytes + w.networkAllowanceBytes }
 
 // Committed counts a committed round, and reports whether Resize is due.
 func (w *Window) Committed(now time.Duration, bytes int) (resize bool) {
 	w.committedBytes += int64(bytes)
-	return now-w.intervalStart >= windowInterval
+	return now-w.intervalStart >= windowResizeInterval
 }
 
-// Resize ends an interval. roundTrip is the latest one to the follower that completes the quorum, or 0 if unknown.
+// Resize recomputes the limit from the commit rate of the current interval, and starts a new interval. roundTrip is the
+// latest round-trip time to the follower that completes the quorum, or 0 if it is unknown.
 func (w *Window) Resize(now, roundTrip time.Duration) {
-	w.roundTrips[w.intervals%roundTripSamples] = roundTrip
-	w.intervals++
+	w.roundTrips[w.intervalCount%roundTripSamples] = roundTrip
+	w.intervalCount++
 	for _, earlier := range w.roundTrips {
 		if earlier > 0 && (roundTrip == 0 || earlier < roundTrip) {
 			roundTrip = earlier
 		}
 	}
 	bytesPerSecond := float64(w.committedBytes) / (now - w.intervalStart).Seconds()
-	w.networkBytes = int64(windowGain * bytesPerSecond * roundTrip.Seconds())
+	w.networkAllowanceBytes = int64(windowGain * bytesPerSecond * roundTrip.Seconds())
 	w.committedBytes, w.intervalStart = 0, now
 }
