@@ -16,47 +16,48 @@ type Append struct {
 	// Import is set for a topic that is being copied from Kafka. Such an append has no Producer, is not Transactional,
 	// and always waits for a quorum.
 	Import Import
-	// Flags are added to the record's. The feature level must allow them.
+	// Flags are added to the flags of the stored record. The cluster's feature level must allow them.
 	Flags uint16
-	// Durability overrides the topic's unless it is zero.
+	// Durability overrides the topic's durability, unless it is zero.
 	Durability protocol.Durability
 	// Producer is zero for a publish without deduplication.
 	Producer EpochProducer
-	// Transactional batches belong to the producer's open Kafka transaction, and always wait for a quorum. If it
-	// has none in the partition, they are refused with protocol.CodeTxUnknown. So are other batches if it has one.
+	// Transactional is set if the batch belongs to the producer's open Kafka transaction. Such a batch always waits for
+	// a quorum. It is refused with protocol.CodeTxUnknown if the producer has no open transaction in the partition. A
+	// batch that is not Transactional gets the same error if the producer does have one.
 	Transactional bool
-	// FromZero refuses the batch of an unknown producer unless its sequence is 0, so that it cannot take the place of
-	// an earlier one that was refused.
+	// FromZero makes the shard refuse the batch of an unknown producer unless the batch's sequence is 0. That keeps a
+	// later batch from being stored in place of a first batch that was refused.
 	FromZero bool
 	Sink     AppendSink
 
-	// First is the sequence of the batch's first message.
+	// The engine sets the remaining fields before it calls Sink. First is the sequence of the batch's first message.
 	First uint64
 	// TimeMs is the record's timestamp or, if Resent, that of the partition's last record.
 	TimeMs uint64
-	// Resent is set if the batch was treated as a duplicate and not stored. The caller must check Doubt against the log
-	// before it reports success.
+	// Resent is set if the batch was treated as a duplicate and not stored. Doubt then says what the producer window
+	// could not verify. The caller must check that against the stored records before it reports success.
 	Resent bool
 	Doubt  producer.Doubt
 	// SkippedLost is set if the producer's previous batches are missing because a backup was restored.
 	SkippedLost bool
 	// Committed and Last are the partition's last committed and last assigned sequences.
 	Committed, Last uint64
-	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed
-	// nevertheless.
+	// Code and Text say why the batch was refused; Code is 0 if it was not. Uncertain is set if the refused batch may
+	// still be committed.
 	Code      protocol.ErrorCode
 	Text      string
 	Uncertain bool
 }
 
-// Import places a batch or a gap in a topic whose import is copying. Any other topic refuses it with
-// protocol.CodeInvalidTopic.
+// Import gives the position and time of a batch, or of a gap, that is copied from Kafka. Only a topic whose import is
+// still copying accepts it. Any other topic refuses it with protocol.CodeInvalidTopic.
 type Import struct {
 	// First is the sequence that the record must get. If that is not the next one, the append is refused with
 	// protocol.CodeSeqGap. It is 0 for an ordinary append.
 	First uint64
-	// TimeMs is the record's timestamp, but no later than the present and no earlier than its predecessor's. 0 means
-	// the present for a batch, and the predecessor's for a gap.
+	// TimeMs is the requested timestamp. The stored one is no later than the present, and no earlier than the previous
+	// record's. 0 means the present for a batch, and the previous record's timestamp for a gap.
 	TimeMs uint64
 	// Gap, unless 0, is the length of a gap record that takes the place of the batch. It is at most wal.MaxGapCount.
 	Gap uint32
@@ -64,9 +65,9 @@ type Import struct {
 
 // EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
 type EpochProducer struct {
-	ID       uint64 // with KafkaProducerBit
+	ID       uint64 // has producer.KafkaBit set
 	Epoch    uint16 // below 2^15
-	Sequence uint32 // of the first message
+	Sequence uint32 // the Kafka sequence of the batch's first message
 	// Resume has no effect: see Append.FromZero.
 	Resume bool
 }

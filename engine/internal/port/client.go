@@ -25,7 +25,8 @@ type Client interface {
 	// Complete sets the response to request req: a whole OK or ERR frame, which is copied. Responses leave in request
 	// order, whatever the order of the calls. Each request is completed exactly once.
 	Complete(req uint64, frame []byte)
-	// CompleteRun is Complete for req and the requests that follow it. frames holds responses of size bytes each.
+	// CompleteRun completes several consecutive requests, starting at req. frames holds their responses, each of size
+	// bytes.
 	CompleteRun(req uint64, frames []byte, size int)
 	// CompleteLast is Complete with an ERR that closes the connection. Later requests get no response.
 	CompleteLast(req uint64, frame []byte)
@@ -38,11 +39,11 @@ type Client interface {
 	PushValue(head, value []byte, owner Releaser)
 	// Flush hands what was queued to the socket. Call it once per batch, not per frame.
 	Flush()
-	// Outstanding is the number of pushed bytes that the socket has not taken yet. Above OutboundPause the sender
-	// stops until Coordinator.Writable is called.
+	// Outstanding returns the number of pushed bytes that the socket has not taken yet. While it exceeds OutboundPause,
+	// the sender stops pushing until Coordinator.Writable is called.
 	Outstanding() int
-	// Pulls counts the connection's waiting PULLs. Delivery updates it, and the event loop reads it to know whether a
-	// request interrupts one.
+	// Pulls returns the counter of the connection's waiting PULL requests. The delivery loops update it. The event loop
+	// reads it to find out whether a new request interrupts a waiting PULL.
 	Pulls() *atomic.Int32
 	// Shut sends the responses that are ready and then an ERR, and closes the connection.
 	Shut(code protocol.ErrorCode, op protocol.Op, text string)
@@ -55,7 +56,7 @@ type Releaser interface{ Release() }
 type FileSender interface {
 	// SendsFiles reports whether PushFile may be called. It is false for TLS and WebSocket connections.
 	SendsFiles() bool
-	// PushFile is Client.PushValue for n bytes of a file.
+	// PushFile is like Client.PushValue, but the value is the n bytes at offset off of the file fd.
 	PushFile(head []byte, fd int, off, n int64, owner Releaser)
 }
 
@@ -78,7 +79,8 @@ type SilentClient interface {
 	AllowSilence(d time.Duration)
 }
 
-// ErrorText returns err's text without that of the code it wraps, because an ERR frame carries the code separately.
+// ErrorText returns err's message without the trailing text of the error code that err wraps. An ERR frame carries the
+// code separately.
 func ErrorText(err error, code protocol.ErrorCode) string {
 	return strings.TrimSuffix(strings.TrimSuffix(err.Error(), code.Error()), ": ")
 }

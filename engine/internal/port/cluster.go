@@ -13,7 +13,7 @@ type Peers interface {
 	Message(to replica.NodeID, m *replica.Message) bool
 	// Append sends a round, or a probe without a payload. If it returns true, it takes over one reference to owner.
 	Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool
-	// Flushed and Reject send those frames, which are borrowed.
+	// Flushed sends a follower's acknowledgement, and Reject its rejection of a round. Both only borrow the frame.
 	Flushed(to replica.NodeID, f *peerwire.Flushed) bool
 	Reject(to replica.NodeID, r *peerwire.Reject) bool
 	// Bulk sends a borrowed frame on the bulk lane. payload and owner are as in Append.
@@ -31,7 +31,7 @@ type Cluster struct {
 	Self  replica.NodeID
 	Nodes []replica.NodeID // all of them, ascending
 	Peers Peers
-	// Name returns what operators call a node. Any goroutine may call it.
+	// Name returns the name by which operators know a node. Any goroutine may call it.
 	Name func(replica.NodeID) string
 }
 

@@ -17,33 +17,36 @@ type Space struct {
 	Room int64
 	// Spare is the free space for writes that set Write.Reclaims.
 	Spare int64
-	// PeersFull says that no majority of the nodes has free space. Spare does not shrink with their free space.
+	// PeersFull is set if no majority of the nodes has free space. Spare is then an estimate, which does not shrink as
+	// the peers' disks fill further.
 	PeersFull bool
 }
 
-// Disks is an optional interface of a Log. Any goroutine may call it.
+// Disks is an optional interface of a Log that describes the journals' disks. Any goroutine may call its methods.
 type Disks interface {
 	Space(journal int) Space
 	// Budgets returns the I/O budgets of the journal's device.
 	Budgets(journal int) *throttle.Device
-	// SuspectBefore returns 0 unless the journal's partition of a hidden topic is quarantined and no other node will
-	// repair it. Trimming the records before the result then ends the quarantine; see wal.Store.Contain.
+	// SuspectBefore returns the sequence before which the journal's partition of a hidden topic may be damaged. It
+	// returns 0 unless that partition is quarantined and no other node will repair it. Trimming the records before the
+	// result ends the quarantine; see wal.Store.Contain.
 	SuspectBefore(journal int, topic uint16) wal.Sequence
 }
 
-// AmpleSpace is the Space of a disk whose free space is unknown.
+// AmpleSpace is the number of free bytes that is reported for a disk whose free space is unknown.
 const AmpleSpace = 1 << 60
 
-// DisksOf returns the Disks of a Log. If it has none, they are intact and never full.
+// DisksOf returns log as a Disks. If log does not implement that interface, it returns disks that are never damaged or
+// full.
 func DisksOf(log Log) Disks {
 	if d, ok := log.(Disks); ok {
 		return d
 	}
-	return idealDisks{}
+	return unlimitedDisks{}
 }
 
-type idealDisks struct{}
+type unlimitedDisks struct{}
 
-func (idealDisks) Space(int) Space                        { return Space{Room: AmpleSpace, Spare: AmpleSpace} }
-func (idealDisks) Budgets(int) *throttle.Device           { return &throttle.Device{} }
-func (idealDisks) SuspectBefore(int, uint16) wal.Sequence { return 0 }
+func (unlimitedDisks) Space(int) Space                        { return Space{Room: AmpleSpace, Spare: AmpleSpace} }
+func (unlimitedDisks) Budgets(int) *throttle.Device           { return &throttle.Device{} }
+func (unlimitedDisks) SuspectBefore(int, uint16) wal.Sequence { return 0 }

@@ -1,7 +1,8 @@
 package port
 
-// minBatchFlush is the number of connections from which flushing them together is worth its setup.
-const minBatchFlush = 4
+// minClientsForBatchFlush is the smallest number of connections for which one batched flush is cheaper than separate
+// ones.
+const minClientsForBatchFlush = 4
 
 // BatchFlusher is a Client whose listener can write to many connections with one system call.
 type BatchFlusher interface {
@@ -12,7 +13,7 @@ type BatchFlusher interface {
 // FlushAll flushes the connections, with one system call if there are enough of them and their listener supports it.
 func FlushAll(clients []Client) {
 	for i, c := range clients {
-		if len(clients)-i >= minBatchFlush {
+		if len(clients)-i >= minClientsForBatchFlush {
 			if f, ok := c.(BatchFlusher); ok {
 				f.FlushAll(clients[i:])
 				return

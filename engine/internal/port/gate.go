@@ -2,8 +2,9 @@ package port
 
 import "math"
 
-// Gate lets one epoch of a Kafka producer append transactional batches to a partition. Gates are in the shard, because
-// a Write can overtake queued appends: one that landed after the end of an aborted range would become visible.
+// Gate is the permission for one epoch of a Kafka producer to append transactional batches to a partition. The shard
+// checks gates when it appends, because the Write that aborts a transaction can overtake queued batches. A batch that
+// was stored after the end of its aborted range would become visible.
 type Gate struct {
 	Topic, Partition uint16
 	Incarnation      uint64
@@ -16,16 +17,17 @@ type Gate struct {
 type Stamp struct {
 	Gate
 	Opens bool
-	// At, unless 0, is where in Changes.Bytes the journal puts a sequence, as a big-endian u64. When opening, that is
-	// the partition's next one. When closing it is its last one, 0 if the topic is deleted, or UnknownEnd.
+	// At, unless 0, is the offset in Changes.Bytes at which the journal writes a sequence, as a big-endian u64. For an
+	// opening stamp, that is the partition's next sequence. For a closing stamp, it is the partition's last sequence,
+	// or UnknownEnd. It is 0 if the topic is deleted.
 	At int
 }
 
-// UnknownEnd is stamped for a quarantined partition whose damaged files hide its end.
+// UnknownEnd is the sequence that a closing Stamp writes if damaged files hide the end of its partition.
 const UnknownEnd = math.MaxUint64
 
 // GateLog is an optional interface of a Log. Without it, a new leader starts with all gates closed.
 type GateLog interface {
-	// OpenGates takes effect before any later append to the journal. The list is handed over.
+	// OpenGates opens the gates before any later append to the journal is handled. It takes ownership of the slice.
 	OpenGates(journal int, gates []Gate)
 }

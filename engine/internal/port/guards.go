@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// StaleIDText is sent with 0x2006 to a connection for which IsStale holds.
+// StaleIDText is the error text, sent with protocol.CodeMutationFenced, for a connection for which IsStale is true.
 const StaleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
 
 // IsStale reports whether a connection is older than the deletion of an earlier topic with t's id.
@@ -16,12 +16,12 @@ func IsStale(t *Topic, c Client) bool {
 		return false
 	}
 	conn, ok := c.(interface{ Serial() uint64 })
-	return ok && conn.Serial() <= t.idFreedAt
+	return ok && conn.Serial() <= t.idFreedSerial
 }
 
-// RefuseStale guards against a client that still means an earlier topic by t's id. If the connection is older than that
-// topic's deletion, it responds with an error, closes the connection and returns true. Clients look their topics up
-// again when they reconnect.
+// RefuseStale protects t from a client that may be using t's id for an earlier, deleted topic. If the connection is
+// older than that topic's deletion, RefuseStale responds with an error, closes the connection and returns true. Clients
+// look their topics up again when they reconnect.
 func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
 	if !IsStale(t, c) {
 		return false
@@ -31,7 +31,8 @@ func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
 	return true
 }
 
-// CheckShare returns why a client may not use the local share of a route, or nil. r is nil for a plain topic.
+// CheckShare returns why a client may not use this replica group's share of the spread topic with route r, or nil. r is
+// nil for a plain topic.
 //
 // A share is a local topic that holds part of a spread topic. A client that took it for the whole topic would hash keys
 // wrongly and miss messages, so every request that names a topic, by name or by id, passes this check.
@@ -56,7 +57,9 @@ func CheckShare(r *metadata.Route, client Client) error {
 	return nil
 }
 
-// RefuseShare responds with an error and returns true if t is a share that the client may not use in this way.
+// RefuseShare responds with an error and returns true if t is part of a spread topic and the client may not perform op
+// on it. Besides applying CheckShare, it refuses publishes to a restored replica group that the route does not name
+// yet.
 func (x *Topics) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	r := t.Route
 	if r == nil {

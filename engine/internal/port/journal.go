@@ -9,25 +9,27 @@ import (
 // Placement returns the journal that holds a partition.
 type Placement func(topic, partition uint16) int
 
-// Log takes records for the journals; the engine implements it over its shards.
+// Log accepts the records that the coordinator and the delivery loops propose for the journals. The shards implement
+// it.
 //
-// A proposed record joins its journal's next round. It comes back as an entry of that committed round, in the order of
-// its stream's proposals, or never if the journal fails; the broker then stops serving. proposal is stored as the
-// record's producer sequence, so that the proposer recognizes it. All byte slices are borrowed until the call returns.
+// A proposed record joins its journal's next round. The proposer sees the record again as an entry of that round once
+// the round commits, in the order of its stream's proposals. If the journal fails, the record never commits and the
+// broker stops serving. proposal is stored as the record's producer sequence, so that the proposer recognizes the
+// record. All byte slices are borrowed until the call returns.
 type Log interface {
 	ProposeMetadata(proposal uint64, value []byte) error
 	ProposeLedger(journal int, proposal uint64, value []byte) error
 	// ProposeMessage appends a message, whose value is head followed by value, at the partition's next sequence. A
 	// message that cannot be stored comes back through Coordinator.Refused, in proposal order.
 	ProposeMessage(topic, partition uint16, proposal uint64, key, head, value []byte) error
-	// Flush wakes the journals for what was proposed.
+	// Flush makes the journals process the records that were proposed. Proposing a record does not wake its journal.
 	Flush()
 }
 
 // RecordLog is an optional interface of a Log. Without it, dead letters keep only their key and value.
 type RecordLog interface {
-	// ProposeRecord is ProposeMessage with the flags, producer sequence, key and value of rec, which is borrowed.
-	// The message's timestamp is at least that of rec.
+	// ProposeRecord is like ProposeMessage, but takes the message's flags, producer sequence, key and value from rec,
+	// which is borrowed. The message's timestamp is at least that of rec.
 	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
 }
 
@@ -44,7 +46,8 @@ type JournalLog interface {
 	FlushJournal(journal int)
 }
 
-// EarlyLog is an optional interface of a Log that can acknowledge a round before the loops receive it.
+// EarlyLog is an optional interface of a Log. A leader's Log can send a round's OKs as soon as a majority has the
+// round, which may be before its own flush and so before the delivery loops receive the round.
 type EarlyLog interface {
 	// AcknowledgedUnflushed reports whether a committed round still waits for this node's flush.
 	AcknowledgedUnflushed(journal int) bool
@@ -56,13 +59,15 @@ type WriteLog interface {
 	ProposeWrite(journal int, w *Write) bool
 }
 
-// Store reads what is no longer in memory, saves snapshots and removes data. Calls are serialized unless the delivery
-// loops have goroutines of their own. Results come back through ReadRequest.Done or Coordinator.ReadDone.
+// Store reads records that are no longer in memory, saves snapshots and removes data. Calls may be concurrent if the
+// delivery loops have their own goroutines, and are otherwise serialized. Results come back through ReadRequest.Done or
+// Coordinator.ReadDone.
 type Store interface {
 	Read(journal int, req *wal.ReadRequest)
 	SaveSnapshot(journal int, kind wal.SnapshotKind, position uint64, data []byte)
 	DropTopic(topic uint16)
-	// Expire finds what exceeds a topic's limits, and Trim removes what precedes first; see wal.Store.
+	// Expire finds the messages that exceed a topic's retention limits. Trim removes a partition's messages before the
+	// sequence first. See wal.Store for both.
 	Expire(journal int, e *wal.Expiry)
 	Trim(topic, partition uint16, first wal.Sequence)
 }

@@ -21,27 +21,28 @@ type Topic struct {
 	Durability protocol.Durability
 	// Index is set if the topic has an index by key and message id.
 	Index bool
-	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt is the serial number of its deletion.
-	Incarnation uint64
-	idFreedAt   uint64
-	Settings    metadata.TopicSettings
+	// Incarnation is 0 unless an earlier topic had the same id. idFreedSerial dates that topic's deletion on the
+	// counter that also numbers connections, so IsStale can tell which connections are older.
+	Incarnation   uint64
+	idFreedSerial uint64
+	Settings      metadata.TopicSettings
 	// Route is set if the topic is a share of a spread topic; see CheckShare.
 	Route *metadata.Route
 }
 
-// topicsPerPage is how many topics a page of the registry has.
+// topicsPerPage is how many consecutive topic ids share one page, the unit that a change to the Registry copies.
 const topicsPerPage = 256
 
-const nameBuckets = 256
+const nameBucketCount = 256
 
-var nameSeed = maphash.MakeSeed()
+var nameHashSeed = maphash.MakeSeed()
 
 // Registry is an immutable snapshot of the topics. Snapshots share their unchanged pages, so the cost of a change does
 // not depend on the number of topics.
 type Registry struct {
-	pages [1 << 16 / topicsPerPage]*[topicsPerPage]*Topic // by id; nil where there is none
-	// names holds the same topics by the hash of their name, each bucket sorted by name.
-	names [nameBuckets]*[]*Topic
+	topicPages [1 << 16 / topicsPerPage]*[topicsPerPage]*Topic // by id; nil where there is none
+	// topicsByNameHash holds the same topics by the hash of their name, each bucket sorted by name.
+	topicsByNameHash [nameBucketCount]*[]*Topic
 	// quarantineReason says why the metadata cannot be trusted, or is empty.
 	quarantineReason string
 	lastTopicID      uint16 // the highest id that a topic has had
@@ -53,7 +54,7 @@ type Registry struct {
 	kafkaHome  *kafkahome.State
 }
 
-// KafkaHome is metadata.State.KafkaHome.
+// KafkaHome returns this replica group's part in a Kafka cluster of several groups; see metadata.State.KafkaHome.
 func (r *Registry) KafkaHome() *kafkahome.State { return r.kafkaHome }
 
 // Routes returns the routes of all spread topics.
@@ -75,12 +76,12 @@ func (r *Registry) Spread(name string) bool { return r.routeTable().Find(name) !
 // FeatureLevel returns the finalized feature level.
 func (r *Registry) FeatureLevel() uint16 { return max(r.featureLevel, 1) }
 
-// Origin is metadata.State.Origin.
+// Origin returns the id of the cluster in which the data began, or zero unless final backups have moved the data here.
 func (r *Registry) Origin() [16]byte { return r.origin }
 
 // Topic finds a topic by its id.
 func (r *Registry) Topic(id uint16) (*Topic, bool) {
-	page := r.pages[id/topicsPerPage]
+	page := r.topicPages[id/topicsPerPage]
 	if page == nil {
 		return nil, false
 	}
@@ -97,16 +98,18 @@ func (r *Registry) ByName(name string) (*Topic, bool) {
 	return topics[i], true
 }
 
-// searchName returns the bucket of a name, its topics, and the name's place among them.
+// searchName returns the hash bucket for a name, the topics in that bucket, and the index at which the name is or would
+// be inserted.
 func (r *Registry) searchName(name string) (bucket uint64, topics []*Topic, i int, found bool) {
-	if bucket = maphash.String(nameSeed, name) % nameBuckets; r.names[bucket] != nil {
-		topics = *r.names[bucket]
+	if bucket = maphash.String(nameHashSeed, name) % nameBucketCount; r.topicsByNameHash[bucket] != nil {
+		topics = *r.topicsByNameHash[bucket]
 	}
 	i, found = slices.BinarySearchFunc(topics, name, func(t *Topic, name string) int { return strings.Compare(t.Name, name) })
 	return bucket, topics, i, found
 }
 
-// setName maps name to t, or removes it if t is nil, in an unpublished registry. It copies the bucket.
+// setName maps name to t, or removes the name if t is nil. No other goroutine may have r yet. The bucket is copied,
+// because earlier registries share it.
 func (r *Registry) setName(name string, t *Topic) {
 	bucket, topics, i, found := r.searchName(name)
 	next := append(make([]*Topic, 0, len(topics)+1), topics[:i]...)
@@ -117,7 +120,7 @@ func (r *Registry) setName(name string, t *Topic) {
 		i++
 	}
 	next = append(next, topics[i:]...)
-	r.names[bucket] = &next
+	r.topicsByNameHash[bucket] = &next
 }
 
 // Deleted reports whether the id belonged to a deleted topic.
@@ -126,7 +129,8 @@ func (r *Registry) Deleted(id uint16) bool {
 	return id != 0 && id <= r.lastTopicID && !exists
 }
 
-// Quarantined reports whether the metadata cannot be trusted: no topic is known, and a publish gets 0x2004.
+// Quarantined reports whether the metadata cannot be trusted. No topic is known then, and publishes are refused with
+// protocol.CodeMetadataQuarantined.
 func (r *Registry) Quarantined() bool { return r.quarantineReason != "" }
 
 // QuarantineReason says why the metadata cannot be trusted, or "".
@@ -135,7 +139,7 @@ func (r *Registry) QuarantineReason() string { return r.quarantineReason }
 // Topics returns all topics in the order of their ids.
 func (r *Registry) Topics() []*Topic {
 	var all []*Topic
-	for _, page := range r.pages {
+	for _, page := range r.topicPages {
 		if page == nil {
 			continue
 		}
@@ -148,11 +152,11 @@ func (r *Registry) Topics() []*Topic {
 	return all
 }
 
-// withTopic returns a copy in which id is t, or is unused if t is nil.
+// withTopic returns a copy of the registry in which id maps to t, or to no topic if t is nil.
 func (r *Registry) withTopic(id uint16, t *Topic) *Registry {
 	next, page := *r, new([topicsPerPage]*Topic)
 	next.lastTopicID = max(next.lastTopicID, id)
-	if old := r.pages[id/topicsPerPage]; old != nil {
+	if old := r.topicPages[id/topicsPerPage]; old != nil {
 		*page = *old
 	}
 	if t != nil {
@@ -161,6 +165,6 @@ func (r *Registry) withTopic(id uint16, t *Topic) *Registry {
 		next.setName(old.Name, nil)
 	}
 	page[id%topicsPerPage] = t
-	next.pages[id/topicsPerPage] = page
+	next.topicPages[id/topicsPerPage] = page
 	return &next
 }

@@ -9,14 +9,16 @@ import (
 )
 
 const (
-	// MaxQueuedRequests and MaxQueuedBytes bound one inbox. Requests beyond them are refused with 0x4001.
+	// MaxQueuedRequests and MaxQueuedBytes bound one inbox. Further requests are refused with
+	// protocol.CodeBackpressure.
 	MaxQueuedRequests = 1 << 16
 	MaxQueuedBytes    = 64 << 20
 	// maxInlineRequests and maxInlineBytes bound a batch that may be handled on its submitter's thread.
 	maxInlineRequests = 32
 	maxInlineBytes    = 8 << 10
-	// maxPooledBytes keeps a batch that once held a huge frame out of the pool.
-	maxPooledBytes = 1 << 20
+	// maxPooledBatchBytes is the largest buffer that a pooled batch may have, so that the pool does not retain the
+	// memory of a huge frame.
+	maxPooledBatchBytes = 1 << 20
 )
 
 // Texts of refusals that several parts send.
@@ -41,11 +43,11 @@ type Read struct {
 	Sink  logread.Sink
 }
 
-// Batch carries the requests of one readable event to one inbox: one hand-over, one lock, one wake-up.
+// Batch carries the requests of one socket read to one inbox, so that they share one lock acquisition and one wake-up.
 type Batch struct {
 	Requests []Request
 	Data     []byte
-	// Reads are used only inside the engine.
+	// Reads are fetches by callers inside the broker, which pass values instead of frames.
 	Reads []Read
 }
 
@@ -59,7 +61,7 @@ func PutBatch(b *Batch) {
 	clear(b.Requests) // the pool must not keep clients alive
 	clear(b.Reads)
 	b.Requests, b.Data, b.Reads = b.Requests[:0], b.Data[:0], b.Reads[:0]
-	if cap(b.Data) <= maxPooledBytes {
+	if cap(b.Data) <= maxPooledBatchBytes {
 		batchPool.Put(b)
 	}
 }
@@ -73,7 +75,7 @@ func (b *Batch) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 // Payload returns the payload of one of the batch's requests. It is valid until PutBatch.
 func (b *Batch) Payload(r *Request) []byte { return b.Data[r.Off : r.Off+r.Len : r.Off+r.Len] }
 
-func (b *Batch) count() int { return len(b.Requests) + len(b.Reads) }
+func (b *Batch) requestCount() int { return len(b.Requests) + len(b.Reads) }
 
 // Queue is the part of an mpsc.Queue that Submit needs.
 type Queue[E any] interface {
@@ -81,14 +83,15 @@ type Queue[E any] interface {
 	Offer(E) (open, asleep bool)
 }
 
-// Submit queues event, which carries b, or refuses b's requests if the inbox is full or closed. With mayInline, a small
-// batch does not wake a sleeping owner; Submit then reports runInline, and the caller must have the inbox handled soon.
+// Submit queues event, which carries b. If the inbox is full or closed, it refuses b's requests instead. If mayInline
+// is set and the batch is small, a sleeping owner of the inbox is not woken. Submit then reports runInline, and the
+// caller must soon run the owner's turn or wake it.
 func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
-	switch n, size := load.requests.Add(int64(b.count())), load.bytes.Add(int64(len(b.Data))); {
+	switch n, size := load.requests.Add(int64(b.requestCount())), load.bytes.Add(int64(len(b.Data))); {
 	case n > MaxQueuedRequests || size > MaxQueuedBytes:
 		code, text = protocol.CodeBackpressure, ""
-	case mayInline && b.count() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
+	case mayInline && b.requestCount() <= maxInlineRequests && len(b.Data) <= maxInlineBytes:
 		queued, runInline = inbox.Offer(event)
 	default:
 		queued = inbox.Push(event)
@@ -112,12 +115,13 @@ func refuseBatch(b *Batch, code protocol.ErrorCode, text string) {
 	}
 }
 
-// Backlog counts the requests in one inbox. Its other events are bounded where they come from.
+// Backlog counts the client requests in one inbox, and their bytes. It does not count the inbox's other events, which
+// their senders limit.
 type Backlog struct{ requests, bytes atomic.Int64 }
 
 // Done subtracts a submitted batch from the backlog and returns it to the pool.
 func (x *Backlog) Done(b *Batch) {
-	x.requests.Add(-int64(b.count()))
+	x.requests.Add(-int64(b.requestCount()))
 	x.bytes.Add(-int64(len(b.Data)))
 	PutBatch(b)
 }

@@ -2,8 +2,8 @@ package port
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// Inboxes is where a Router delivers. Any goroutine may call its methods. Those that take a batch take ownership of
-// it, and report runInline as Submit does.
+// Inboxes gives a Router access to the inboxes of the coordinator and the delivery loops. Any goroutine may call its
+// methods. The methods that take a batch take ownership of it, and report runInline as Submit does.
 type Inboxes interface {
 	// Detouring reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
 	Detouring() bool
@@ -26,8 +26,8 @@ type Router struct {
 	loopBatches      []*Batch // by journal
 	coordinatorBatch *Batch
 	hasBarrier       bool // coordinatorBatch is a barrier
-	// requests and bytes count what was added since the last Submit.
-	requests, bytes int
+	// pendingRequests and pendingBytes count what was added since the last Submit.
+	pendingRequests, pendingBytes int
 }
 
 // NewRouter returns an empty router.
@@ -35,40 +35,40 @@ func NewRouter(layout Layout, inboxes Inboxes) *Router {
 	return &Router{layout: layout, inboxes: inboxes, loopBatches: make([]*Batch, layout.Journals)}
 }
 
-// Add takes a request and copies its payload.
+// Add puts a request into the batch for its inbox, and copies its payload.
 func (x *Router) Add(c Client, req uint64, op protocol.Op, payload []byte) {
 	to := &x.coordinatorBatch
-	switch r := &routes[op]; {
-	case x.checkBarrier():
+	switch r := &requestRoutes[op]; {
+	case x.refreshBarrier():
 	case r.owner == Loop:
 		to = &x.loopBatches[x.layout.LoopOf(c, op, payload)]
 	default:
 		x.hasBarrier = r.mayBeOvertaken == nil || !r.mayBeOvertaken(payload)
 	}
 	x.batchForRequest(to).Add(c, req, op, payload)
-	x.bytes += len(payload)
+	x.pendingBytes += len(payload)
 }
 
-// AddRead takes a read.
+// AddRead puts a read into the batch for its partition's delivery loop, or for the coordinator if a barrier is pending.
 func (x *Router) AddRead(r Read) {
 	to := &x.coordinatorBatch
-	if !x.checkBarrier() {
+	if !x.refreshBarrier() {
 		to = &x.loopBatches[x.layout.Place(uint16(r.Fetch.TopicID), r.Fetch.Partition)]
 	}
 	b := x.batchForRequest(to)
 	b.Reads = append(b.Reads, r)
 }
 
-// checkBarrier updates hasBarrier from the coordinator's inbox and returns it. It runs for every request, because a
+// refreshBarrier updates hasBarrier from the coordinator's inbox and returns it. It runs for every request, because a
 // request must follow each barrier that was queued before it arrived.
-func (x *Router) checkBarrier() bool {
+func (x *Router) refreshBarrier() bool {
 	x.hasBarrier = x.hasBarrier || x.inboxes.Detouring()
 	return x.hasBarrier
 }
 
-// batchForRequest counts a request and returns its batch.
+// batchForRequest counts one more pending request, and returns the batch in slot. It fills an empty slot from the pool.
 func (x *Router) batchForRequest(slot **Batch) *Batch {
-	x.requests++
+	x.pendingRequests++
 	if *slot == nil {
 		*slot = GetBatch()
 	}
@@ -76,12 +76,12 @@ func (x *Router) batchForRequest(slot **Batch) *Batch {
 }
 
 // Pending returns how many requests, and how many payload bytes, wait for Submit.
-func (x *Router) Pending() (requests, bytes int) { return x.requests, x.bytes }
+func (x *Router) Pending() (requests, bytes int) { return x.pendingRequests, x.pendingBytes }
 
-// Submit queues the batches. If runInline is true, the owner of a small one was not woken, and the caller must call
-// Coordinator.Lend soon.
+// Submit passes the batches to their inboxes. If runInline is true, the recipient of a small batch was not woken, and
+// the caller must soon call Coordinator.Lend, which runs the recipient's turn inline.
 func (x *Router) Submit() (runInline bool) {
-	if x.requests == 0 {
+	if x.pendingRequests == 0 {
 		return false
 	}
 	for journal, b := range x.loopBatches {
@@ -91,6 +91,6 @@ func (x *Router) Submit() (runInline bool) {
 		}
 	}
 	b, barrier := x.coordinatorBatch, x.hasBarrier
-	x.coordinatorBatch, x.hasBarrier, x.requests, x.bytes = nil, false, 0, 0
+	x.coordinatorBatch, x.hasBarrier, x.pendingRequests, x.pendingBytes = nil, false, 0, 0
 	return (b != nil && x.inboxes.ToCoordinator(b, barrier)) || runInline
 }

@@ -12,7 +12,8 @@ type Owner uint8
 const (
 	// Coordinator handles metadata and membership. It also refuses every operation that the table does not list.
 	Coordinator Owner = iota
-	// Loop is the delivery loop of the request's partition or, if it names none, the client's home loop.
+	// Loop is the delivery loop of the request's partition. If the request names no partition, it is the client's home
+	// loop; see Layout.Home.
 	Loop
 	// PausedLoop is the client's home loop while the coordinator has paused all loops.
 	PausedLoop
@@ -22,43 +23,45 @@ const (
 	Node
 )
 
-// route describes one operation. Publishes have none, because the listeners decode them and call the ingress directly.
-type route struct {
+// requestRoute says where the requests of one operation are handled. Publishes have no entry, because the listeners
+// decode them and call the ingress directly.
+type requestRoute struct {
 	owner Owner
-	// topicAt and partitionAt are the offsets of two u16 fields in the payload, or 0 if it names no partition. For a
-	// 32-bit topic id, topicAt is its low half.
-	topicAt, partitionAt int
-	// mayBeOvertaken reports whether a request changes nothing for the loops, so that later requests may overtake it.
+	// topicOffset and partitionOffset locate the u16 topic id and partition in the payload. They are 0 if the request
+	// names no partition. If the topic id has 32 bits, topicOffset points to its low half.
+	topicOffset, partitionOffset int
+	// mayBeOvertaken reports whether a request changes nothing that the delivery loops depend on, so that later
+	// requests may overtake it.
 	mayBeOvertaken func(payload []byte) bool
-	// isRead reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except
-	// with QUERY and ROUTE, because they find the leader by being refused elsewhere.
-	isRead func(payload []byte) bool
+	// followerMayServe reports whether a node that does not lead may serve a request. Except with QUERY and ROUTE, the
+	// request must ask for that explicitly, because clients rely on a follower's refusal to find the leader.
+	followerMayServe func(payload []byte) bool
 }
 
-// routes is the routing table. Predicates that decode a request return false if it is malformed, and its owner reports
-// the error.
-var routes = [256]route{
-	protocol.OpAck:        {owner: Loop, topicAt: 2, partitionAt: 4},
-	protocol.OpNack:       {owner: Loop, topicAt: 2, partitionAt: 4},
-	protocol.OpAckRanges:  {owner: Loop, topicAt: 4, partitionAt: 6},
-	protocol.OpPrefetched: {owner: Loop, topicAt: 4, partitionAt: 6},
-	protocol.OpFetch:      {owner: Loop, topicAt: 2, partitionAt: 12, isRead: acceptsFollower},
-	protocol.OpQuery:      {owner: Loop, topicAt: 2, partitionAt: 12, isRead: always},
-	protocol.OpTxPrepare:  {owner: Loop, topicAt: 2, partitionAt: 12},
-	protocol.OpTxEnd:      {owner: Loop, topicAt: 2, partitionAt: 12},
-	protocol.OpSettle:     {owner: Loop, topicAt: 2, partitionAt: 12},
-	protocol.OpPubOnce:    {owner: Loop, topicAt: 2, partitionAt: 12},
-	protocol.OpCancel:     {owner: Loop, topicAt: 2, partitionAt: 12},
+// requestRoutes is the routing table, indexed by operation. Its predicates return false for a malformed request, and
+// the request's owner then reports the error.
+var requestRoutes = [256]requestRoute{
+	protocol.OpAck:        {owner: Loop, topicOffset: 2, partitionOffset: 4},
+	protocol.OpNack:       {owner: Loop, topicOffset: 2, partitionOffset: 4},
+	protocol.OpAckRanges:  {owner: Loop, topicOffset: 4, partitionOffset: 6},
+	protocol.OpPrefetched: {owner: Loop, topicOffset: 4, partitionOffset: 6},
+	protocol.OpFetch:      {owner: Loop, topicOffset: 2, partitionOffset: 12, followerMayServe: acceptsFollower},
+	protocol.OpQuery:      {owner: Loop, topicOffset: 2, partitionOffset: 12, followerMayServe: matchAnyPayload},
+	protocol.OpTxPrepare:  {owner: Loop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpTxEnd:      {owner: Loop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpSettle:     {owner: Loop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpPubOnce:    {owner: Loop, topicOffset: 2, partitionOffset: 12},
+	protocol.OpCancel:     {owner: Loop, topicOffset: 2, partitionOffset: 12},
 	protocol.OpCredit:     {owner: Loop},
 	protocol.OpPull:       {owner: Loop},
 	protocol.OpTxListen:   {owner: PausedLoop},
 	protocol.OpTxList:     {owner: PausedLoop},
-	protocol.OpDeclare:    {owner: Coordinator, mayBeOvertaken: isLookup, isRead: isLocate},
-	protocol.OpSub:        {owner: Coordinator, isRead: isFollowerSub},
+	protocol.OpDeclare:    {owner: Coordinator, mayBeOvertaken: isLookup, followerMayServe: isLocate},
+	protocol.OpSub:        {owner: Coordinator, followerMayServe: isFollowerSub},
 	protocol.OpHeartbeat:  {owner: Coordinator, mayBeOvertaken: isActiveHeartbeat},
 	protocol.OpControlAck: {owner: Coordinator},
 	protocol.OpDefinition: {owner: Coordinator, mayBeOvertaken: isDefinitionRead},
-	protocol.OpRoute:      {owner: Coordinator, mayBeOvertaken: always, isRead: always},
+	protocol.OpRoute:      {owner: Coordinator, mayBeOvertaken: matchAnyPayload, followerMayServe: matchAnyPayload},
 	protocol.OpSetRoute:   {owner: Coordinator},
 	protocol.OpTrace:      {owner: Coordinator},
 	protocol.OpRetries:    {owner: Coordinator},
@@ -67,11 +70,11 @@ var routes = [256]route{
 }
 
 // OwnerOf returns the part that handles op.
-func OwnerOf(op protocol.Op) Owner { return routes[op].owner }
+func OwnerOf(op protocol.Op) Owner { return requestRoutes[op].owner }
 
 // IsRead reports whether a node that does not lead may serve a request.
 func IsRead(op protocol.Op, payload []byte) bool {
-	read := routes[op].isRead
+	read := requestRoutes[op].followerMayServe
 	return read != nil && read(payload)
 }
 
@@ -86,17 +89,18 @@ func (l Layout) Home(c Client) int { return int(c.ID() % uint64(l.Journals)) }
 
 // LoopOf returns the loop for a request whose owner is Loop or PausedLoop. Validation is left to that loop.
 func (l Layout) LoopOf(c Client, op protocol.Op, payload []byte) int {
-	switch r := &routes[op]; {
-	case r.partitionAt == 0:
+	switch r := &requestRoutes[op]; {
+	case r.partitionOffset == 0:
 		return l.Home(c)
-	case l.Journals == 1 || len(payload) < r.partitionAt+2:
+	case l.Journals == 1 || len(payload) < r.partitionOffset+2:
 		return 0
 	default:
-		return l.Place(binary.BigEndian.Uint16(payload[r.topicAt:]), binary.BigEndian.Uint16(payload[r.partitionAt:]))
+		return l.Place(binary.BigEndian.Uint16(payload[r.topicOffset:]),
+			binary.BigEndian.Uint16(payload[r.partitionOffset:]))
 	}
 }
 
-func always([]byte) bool { return true }
+func matchAnyPayload([]byte) bool { return true }
 
 func acceptsFollower(payload []byte) bool {
 	var m protocol.Fetch

@@ -13,8 +13,9 @@ import (
 type RouteView struct {
 	Routes   metadata.RouteTable
 	registry *Registry
-	// restoredCopy is set in a restored copy, which must not send clients to the groups in its routes.
-	restoredCopy bool
+	// restoredFromBackup is set if this replica group was restored from another group's backup. Its routes then
+	// describe the original deployment, so it must not send clients to the groups that they name.
+	restoredFromBackup bool
 }
 
 // RouteView returns the current routes of the replica group, which has the given cluster id.
@@ -22,18 +23,20 @@ func (r *Registry) RouteView(cluster [16]byte) RouteView {
 	return RouteView{r.routeTable(), r, r.routeOwner.Copied(cluster)}
 }
 
-// ReplicaGroups returns the groups that hold a share of an active topic, sorted by name. A restored copy names none.
+// ReplicaGroups returns the replica groups that hold part of an active spread topic, sorted by name. It returns none if
+// this group was restored from another group's backup.
 func (p RouteView) ReplicaGroups() []protocol.Share {
-	if p.restoredCopy {
+	if p.restoredFromBackup {
 		return nil
 	}
 	return ShareHolders(p.Routes)
 }
 
-// Spans reports whether other replica groups may hold parts of a topic: it is spread, or it is a dead-letter
-// topic and any topic is spread. For "" it reports whether that holds for any topic. A restored copy stands alone.
+// Spans reports whether other replica groups may hold parts of a topic. That is true of a spread topic, and of every
+// dead-letter topic if any topic is spread. For the name "", it reports whether any topic is spread. It is always false
+// if this group was restored from another group's backup.
 func (p RouteView) Spans(topic string) bool {
-	if p.restoredCopy {
+	if p.restoredFromBackup {
 		return false
 	}
 	if topic == "" || strings.HasPrefix(topic, protocol.DLQPrefix) {
@@ -42,7 +45,8 @@ func (p RouteView) Spans(topic string) bool {
 	return p.Routes.Find(topic) != nil
 }
 
-// FirstPartitions maps the topic id of each local share to its first global partition.
+// FirstPartitions maps the id of each local topic that is part of a spread topic to the number that its first partition
+// has in the spread topic.
 func (p RouteView) FirstPartitions() map[uint16]int {
 	first := map[uint16]int{}
 	for _, t := range p.registry.Topics() {

@@ -10,18 +10,20 @@ import (
 
 // ShardStats counts what one shard did since the start.
 type ShardStats struct {
-	// Rounds were committed, with Records records in RoundBytes bytes (padding included).
+	// Rounds counts the committed rounds, Records their records, and RoundBytes their size including padding.
 	Rounds, Records, RoundBytes uint64
-	// HeldRounds had only ACKs and waited for a publish to share its flush.
+	// HeldRounds counts the rounds that had only ACKs and were held open to share a flush with the next publish.
 	HeldRounds uint64
-	// WrittenOnceBytes of records reached their segments without a second write.
+	// WrittenOnceBytes counts the bytes of records that became part of a segment without being written a second time.
 	WrittenOnceBytes uint64
-	// Duplicates and Refused count publishes. Evicted counts the producer windows that were dropped to save memory.
+	// Duplicates and Refused count the duplicate and the refused publishes. Evicted counts the producer windows that
+	// were dropped to save memory.
 	Duplicates, Refused, Evicted uint64
-	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes
-	// are left on the file system, -1 before that is known.
+	// QueuedBytes is the size of the publishes that wait for the shard. PendingBytes is the size of the committed
+	// records that wait for writeback. MemoryBytes is the off-heap memory in use. FreeBytes is the free space on the
+	// file system, or -1 until that is known.
 	QueuedBytes, PendingBytes, MemoryBytes, FreeBytes int64
-	// TrashBytes belong to removed files and are still to be freed. FreeBytes includes them.
+	// TrashBytes is the size of removed files whose space is not freed yet. FreeBytes includes it.
 	TrashBytes int64
 	// CommitRing and StoreRing count the disk operations of the commit path and of the store.
 	CommitRing, StoreRing ring.Stats
@@ -30,7 +32,7 @@ type ShardStats struct {
 	// Keys describes the key indexes, and Searches counts their use.
 	Keys     wal.KeyStats
 	Searches SearchStats
-	// Replicas is set only in a cluster. It has all nodes on the leader, and only this node elsewhere.
+	// Replicas is set only in a cluster. On the leader it lists all nodes, and on any other node only that node.
 	Replicas []ReplicaStats
 }
 
@@ -45,9 +47,9 @@ type ReplicaStats struct {
 
 // SearchStats counts the searches in one journal's partitions since the start.
 type SearchStats struct {
-	// Queries and Traces are accepted QUERY and TRACE requests.
+	// Queries and Traces count the accepted QUERY and TRACE requests.
 	Queries, Traces uint64
-	// ScannedMessages were read by queries because no index covered them. ExaminedBytes were read or decompressed by
-	// both.
+	// ScannedMessages counts the messages that queries read because no index covered them. ExaminedBytes counts the
+	// bytes that queries and traces read or decompressed.
 	ScannedMessages, ExaminedBytes uint64
 }

@@ -9,15 +9,15 @@ import (
 
 // Topics holds the current Registry. Any goroutine may read it, and only the coordinator changes it.
 type Topics struct {
-	current   atomic.Pointer[Registry]
-	clusterID func() [16]byte
-	freedAt   func(id uint16) uint64
+	current       atomic.Pointer[Registry]
+	clusterID     func() [16]byte
+	idFreedSerial func(id uint16) uint64
 }
 
-// NewTopics starts with an empty registry. clusterID returns this replica group's id, on any goroutine. freedAt returns
-// the serial number at which a topic id was last freed.
+// NewTopics returns a Topics with an empty registry. clusterID returns this replica group's id, and may be called on
+// any goroutine. freedAt returns when a topic id was last freed, on the counter that also numbers connections.
 func NewTopics(clusterID func() [16]byte, freedAt func(id uint16) uint64) *Topics {
-	x := &Topics{clusterID: clusterID, freedAt: freedAt}
+	x := &Topics{clusterID: clusterID, idFreedSerial: freedAt}
 	x.current.Store(&Registry{})
 	return x
 }
@@ -36,17 +36,17 @@ func (x *Topics) Topic(id uint16) (Topic, bool) {
 // FeatureLevel returns the finalized feature level.
 func (x *Topics) FeatureLevel() feature.Level { return feature.Level(x.Registry().FeatureLevel()) }
 
-// Quarantine hides all topics.
+// Quarantine replaces the registry with an empty one, because the metadata cannot be trusted for the given reason.
 func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantineReason: reason}) }
 
-// Load publishes all of meta.
+// Load replaces the registry with one that is built from meta.
 func (x *Topics) Load(meta *metadata.State) {
 	r := &Registry{
 		lastTopicID: meta.LastTopic(), featureLevel: meta.FeatureLevel(), origin: meta.Origin(),
 		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(), kafkaHome: meta.KafkaHome(),
 	}
 	for _, t := range meta.Topics() {
-		page := &r.pages[t.ID/topicsPerPage]
+		page := &r.topicPages[t.ID/topicsPerPage]
 		if *page == nil {
 			*page = new([topicsPerPage]*Topic)
 		}
@@ -56,12 +56,13 @@ func (x *Topics) Load(meta *metadata.State) {
 	x.current.Store(r)
 }
 
-// Update publishes the creation, change or deletion of one topic.
+// Update replaces the registry with one that reflects the creation, change or deletion of one topic.
 func (x *Topics) Update(meta *metadata.State, id uint16) {
 	x.current.Store(x.Registry().withTopic(id, x.Describe(meta, id)))
 }
 
-// UpdateRoute publishes a changed route together with its local topic, whose id is 0 if there is none.
+// UpdateRoute replaces the registry with one that has meta's routes. id is the local topic of the route that changed,
+// which is updated too, or 0 if there is none.
 func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	r := new(*x.Registry())
 	r.routes, r.routeOwner = new(meta.Routes()), meta.RouteOwner()
@@ -71,14 +72,14 @@ func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
 	x.current.Store(r)
 }
 
-// UpdateKafkaHome publishes a change of the replica group's part in a Kafka cluster.
+// UpdateKafkaHome replaces the registry with one that has the replica group's current part in a Kafka cluster.
 func (x *Topics) UpdateKafkaHome(meta *metadata.State) {
 	r := new(*x.Registry())
 	r.kafkaHome = meta.KafkaHome()
 	x.current.Store(r)
 }
 
-// Describe returns a topic as meta has it, or nil if there is none.
+// Describe builds the Topic with the given id from meta. It returns nil if there is no such topic.
 func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
 	t := meta.Topic(id)
 	if t == nil {
@@ -87,6 +88,6 @@ func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
 	return &Topic{
 		ID: id, Name: t.Name, Partitions: t.Partitions, Settings: t.Settings, Route: meta.Routes().Find(t.Name),
 		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index, Added: t.Added,
-		Incarnation: meta.Incarnations().Of(id), idFreedAt: x.freedAt(id),
+		Incarnation: meta.Incarnations().Of(id), idFreedSerial: x.idFreedSerial(id),
 	}
 }

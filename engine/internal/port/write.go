@@ -12,13 +12,15 @@ import (
 // in one round, so it is atomic across crashes and elections. From its proposal until Done it belongs to the journal,
 // as does the memory that its messages alias.
 type Write struct {
-	// Changes must not be empty.
+	// Changes are the changes to the ledger's tables. There must be at least one.
 	Changes  ledger.Changes
 	Messages []WriteMessage
 	Stamps   []Stamp
-	// Essential writes are accepted on a nearly full disk, like acknowledgements. They are small and have no messages.
+	// Essential marks a write that is accepted even on a nearly full disk, as ACKs are. Such a write must be small and
+	// have no messages.
 	Essential bool
-	// Reclaims marks a write of a task that frees more than it writes. It may use half of the disk's reserve.
+	// Reclaims marks a write by a task that frees more disk space than it uses, such as compaction. Such a write may
+	// use half of the disk's reserve.
 	Reclaims bool
 	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why
 	// none of it was stored.
@@ -27,11 +29,12 @@ type Write struct {
 	// response. Done may still follow.
 	Stalled func(code protocol.ErrorCode, text string)
 
-	proposal  uint64
-	onRefused func(*Write, *Refusal)
+	proposalID uint64
+	onRefused  func(*Write, *Refusal)
 }
 
-// WriteThen proposes w and calls then with the outcome, at once if propose refuses it. It sets w.Done.
+// WriteThen proposes w and calls then with the outcome. If propose refuses w, then is called before WriteThen returns.
+// WriteThen overwrites w.Done.
 func WriteThen(propose func(*Write) *Refusal, w *Write, then func(error)) {
 	w.Done = func(r *Refusal) {
 		if r != nil {
@@ -51,7 +54,8 @@ type WriteMessage struct {
 	Topic, Partition uint16
 	Incarnation      uint64
 	Record           wal.Record
-	// SequenceAt, unless 0, is where in Changes.Bytes the journal puts the record's sequence, as a big-endian u64.
+	// SequenceAt, unless 0, is the offset in Changes.Bytes at which the journal writes the record's sequence, as a
+	// big-endian u64.
 	SequenceAt int
 	// DueAt is like SequenceAt, for the time at which the message is due, in Unix milliseconds.
 	DueAt int
@@ -61,13 +65,13 @@ type WriteMessage struct {
 
 // Prepare is called by the loop that proposes w. It sets the proposal number and the callback that Refuse calls.
 func (w *Write) Prepare(proposal uint64, refused func(*Write, *Refusal)) {
-	w.proposal, w.onRefused = proposal, refused
+	w.proposalID, w.onRefused = proposal, refused
 }
 
 // Proposal returns the number that the write's ledger record carries as its producer sequence.
-func (w *Write) Proposal() uint64 { return w.proposal }
+func (w *Write) Proposal() uint64 { return w.proposalID }
 
-// Refuse is how the journal hands back a write that it did not store. Any goroutine may call it.
+// Refuse returns a write that the journal did not store to its proposer. Any goroutine may call it.
 func (w *Write) Refuse(r *Refusal) { w.onRefused(w, r) }
 
 // Refusal says why a Write was not stored.
