@@ -11,8 +11,8 @@ import (
 func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
-	var sent []run
-	next := run{producerSeq: 1, seq: 1}
+	var sent []sequenceRun
+	next := sequenceRun{producerSeq: 1, seq: 1}
 	for i := range 5 * protocol.ProducerWindow {
 		next.count = 1 + rnd.Uint64N(5000)
 		w, v, _ := d.CheckBatch(nil, key, next.producerSeq, next.count)

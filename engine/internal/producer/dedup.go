@@ -13,27 +13,28 @@ import (
 )
 
 // A producer's window remembers where its last protocol.ProducerWindow messages to one partition were stored, so that a
-// publish sent again is recognised. It is kept as runs: consecutive producer_seqs that got consecutive sequences are
-// one run, so a producer alone on a partition costs one run however much it sends.
+// resent publish is recognized. The window is a list of runs. A run is a series of messages with consecutive
+// producer_seqs that were stored at consecutive sequences. A producer that is alone on a partition therefore needs only
+// one run, however much it sends.
 //
 // A window is updated when a record is appended, but is trusted only up to the partition's commit point. The duplicate
 // of an uncommitted record waits for that record to commit, and snapshots omit uncommitted records.
 
-// run records that count consecutive messages, starting at producerSeq, were stored at consecutive sequences starting
-// at seq.
-type run struct {
+// sequenceRun records that count consecutive messages, starting at producerSeq, were stored at consecutive sequences
+// starting at seq.
+type sequenceRun struct {
 	producerSeq uint64
 	seq         wal.Sequence
 	count       uint64
 }
 
 // lastProducerSeq is the highest producer_seq of the run.
-func (r *run) lastProducerSeq() uint64 { return r.producerSeq + r.count - 1 }
+func (r *sequenceRun) lastProducerSeq() uint64 { return r.producerSeq + r.count - 1 }
 
 // lastSequence is the highest sequence of the run.
-func (r *run) lastSequence() wal.Sequence { return r.seq + wal.Sequence(r.count) - 1 }
+func (r *sequenceRun) lastSequence() wal.Sequence { return r.seq + wal.Sequence(r.count) - 1 }
 
-func (r *run) continuesWith(next run) bool {
+func (r *sequenceRun) continuesWith(next sequenceRun) bool {
 	return r.producerSeq+r.count == next.producerSeq && r.seq+wal.Sequence(r.count) == next.seq
 }
 
@@ -48,16 +49,17 @@ type Window struct {
 	// owner is the Dedup that holds the window, or nil once the window is dropped.
 	owner *Dedup
 
-	key          Key
-	lastAccepted uint64 // highest producer_seq accepted
-	runs         []run  // oldest first
+	key             Key
+	lastProducerSeq uint64        // highest producer_seq accepted
+	runs            []sequenceRun // oldest first
 	// sendsBatches is set if the producer may send batches. The window then spans protocol.ProducerWindow runs instead
 	// of that many messages.
 	sendsBatches bool
-	// restoredUpTo is the highest producer_seq that came from a snapshot.
-	restoredUpTo uint64
-	// previousRuns has the runs of the producer's previous epoch, while this epoch may still be rolled back.
-	previousRuns []run
+	// lastRestoredProducerSeq is the highest producer_seq that came from a snapshot.
+	lastRestoredProducerSeq uint64
+	// previousEpochRuns has the committed runs of the producer's previous epoch. They are kept until the current epoch
+	// has a committed batch, because the current epoch may be rolled back until then.
+	previousEpochRuns []sequenceRun
 
 	// prev and next link the least-recently-used list.
 	prev, next *Window
@@ -67,21 +69,21 @@ type Window struct {
 type Verdict uint8
 
 const (
-	Accept    Verdict = iota // the next one: store it
-	Duplicate                // stored before, at the sequence returned
-	Gap                      // ahead of what was stored
-	Expired                  // stored, but too long ago to know where
+	Accept    Verdict = iota // the producer's next producer_seq; store the publish
+	Duplicate                // already stored, at the sequence that is returned
+	Gap                      // beyond the next producer_seq, so earlier publishes are missing
+	Expired                  // already stored, but too long ago for the window to know where
 	Overlap                  // a batch of which a part was stored, or that was stored in separate pieces
 	Fenced                   // from an older epoch of the producer
 )
 
 // The estimated memory use of a window and of a run, and the limit for all windows of a shard, in bytes.
 const (
-	windowCost = 160
-	runCost    = 24
-	MaxBytes   = 32 << 20
-	// smallRunCapacity is the capacity up to which a slice of runs is not worth shrinking. Larger ones are reallocated
-	// when they are mostly empty, because memory is accounted by length.
+	bytesPerWindow = 160
+	bytesPerRun    = 24
+	MaxBytes       = 32 << 20
+	// smallRunCapacity is the capacity up to which a slice of runs is not worth shrinking. A larger slice is
+	// reallocated when it is mostly empty, because the memory estimate counts only a slice's length.
 	smallRunCapacity = 16
 )
 
@@ -90,12 +92,12 @@ type Dedup struct {
 	windows map[Key]*Window
 	// lru.next is the most recently used window, lru.prev the least.
 	lru Window
-	// lastShortened is the most recently used of the windows that were shortened for lack of memory. All less recently
-	// used ones are shortened too. It is &lru if there is none.
+	// lastShortened marks how far evict has shortened windows to save memory. That window and all less recently used
+	// ones are already shortened. It is &lru if no window is.
 	lastShortened *Window
-	bytes         int64
-	limit         int64
-	// Committed returns a partition's commit point. If it is nil, everything counts as committed.
+	usedBytes     int64
+	limitBytes    int64
+	// Committed returns a partition's last committed sequence. If it is nil, everything counts as committed.
 	Committed func(wal.StreamID) wal.Sequence
 	// Evicted counts windows dropped to stay within the limit.
 	Evicted uint64
@@ -105,18 +107,19 @@ type Dedup struct {
 
 // NewDedup returns an empty Dedup that uses about limit bytes at most.
 func NewDedup(limit int64) *Dedup {
-	d := &Dedup{windows: make(map[Key]*Window), limit: limit}
+	d := &Dedup{windows: make(map[Key]*Window), limitBytes: limit}
 	d.lru.prev, d.lru.next, d.lastShortened = &d.lru, &d.lru, &d.lru
 	return d
 }
 
-// Check classifies a single publish. It changes only the order of use. The returned window is nil for an unknown
-// producer. hint may be nil; if it is the window of key, it saves a map lookup.
+// Check classifies a single publish whose producer_seq is pseq. Its only side effect is to mark the producer's window
+// as recently used. The returned window is nil for an unknown producer. hint may be nil; if it is the window of key, it
+// saves a map lookup.
 func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal.Sequence) {
 	w, v, seq := d.CheckBatch(hint, key, pseq, 1)
-	// Clients take Expired to mean stored, and one large batch can push a message out of the window before it is
-	// committed.
-	if v == Duplicate && w.lastAccepted-pseq >= protocol.ProducerWindow &&
+	// Only a committed message is reported as Expired, because clients take that verdict to mean that it is stored. One
+	// large batch can push a message out of the window before the message is committed.
+	if v == Duplicate && w.lastProducerSeq-pseq >= protocol.ProducerWindow &&
 		(d.Committed == nil || seq <= d.Committed(key.Stream)) {
 		return w, Expired, 0
 	}
@@ -126,7 +129,7 @@ func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal
 // CheckBatch is Check for a batch of count messages that starts at pseq. A duplicate's sequence is that of its first
 // message.
 func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, Verdict, wal.Sequence) {
-	w := d.find(hint, key)
+	w := d.findAndMarkUsed(hint, key)
 	if w == nil {
 		if pseq == 1 {
 			return nil, Accept, 0
@@ -137,23 +140,23 @@ func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, 
 	return w, v, seq
 }
 
-// find returns the window of key, or nil, and marks it as used.
-func (d *Dedup) find(hint *Window, key Key) *Window {
+// findAndMarkUsed returns the window of key, or nil, and marks it as used.
+func (d *Dedup) findAndMarkUsed(hint *Window, key Key) *Window {
 	w := hint
 	if w == nil || w.owner != d || w.key != key {
 		w = d.windows[key]
 	}
 	if w != nil {
-		d.touch(w)
+		d.markUsed(w)
 	}
 	return w
 }
 
 func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 	switch {
-	case first == w.lastAccepted+1:
+	case first == w.lastProducerSeq+1:
 		return Accept, 0
-	case first > w.lastAccepted:
+	case first > w.lastProducerSeq:
 		return Gap, 0
 	case last < w.runs[0].producerSeq:
 		return Expired, 0
@@ -169,20 +172,23 @@ func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 	return Duplicate, r.seq + wal.Sequence(first-r.producerSeq)
 }
 
-// Record notes that pseq (the next one of its producer) is going to be stored at seq, and returns the window.
+// Record notes that the message with the producer's next producer_seq, pseq, will be stored at seq. It returns the
+// producer's window, which it creates if w is nil.
 func (d *Dedup) Record(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
-	return d.recordRun(w, key, run{pseq, seq, 1}, false, d.Committed)
+	return d.recordRun(w, key, sequenceRun{pseq, seq, 1}, false, d.Committed)
 }
 
 // RecordBatch is Record for a batch of count messages.
 func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequence) *Window {
-	return d.recordRun(w, key, run{pseq, seq, count}, true, d.Committed)
+	return d.recordRun(w, key, sequenceRun{pseq, seq, count}, true, d.Committed)
 }
 
-func (d *Dedup) recordRun(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
-	var previous []run
-	if w != nil && next.producerSeq != w.lastAccepted+1 {
-		// A new epoch, or in a replay a window that was dropped and begun again after the snapshot.
+func (d *Dedup) recordRun(w *Window, key Key, next sequenceRun, batch bool,
+	committed func(wal.StreamID) wal.Sequence) *Window {
+	var previous []sequenceRun
+	if w != nil && next.producerSeq != w.lastProducerSeq+1 {
+		// The producer_seq does not continue the window, so start a new one. Either the producer has a new epoch or,
+		// during a replay, its window was evicted and started again after the snapshot was taken.
 		if committed != nil {
 			previous = slices.Clone(w.committedRuns(committed(key.Stream)))
 		}
@@ -191,27 +197,27 @@ func (d *Dedup) recordRun(w *Window, key Key, next run, batch bool, committed fu
 	}
 	if w == nil {
 		w = d.addWindow(key)
-		w.previousRuns = previous
-		d.bytes += int64(len(previous)) * runCost
-	} else if w.previousRuns != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
-		d.forgetPrevious(w)
+		w.previousEpochRuns = previous
+		d.usedBytes += int64(len(previous)) * bytesPerRun
+	} else if w.previousEpochRuns != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
+		d.forgetPreviousEpoch(w)
 	}
-	w.lastAccepted, w.sendsBatches = next.lastProducerSeq(), w.sendsBatches || batch
-	d.bytes += w.appendRun(next) * runCost
+	w.lastProducerSeq, w.sendsBatches = next.lastProducerSeq(), w.sendsBatches || batch
+	d.usedBytes += w.appendRun(next) * bytesPerRun
 	d.trimWindow(w)
-	if d.bytes > d.limit {
+	if d.usedBytes > d.limitBytes {
 		d.evict(w, committed)
 	}
 	return w
 }
 
-// trimWindow forgets what lies before the window. Dropped runs are shifted out in batches so that the copy is
-// amortised.
+// trimWindow removes the runs that are too old to be part of the window. It removes many runs at a time, to amortize
+// the cost of moving the remaining ones.
 func (d *Dedup) trimWindow(w *Window) {
-	if w.lastAccepted < protocol.ProducerWindow {
+	if w.lastProducerSeq < protocol.ProducerWindow {
 		return
 	}
-	floor := w.lastAccepted - protocol.ProducerWindow // producer_seqs up to floor are out of the window
+	floor := w.lastProducerSeq - protocol.ProducerWindow // producer_seqs up to floor are out of the window
 	if w.sendsBatches {
 		floor = w.runs[max(len(w.runs)-protocol.ProducerWindow, 0)].producerSeq - 1
 	}
@@ -230,9 +236,9 @@ func (d *Dedup) trimWindow(w *Window) {
 		}
 	}
 	w.runs = w.runs[:copy(w.runs, w.runs[drop:])]
-	d.bytes -= int64(drop) * runCost
+	d.usedBytes -= int64(drop) * bytesPerRun
 	if cap(w.runs) > smallRunCapacity && len(w.runs) < cap(w.runs)/4 {
-		w.runs = append(make([]run, 0, 2*len(w.runs)), w.runs...)
+		w.runs = append(make([]sequenceRun, 0, 2*len(w.runs)), w.runs...)
 	}
 }
 
@@ -246,7 +252,7 @@ func (d *Dedup) addWindow(key Key) *Window {
 	}
 	w.owner, w.key = d, key
 	d.windows[key] = w
-	d.bytes += windowCost
+	d.usedBytes += bytesPerWindow
 	d.pushFront(w)
 	return w
 }
@@ -264,7 +270,7 @@ func (d *Dedup) unlink(w *Window) {
 	w.prev, w.next = nil, nil
 }
 
-func (d *Dedup) touch(w *Window) {
+func (d *Dedup) markUsed(w *Window) {
 	if d.lru.next == w {
 		if d.lastShortened == w {
 			d.lastShortened = w.next
@@ -275,31 +281,31 @@ func (d *Dedup) touch(w *Window) {
 	d.pushFront(w)
 }
 
-func (d *Dedup) forgetPrevious(w *Window) {
-	d.bytes -= int64(len(w.previousRuns)) * runCost
-	w.previousRuns = nil
+func (d *Dedup) forgetPreviousEpoch(w *Window) {
+	d.usedBytes -= int64(len(w.previousEpochRuns)) * bytesPerRun
+	w.previousEpochRuns = nil
 }
 
 func (d *Dedup) dropWindow(w *Window) {
-	d.forgetPrevious(w)
+	d.forgetPreviousEpoch(w)
 	d.unlink(w)
 	w.owner = nil
 	delete(d.windows, w.key)
-	d.bytes -= windowCost + int64(len(w.runs))*runCost
+	d.usedBytes -= bytesPerWindow + int64(len(w.runs))*bytesPerRun
 	if cap(w.runs) > smallRunCapacity {
-		w.runs = nil // the next producer would not be charged for the spare capacity
+		w.runs = nil // free the slice: the memory estimate would not count its capacity after reuse
 	}
 	w.next = d.freeList
 	d.freeList = w
 }
 
-// evict frees memory until the limit holds. It shortens windows, least recently used first, and drops them only if that
-// is not enough. It leaves keep alone. committed is as in Dedup.Committed.
+// evict frees memory until the Dedup is within its limit. It shortens windows, least recently used first, and drops
+// them only if that is not enough. It never changes the window keep. committed is as in Dedup.Committed.
 func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
-	for d.bytes > d.limit {
+	for d.usedBytes > d.limitBytes {
 		if w := d.lastShortened.prev; w != &d.lru && w != keep {
 			d.lastShortened = w
-			d.shorten(w, committed)
+			d.shortenWindow(w, committed)
 			continue
 		}
 		w := d.lru.prev
@@ -311,16 +317,17 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	}
 }
 
-// shorten keeps only the newest committed run of w and the runs after it. That lets the producer continue, and anything
-// earlier that it resends is known to be old and may be treated as stored.
-func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
+// shortenWindow keeps only the newest committed run of w and the runs after it; a Kafka producer also keeps the runs of
+// its recent batches. That is enough for the producer to continue. If it resends an earlier message, that message is
+// known to be old and may be treated as stored.
+func (d *Dedup) shortenWindow(w *Window, committed func(wal.StreamID) wal.Sequence) {
 	i := len(w.runs) - 1
 	if committed != nil {
 		for limit := committed(w.key.Stream); i > 0 && w.runs[i].seq > limit; i-- {
 		}
 	}
-	if w.keepsBatchesApart() {
-		i -= recentBatches - 1
+	if w.needsRunPerBatch() {
+		i -= kafkaRecentBatches - 1
 	}
 	if i <= 0 {
 		return
@@ -330,7 +337,7 @@ func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 		w.runs = nil
 	}
 	w.runs = append(w.runs[:0], left...)
-	d.bytes -= int64(i) * runCost
+	d.usedBytes -= int64(i) * bytesPerRun
 }
 
 // DropTopics forgets every producer of the topics that were deleted.
@@ -352,27 +359,29 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	key := Key{Stream: stream, Producer: r.ProducerID}
 	w := d.windows[key]
 	if w != nil {
-		d.touch(w)
+		d.markUsed(w)
 	}
-	// An old producer_seq at a new sequence means that the leader had evicted the window.
-	if w != nil && r.ProducerSeq <= w.lastAccepted && r.Sequence <= w.runs[len(w.runs)-1].lastSequence() {
+	// Skip the record only if both its producer_seq and its sequence are old. An old producer_seq at a new sequence
+	// means that the leader had evicted the window and the producer started again.
+	if w != nil && r.ProducerSeq <= w.lastProducerSeq && r.Sequence <= w.runs[len(w.runs)-1].lastSequence() {
 		return
 	}
 	count := uint64(r.Count())
 	if mutant.Is("batch-replayed-as-one") {
 		count = 1
 	}
-	d.recordRun(w, key, run{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
+	d.recordRun(w, key, sequenceRun{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
 }
 
-// Snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least
-// recently used first, so that restoring them in order restores the order of use.
+// Snapshot encodes the committed part of every window. committed returns a partition's last committed sequence. The
+// least recently used window comes first, so that Restore rebuilds the same order of use.
 func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
-	out := dedupsnap.Append(make([]byte, 0, d.bytes)) // an estimate of the size
+	out := dedupsnap.Append(make([]byte, 0, d.usedBytes)) // an estimate of the size
 	var s dedupsnap.Window
 	for w := d.lru.prev; w != &d.lru; w = w.prev {
 		limit := committed(w.key.Stream)
-		s.Topic, s.Partition, s.ProducerID, s.Runs = w.key.Stream.Topic, w.key.Stream.Partition, w.key.Producer, s.Runs[:0]
+		s.Topic, s.Partition, s.ProducerID, s.Runs =
+			w.key.Stream.Topic, w.key.Stream.Partition, w.key.Producer, s.Runs[:0]
 		for _, r := range w.committedRuns(limit) {
 			if r.seq > limit {
 				break
@@ -400,11 +409,12 @@ func (d *Dedup) Restore(b []byte) error {
 		w := d.addWindow(key)
 		w.sendsBatches = true // snapshots do not store this, so keep the larger window
 		for _, r := range s.Runs {
-			w.runs = append(w.runs, run{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})
-			w.lastAccepted, w.restoredUpTo = r.Last(), r.Last()
-			d.bytes += runCost
+			w.runs = append(w.runs,
+				sequenceRun{producerSeq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), count: r.Count})
+			w.lastProducerSeq, w.lastRestoredProducerSeq = r.Last(), r.Last()
+			d.usedBytes += bytesPerRun
 		}
-		if d.bytes > d.limit {
+		if d.usedBytes > d.limitBytes {
 			d.evict(w, nil)
 		}
 		return nil

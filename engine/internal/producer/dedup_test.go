@@ -121,7 +121,7 @@ func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
 }
 
 func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
-	d := NewDedup(10 * (windowCost + runCost))
+	d := NewDedup(10 * (bytesPerWindow + bytesPerRun))
 	for i := uint64(1); i <= 11; i++ {
 		key := Key{Stream: streamOf(1, 0), Producer: i}
 		w, v, _ := d.Check(nil, key, 1)
@@ -131,8 +131,8 @@ func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 		d.Record(w, key, 1, wal.Sequence(i))
 		d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 1) // keeps the first one in use
 	}
-	if d.bytes > d.limit {
-		t.Errorf("windows hold %d bytes, the limit is %d", d.bytes, d.limit)
+	if d.usedBytes > d.limitBytes {
+		t.Errorf("windows hold %d bytes, the limit is %d", d.usedBytes, d.limitBytes)
 	}
 	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 2}, 1); v != Accept {
 		t.Errorf("the least recently used producer is still known: verdict %d", v)
@@ -145,7 +145,7 @@ func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 // TestDedup_CutsWindowsDownBeforeItDropsThem: a producer whose messages lie among others' costs a run for each of them.
 func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	const producers, messages = 20, 50
-	d := NewDedup(producers*(windowCost+runCost) + 2*messages*runCost)
+	d := NewDedup(producers*(bytesPerWindow+bytesPerRun) + 2*messages*bytesPerRun)
 	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
 	seq := wal.Sequence(0)
 	for pseq := uint64(1); pseq <= messages; pseq++ {
@@ -157,8 +157,8 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 			seq++
 			d.Record(w, key(producer), pseq, seq)
 		}
-		if d.bytes > d.limit {
-			t.Fatalf("windows hold %d bytes, the limit is %d", d.bytes, d.limit)
+		if d.usedBytes > d.limitBytes {
+			t.Fatalf("windows hold %d bytes, the limit is %d", d.usedBytes, d.limitBytes)
 		}
 	}
 	if d.Evicted > 0 {
@@ -166,10 +166,10 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	}
 	held := int64(0)
 	for w := d.lru.next; w != &d.lru; w = w.next {
-		held += windowCost + int64(len(w.runs))*runCost
+		held += bytesPerWindow + int64(len(w.runs))*bytesPerRun
 	}
-	if held != d.bytes {
-		t.Errorf("windows hold %d bytes, counted are %d", held, d.bytes)
+	if held != d.usedBytes {
+		t.Errorf("windows hold %d bytes, counted are %d", held, d.usedBytes)
 	}
 	if _, v, got := d.Check(nil, key(1), messages); v != Duplicate || got != seq-producers+1 {
 		t.Errorf("the last message again: verdict %d, sequence %d", v, got)
@@ -181,7 +181,7 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 
 // What is cut off a window is answered as stored before, so it has to be committed; and a snapshot has to say what was.
 func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
-	d := NewDedup(3 * (windowCost + 12*runCost))
+	d := NewDedup(3 * (bytesPerWindow + 12*bytesPerRun))
 	d.Committed = func(wal.StreamID) wal.Sequence { return 140 }
 	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
 	var w *Window
@@ -212,7 +212,7 @@ func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
 
 // TestDedup_ReplayCountsAsUse: a follower knows what is in use from the records only.
 func TestDedup_ReplayCountsAsUse(t *testing.T) {
-	d := NewDedup(10 * (windowCost + runCost))
+	d := NewDedup(10 * (bytesPerWindow + bytesPerRun))
 	replay := func(producer, pseq uint64) {
 		d.Replay(streamOf(1, 0), &wal.Record{ProducerID: producer, ProducerSeq: pseq, Sequence: wal.Sequence(100*pseq + producer)})
 	}
@@ -252,7 +252,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	if err := r.Restore(snap); err != nil {
 		t.Fatal(err)
 	}
-	if w := r.windows[a]; w == nil || w.lastAccepted != 6 {
+	if w := r.windows[a]; w == nil || w.lastProducerSeq != 6 {
 		t.Fatalf("restored window: %+v, want last 6", w)
 	}
 	if _, v, _ := r.Check(nil, a, 7); v != Accept {
@@ -261,7 +261,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	if r.windows[b] != nil {
 		t.Errorf("a window without a committed message was kept")
 	}
-	if wb.lastAccepted != 1 {
+	if wb.lastProducerSeq != 1 {
 		t.Errorf("taking a snapshot changed a window")
 	}
 }
@@ -382,18 +382,18 @@ func TestDedupMemory(t *testing.T) {
 	}
 	held := func() (bytes int64) {
 		for w := d.lru.next; w != &d.lru; w = w.next {
-			bytes += windowCost + int64(cap(w.runs))*runCost
+			bytes += bytesPerWindow + int64(cap(w.runs))*bytesPerRun
 		}
 		for w := d.freeList; w != nil; w = w.next {
-			bytes += windowCost + int64(cap(w.runs))*runCost
+			bytes += bytesPerWindow + int64(cap(w.runs))*bytesPerRun
 		}
 		return bytes
 	}
-	if got := held(); got > 4*d.limit {
-		t.Errorf("windows hold %d bytes, the limit is %d (counted: %d)", got, d.limit, d.bytes)
+	if got := held(); got > 4*d.limitBytes {
+		t.Errorf("windows hold %d bytes, the limit is %d (counted: %d)", got, d.limitBytes, d.usedBytes)
 	}
 	d.DropTopics(func(topic uint16) bool { return topic == 1 })
-	if got := held(); got > d.limit {
-		t.Errorf("dropped windows hold %d bytes, the limit is %d", got, d.limit)
+	if got := held(); got > d.limitBytes {
+		t.Errorf("dropped windows hold %d bytes, the limit is %d", got, d.limitBytes)
 	}
 }

@@ -12,10 +12,10 @@ import (
 //
 // so that replay and snapshots treat them like any other producer.
 const (
-	epochShift   = 48
-	sequenceMask = 1<<31 - 1
-	// recentBatches is how many of a Kafka producer's batches are recognized when they are sent again.
-	recentBatches = 5
+	epochShift        = 48
+	kafkaSequenceMask = 1<<31 - 1
+	// kafkaRecentBatches is how many of a Kafka producer's batches are recognized when they are sent again.
+	kafkaRecentBatches = 5
 	// KafkaBit is set in the id of every Kafka producer. A native producer's id may have it too.
 	KafkaBit = 1 << 63
 )
@@ -28,29 +28,29 @@ type Position struct {
 
 // CheckEpoch is CheckBatch under Kafka's rules. It also returns the batch's producer_seq.
 //
-// An unknown producer may start anywhere, and a new epoch starts at 0. A duplicate has the epoch, first sequence and
-// count of one of the last five batches. Anything else that is not next is a Gap. A Duplicate is subject to
-// Window.Doubt.
+// An unknown producer may start at any sequence, and a new epoch must start at 0. A batch is a Duplicate if it has the
+// epoch, first sequence and count of one of the last five batches. A batch from an older epoch is Fenced, and any other
+// batch that is not the next one is a Gap. The caller must verify a Duplicate as Window.Doubt describes.
 func (d *Dedup) CheckEpoch(
 	hint *Window, key Key, at Position, count uint64,
 ) (w *Window, v Verdict, seq wal.Sequence, pseq uint64) {
 	base, first := uint64(at.Epoch)<<epochShift+1, uint64(at.Sequence)
-	if w = d.find(hint, key); w == nil {
+	if w = d.findAndMarkUsed(hint, key); w == nil {
 		return nil, Accept, 0, base + first
 	}
-	switch epoch := uint16((w.lastAccepted - 1) >> epochShift); {
+	switch epoch := uint16((w.lastProducerSeq - 1) >> epochShift); {
 	case at.Epoch < epoch:
 		return w, Fenced, 0, 0
 	case at.Epoch > epoch && first == 0:
 		return w, Accept, 0, base
 	case at.Epoch > epoch:
 		return w, Gap, 0, 0
-	case first == (w.lastAccepted+1-base)&sequenceMask:
-		return w, Accept, 0, w.lastAccepted + 1
+	case first == (w.lastProducerSeq+1-base)&kafkaSequenceMask:
+		return w, Accept, 0, w.lastProducerSeq + 1
 	}
 	for _, r := range w.recentRuns() {
-		skip := (first - (r.producerSeq - base)) & sequenceMask
-		if (skip == 0 && count == r.count) || (w.mayBeJoined(r) && skip+count <= r.count) {
+		skip := (first - (r.producerSeq - base)) & kafkaSequenceMask
+		if (skip == 0 && count == r.count) || (w.mayHoldSeveralBatches(r) && skip+count <= r.count) {
 			return w, Duplicate, r.seq + wal.Sequence(skip), r.producerSeq + skip
 		}
 	}
@@ -60,20 +60,22 @@ func (d *Dedup) CheckEpoch(
 // Span is a range of a partition's sequences, both ends included.
 type Span struct{ First, Last uint64 }
 
-// Doubt is what the log must confirm about a duplicate: that a batch of its length begins where it was found, and that
-// Spans hold at most Batches batches from there on. If Spans is empty, there is nothing to confirm.
+// Doubt describes what the caller must verify in the stored records before it accepts a batch as a duplicate. It arises
+// because runs from a snapshot do not show where batches begin. A stored batch of the same length must begin at the
+// duplicate's sequence, and Spans must hold at most Batches batches from that sequence on. If Spans is empty, there is
+// nothing to verify.
 type Doubt struct {
 	Spans   []Span
 	Batches int
 }
 
-// Doubt returns what the window does not know about the duplicate that CheckEpoch found at pseq.
+// Doubt returns what remains to be verified about the duplicate that CheckEpoch found at pseq.
 func (w *Window) Doubt(pseq uint64) Doubt {
-	doubt := Doubt{Batches: recentBatches}
+	doubt := Doubt{Batches: kafkaRecentBatches}
 	for _, r := range w.recentRuns() {
 		switch {
 		case r.lastProducerSeq() < pseq:
-		case w.mayBeJoined(r), r.producerSeq == pseq && r.producerSeq < w.restoredUpTo:
+		case w.mayHoldSeveralBatches(r), r.producerSeq == pseq && r.producerSeq < w.lastRestoredProducerSeq:
 			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.count - 1})
 		default:
 			doubt.Batches--
@@ -82,21 +84,24 @@ func (w *Window) Doubt(pseq uint64) Doubt {
 	return doubt
 }
 
-func (w *Window) recentRuns() []run { return w.runs[max(len(w.runs)-recentBatches, 0):] }
+func (w *Window) recentRuns() []sequenceRun { return w.runs[max(len(w.runs)-kafkaRecentBatches, 0):] }
 
-// mayBeJoined reports whether a recent run may be several batches. A snapshot does not say: earlier releases joined all
-// adjacent batches, and leaving out what is not committed makes older runs recent again.
-func (w *Window) mayBeJoined(r run) bool { return r.producerSeq <= w.restoredUpTo && r.count > 1 }
+// mayHoldSeveralBatches reports whether a recent run may consist of several merged batches. That is possible for a run
+// from a snapshot, for two reasons. Earlier releases merged all adjacent batches. Also, a snapshot omits uncommitted
+// runs, so older runs, which may be merged, become the recent ones again.
+func (w *Window) mayHoldSeveralBatches(r sequenceRun) bool {
+	return r.producerSeq <= w.lastRestoredProducerSeq && r.count > 1
+}
 
-// keepsBatchesApart reports whether the producer may be a Kafka producer, whose recent batches need a run each.
-func (w *Window) keepsBatchesApart() bool { return w.sendsBatches && w.key.Producer&KafkaBit != 0 }
+// needsRunPerBatch reports whether the producer may be a Kafka producer, whose recent batches need a run each.
+func (w *Window) needsRunPerBatch() bool { return w.sendsBatches && w.key.Producer&KafkaBit != 0 }
 
 // appendRun adds a run and merges adjacent ones if it can. It returns the change in the number of runs, 0 or 1.
-func (w *Window) appendRun(next run) int64 {
+func (w *Window) appendRun(next sequenceRun) int64 {
 	w.runs = append(w.runs, next)
 	i := len(w.runs) - 1
-	if w.keepsBatchesApart() {
-		i -= recentBatches
+	if w.needsRunPerBatch() {
+		i -= kafkaRecentBatches
 	}
 	if i < 1 || !w.runs[i-1].continuesWith(w.runs[i]) {
 		return 1
@@ -106,11 +111,11 @@ func (w *Window) appendRun(next run) int64 {
 	return 0
 }
 
-// committedRuns returns the runs to use if only the sequences up to limit are committed. Those are the previous epoch's
-// until the first batch of the current epoch commits. The last ones may extend beyond limit.
-func (w *Window) committedRuns(limit wal.Sequence) []run {
+// committedRuns returns the runs that apply if only the sequences up to limit are committed. Until the first batch of
+// the current epoch commits, those are the previous epoch's runs. The last runs returned may extend beyond limit.
+func (w *Window) committedRuns(limit wal.Sequence) []sequenceRun {
 	if w.runs[0].seq > limit {
-		return w.previousRuns
+		return w.previousEpochRuns
 	}
 	return w.runs
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestCheckEpoch_KeepsFiveBatchesUnderMemoryPressure(t *testing.T) {
-	d := NewDedup(2*windowCost + 8*runCost)
+	d := NewDedup(2*bytesPerWindow + 8*bytesPerRun)
 	key := Key{Stream: wal.StreamID{Kind: wal.Messages}, Producer: KafkaBit}
 	const count = 10_000
 	for i := range uint32(8) {
@@ -92,13 +92,13 @@ func TestCheckEpoch_FollowsKafkaThroughRollbacksAndFailovers(t *testing.T) {
 		d := NewDedup(MaxBytes)
 		for step := range 200 {
 			d.Committed = func(wal.StreamID) wal.Sequence { return committed }
-			at, count := Position{Sequence: sequenceMask - random.Uint32N(10)}, 1+random.Uint64N(3)
+			at, count := Position{Sequence: kafkaSequenceMask - random.Uint32N(10)}, 1+random.Uint64N(3)
 			if n := len(log); n > 0 {
 				at = log[n-1].at
-				at.Sequence = (at.Sequence + uint32(log[n-1].count)) & sequenceMask
+				at.Sequence = (at.Sequence + uint32(log[n-1].count)) & kafkaSequenceMask
 				if random.IntN(2) == 0 {
 					at = log[max(n-1-random.IntN(8), 0)].at
-					at.Sequence = (at.Sequence + random.Uint32N(4)/3) & sequenceMask
+					at.Sequence = (at.Sequence + random.Uint32N(4)/3) & kafkaSequenceMask
 				} else if random.IntN(15) == 0 {
 					at = Position{at.Epoch + 1, random.Uint32N(2)}
 				}
@@ -146,7 +146,7 @@ func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
 	for i := range uint64(20) {
 		w = d.RecordBatch(w, key, 1+2*i, 2, wal.Sequence(101+2*i))
 	}
-	if _, v, seq := d.CheckBatch(w, key, 28, 12); v != Duplicate || seq != 128 || len(w.runs) != recentBatches+1 {
+	if _, v, seq := d.CheckBatch(w, key, 28, 12); v != Duplicate || seq != 128 || len(w.runs) != kafkaRecentBatches+1 {
 		t.Errorf("verdict %d at sequence %d, with %d runs", v, seq, len(w.runs))
 	}
 }
@@ -159,8 +159,8 @@ func TestCheckEpoch_AnEpochPerTransactionNeedsConstantMemory(t *testing.T) {
 		for sequence := range uint32(1 + epoch%3) {
 			w, v, _, pseq := d.CheckEpoch(nil, key, Position{epoch, sequence}, 1)
 			d.RecordBatch(w, key, pseq, 1, last+1)
-			if last++; v != Accept || d.bytes > windowCost+4*runCost {
-				t.Fatalf("epoch %d, sequence %d: verdict %d with %d bytes", epoch, sequence, v, d.bytes)
+			if last++; v != Accept || d.usedBytes > bytesPerWindow+4*bytesPerRun {
+				t.Fatalf("epoch %d, sequence %d: verdict %d with %d bytes", epoch, sequence, v, d.usedBytes)
 			}
 		}
 	}

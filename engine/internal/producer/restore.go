@@ -5,15 +5,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A restore loses the batches that were stored after the backup, so a running Kafka producer seems to skip sequences.
-// Clients may take that refusal as fatal. The restore therefore marks where each partition's windows ended, and a
-// window that has not passed the mark may skip ahead once.
+// Restoring a backup loses the batches that were stored after the backup, so a running Kafka producer seems to skip
+// sequences. Its next batch would be refused, which clients may treat as fatal. The restore therefore adds a mark to
+// each partition: the last sequence in any of its Kafka producers' windows. A producer that has stored nothing after
+// the mark may skip ahead once.
 //
-// The mark is a window of restoreMarkID. So it is saved, copied to followers and dropped with its topic like any other,
-// and a release that does not know it ignores it. It starts as more recently used than the windows that it covers.
+// The mark is stored as a window with the producer id restoreMarkProducerID. It is therefore saved, copied to followers
+// and dropped with its topic like any other window, and a release that does not know about marks ignores it. The mark
+// starts as more recently used than the restored windows, so that they are evicted before it.
 
-// restoreMarkID is the producer id of the mark. No real producer has it.
-const restoreMarkID = 0
+// restoreMarkProducerID is the producer id of the mark. No real producer has it.
+const restoreMarkProducerID = 0
 
 // MarkRestored returns a backup's snapshot with a mark in every partition that may have a Kafka producer.
 func MarkRestored(snapshot []byte) ([]byte, error) {
@@ -25,7 +27,7 @@ func MarkRestored(snapshot []byte) ([]byte, error) {
 	var streams []wal.StreamID
 	ends := map[wal.StreamID]uint64{}
 	err = dedupsnap.Decode(snapshot, func(w *dedupsnap.Window) error {
-		if w.ProducerID != restoreMarkID { // drop the marks of an earlier restore
+		if w.ProducerID != restoreMarkProducerID { // drop the marks of an earlier restore
 			out = dedupsnap.AppendWindow(out, w)
 		}
 		if w.ProducerID&KafkaBit != 0 {
@@ -42,7 +44,7 @@ func MarkRestored(snapshot []byte) ([]byte, error) {
 	}
 	for _, stream := range streams {
 		out = dedupsnap.AppendWindow(out, &dedupsnap.Window{
-			Topic: stream.Topic, Partition: stream.Partition, ProducerID: restoreMarkID,
+			Topic: stream.Topic, Partition: stream.Partition, ProducerID: restoreMarkProducerID,
 			Runs: []dedupsnap.Run{{ProducerSeq: 1, Sequence: ends[stream], Count: 1}},
 		})
 	}
@@ -52,15 +54,15 @@ func MarkRestored(snapshot []byte) ([]byte, error) {
 // SkipLost reports whether a restore explains the Gap that CheckEpoch found at a position. If so, the batch may be
 // stored with the producer_seq pseq.
 func (d *Dedup) SkipLost(w *Window, at Position) (pseq uint64, ok bool) {
-	mark := d.windows[Key{Stream: w.key.Stream, Producer: restoreMarkID}]
+	mark := d.windows[Key{Stream: w.key.Stream, Producer: restoreMarkProducerID}]
 	if mark == nil || w.runs[len(w.runs)-1].lastSequence() > mark.runs[0].seq {
 		return 0, false
 	}
 	base, first := uint64(at.Epoch)<<epochShift+1, uint64(at.Sequence)
-	if base > w.lastAccepted { // the epoch began after the backup
+	if base > w.lastProducerSeq { // the epoch began after the backup
 		return base + first, true
 	}
-	// Sequences wrap, so the far half of their range counts as lying before the window.
-	lost := (first - (w.lastAccepted + 1 - base)) & sequenceMask
-	return w.lastAccepted + 1 + lost, lost <= sequenceMask/2
+	// Kafka sequences wrap around, so a jump by more than half of their range counts as going backward.
+	lost := (first - (w.lastProducerSeq + 1 - base)) & kafkaSequenceMask
+	return w.lastProducerSeq + 1 + lost, lost <= kafkaSequenceMask/2
 }

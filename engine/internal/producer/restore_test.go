@@ -30,7 +30,7 @@ func TestSkipLost_AllowsOneSkipAheadForEachRestore(t *testing.T) {
 		allowed        bool
 	}{
 		"ahead":            {Position{1, 10}, Position{1, 50}, true},
-		"across the wrap":  {Position{1, sequenceMask - 5}, Position{1, 3}, true},
+		"across the wrap":  {Position{1, kafkaSequenceMask - 5}, Position{1, 3}, true},
 		"in a later epoch": {Position{1, 10}, Position{2, 4}, true},
 		"backward":         {Position{1, 10}, Position{1, 4}, false},
 	} {
