@@ -12,17 +12,19 @@ import (
 type Device interface {
 	// Submit starts an operation, see ring.Op.
 	Submit(op *ring.Op)
-	// Poll submits what is queued, calls Done for completed operations and returns their number. It does not block.
+	// Poll submits the queued operations, calls Op.Done for each completed operation, and returns how many completed.
+	// It does not block.
 	Poll() int
-	// Flush submits what is queued without running any Done, and may be called from one.
+	// Flush submits the queued operations without calling any Op.Done. It may be called from within an Op.Done.
 	Flush()
-	// Wait is Poll that blocks until a completion, a Wake or the timeout, which is unlimited if negative.
+	// Wait is like Poll, but blocks until an operation completes, Wake is called, or the timeout expires. A negative
+	// timeout means no limit.
 	Wait(timeout time.Duration) (int, error)
-	// Wake ends a Wait.
+	// Wake makes a blocked Wait return.
 	Wake()
-	// Stats returns the counters.
+	// Stats returns the device's counters of disk operations.
 	Stats() ring.Stats
-	// Backend names how the disk is accessed. Reason says why that is not io_uring.
+	// Backend returns the name of the I/O mechanism in use. If that is not io_uring, Reason says why.
 	Backend() string
 	Reason() string
 	// Close waits for operations in flight and releases the device.
@@ -30,20 +32,20 @@ type Device interface {
 }
 
 // DeviceRef lets other goroutines wake the owner of a device and read its counters.
-type DeviceRef struct{ p atomic.Pointer[Device] }
+type DeviceRef struct{ device atomic.Pointer[Device] }
 
-func (r *DeviceRef) Set(d Device) { r.p.Store(&d) }
+func (r *DeviceRef) Set(d Device) { r.device.Store(&d) }
 
-func (r *DeviceRef) Clear() { r.p.Store(nil) }
+func (r *DeviceRef) Clear() { r.device.Store(nil) }
 
 func (r *DeviceRef) Wake() {
-	if d := r.p.Load(); d != nil {
+	if d := r.device.Load(); d != nil {
 		(*d).Wake()
 	}
 }
 
 func (r *DeviceRef) Stats() ring.Stats {
-	if d := r.p.Load(); d != nil {
+	if d := r.device.Load(); d != nil {
 		return (*d).Stats()
 	}
 	return ring.Stats{}

@@ -2,8 +2,8 @@ package runloop
 
 import "time"
 
-// Nap is a stepped loop's sleep between turns. It ends with anything that would wake the loop's goroutine, and also
-// with anything that was queued quietly.
+// Nap models the sleep between the turns of a stepped loop, one that a simulation runs without a goroutine. The sleep
+// ends on any event that would wake a real loop, and also when something is queued without a wake-up.
 type Nap struct {
 	sleeping bool
 	Next     time.Duration // when the loop wants its next turn
@@ -16,7 +16,8 @@ type inbox interface {
 	Awake()
 }
 
-// Ends reports whether it is time for a turn. A disk that cannot report completions is always polled.
+// Ends reports whether the loop is due for a turn, and if so marks its inbox as awake. A turn is always due if the disk
+// has no Ready method, because only a poll can then find its completions.
 func (z *Nap) Ends(now time.Duration, in inbox, disk Device) bool {
 	if z.sleeping && now < z.Next && in.Asleep() {
 		if disk == nil {

@@ -21,7 +21,7 @@ type Env struct {
 	WallMs func() uint64
 	// OpenDevice opens a device for the calling goroutine.
 	OpenDevice func() (Device, error)
-	// Stepped loops have no goroutines: their owner runs their turns.
+	// Stepped is set in a simulation. The loops then have no goroutines, and their owner runs their turns.
 	Stepped bool
 }
 
@@ -33,7 +33,8 @@ func (e *Env) Until(next time.Duration) time.Duration {
 	return max(next-e.Now(), 0)
 }
 
-// Dedicate locks a goroutine that sleeps in the kernel or owns a ring to its thread, and labels it for profiles.
+// Dedicate locks the calling goroutine to its thread, and labels it with role for profiles. It is for goroutines that
+// sleep in the kernel or own an I/O ring.
 func Dedicate(role string) {
 	runtime.LockOSThread()
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
