@@ -23,9 +23,9 @@ type idRange struct {
 	incarnation uint64
 }
 
-const idRangeLen = 2 + 2 + 8
+const encodedRangeBytes = 2 + 2 + 8
 
-// Empty reports whether no id has been released.
+// Empty reports whether every id has incarnation 0, which means that no id has been released for reuse.
 func (t Table) Empty() bool { return len(t.ranges) == 0 }
 
 // Equal reports whether the tables agree on every id.
@@ -48,7 +48,7 @@ func (t Table) Newest() (newest uint64) {
 	return newest
 }
 
-// endID returns the id after the last one that has an incarnation.
+// endID returns the id after the highest one with a non-zero incarnation, or 0 if there is none.
 func (t Table) endID() int {
 	if t.Empty() {
 		return 0
@@ -90,7 +90,7 @@ func (t Table) Diff(other Table) (ids []uint16) {
 	return ids
 }
 
-// Append appends the encoding, which is at most 768 KiB:
+// Append appends the table's encoding to dst. The encoding takes at most 768 KiB:
 //
 //	runs u16, each: first id u16, last id u16, incarnation u64
 func (t Table) Append(dst []byte) []byte {
@@ -112,17 +112,18 @@ func Decode(b []byte) (t Table, rest []byte, err error) {
 		return Table{}, nil, ErrMalformed
 	}
 	n, b := int(binary.BigEndian.Uint16(b)), b[2:]
-	if len(b) < n*idRangeLen {
+	if len(b) < n*encodedRangeBytes {
 		return Table{}, nil, ErrMalformed
 	}
 	var prev idRange
 	for range n {
 		r := idRange{binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:]), binary.BigEndian.Uint64(b[4:])}
 		mergeable := r.first == prev.last+1 && r.incarnation == prev.incarnation
-		if r.first <= prev.last || r.last < r.first || r.incarnation == 0 || r.incarnation > math.MaxInt64 || mergeable {
+		if r.first <= prev.last || r.last < r.first || r.incarnation == 0 || r.incarnation > math.MaxInt64 ||
+			mergeable {
 			return Table{}, nil, ErrMalformed
 		}
-		t.ranges, prev, b = append(t.ranges, r), r, b[idRangeLen:]
+		t.ranges, prev, b = append(t.ranges, r), r, b[encodedRangeBytes:]
 	}
 	return t, b, nil
 }
