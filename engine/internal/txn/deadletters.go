@@ -16,21 +16,22 @@ import (
 )
 
 // An undecided transaction ends in the dead-letter topic of its producer group, which may be in another journal. A
-// manager moves one batch of transactions at a time, with three writes:
+// manager moves one batch of transactions at a time. The batch's manifest lists its transactions. A move takes three
+// writes:
 //
-//  1. park:  its own ledger gets the batch's manifest. No decision is accepted afterwards.
-//  2. store: the dead-letter topic gets the messages, and that journal's ledger a copy of the manifest as a receipt.
-//  3. close: its own ledger gets the outcomes and loses the pending rows and the manifest.
+//  1. The manager writes the manifest to its own ledger. The transactions are then "parked", and accept no decision.
+//  2. The dead-letter topic gets the messages, and that journal's ledger gets a copy of the manifest as a receipt.
+//  3. The manager writes the outcomes to its own ledger, and deletes the pending rows and the manifest.
 //
-// A new leader that finds a manifest repeats step 2 unless the receipt equals it, so each dead letter is written once.
-// The rows of deadLetterTable:
+// A new leader that finds a manifest repeats step 2 unless the receipt equals the manifest, so each dead letter is
+// written once. deadLetterTable has these rows:
 //
 //	"m"                      ended_ms u64, then for each transaction: checks u16 | key_len u16 | key
 //	"r" | source journal u8  the last manifest whose dead letters came from that journal
 
 const (
-	// idHeader names the header in which a dead letter carries its transaction's id.
-	idHeader = "mortarmq-transaction"
+	// transactionIDHeader names the header in which a dead letter carries its transaction's id.
+	transactionIDHeader = "mortarmq-transaction"
 	// maxBatchTransactions bounds the transactions that are dead-lettered together, and targetWriteBytes their size.
 	maxBatchTransactions = 256
 	// topicRetryDelay is how long an overdue transaction waits after its dead-letter topic could not be created.
@@ -42,43 +43,44 @@ var manifestKey = []byte("m")
 type deadLetterStep uint8
 
 const (
-	stepPark deadLetterStep = iota
-	stepStore
-	stepClose
+	stepWriteManifest deadLetterStep = iota
+	stepStoreDeadLetters
+	stepWriteOutcomes
 )
 
 // deadLetterState tracks the batch of transactions that a journal is dead-lettering.
 type deadLetterState struct {
-	step        deadLetterStep // the next step to run
-	batch       []*transaction
-	manifest    []byte
-	topic       uint16 // the dead-letter topic that was used last
-	busy        bool   // a step is in flight
-	retryAt     time.Duration
-	failures    uint64
-	batchesDone uint64
+	nextStep     deadLetterStep // which of the three writes comes next
+	batch        []*transaction
+	manifest     []byte
+	lastTopicID  uint16 // the dead-letter topic that was used last
+	stepInFlight bool   // a write, or the creation of the topic, is in flight
+	retryAt      time.Duration
+	failureCount uint64
+	batchesDone  uint64
 }
 
-// MoveLetters starts the next step of dead-lettering if it can, and returns when to call it again, or 0.
+// MoveLetters starts the next step of dead-lettering the overdue transactions, if it can. It returns when to call it
+// again, or 0 if no timer is needed.
 func (t *Manager) MoveLetters(now time.Duration) time.Duration {
 	l := &t.deadLetters
 	switch {
-	case l.busy || (l.step == stepPark && len(t.overdue) == 0) || t.Ledger.Unwritable() != nil:
+	case l.stepInFlight || (l.nextStep == stepWriteManifest && len(t.overdue) == 0) || t.Ledger.Unwritable() != nil:
 		return 0
 	case now < l.retryAt:
 		return l.retryAt
-	case l.step == stepClose:
-		t.closeBatch()
-	case l.step == stepStore:
+	case l.nextStep == stepWriteOutcomes:
+		t.writeDeadLetterOutcomes()
+	case l.nextStep == stepStoreDeadLetters:
 		if topic, ok := t.resolveDeadLetterTopic(l.batch[0]); ok {
-			t.storeBatch(topic)
+			t.storeDeadLetters(topic)
 		}
 	default:
-		if _, ok := t.resolveDeadLetterTopic(t.overdue[0]); ok { // park only once the topic exists
-			t.parkBatch()
+		if _, ok := t.resolveDeadLetterTopic(t.overdue[0]); ok { // the topic must exist first
+			t.writeManifest()
 		}
 	}
-	if l.busy || t.Pause.Requested() {
+	if l.stepInFlight || t.Pause.Requested() {
 		return 0
 	}
 	return max(l.retryAt, now, 1)
@@ -88,18 +90,18 @@ func (t *Manager) MoveLetters(now time.Duration) time.Duration {
 // or creates the topic as soon as the loops are paused.
 func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
 	l, name := &t.deadLetters, protocol.DLQPrefix+tx.group
-	if topic, ok := t.Topics.Topic(l.topic); ok && topic.Name == name {
+	if topic, ok := t.Topics.Topic(l.lastTopicID); ok && topic.Name == name {
 		return topic, true
 	}
 	if t.Pause.Exclusive() {
-		l.busy = true
+		l.stepInFlight = true
 		t.EnsureTopic(name, 1, func(id uint16, err error) {
-			l.busy, l.topic = false, id
+			l.stepInFlight, l.lastTopicID = false, id
 			if err == nil {
 				return
 			}
 			t.onDeadLetterFailure(tx, err)
-			if tx.state == pending && tx.heapPosition != 0 { // let other groups go first
+			if tx.state == pending && tx.heapPosition != 0 { // let other producer groups go first
 				tx.scheduleIn(&t.timers, t.Clock.Now()+topicRetryDelay)
 			}
 		})
@@ -110,17 +112,18 @@ func (t *Manager) resolveDeadLetterTopic(tx *transaction) (port.Topic, bool) {
 func (t *Manager) onDeadLetterFailure(tx *transaction, err error) {
 	l := &t.deadLetters
 	l.retryAt = t.Clock.Now() + retryDelay
-	l.failures++
-	if l.failures&(l.failures-1) == 0 {
+	l.failureCount++
+	if l.failureCount&(l.failureCount-1) == 0 {
 		t.Logger.Error("dead-lettering undecided transactions failed; keeping them and retrying",
 			logevent.TxDeadLetterFailed.Attr(), slog.String("producer_group", tx.group),
-			slog.Uint64("failures", l.failures), slog.Any("err", err))
+			slog.Uint64("failures", l.failureCount), slog.Any("err", err))
 	}
 }
 
-// proposeStep proposes one of the steps in this journal and calls then once it has committed.
+// proposeStep proposes the write of a dead-lettering step to this manager's own journal. It calls then once the write
+// has committed.
 func (t *Manager) proposeStep(w *port.Write, then func()) {
-	t.deadLetters.busy, w.Essential = true, true
+	t.deadLetters.stepInFlight, w.Essential = true, true
 	w.Done = func(refusal *port.Refusal) { t.onStepDone(refusal, then) }
 	if refusal := t.Ledger.Propose(w); refusal != nil {
 		w.Done(refusal)
@@ -129,22 +132,23 @@ func (t *Manager) proposeStep(w *port.Write, then func()) {
 
 func (t *Manager) onStepDone(refusal *port.Refusal, then func()) {
 	l := &t.deadLetters
-	l.busy = false
+	l.stepInFlight = false
 	if refusal == nil {
 		then()
 		return
 	}
 	t.onDeadLetterFailure(l.batch[0], refusal)
-	if l.step == stepPark {
+	if l.nextStep == stepWriteManifest {
 		for _, tx := range l.batch {
-			t.revert(tx, refusal)
+			t.revertToStoredState(tx, refusal)
 		}
 		l.batch = nil
 	}
 }
 
-// parkBatch writes the manifest for the oldest overdue transactions. It stops at one of another producer group.
-func (t *Manager) parkBatch() {
+// writeManifest starts a batch with the oldest overdue transactions, and writes its manifest. The batch ends before the
+// first transaction of another producer group, because each group has its own dead-letter topic.
+func (t *Manager) writeManifest() {
 	l, group := &t.deadLetters, t.overdue[0].group
 	l.manifest = be.AppendUint64(nil, t.Clock.WallMs())
 	for size := 0; size < targetWriteBytes && len(l.batch) < maxBatchTransactions && len(t.overdue) > 0 &&
@@ -152,7 +156,8 @@ func (t *Manager) parkBatch() {
 		tx := t.overdue.Pop()
 		tx.state, tx.outcome = ending, deadLettered
 		l.batch, size = append(l.batch, tx), size+tx.size()
-		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.checks), uint16(len(tx.key))), tx.key...)
+		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.countedChecks), uint16(len(tx.key))),
+			tx.key...)
 	}
 	w := &port.Write{Stalled: func(code protocol.ErrorCode, text string) {
 		for _, tx := range l.batch {
@@ -161,15 +166,15 @@ func (t *Manager) parkBatch() {
 	}}
 	w.Changes.Put(deadLetterTable, manifestKey, l.manifest)
 	t.proposeStep(w, func() {
-		l.step = stepStore
+		l.nextStep = stepStoreDeadLetters
 		for _, tx := range l.batch {
 			tx.state = parked
-			tx.replyToWaiters(func(w *waiter) { t.replyEnded(w, deadLettered, 0) })
+			tx.replyToWaiters(func(w *waitingRequest) { t.replyEnded(w, deadLettered, 0) })
 		}
 	})
 }
 
-// restoreParkedBatch resumes dead-lettering the batch that an earlier leader has parked, if there is one.
+// restoreParkedBatch resumes dead-lettering the batch whose manifest an earlier leader has stored, if there is one.
 func (t *Manager) restoreParkedBatch() error {
 	l := &t.deadLetters
 	manifest, ok := t.Ledger.Table(deadLetterTable).Get(manifestKey)
@@ -181,27 +186,28 @@ func (t *Manager) restoreParkedBatch() error {
 			return errMalformedRow
 		}
 		end := 4 + int(be.Uint16(b[2:]))
-		tx := t.open[string(b[4:end])]
+		tx := t.openByKey[string(b[4:end])]
 		if tx == nil {
 			return errMalformedRow
 		}
 		tx.unschedule()
-		tx.state, tx.outcome, tx.checks = parked, deadLettered, be.Uint16(b)
+		tx.state, tx.outcome, tx.countedChecks = parked, deadLettered, be.Uint16(b)
 		l.batch, b = append(l.batch, tx), b[end:]
 	}
-	l.step, l.manifest = stepStore, manifest
+	l.nextStep, l.manifest = stepStoreDeadLetters, manifest
 	t.Logger.Debug("resuming the dead-lettering of undecided transactions", logevent.TxDeadLetterResumed.Attr())
 	return nil
 }
 
-// storeBatch has the target topic's loop write the dead letters, unless it has done so before.
-func (t *Manager) storeBatch(letters port.Topic) {
-	l, target := &t.deadLetters, t.peers[t.Place(letters.ID, 0)].Ledger
+// storeDeadLetters has the loop of the dead-letter topic write the batch's dead letters. That loop skips the write if
+// its ledger already has a copy of the batch's manifest.
+func (t *Manager) storeDeadLetters(letters port.Topic) {
+	l, target := &t.deadLetters, t.allManagers[t.Place(letters.ID, 0)].Ledger
 	key, manifest := []byte{'r', byte(t.journalIndex)}, l.manifest
 	w := new(port.Write)
 	w.Changes.Put(deadLetterTable, key, manifest)
 	for _, tx := range l.batch {
-		if topic, ok := t.liveTopic(&tx.scope); ok { // deleting the topic discards the message
+		if topic, ok := t.liveTopic(&tx.producerScope); ok { // deleting the topic discards the message
 			m := port.WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation}
 			m.Record = wal.Record{Flags: wal.FlagBatch, ProducerSeq: topic.Incarnation}
 			m.Record.Value = t.encodeDeadLetter(tx, topic, be.Uint64(manifest))
@@ -209,9 +215,9 @@ func (t *Manager) storeBatch(letters port.Topic) {
 		}
 	}
 	w.Done = func(refusal *port.Refusal) {
-		t.Ledger.Do(func() { t.onStepDone(refusal, t.onBatchStored) })
+		t.Ledger.Do(func() { t.onStepDone(refusal, t.onDeadLettersStored) })
 	}
-	l.busy = true
+	l.stepInFlight = true
 	target.Do(func() {
 		receipt, _ := target.Table(deadLetterTable).Get(key)
 		if bytes.Equal(receipt, manifest) && !mutant.Is("tx-letter-written-twice") {
@@ -222,8 +228,8 @@ func (t *Manager) storeBatch(letters port.Topic) {
 	})
 }
 
-func (t *Manager) onBatchStored() {
-	t.deadLetters.step = stepClose
+func (t *Manager) onDeadLettersStored() {
+	t.deadLetters.nextStep = stepWriteOutcomes
 	t.Logger.Debug("stored the dead letters of undecided transactions", logevent.TxDeadLetterStored.Attr())
 }
 
@@ -231,7 +237,7 @@ func (t *Manager) onBatchStored() {
 func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs uint64) []byte {
 	m := tx.message()
 	e := deadletter.Envelope{
-		TopicID: topic.ID, Partition: tx.partition, Topic: []byte(topic.Name), Attempts: tx.checks,
+		TopicID: topic.ID, Partition: tx.partition, Topic: []byte(topic.Name), Attempts: tx.countedChecks,
 		Reason: deadletter.ReasonUndecided, PublishedMs: tx.preparedMs, EndedMs: endedMs,
 	}
 	if m.Value == nil {
@@ -241,10 +247,10 @@ func (t *Manager) encodeDeadLetter(tx *transaction, topic port.Topic, endedMs ui
 	if tx.delayMs > 0 {
 		m = withHeader(m, batch.DelayHeader, strconv.FormatUint(uint64(tx.delayMs), 10))
 	}
-	m = withHeader(m, idHeader, tx.id.String())
-	b := &t.builder
+	m = withHeader(m, transactionIDHeader, tx.id.String())
+	b := &t.scratchBuilder
 	b.Reset()
-	b.Add(&m) // it is far below the limits of a batch
+	b.Add(&m) // cannot fail: the message is far below the limits of a batch
 	return b.Finish(nil, batch.None)
 }
 
@@ -258,16 +264,16 @@ func withHeader(m batch.Message, name, value string) batch.Message {
 	return marked
 }
 
-func (t *Manager) closeBatch() {
+func (t *Manager) writeDeadLetterOutcomes() {
 	l, w := &t.deadLetters, new(port.Write)
 	w.Changes.Delete(deadLetterTable, manifestKey)
 	for _, tx := range l.batch {
 		tx.putOutcome(&w.Changes, deadLettered)
 	}
-	w.Changes.Trim(outcomeTable, keptOutcomes)
+	w.Changes.Trim(outcomeTable, maxStoredOutcomes)
 	t.proposeStep(w, func() {
 		for _, tx := range l.batch {
-			t.remove(tx)
+			t.removeTransaction(tx)
 		}
 		t.totals.DeadLettered += uint64(len(l.batch))
 		l.batchesDone++
@@ -276,6 +282,6 @@ func (t *Manager) closeBatch() {
 				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.batch[0].group),
 				slog.Uint64("count", t.totals.DeadLettered))
 		}
-		l.step, l.batch = stepPark, nil
+		l.nextStep, l.batch = stepWriteManifest, nil
 	})
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// listIndex orders a journal's transactions by id for TX_LIST. The first listing builds it, and it is dropped after
-// about as many changes as it has entries, so it costs nothing while nobody lists. Entries hold keys instead of
+// listIndex orders a journal's transactions by id for TX_LIST. The first listing builds the index. The index is dropped
+// after about as many changes as it has entries, so it costs nothing while nobody lists. Entries hold keys instead of
 // pointers, so that they do not keep the messages of ended transactions in memory.
 type listIndex struct {
-	entries     []indexEntry // nil until it is built
-	sortedLen   int          // leading entries that are in order
-	changesLeft int          // changes until it is dropped
+	entries          []indexEntry // nil until it is built
+	sortedLen        int          // number of entries at the front that are sorted
+	changesUntilDrop int          // number of changes after which the index is dropped
 }
 
 type indexEntry struct {
@@ -30,8 +30,8 @@ func (x *listIndex) add(tx *transaction) {
 }
 
 func (x *listIndex) countChange() {
-	x.changesLeft--
-	if x.changesLeft <= 0 {
+	x.changesUntilDrop--
+	if x.changesUntilDrop <= 0 {
 		*x = listIndex{}
 	}
 }
@@ -39,7 +39,7 @@ func (x *listIndex) countChange() {
 // entriesAfter returns the entries that follow id, in order. Some may be of transactions that have ended.
 func (x *listIndex) entriesAfter(id protocol.TxID, open map[string]*transaction) []indexEntry {
 	if x.entries == nil {
-		x.entries, x.changesLeft = make([]indexEntry, 0, len(open)), len(open)+protocol.MaxTxListLen
+		x.entries, x.changesUntilDrop = make([]indexEntry, 0, len(open)), len(open)+protocol.MaxTxListLen
 		for key, tx := range open {
 			x.entries = append(x.entries, indexEntry{tx.id, key})
 		}
@@ -55,9 +55,9 @@ func (x *listIndex) entriesAfter(id protocol.TxID, open map[string]*transaction)
 
 // pendingPage selects the transactions for a TX_LIST by merging the indexes of all journals.
 func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
-	rest := make([][]indexEntry, len(t.peers))
-	for i, peer := range t.peers {
-		rest[i] = peer.index.entriesAfter(m.After, peer.open)
+	rest := make([][]indexEntry, len(t.allManagers))
+	for i, peer := range t.allManagers {
+		rest[i] = peer.listIndex.entriesAfter(m.After, peer.openByKey)
 	}
 	for len(page) < protocol.MaxTxListLen {
 		first := -1
@@ -72,7 +72,7 @@ func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 		e := rest[first][0]
 		rest[first] = rest[first][1:]
 		// A prepare that was refused and repeated may have two entries.
-		tx := t.peers[first].open[e.key]
+		tx := t.allManagers[first].openByKey[e.key]
 		if tx != nil && tx.id == e.id && t.matchesList(tx, m) && (page == nil || page[len(page)-1] != tx) {
 			page = append(page, tx)
 		}
@@ -82,7 +82,7 @@ func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
 
 // matchesList reports whether a TX_LIST asks for tx.
 func (t *Manager) matchesList(tx *transaction, m *protocol.TxList) bool {
-	_, live := t.liveTopic(&tx.scope)
+	_, live := t.liveTopic(&tx.producerScope)
 	return live && tx.state != preparing && (m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) &&
 		(len(m.Group) == 0 || string(m.Group) == tx.group)
 }
@@ -98,10 +98,10 @@ func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 	}
 	var result protocol.TxListResult
 	for _, tx := range t.pendingPage(m) {
-		topic, _ := t.liveTopic(&tx.scope)
+		topic, _ := t.liveTopic(&tx.producerScope)
 		message := tx.message()
 		result.Entries = append(result.Entries, protocol.TxEntry{
-			ID: tx.id, Partition: tx.partition, Checks: tx.checks, PreparedMs: tx.preparedMs,
+			ID: tx.id, Partition: tx.partition, Checks: tx.countedChecks, PreparedMs: tx.preparedMs,
 			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.group), Key: message.Key,
 		})
 	}

@@ -12,34 +12,35 @@ import (
 
 // Limits of one journal's transactions.
 const (
-	maxPending      = 1 << 16
-	maxPendingBytes = 64 << 20
-	// keptOutcomes is how many recent outcomes are stored, so that a repeated TX_END gets the same response.
-	keptOutcomes = 100_000
+	maxPendingTransactions = 1 << 16
+	maxPendingBytes        = 64 << 20
+	// maxStoredOutcomes is how many recent outcomes are stored, so that a repeated TX_END gets the same response.
+	maxStoredOutcomes = 100_000
 	// maxWaiters bounds the requests that wait for one transaction's write.
 	maxWaiters = 16
 )
 
-type state uint8
+type transactionState uint8
 
 const (
-	preparing state = iota // its row is queued or being written
-	pending
-	ending // its outcome is queued or being written; no other decision is taken meanwhile
-	parked // it is in a stored manifest, and can only be dead-lettered
+	preparing transactionState = iota // its row is queued or being written
+	pending                           // its row is stored, and it waits for a decision
+	ending                            // its outcome is queued or being written; no other decision is taken meanwhile
+	parked                            // it is listed in a stored dead-letter manifest, and can only be dead-lettered
 )
 
 // transaction is the in-memory state of a transaction that has not ended.
 type transaction struct {
-	row
-	state   state
+	pendingRow
+	state   transactionState
 	outcome outcome // valid in the states ending and parked
-	waiters []waiter
+	waiters []waitingRequest
 	checkTimer
 }
 
-// waiter is a request that waits for a write: a TX_PREPARE if its decision is TxUndecided, and otherwise a TX_END.
-type waiter struct {
+// waitingRequest is a request that waits for a write: a TX_PREPARE if its decision is TxUndecided, and otherwise a
+// TX_END.
+type waitingRequest struct {
 	client   port.Client
 	req      uint64
 	decision protocol.TxDecision
@@ -50,23 +51,24 @@ type Manager struct {
 	Config
 	Journal
 	journalIndex int
-	peers        []*Manager // of all journals, including this one
+	allManagers  []*Manager // the managers of all journals, including this one
 	producers    *producerTable
 
-	open      map[string]*transaction // by row key
-	openBytes int                     // total size of the rows in open
+	openByKey map[string]*transaction // by row key
+	openBytes int                     // total size of the rows in openByKey
 
-	// Rollbacks have a queue of their own, because they are accepted on a full disk.
+	// writes queues prepares and commits. Rollbacks have their own queue, because they are accepted on a full disk.
 	writes, rollbacks writeQueue
-	// Every pending transaction is in one of these heaps. Those in overdue wait for their turn to be dead-lettered.
+	// Every pending transaction is in one of these heaps. Those in timers wait for their next check or their timeout.
+	// Those in overdue have run out of checks or time, and wait to be dead-lettered.
 	timers, overdue container.Heap[*transaction]
 	deadLetters     deadLetterState
-	index           listIndex
+	listIndex       listIndex
 	totals          Stats
 
-	// Scratch memory.
-	key, frame []byte
-	builder    batch.Builder
+	// These buffers are reused to avoid allocations.
+	scratchKey, scratchFrame []byte
+	scratchBuilder           batch.Builder
 }
 
 // Restore builds the state from the tables when the node begins to lead.
@@ -78,37 +80,38 @@ func (t *Manager) Restore() error {
 		if !validRow(key, value) {
 			return errMalformedRow
 		}
-		tx := t.add(decodeRow(key, value))
+		tx := t.addTransaction(decodeRow(key, value))
 		t.startTimers(tx, true)
 	}
 	return t.restoreParkedBatch()
 }
 
-func (t *Manager) add(r row) *transaction {
-	tx := &transaction{row: r}
-	t.open[tx.key] = tx
+func (t *Manager) addTransaction(r pendingRow) *transaction {
+	tx := &transaction{pendingRow: r}
+	t.openByKey[tx.key] = tx
 	t.openBytes += tx.size()
-	t.index.add(tx)
+	t.listIndex.add(tx)
 	return tx
 }
 
-func (t *Manager) remove(tx *transaction) {
-	delete(t.open, tx.key)
+func (t *Manager) removeTransaction(tx *transaction) {
+	delete(t.openByKey, tx.key)
 	t.openBytes -= tx.size()
-	t.index.countChange()
+	t.listIndex.countChange()
 }
 
-// Tick does what is due and returns when to call it again, or 0.
+// Tick runs the timers that are due, advances dead-lettering and proposes the queued writes. It returns when to call it
+// again, or 0 if no call is needed.
 func (t *Manager) Tick(now time.Duration) time.Duration {
-	if len(t.open) == 0 {
+	if len(t.openByKey) == 0 {
 		return 0
 	}
 	t.runTimers(now)
 	next := t.MoveLetters(now)
-	t.flush(&t.rollbacks)
-	t.flush(&t.writes)
+	t.proposeQueued(&t.rollbacks)
+	t.proposeQueued(&t.writes)
 	if len(t.timers) > 0 {
-		if due := max(t.timers[0].due, now, 1); next == 0 || due < next {
+		if due := max(t.timers[0].dueAt, now, 1); next == 0 || due < next {
 			return due
 		}
 	}
@@ -116,13 +119,13 @@ func (t *Manager) Tick(now time.Duration) time.Duration {
 }
 
 // liveTopic returns the topic of a scope unless it was deleted.
-func (t *Manager) liveTopic(s *scope) (port.Topic, bool) {
+func (t *Manager) liveTopic(s *producerScope) (port.Topic, bool) {
 	topic, ok := t.Topics.Topic(s.topic)
 	return topic, ok && topic.Incarnation == s.incarnation
 }
 
-// decide queues the commit or rollback of a pending transaction.
-func (t *Manager) decide(tx *transaction, result outcome) {
+// queueDecision queues the commit or rollback of a pending transaction.
+func (t *Manager) queueDecision(tx *transaction, result outcome) {
 	tx.unschedule()
 	tx.state, tx.outcome = ending, result
 	if result == rolledBack {

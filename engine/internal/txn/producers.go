@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// maxListens bounds the topics and producer groups that one connection answers checks for.
-	maxListens = 64
-	// maxSilence is how long a producer group may go without responding before its pending checks count as failed. It
-	// is twice the time that the Go client gives a checker.
-	maxSilence = time.Minute
-	// assumedCheckers is how many checks a client without TxListen.Answers is assumed to run at once, in order.
-	assumedCheckers = 8
+	// maxScopesPerConnection bounds the pairs of topic and producer group for which one connection receives checks.
+	maxScopesPerConnection = 64
+	// maxProducerSilence is how long a producer group may go without responding before its pending checks count as
+	// failed. It is twice the time that the Go client allows the application for one check.
+	maxProducerSilence = time.Minute
+	// assumedConcurrentChecks is how many checks a client is assumed to run at once, in the order of their arrival. It
+	// applies to clients that have not promised a response to every check (TxListen.Answers).
+	assumedConcurrentChecks = 8
 )
 
 // producerGroup is the connections that answer the checks of one topic and producer group.
@@ -27,34 +28,36 @@ type producerGroup struct {
 	lastResponseAt atomic.Int64
 }
 
-// producer is one connection's membership of a producerGroup. Its plain fields change only during a pause.
+// producer is one connection's membership of a producerGroup. Its non-atomic fields change only while the loops are
+// paused.
 type producer struct {
 	client         port.Client
 	group          *producerGroup
-	alwaysResponds bool // protocol.TxListen.Answers
+	alwaysResponds bool // it has promised a response to every check; see TxListen.Answers
 	closed         bool
-	// Checks are numbered for each producer. These are the highest numbers that were sent and responded to.
-	lastSent, lastResponded atomic.Uint64
+	// The checks sent to each producer are numbered. These fields hold the highest number that was sent, and the
+	// highest that got a response.
+	lastSentCheck, lastRespondedCheck atomic.Uint64
 }
 
 // pendingCheck is a check that has no response yet. The zero value means that there is none.
 type pendingCheck struct {
 	producer *producer
-	// number is that of the latest check, and firstNumber that of the first check of this transaction that the producer
-	// was sent. A response may belong to either.
+	// number is the number of the latest check of this transaction. firstNumber is the number of the first check of
+	// this transaction that went to the same producer. A response may belong to either check.
 	number, firstNumber uint64
 	sentAt              time.Duration
 }
 
 // recordSent records that a new check was sent to p.
 func (q *pendingCheck) recordSent(p *producer, now time.Duration) {
-	q.number, q.sentAt = p.lastSent.Add(1), now
+	q.number, q.sentAt = p.lastSentCheck.Add(1), now
 	if q.producer != p {
 		q.producer, q.firstNumber = p, q.number
 	}
 }
 
-// inProgress reports whether the check is still waiting for a checker, or running, and so has not failed.
+// inProgress reports whether the check is presumably still queued or running at the producer, and so has not failed.
 func (q *pendingCheck) inProgress(now time.Duration) bool {
 	p := q.producer
 	if p == nil {
@@ -62,10 +65,12 @@ func (q *pendingCheck) inProgress(now time.Duration) bool {
 	}
 	respondedAt := time.Duration(p.group.lastResponseAt.Load())
 	if p.alwaysResponds {
-		return p.closed || now < max(q.sentAt, respondedAt)+maxSilence
+		return p.closed || now < max(q.sentAt, respondedAt)+maxProducerSilence
 	}
-	// Silence may mean undecided, unless the producer is visibly working through the checks before this one.
-	return respondedAt != 0 && now < respondedAt+maxSilence && q.number > p.lastResponded.Load()+assumedCheckers
+	// This producer does not respond when it is undecided, so silence normally ends the check. The check counts as in
+	// progress only while the producer is still responding to much earlier checks.
+	return respondedAt != 0 && now < respondedAt+maxProducerSilence &&
+		q.number > p.lastRespondedCheck.Load()+assumedConcurrentChecks
 }
 
 // recordResponse records a TX_END for the transaction as progress of the producer group.
@@ -75,18 +80,18 @@ func (q *pendingCheck) recordResponse(by port.Client, decision protocol.TxDecisi
 		return
 	}
 	p.group.lastResponseAt.Store(int64(max(now, 1)))
-	if by.ID() == p.client.ID() && q.firstNumber > p.lastResponded.Load() {
-		p.lastResponded.Store(q.firstNumber) // a lower number from another loop may win, which the next answer corrects
+	if by.ID() == p.client.ID() && q.firstNumber > p.lastRespondedCheck.Load() {
+		p.lastRespondedCheck.Store(q.firstNumber) // a race may lower this; the next response corrects it
 	}
 	if decision == protocol.TxUndecided {
 		*q = pendingCheck{}
 	}
 }
 
-// producerTable has the connections that answer checks. They change only during a pause.
+// producerTable has the connections that respond to checks. It changes only while the loops are paused.
 type producerTable struct {
-	byScope  map[scope]*producerGroup // none is empty
-	byClient map[uint64][]scope
+	byScope  map[producerScope]*producerGroup // a group is removed with its last producer
+	byClient map[uint64][]producerScope
 }
 
 func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
@@ -94,32 +99,32 @@ func (t *Manager) onListen(r *port.Request, m *protocol.TxListen) {
 	if !ok {
 		return
 	}
-	p, key, id := t.producers, scope{topic.ID, topic.Incarnation, string(m.Group)}, r.Client.ID()
+	p, key, id := t.producers, producerScope{topic.ID, topic.Incarnation, string(m.Group)}, r.Client.ID()
 	switch {
 	case slices.Contains(p.byClient[id], key):
-	case len(p.byClient[id]) == maxListens:
+	case len(p.byClient[id]) == maxScopesPerConnection:
 		const text = "a connection answers checks for at most %d topics and producer groups: open another one"
-		t.refuse(r, protocol.CodeTxLimit, fmt.Sprintf(text, maxListens))
+		t.refuse(r, protocol.CodeTxLimit, fmt.Sprintf(text, maxScopesPerConnection))
 		return
 	default:
 		g := p.byScope[key]
 		if g == nil {
 			g = new(producerGroup)
 			p.byScope[key] = g
-			for _, peer := range t.peers {
-				peer.makeDue(func(tx *transaction) bool { return tx.needsProducer && tx.scope == key })
+			for _, peer := range t.allManagers {
+				peer.makeTimersDue(func(tx *transaction) bool { return tx.needsProducer && tx.producerScope == key })
 			}
 		}
 		g.producers = append(g.producers, &producer{client: r.Client, group: g, alwaysResponds: m.Answers})
 		p.byClient[id] = append(p.byClient[id], key)
 	}
-	t.reply(r.Client, r.Req, protocol.AppendOKEmpty(t.frame[:0], r.Op))
+	t.reply(r.Client, r.Req, protocol.AppendOKEmpty(t.scratchFrame[:0], r.Op))
 }
 
 // AnswersChecks reports whether a connection has sent TX_LISTEN. Only the coordinator calls it, at any time.
 func (s *Service) AnswersChecks(c port.Client) bool { return len(s.producers.byClient[c.ID()]) > 0 }
 
-// ForgetProducer sends no more checks to a connection that has closed. It needs a pause.
+// ForgetProducer stops sending checks to a connection that has closed. Call it only while the loops are paused.
 func (s *Service) ForgetProducer(c port.Client) {
 	p := &s.producers
 	for _, key := range p.byClient[c.ID()] {
@@ -134,7 +139,8 @@ func (s *Service) ForgetProducer(c port.Client) {
 	delete(p.byClient, c.ID())
 }
 
-// onUndecided handles a producer's response that it cannot decide yet. That ends the check, so the next one is counted.
+// onUndecided handles a producer's response that it cannot decide yet. The response ends the current check, so the next
+// check counts toward MaxChecks.
 func (t *Manager) onUndecided(r *port.Request, m *protocol.TxEnd, tx *transaction) error {
 	if len(t.producers.byClient[r.Client.ID()]) == 0 {
 		const text = "TX_END without a decision only answers a check: send TX_LISTEN first"
@@ -143,6 +149,6 @@ func (t *Manager) onUndecided(r *port.Request, m *protocol.TxEnd, tx *transactio
 	if tx != nil && tx.id == m.ID {
 		tx.lastCheck.recordResponse(r.Client, m.Decision, t.Clock.Now())
 	}
-	t.reply(r.Client, r.Req, new(protocol.TxEndResult).AppendOK(t.frame[:0]))
+	t.reply(r.Client, r.Req, new(protocol.TxEndResult).AppendOK(t.scratchFrame[:0]))
 	return nil
 }

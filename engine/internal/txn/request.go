@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Handle handles a transaction request. TX_LISTEN and TX_LIST need a pause. An error means that the request is
-// malformed, and the caller responds to it.
+// Handle handles a transaction request. For TX_LISTEN and TX_LIST the loops must be paused. An error means that the
+// request is malformed, and the caller must then send the response.
 func (t *Manager) Handle(r *port.Request, payload []byte) (err error) {
 	switch r.Op {
 	case protocol.OpTxPrepare:
@@ -38,7 +38,7 @@ func (t *Manager) Handle(r *port.Request, payload []byte) (err error) {
 }
 
 func (t *Manager) refuse(r *port.Request, code protocol.ErrorCode, text string) {
-	t.reply(r.Client, r.Req, protocol.AppendErr(t.frame[:0], code, r.Op, text))
+	t.reply(r.Client, r.Req, protocol.AppendErr(t.scratchFrame[:0], code, r.Op, text))
 }
 
 // requireWritable reports whether the loop can take transaction requests, and refuses the request if not.
@@ -86,16 +86,16 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		t.refuse(r, protocol.CodeInvalidTopic, port.NoDelaysText)
 		return
 	}
-	w := waiter{client: r.Client, req: r.Req}
-	t.key = appendKey(t.key[:0], m.Token, topic, m.Partition, m.Group)
-	if tx := t.open[string(t.key)]; tx != nil && tx.state == preparing {
+	w := waitingRequest{client: r.Client, req: r.Req}
+	t.scratchKey = appendKey(t.scratchKey[:0], m.Token, topic, m.Partition, m.Group)
+	if tx := t.openByKey[string(t.scratchKey)]; tx != nil && tx.state == preparing {
 		t.addWaiter(tx, w)
 		return
 	} else if tx != nil {
 		t.replyPrepared(&w, tx.id)
 		return
 	}
-	if id, _, _, ended := t.storedOutcome(t.key); ended {
+	if id, _, _, ended := t.storedOutcome(t.scratchKey); ended {
 		t.replyPrepared(&w, id)
 		return
 	}
@@ -103,15 +103,16 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 		t.refuse(r, err.Code, err.Text)
 		return
 	}
-	// A token can be prepared again only after its outcome was forgotten. The position, and so the id, differs by then.
+	// The id is unique even if the token is reused. A token can be prepared again only after its outcome was forgotten,
+	// and by then the ledger position in the id has changed.
 	epoch, position := t.Ledger.Position()
 	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
-	tx := t.add(decodeRow(string(t.key), pendingValue(id, t.Clock.WallMs(), m)))
+	tx := t.addTransaction(decodeRow(string(t.scratchKey), pendingValue(id, t.Clock.WallMs(), m)))
 	t.addWaiter(tx, w)
 	t.writes.Push(tx)
 }
 
-// checkPrepare checks a new transaction, whose key is in t.key, against the rules and limits.
+// checkPrepare checks a new transaction, whose key is in t.scratchKey, against the rules and limits.
 func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 	var err error
 	switch {
@@ -119,10 +120,12 @@ func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 		text := fmt.Sprintf("the message takes %d bytes; a transactional message is limited to %d",
 			len(m.Batch), protocol.MaxTxBatchLen)
 		return &port.Refusal{Code: protocol.CodeBatchTooLarge, Text: text}
-	case len(t.open) >= maxPending || t.openBytes+len(t.key)+pendingHeaderLen+len(m.Batch) > maxPendingBytes:
+	case len(t.openByKey) >= maxPendingTransactions ||
+		t.openBytes+len(t.scratchKey)+pendingHeaderLen+len(m.Batch) > maxPendingBytes:
 		t.totals.Refused++
 		text := fmt.Sprintf("this shard has %d pending transactions of %d bytes, and the limits are %d and %d: "+
-			"commit or roll back some (mortarmq tx list)", len(t.open), t.openBytes, maxPending, maxPendingBytes)
+			"commit or roll back some (mortarmq tx list)",
+			len(t.openByKey), t.openBytes, maxPendingTransactions, maxPendingBytes)
 		return &port.Refusal{Code: protocol.CodeTxLimit, Text: text}
 	}
 	if err = protocol.ValidateGroup(m.Group); err == nil {
@@ -136,7 +139,8 @@ func (t *Manager) checkPrepare(m *protocol.TxPrepare) *port.Refusal {
 
 func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 	if epoch, _ := t.Ledger.Position(); t.Replicated && m.ID.Epoch() > uint32(epoch) {
-		// This node may have been replaced without knowing it, and must not call the transaction unknown.
+		// A newer leader may have replaced this node and prepared the transaction. This node must therefore not report
+		// the transaction as unknown.
 		t.refuse(r, protocol.CodeMutationFenced,
 			"the transaction id is from a later leader epoch than this node knows: retry, and check the handle")
 		return nil
@@ -145,13 +149,13 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 	if !ok {
 		return nil
 	}
-	w := waiter{r.Client, r.Req, m.Decision}
-	t.key = appendKey(t.key[:0], m.ID.Token(), topic, m.Partition, m.Group)
-	switch tx := t.open[string(t.key)]; {
+	w := waitingRequest{r.Client, r.Req, m.Decision}
+	t.scratchKey = appendKey(t.scratchKey[:0], m.ID.Token(), topic, m.Partition, m.Group)
+	switch tx := t.openByKey[string(t.scratchKey)]; {
 	case m.Decision == protocol.TxUndecided:
 		return t.onUndecided(r, m, tx)
 	case tx == nil || tx.id != m.ID || tx.state == preparing:
-		if id, result, sequence, ok := t.storedOutcome(t.key); ok && id == m.ID {
+		if id, result, sequence, ok := t.storedOutcome(t.scratchKey); ok && id == m.ID {
 			t.replyEnded(&w, result, sequence)
 		} else {
 			t.refuse(r, protocol.CodeTxUnknown, "")
@@ -165,14 +169,14 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 		tx.lastCheck.recordResponse(r.Client, m.Decision, t.Clock.Now())
 		t.addWaiter(tx, w)
 		if tx.state == pending {
-			t.decide(tx, outcome(m.Decision))
+			t.queueDecision(tx, outcome(m.Decision))
 		}
 	}
 	return nil
 }
 
 // addWaiter queues w for a response when the transaction's write ends.
-func (t *Manager) addWaiter(tx *transaction, w waiter) {
+func (t *Manager) addWaiter(tx *transaction, w waitingRequest) {
 	if len(tx.waiters) == maxWaiters {
 		t.replyError(&w, protocol.CodeBackpressure, "too many requests are waiting for this transaction: retry")
 		return
@@ -180,8 +184,8 @@ func (t *Manager) addWaiter(tx *transaction, w waiter) {
 	tx.waiters = append(tx.waiters, w)
 }
 
-// replyToWaiters calls answer for each request that waits for tx, and forgets them.
-func (tx *transaction) replyToWaiters(reply func(*waiter)) {
+// replyToWaiters calls reply for each request that waits for tx, and empties the list.
+func (tx *transaction) replyToWaiters(reply func(*waitingRequest)) {
 	for i := range tx.waiters {
 		reply(&tx.waiters[i])
 	}
@@ -190,38 +194,38 @@ func (tx *transaction) replyToWaiters(reply func(*waiter)) {
 }
 
 func (t *Manager) refuseWaiters(tx *transaction, code protocol.ErrorCode, text string) {
-	tx.replyToWaiters(func(w *waiter) { t.replyError(w, code, text) })
+	tx.replyToWaiters(func(w *waitingRequest) { t.replyError(w, code, text) })
 }
 
-// reply responds with frame, which was built in t.frame.
+// reply responds with frame, which was built in t.scratchFrame.
 func (t *Manager) reply(c port.Client, req uint64, frame []byte) {
-	t.frame = frame
+	t.scratchFrame = frame
 	t.Replies.Reply(c, req, frame)
 }
 
-func (t *Manager) replyError(w *waiter, code protocol.ErrorCode, text string) {
+func (t *Manager) replyError(w *waitingRequest, code protocol.ErrorCode, text string) {
 	op := protocol.OpTxEnd
 	if w.decision == protocol.TxUndecided {
 		op = protocol.OpTxPrepare
 	}
-	t.reply(w.client, w.req, protocol.AppendErr(t.frame[:0], code, op, text))
+	t.reply(w.client, w.req, protocol.AppendErr(t.scratchFrame[:0], code, op, text))
 }
 
-func (t *Manager) replyPrepared(w *waiter, id protocol.TxID) {
-	t.reply(w.client, w.req, id.AppendOK(t.frame[:0]))
+func (t *Manager) replyPrepared(w *waitingRequest, id protocol.TxID) {
+	t.reply(w.client, w.req, id.AppendOK(t.scratchFrame[:0]))
 }
 
-// conflictCodes are the responses to a decision that differs from the outcome.
+// conflictCodes maps a transaction's outcome to the error for a TX_END that asks for a different outcome.
 var conflictCodes = map[outcome]protocol.ErrorCode{
 	committed:    protocol.CodeTxCommitted,
 	rolledBack:   protocol.CodeTxRolledBack,
 	deadLettered: protocol.CodeTxDeadLettered,
 }
 
-func (t *Manager) replyEnded(w *waiter, result outcome, sequence uint64) {
+func (t *Manager) replyEnded(w *waitingRequest, result outcome, sequence uint64) {
 	if outcome(w.decision) != result {
 		t.replyError(w, conflictCodes[result], "")
 		return
 	}
-	t.reply(w.client, w.req, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.frame[:0]))
+	t.reply(w.client, w.req, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.scratchFrame[:0]))
 }

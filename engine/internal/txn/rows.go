@@ -34,7 +34,7 @@ var (
 	errMalformedRow = errors.New("a row of the transaction tables is malformed")
 )
 
-// outcome is how a transaction ended. The values are stored.
+// outcome is how a transaction ended. The values are stored in the ledger, so they must not change.
 type outcome uint8
 
 const (
@@ -43,17 +43,17 @@ const (
 	deadLettered = outcome(3)
 )
 
-// scope is a topic and one of its producer groups.
-type scope struct {
+// producerScope identifies a topic and one of its producer groups.
+type producerScope struct {
 	topic       uint16
 	incarnation uint64
 	group       string
 }
 
-// row is a decoded row of the pending table.
-type row struct {
+// pendingRow is a decoded row of the pending table.
+type pendingRow struct {
 	key string
-	scope
+	producerScope
 	partition uint16
 
 	value      []byte
@@ -77,10 +77,10 @@ func pendingValue(id protocol.TxID, preparedMs uint64, m *protocol.TxPrepare) []
 }
 
 // decodeRow returns a row that aliases key and value. They must have at least keyHeaderLen and pendingHeaderLen bytes.
-func decodeRow(key string, value []byte) row {
+func decodeRow(key string, value []byte) pendingRow {
 	k := []byte(key[:keyHeaderLen])
-	return row{
-		key: key, scope: scope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyHeaderLen:]},
+	return pendingRow{
+		key: key, producerScope: producerScope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyHeaderLen:]},
 		partition: be.Uint16(k[22:]), value: value, id: protocol.TxID(value),
 		preparedMs: be.Uint64(value[20:]), delayMs: be.Uint32(value[28:]),
 		schedule: protocol.TxSchedule{
@@ -90,7 +90,7 @@ func decodeRow(key string, value []byte) row {
 	}
 }
 
-// validRow checks a stored row before decodeRow.
+// validRow reports whether a stored row of the pending table is well formed, so that decodeRow may be called.
 func validRow(key string, value []byte) bool {
 	return len(key) > keyHeaderLen && len(value) > pendingHeaderLen && checkBatch(value[pendingHeaderLen:]) == nil
 }
@@ -108,20 +108,21 @@ func checkBatch(b []byte) error {
 	return err
 }
 
-func (r *row) size() int     { return len(r.key) + len(r.value) }
-func (r *row) batch() []byte { return r.value[pendingHeaderLen:] }
+func (r *pendingRow) size() int     { return len(r.key) + len(r.value) }
+func (r *pendingRow) batch() []byte { return r.value[pendingHeaderLen:] }
 
-func (r *row) ageMs(wallMs uint64) uint64 { return wallMs - min(r.preparedMs, wallMs) }
+func (r *pendingRow) ageMs(wallMs uint64) uint64 { return wallMs - min(r.preparedMs, wallMs) }
 
 // message decodes the prepared message. It aliases the row.
-func (r *row) message() (m batch.Message) {
+func (r *pendingRow) message() (m batch.Message) {
 	h, _ := batch.ParseHeader(r.batch()) // checked by checkBatch
 	batch.NextMessage(r.batch()[batch.HeaderLen+h.TagsLen:], &h, &m)
 	return m
 }
 
-// putOutcome replaces the pending row by an outcome, and returns the offset of its sequence in c.
-func (r *row) putOutcome(c *ledger.Changes, result outcome) (sequenceAt int) {
+// putOutcome adds to c the changes that replace the pending row with an outcome row. It returns the offset in c of the
+// outcome's sequence field, for the journal to fill in.
+func (r *pendingRow) putOutcome(c *ledger.Changes, result outcome) (sequenceAt int) {
 	var value [outcomeLen]byte
 	value[copy(value[:], r.id[:])] = byte(result)
 	c.Delete(pendingTable, []byte(r.key))

@@ -2,7 +2,7 @@ package txn
 
 import "time"
 
-// Stats is documented at coord.TxStats.
+// Stats counts a broker's transactional messages. coord.TxStats describes the fields.
 type Stats struct {
 	Pending, PendingBytes uint64
 	OldestPending         time.Duration
@@ -10,7 +10,7 @@ type Stats struct {
 	Prepared, Committed, RolledBack, DeadLettered, Checks, Refused uint64
 }
 
-// Stats sums up the transactions of all journals. It needs a pause.
+// Stats sums the statistics of all journals. Call it only while the loops are paused.
 func (s *Service) Stats() (sum Stats) {
 	for _, t := range s.managers {
 		table, n := t.Ledger.Table(pendingTable), &t.totals
@@ -19,7 +19,7 @@ func (s *Service) Stats() (sum Stats) {
 		for key, value := range table.All() {
 			if len(key) > keyHeaderLen && len(value) > pendingHeaderLen {
 				r := decodeRow(key, value)
-				sum.OldestPending = max(sum.OldestPending, millis(r.ageMs(t.Clock.WallMs())))
+				sum.OldestPending = max(sum.OldestPending, msToDuration(r.ageMs(t.Clock.WallMs())))
 			}
 			break // the first row is the oldest
 		}

@@ -23,11 +23,12 @@ import (
 // Config is what the managers of all journals share.
 type Config struct {
 	Topics *port.Topics
-	// EnsureTopic creates a topic unless it exists. It needs a pause, and calls done once, in that or a later one.
+	// EnsureTopic creates a topic unless it exists. Call it only while the loops are paused. It calls done once, during
+	// the same pause or a later one.
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error))
 	Place       port.Placement
 	Logger      *slog.Logger
-	Replicated  bool // there may be a newer leader
+	Replicated  bool // the broker is part of a cluster, so a newer leader may exist
 }
 
 // Journal is what a Manager needs from the loop that runs it.
@@ -47,7 +48,8 @@ type Ledger interface {
 	Unwritable() *port.Refusal
 	// Position returns the leader epoch and the last ledger record that was applied.
 	Position() (wal.Epoch, wal.Sequence)
-	// Do runs f where it may call the other methods, unless the loop has stopped. Any goroutine may call it.
+	// Do runs f on the journal's loop, where f may call the other methods. It returns false without running f if the
+	// loop has stopped. Any goroutine may call it.
 	Do(f func()) bool
 }
 
@@ -63,7 +65,8 @@ type Replies interface {
 	Push(c port.Client, frame []byte)
 }
 
-// Pause asks for a pause, in which the loop calls Manager.MoveLetters.
+// Pause lets a Manager request that the coordinator pause all delivery loops. During that pause, the Manager's loop
+// calls Manager.MoveLetters.
 type Pause interface {
 	// Exclusive reports whether the loops are paused, and requests a pause if not.
 	Exclusive() bool
@@ -79,25 +82,26 @@ type Service struct {
 
 // New returns a service without journals.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, producers: producerTable{make(map[scope]*producerGroup), make(map[uint64][]scope)}}
+	return &Service{cfg: cfg,
+		producers: producerTable{make(map[producerScope]*producerGroup), make(map[uint64][]producerScope)}}
 }
 
 // Add returns the manager of the next journal. Add all journals, in order, before anything else is called.
 func (s *Service) Add(j Journal) *Manager {
 	t := &Manager{
 		Config: s.cfg, Journal: j, journalIndex: len(s.managers), producers: &s.producers,
-		open: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
+		openByKey: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
 	}
 	s.managers = append(s.managers, t)
 	for _, m := range s.managers {
-		m.peers = s.managers
+		m.allManagers = s.managers
 	}
 	return t
 }
 
-// TopicDeleted schedules the rollback of a topic's pending transactions. It needs a pause.
+// TopicDeleted schedules the rollback of a topic's pending transactions. Call it only while the loops are paused.
 func (s *Service) TopicDeleted(topic uint16) {
 	for _, t := range s.managers {
-		t.makeDue(func(tx *transaction) bool { return tx.topic == topic })
+		t.makeTimersDue(func(tx *transaction) bool { return tx.topic == topic })
 	}
 }

@@ -20,12 +20,13 @@ const (
 	retryDelay = time.Second
 )
 
-// writeQueue holds transactions whose next state is to be written. Those of one turn share a write.
+// writeQueue holds the transactions whose next state must be written to the ledger. Transactions that are queued in the
+// same turn share a write.
 type writeQueue struct {
 	container.Deque[*transaction]
 	essential     bool
 	inFlightBytes int
-	spare         []*sharedWrite
+	spareWrites   []*sharedWrite
 }
 
 // sharedWrite is a Write and the transactions in it.
@@ -35,14 +36,14 @@ type sharedWrite struct {
 	bytes        int
 }
 
-// flush proposes what is queued.
-func (t *Manager) flush(q *writeQueue) {
+// proposeQueued packs the queued transactions into writes and proposes them, until maxInFlightBytes are in flight.
+func (t *Manager) proposeQueued(q *writeQueue) {
 	for q.Len() > 0 && q.inFlightBytes < maxInFlightBytes {
 		w := t.newWrite(q)
 		for q.Len() > 0 && w.bytes < targetWriteBytes {
 			t.addToWrite(w, q.Pop())
 		}
-		w.Changes.Trim(outcomeTable, keptOutcomes)
+		w.Changes.Trim(outcomeTable, maxStoredOutcomes)
 		q.inFlightBytes += w.bytes
 		if refusal := t.Ledger.Propose(&w.Write); refusal != nil {
 			w.Done(refusal)
@@ -51,9 +52,9 @@ func (t *Manager) flush(q *writeQueue) {
 }
 
 func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
-	if last := len(q.spare) - 1; last >= 0 {
-		w := q.spare[last]
-		q.spare[last], q.spare = nil, q.spare[:last]
+	if last := len(q.spareWrites) - 1; last >= 0 {
+		w := q.spareWrites[last]
+		q.spareWrites[last], q.spareWrites = nil, q.spareWrites[:last]
 		return w
 	}
 	w := &sharedWrite{Write: port.Write{Essential: q.essential}}
@@ -96,17 +97,18 @@ func (t *Manager) onWriteDone(q *writeQueue, w *sharedWrite, refusal *port.Refus
 		case refusal == nil:
 			t.onStored(tx)
 		case refusal.Message < 0 || (commits && message == refusal.Message):
-			t.revert(tx, refusal)
+			t.revertToStoredState(tx, refusal)
 		default:
-			q.Push(tx) // another transaction's partition was the cause
+			q.Push(tx) // retry: another transaction's partition caused the refusal
 		}
 	}
 	q.inFlightBytes -= w.bytes
-	if w.bytes <= 2*targetWriteBytes && len(q.spare) < maxSpareWrites {
+	if w.bytes <= 2*targetWriteBytes && len(q.spareWrites) < maxSpareWrites {
 		clear(w.transactions)
 		clear(w.Messages)
 		w.Changes.Reset()
-		w.transactions, w.Messages, w.bytes, q.spare = w.transactions[:0], w.Messages[:0], 0, append(q.spare, w)
+		w.transactions, w.Messages, w.bytes, q.spareWrites =
+			w.transactions[:0], w.Messages[:0], 0, append(q.spareWrites, w)
 	}
 }
 
@@ -116,7 +118,7 @@ func (t *Manager) onStored(tx *transaction) {
 		tx.value, _ = t.Ledger.Table(pendingTable).Get([]byte(tx.key)) // share the ledger's copy
 		t.totals.Prepared++
 		t.startTimers(tx, false)
-		tx.replyToWaiters(func(w *waiter) { t.replyPrepared(w, tx.id) })
+		tx.replyToWaiters(func(w *waitingRequest) { t.replyPrepared(w, tx.id) })
 		return
 	}
 	_, _, sequence, _ := t.storedOutcome([]byte(tx.key))
@@ -125,19 +127,19 @@ func (t *Manager) onStored(tx *transaction) {
 	} else {
 		t.totals.RolledBack++
 	}
-	tx.replyToWaiters(func(w *waiter) { t.replyEnded(w, tx.outcome, sequence) })
-	t.remove(tx)
+	tx.replyToWaiters(func(w *waitingRequest) { t.replyEnded(w, tx.outcome, sequence) })
+	t.removeTransaction(tx)
 }
 
-// revert takes a transaction back to its stored state after a refusal.
-func (t *Manager) revert(tx *transaction, refusal *port.Refusal) {
+// revertToStoredState takes a transaction back to its stored state after a refusal.
+func (t *Manager) revertToStoredState(tx *transaction, refusal *port.Refusal) {
 	t.refuseWaiters(tx, refusal.Code, refusal.Text)
 	if tx.state == preparing {
-		t.remove(tx)
+		t.removeTransaction(tx)
 		return
 	}
 	tx.state = pending
-	tx.scheduleIn(&t.timers, max(tx.due, t.Clock.Now()+retryDelay))
+	tx.scheduleIn(&t.timers, max(tx.dueAt, t.Clock.Now()+retryDelay))
 }
 
 // RefuseQueued refuses the requests whose transactions are queued for a write. Write.Stalled does the same for writes
