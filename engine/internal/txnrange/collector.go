@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// collector deletes the rows that no longer hide any message: aborted ranges that are empty or trimmed, the roots of
-// trimmed pages, and the rows of deleted topics. It never deletes an open range. Only a leader has a collector.
-type collector struct {
-	index      *index
+// rowCollector deletes the rows that no longer hide any message: aborted ranges that are empty or trimmed, the roots of
+// trimmed pages, and the rows of deleted topics. It never deletes an open range. Only a leader has a rowCollector.
+type rowCollector struct {
+	index      *rangeIndex
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
@@ -25,14 +25,14 @@ type collector struct {
 }
 
 // enqueue queues a partition to be checked for obsolete rows.
-func (c *collector) enqueue(p *Partition) {
-	if !p.queued {
-		p.queued = true
+func (c *rowCollector) enqueue(p *Partition) {
+	if !p.inCollectorQueue {
+		p.inCollectorQueue = true
 		c.queue.Push(p)
 	}
 }
 
-func (c *collector) step() {
+func (c *rowCollector) step() {
 	if c.busy || len(c.index.partitions) == 0 {
 		return
 	}
@@ -53,12 +53,12 @@ func (c *collector) step() {
 	}
 }
 
-func (c *collector) proposeDeletions(topics *port.Registry) {
+func (c *rowCollector) proposeDeletions(topics *port.Registry) {
 	w, rowsLeft := &port.Write{Essential: true}, maxWriteRows
 	var changed []*Partition
 	for c.queue.Len() > 0 && rowsLeft > 0 {
 		p, before := c.queue.Pop(), w.Changes.Len()
-		p.queued = false
+		p.inCollectorQueue = false
 		if rowsLeft -= c.addDeletions(w, p, c.isLive(topics, p), rowsLeft); w.Changes.Len() > before {
 			changed = append(changed, p)
 		}
@@ -79,9 +79,9 @@ func (c *collector) proposeDeletions(topics *port.Registry) {
 	propose(c.ledger, w)
 }
 
-// isLive reports whether p has messages that can be read, now or later. A node that continues alone may have messages
-// of a topic or an added partition that its metadata never received.
-func (c *collector) isLive(topics *port.Registry, p *Partition) bool {
+// isLive reports whether p has messages that can be read, now or later. A node that continues without its peers may
+// have messages of a topic, or of an added partition, that its metadata never received. Those count as readable.
+func (c *rowCollector) isLive(topics *port.Registry, p *Partition) bool {
 	e := c.partitions.Extent(p.ID)
 	if t, ok := topics.Topic(p.ID.Topic); ok {
 		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
@@ -91,23 +91,24 @@ func (c *collector) isLive(topics *port.Registry, p *Partition) bool {
 
 // addDeletions adds to w the deletion of up to limit obsolete ranges of p, and updates the floor and the roots to
 // match. It returns the number of rows changed.
-func (c *collector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
-	start := unbounded
+func (c *rowCollector) addDeletions(w *port.Write, p *Partition, live bool, limit int) (n int) {
+	start := unboundedSequence
 	if live {
 		start = c.partitions.Extent(p.ID).Start
 	}
 	// Keep the roots while a page is being written, because this deletion would also remove that page's new root.
 	pagesTrimmed := len(p.roots) > 0 && lastPageSequence(p.roots) < start && !p.writingPage
-	var trimmedRows []*row
+	var trimmedRows []*rangeRow
 	if !live {
-		if trimmedRows = p.abortedUpTo(unbounded); p.Floor != 0 {
+		if trimmedRows = p.abortedUpTo(unboundedSequence); p.Floor != 0 {
 			w.Changes.Delete(rangeTable, floorKey(p.ID))
 			n++
 		}
 	} else if start > 1 && p.anyAbortedRow(1, start-1) {
 		trimmedRows = p.abortedUpTo(start - 1)
 	}
-	// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden.
+	// The trim is recorded in journal 0, so a follower may apply this deletion of aborted ranges before it applies the
+	// trim. Raising the floor keeps the aborted messages hidden in the meantime.
 	if live && (pagesTrimmed || len(trimmedRows) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
 		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 		n++
@@ -116,7 +117,7 @@ func (c *collector) addDeletions(w *port.Write, p *Partition, live bool, limit i
 		w.Changes.Delete(rangeTable, rootsKey(p.ID))
 		n++
 	}
-	for _, rows := range [][]*row{p.emptyAborted, trimmedRows} {
+	for _, rows := range [][]*rangeRow{p.emptyAbortedRows, trimmedRows} {
 		for _, r := range rows[:min(len(rows), limit)] {
 			w.Changes.Delete(rangeTable, r.key())
 			n, limit = n+1, limit-1

@@ -11,32 +11,34 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// host implements kafkatxn.Host. The machine calls it under Service.mu. It passes the work to the journals' loops,
-// which take that lock again to call back.
-type host struct{ s *Service }
+// machineHost implements kafkatxn.Host. The kafkatxn.Machine calls its methods with Service.mu held. They pass the work
+// to the journals' delivery loops, which take that lock again before they call back into the machine.
+type machineHost struct{ service *Service }
 
-func (h host) Now() time.Duration {
-	_, now, _ := h.s.clock.Read()
+func (h machineHost) Now() time.Duration {
+	_, now, _ := h.service.clock.Read()
 	return now
 }
 
-func (h host) WallMs() uint64 {
-	_, _, wallMs := h.s.clock.Read()
+func (h machineHost) WallMs() uint64 {
+	_, _, wallMs := h.service.clock.Read()
 	return wallMs
 }
 
-func (h host) AgingMs(kept time.Duration) uint64 {
-	return h.s.clock.AgingMs(h.WallMs(), uint64(kept.Milliseconds()))
+func (h machineHost) AgingMs(kept time.Duration) uint64 {
+	return h.service.clock.AgingMs(h.WallMs(), uint64(kept.Milliseconds()))
 }
 
-func (h host) AllowsV2() bool { return h.s.topics.FeatureLevel() >= feature.KafkaTransactionsV2.Level }
+func (h machineHost) AllowsV2() bool {
+	return h.service.topics.FeatureLevel() >= feature.KafkaTransactionsV2.Level
+}
 
-func (h host) Write(change kafkatxn.Write) {
-	first, w := h.s.journals[0], &port.Write{Essential: true}
-	addRows(&w.Changes, idTable, change.Rows)
+func (h machineHost) Write(change kafkatxn.Write) {
+	first, w := h.service.journals[0], &port.Write{Essential: true}
+	addRows(&w.Changes, transactionalIDTable, change.Rows)
 	addRows(&w.Changes, offsetTable, change.Offsets)
 	w.Done = func(refusal *port.Refusal) {
-		h.s.withLock(func() {
+		h.service.withLock(func() {
 			if refusal != nil {
 				change.Stored(refusal)
 				return
@@ -48,7 +50,7 @@ func (h host) Write(change kafkatxn.Write) {
 		})
 	}
 	if change.Ends != nil && mutant.Is("kafka-tx-closed-early") {
-		for _, j := range h.s.journals[1:] {
+		for _, j := range h.service.journals[1:] {
 			j.ledger.Do(func() { j.closeRanges(*change.Ends, func() {}) })
 		}
 	}
@@ -70,13 +72,13 @@ func addRows(c *ledger.Changes, table ledger.TableID, rows []kafkatxn.Row) {
 	}
 }
 
-func (h host) Open(
+func (h machineHost) Open(
 	t kafkatxn.Txn, startedMs uint64, partitions []kafkatxn.Partition, done func([]kafkatxn.Range, error),
 ) {
-	byJournal := make([][]kafkatxn.Partition, len(h.s.journals))
+	byJournal := make([][]kafkatxn.Partition, len(h.service.journals))
 	listed := make(map[kafkatxn.Partition]bool, len(partitions))
 	for _, id := range partitions {
-		if i := h.s.place(id.Topic, id.Partition); !listed[id] {
+		if i := h.service.place(id.Topic, id.Partition); !listed[id] {
 			byJournal[i], listed[id] = append(byJournal[i], id), true
 		}
 	}
@@ -84,14 +86,14 @@ func (h host) Open(
 	var failure error
 	waiting := 0
 	finish := func(opened []kafkatxn.Range, err error) {
-		h.s.withLock(func() {
+		h.service.withLock(func() {
 			all, failure = append(all, opened...), cmp.Or(failure, err)
 			if waiting--; waiting == 0 {
 				done(all, failure)
 			}
 		})
 	}
-	for i, j := range h.s.journals {
+	for i, j := range h.service.journals {
 		if len(byJournal[i]) > 0 || len(partitions) == 0 {
 			waiting++
 			j.ledger.Do(func() { j.openRanges(t, startedMs, byJournal[i], nil, finish) })
@@ -99,16 +101,16 @@ func (h host) Open(
 	}
 }
 
-func (h host) Close(o kafkatxn.Outcome, done func()) {
-	waiting := len(h.s.journals)
+func (h machineHost) Close(o kafkatxn.Outcome, done func()) {
+	waiting := len(h.service.journals)
 	finish := func() {
-		h.s.withLock(func() {
+		h.service.withLock(func() {
 			if waiting--; waiting == 0 {
 				done()
 			}
 		})
 	}
-	for _, j := range h.s.journals {
+	for _, j := range h.service.journals {
 		j.ledger.Do(func() { j.closeRanges(o, finish) })
 	}
 }

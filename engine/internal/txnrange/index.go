@@ -13,26 +13,28 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// index mirrors a journal's rangeTable by partition and by transaction, in every role of the node.
-type index struct {
-	rows       map[string]*row
-	partitions map[kafkatxn.Partition]*Partition
-	open       map[kafkatxn.Txn]*openTxn
-	byAge      container.Heap[*openTxn]
+// rangeIndex is an in-memory copy of a journal's rangeTable, indexed by partition and by transaction. Leaders and
+// followers both maintain it.
+type rangeIndex struct {
+	rows            map[string]*rangeRow
+	partitions      map[kafkatxn.Partition]*Partition
+	openTxns        map[kafkatxn.Txn]*openTxn
+	openByStartTime container.Heap[*openTxn]
 	// abortedCount counts the aborted ranges that are not empty. rangesByTopic counts all ranges of each topic.
 	abortedCount  int
 	rangesByTopic map[uint16]int
-	// err is set once a row could not be decoded.
-	err error
+	// decodeErr is set once a row could not be decoded.
+	decodeErr error
 
-	// Any goroutine may read these: the number of ranges, and the start of the oldest open one or 0.
-	rangeCount atomic.Int64
-	oldestMs   atomic.Uint64
+	// Any goroutine may read these two. rangeCount is the number of ranges. oldestOpenStartMs is when the oldest open
+	// transaction started, or 0 if none is open.
+	rangeCount        atomic.Int64
+	oldestOpenStartMs atomic.Uint64
 }
 
 // openTxn is a transaction's open ranges in one journal.
 type openTxn struct {
-	rows         []*row
+	rows         []*rangeRow
 	startedMs    uint64
 	heapPosition int
 }
@@ -40,16 +42,16 @@ type openTxn struct {
 func (t *openTxn) Before(o *openTxn) bool { return t.startedMs < o.startedMs }
 func (t *openTxn) Moved(place int)        { t.heapPosition = place }
 
-func newIndex() *index {
-	return &index{
-		rows: make(map[string]*row), partitions: make(map[kafkatxn.Partition]*Partition),
-		open: make(map[kafkatxn.Txn]*openTxn), rangesByTopic: make(map[uint16]int),
+func newIndex() *rangeIndex {
+	return &rangeIndex{
+		rows: make(map[string]*rangeRow), partitions: make(map[kafkatxn.Partition]*Partition),
+		openTxns: make(map[kafkatxn.Txn]*openTxn), rangesByTopic: make(map[uint16]int),
 	}
 }
 
 // apply updates the index for a changed row; a nil value is a deletion. It returns the row's partition, or nil if the
 // row is malformed.
-func (x *index) apply(key string, value []byte) *Partition {
+func (x *rangeIndex) apply(key string, value []byte) *Partition {
 	k := []byte(key)
 	r, isRange := decodeRow(k, value)
 	isFloor := len(k) == floorKeyLen && (value == nil || len(value) == floorValueLen)
@@ -59,7 +61,8 @@ func (x *index) apply(key string, value []byte) *Partition {
 		roots, isRoots = decodeRefs(value)
 	}
 	if !isRange && !isFloor && !isRoots && (value != nil || x.rows[key] == nil) {
-		x.err = cmp.Or(x.err, fmt.Errorf("row %x of the table of Kafka transaction ranges is malformed", key))
+		x.decodeErr = cmp.Or(x.decodeErr,
+			fmt.Errorf("row %x of the table of Kafka transaction ranges is malformed", key))
 		return nil
 	}
 	id := decodePartition(k)
@@ -78,36 +81,36 @@ func (x *index) apply(key string, value []byte) *Partition {
 		x.rows[key] = &r
 		x.add(p, &r)
 	case isRoots:
-		p.pages = pages{roots: roots}
+		p.partitionPages = partitionPages{roots: roots}
 	case isFloor && value == nil:
 		p.Floor = 0
 	case isFloor:
 		p.Floor = wal.Sequence(binary.BigEndian.Uint64(value))
 	}
 	x.abortedCount += p.abortedCount
-	if p.unused() {
+	if p.hasNoRows() {
 		delete(x.partitions, id)
 	}
 	x.publishStats()
 	return p
 }
 
-func (x *index) add(p *Partition, r *row) {
+func (x *rangeIndex) add(p *Partition, r *rangeRow) {
 	x.rangesByTopic[p.ID.Topic]++
 	p.add(r)
 	if r.aborted {
 		return
 	}
-	t := x.open[r.txn]
+	t := x.openTxns[r.txn]
 	if t == nil {
 		t = &openTxn{startedMs: r.startedMs}
-		x.open[r.txn] = t
-		x.byAge.Push(t)
+		x.openTxns[r.txn] = t
+		x.openByStartTime.Push(t)
 	}
 	t.rows = append(t.rows, r)
 }
 
-func (x *index) remove(p *Partition, r *row) {
+func (x *rangeIndex) remove(p *Partition, r *rangeRow) {
 	x.rangesByTopic[p.ID.Topic]--
 	if x.rangesByTopic[p.ID.Topic] == 0 {
 		delete(x.rangesByTopic, p.ID.Topic)
@@ -116,33 +119,33 @@ func (x *index) remove(p *Partition, r *row) {
 	if r.aborted {
 		return
 	}
-	t := x.open[r.txn]
+	t := x.openTxns[r.txn]
 	t.rows = removeRow(t.rows, r)
 	if len(t.rows) == 0 {
-		delete(x.open, r.txn)
-		x.byAge.Remove(t.heapPosition - 1)
+		delete(x.openTxns, r.txn)
+		x.openByStartTime.Remove(t.heapPosition - 1)
 	}
 }
 
-func (x *index) publishStats() {
+func (x *rangeIndex) publishStats() {
 	oldest := uint64(0)
-	if len(x.byAge) > 0 {
-		oldest = x.byAge[0].startedMs
+	if len(x.openByStartTime) > 0 {
+		oldest = x.openByStartTime[0].startedMs
 	}
-	x.oldestMs.Store(oldest)
+	x.oldestOpenStartMs.Store(oldest)
 	x.rangeCount.Store(int64(len(x.rows)))
 }
 
-// openRows returns a transaction's open ranges. The caller only reads them.
-func (x *index) openRows(t kafkatxn.Txn) []*row {
-	if o := x.open[t]; o != nil {
+// openRows returns a transaction's open ranges. The caller must not modify the slice.
+func (x *rangeIndex) openRows(t kafkatxn.Txn) []*rangeRow {
+	if o := x.openTxns[t]; o != nil {
 		return o.rows
 	}
 	return nil
 }
 
 // sortedPartitions returns the partitions in an order that is the same in every run.
-func (x *index) sortedPartitions() []*Partition {
+func (x *rangeIndex) sortedPartitions() []*Partition {
 	return slices.SortedFunc(maps.Values(x.partitions), func(p, q *Partition) int {
 		a, b := p.ID, q.ID
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition),

@@ -16,10 +16,10 @@ import (
 const (
 	// MaxRanges bounds the ranges in a journal's ledger, because every checkpoint encodes them.
 	MaxRanges = 1 << 18
-	// Topics that hold fewer than MaxRanges/smallTopicDivisor ranges share a reserve of MaxRanges/reserveDivisor more,
-	// so that one topic cannot block the others.
-	reserveDivisor    = 4
-	smallTopicDivisor = 16
+	// Beyond MaxRanges, a journal has a reserve of MaxRanges/rangeReserveDivisor ranges. Only topics that hold fewer
+	// than MaxRanges/smallTopicDivisor ranges may use the reserve, so that one topic cannot block the others.
+	rangeReserveDivisor = 4
+	smallTopicDivisor   = 16
 	// maxWriteRows bounds the ranges of one write.
 	maxWriteRows = 2048
 	// retryDelay is how long a write that must succeed waits after a refusal.
@@ -31,17 +31,19 @@ type Ledger interface {
 	Table(id ledger.TableID) *ledger.Table
 	// Propose starts a write. If it returns a refusal, w.Done is not called.
 	Propose(w *port.Write) *port.Refusal
-	// Do runs f where it may call the other methods, unless the loop has stopped. Any goroutine may call it.
+	// Do runs f on the journal's loop, where f may call the other methods. It returns false without running f if the
+	// loop has stopped. Any goroutine may call it.
 	Do(f func()) bool
 }
 
 // Partitions gives access to a journal's partitions in its delivery loop and its shard.
 type Partitions interface {
-	// Show applies the partition's current rows to its readers.
+	// Show makes the readers of a partition observe the open and aborted ranges in p.
 	Show(p *Partition)
-	// Extent describes the current partition with id's topic and partition number. It ignores the incarnation.
+	// Extent returns the stored sequences of the partition that now has id's topic id and partition number. It ignores
+	// id's incarnation.
 	Extent(id kafkatxn.Partition) Extent
-	// OpenGates takes effect before any later append.
+	// OpenGates lets the gates' producers append transactional batches. It takes effect before any later append.
 	OpenGates(gates []port.Gate)
 	// ReadControl passes the value of a control record to then, possibly before it returns. The value is valid only
 	// during that call. It is nil if the partition has no such record at that sequence.
@@ -56,31 +58,32 @@ type Extent struct {
 	Start, Last wal.Sequence
 	// Damaged is set if the partition is quarantined, so Last may be too low.
 	Damaged bool
-	// Orphan is set if the node continues alone, and keeps messages of a topic that its metadata never received.
+	// Orphan is set if the partition has messages of a topic that this node's metadata never received, and the node
+	// continues without its peers.
 	Orphan bool
 }
 
-// journal manages the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
-type journal struct {
+// journalRanges manages the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
+type journalRanges struct {
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
-	index      *index
+	index      *rangeIndex
 	reader     *pageReader // nil until publishRanges
 
 	// Only a leader uses these.
 	maxRanges          int
-	pendingOpens       int // ranges that the writes in flight will open
+	pendingOpens       int // number of ranges that the writes in flight will open
 	pendingTruncations int // writes of proposeTruncation that have not committed
 	retries            retryQueue
-	collector          *collector
+	collector          *rowCollector
 	writer             *pageWriter
 }
 
 // retryQueue holds work that starts again after retryDelay.
 type retryQueue struct {
 	work  []func()
-	dueAt time.Duration // 0 until tick has seen the work
+	dueAt time.Duration // when the work is retried; 0 until schedule has set it
 }
 
 func (q *retryQueue) add(f func()) { q.work = append(q.work, f) }
@@ -104,7 +107,7 @@ func (q *retryQueue) schedule(now time.Duration) time.Duration {
 	return q.dueAt
 }
 
-func (j *journal) rowChanged(key string, value []byte) {
+func (j *journalRanges) rowChanged(key string, value []byte) {
 	p := j.index.apply(key, value)
 	if p == nil || j.reader == nil {
 		return
@@ -117,7 +120,7 @@ func (j *journal) rowChanged(key string, value []byte) {
 }
 
 // publishRanges passes the recovered rows to their partitions, and from then on every change.
-func (j *journal) publishRanges() {
+func (j *journalRanges) publishRanges() {
 	if j.reader == nil {
 		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: defaultLimits}
 		if j.partitions.Tiny() {
@@ -130,10 +133,12 @@ func (j *journal) publishRanges() {
 	}
 }
 
-// becomeLeader reopens the gates, truncates the rows that extend past their partitions, and returns the open ranges. It
-// also reopens the gate of a range whose outcome is decided, because a gate always stays open until the closing write.
-func (j *journal) becomeLeader() (open []kafkatxn.Range) {
-	j.collector = &collector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+// becomeLeader prepares the journal for leading, and returns its open ranges. It truncates the rows that extend past
+// the ends of their partitions. It also reopens the gates (port.Gate) of those rows and of the open ranges. That
+// includes a range whose outcome is already decided, because a gate always stays open until the write that closes its
+// range.
+func (j *journalRanges) becomeLeader() (open []kafkatxn.Range) {
+	j.collector = &rowCollector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		retries: &j.retries}
 	j.writer = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		collector: j.collector, limits: j.reader.limits}
@@ -164,15 +169,16 @@ func (j *journal) becomeLeader() (open []kafkatxn.Range) {
 	return open
 }
 
-// extendsPastEnd reports whether an aborted range reaches beyond its partition, where it would hide what its producer
-// sends later. It was aborted during a quarantine or by a restore, or a repair has cut the partition short.
-func (j *journal) extendsPastEnd(r *row) bool {
+// extendsPastEnd reports whether an aborted range reaches beyond the end of its partition, where it would hide the
+// producer's future messages. That happens if the range was aborted during a quarantine or by a restore, or if a repair
+// has shortened the partition.
+func (j *journalRanges) extendsPastEnd(r *rangeRow) bool {
 	e := j.partitions.Extent(r.partition)
 	return r.last > e.Last && r.last >= r.first && !e.Damaged
 }
 
 // truncatePageRefs truncates the references to pages that were lost when a repair shortened their partition.
-func (j *journal) truncatePageRefs() {
+func (j *journalRanges) truncatePageRefs() {
 	for _, p := range j.index.sortedPartitions() {
 		if !partitionExists(j.topics.Registry(), p.ID) {
 			continue
@@ -186,7 +192,7 @@ func (j *journal) truncatePageRefs() {
 
 // proposeTruncation proposes, in a later turn, a change that truncates a row to the end of its partition. It retries
 // until the change commits.
-func (j *journal) proposeTruncation(change func(*port.Write)) {
+func (j *journalRanges) proposeTruncation(change func(*port.Write)) {
 	w := &port.Write{Essential: true}
 	change(w)
 	w.Done = func(refusal *port.Refusal) {
@@ -204,15 +210,16 @@ func partitionExists(topics *port.Registry, id kafkatxn.Partition) bool {
 	return ok && t.Incarnation == id.Incarnation && id.Partition < t.Partitions
 }
 
-// propose reports every outcome through w.Done.
+// propose proposes w to the ledger. Unlike Ledger.Propose, it also reports an immediate refusal through w.Done.
 func propose(l Ledger, w *port.Write) {
 	if refusal := l.Propose(w); refusal != nil {
 		w.Done(refusal)
 	}
 }
 
-// openRanges gives a transaction a range in each of the partitions, which are distinct, and appends them to opened.
-func (j *journal) openRanges(
+// openRanges opens a range for a transaction in each of the partitions ids, which must be distinct. That may take
+// several writes. It appends the ranges to opened, and passes the result to done.
+func (j *journalRanges) openRanges(
 	t kafkatxn.Txn, startedMs uint64, ids []kafkatxn.Partition, opened []kafkatxn.Range,
 	done func([]kafkatxn.Range, error),
 ) {
@@ -220,7 +227,7 @@ func (j *journal) openRanges(
 	var added []kafkatxn.Partition
 	var err error
 	for ; next < len(ids) && len(added) < maxWriteRows; next++ {
-		r := row{partition: ids[next], txn: t, startedMs: startedMs}
+		r := rangeRow{partition: ids[next], txn: t, startedMs: startedMs}
 		if old := j.index.rows[string(r.key())]; old != nil && !old.aborted {
 			opened = append(opened, old.asRange())
 		} else if refusal := j.checkOpen(&r, old, len(added)); refusal != nil {
@@ -242,7 +249,7 @@ func (j *journal) openRanges(
 			return
 		}
 		for _, id := range added {
-			r := row{partition: id, txn: t}
+			r := rangeRow{partition: id, txn: t}
 			if stored := j.index.rows[string(r.key())]; stored != nil {
 				opened = append(opened, stored.asRange())
 			}
@@ -254,36 +261,37 @@ func (j *journal) openRanges(
 
 // checkOpen returns why r cannot be opened, or nil. old is the existing row with r's key, if any, and others is the
 // number of ranges that the same write already opens.
-func (j *journal) checkOpen(r, old *row, others int) *port.Refusal {
+func (j *journalRanges) checkOpen(r, old *rangeRow, others int) *port.Refusal {
 	p := j.index.partitions[r.partition]
 	switch {
 	case !partitionExists(j.topics.Registry(), r.partition):
 		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
-	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpen(r.txn.Producer)):
+	case old != nil || j.pendingTruncations > 0 || (p != nil && p.hasOpenRange(r.txn.Producer)):
 		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
 	}
 	return j.checkCapacity(r.partition.Topic, len(j.index.rows)+j.pendingOpens+others)
 }
 
 // checkCapacity returns why a topic cannot open another range, or nil. held counts the stored and pending ranges.
-func (j *journal) checkCapacity(topic uint16, held int) *port.Refusal {
+func (j *journalRanges) checkCapacity(topic uint16, held int) *port.Refusal {
 	switch {
 	case held < j.maxRanges,
-		held < j.maxRanges+j.maxRanges/reserveDivisor && j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
+		held < j.maxRanges+j.maxRanges/rangeReserveDivisor &&
+			j.index.rangesByTopic[topic] < j.maxRanges/smallTopicDivisor:
 		return nil
 	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
 		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
 			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions",
 			j.maxRanges))
-	case j.index.abortedCount > j.writer.limits.ledgerRanges:
+	case j.index.abortedCount > j.writer.limits.maxLedgerRanges:
 		return port.Refused(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
 	}
 	return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
 		"end some, or use fewer partitions in each", j.maxRanges))
 }
 
-// addClosing adds to w the closing of up to maxWriteRows ranges of a transaction.
-func (j *journal) addClosing(w *port.Write, o kafkatxn.Outcome) {
+// addClosing adds to w the changes that commit or abort a transaction's open ranges, up to maxWriteRows of them.
+func (j *journalRanges) addClosing(w *port.Write, o kafkatxn.Outcome) {
 	rows := j.index.openRows(o.Txn)
 	for _, r := range rows[:min(len(rows), maxWriteRows)] {
 		if o.Commit {
@@ -295,7 +303,7 @@ func (j *journal) addClosing(w *port.Write, o kafkatxn.Outcome) {
 }
 
 // addAbort adds the abort of r to w. If an aborted range of the same producer ends right before r, they are merged.
-func (j *journal) addAbort(w *port.Write, r row) {
+func (j *journalRanges) addAbort(w *port.Write, r rangeRow) {
 	before := j.index.partitions[r.partition].abortedRowAt(r.producerID(), r.first-1)
 	if before == nil || j.pendingTruncations > 0 {
 		r.addClosing(w, false)
@@ -307,7 +315,7 @@ func (j *journal) addAbort(w *port.Write, r row) {
 }
 
 // closeRanges closes all ranges of a transaction, retrying refused writes, and then calls done.
-func (j *journal) closeRanges(o kafkatxn.Outcome, done func()) {
+func (j *journalRanges) closeRanges(o kafkatxn.Outcome, done func()) {
 	if len(j.index.openRows(o.Txn)) == 0 {
 		done()
 		return
@@ -324,7 +332,7 @@ func (j *journal) closeRanges(o kafkatxn.Outcome, done func()) {
 	propose(j.ledger, w)
 }
 
-func (j *journal) onTrimmed(topic, partition uint16) {
+func (j *journalRanges) onTrimmed(topic, partition uint16) {
 	if t, ok := j.topics.Registry().Topic(topic); ok && j.collector != nil {
 		id := kafkatxn.Partition{Topic: topic, Partition: partition, Incarnation: t.Incarnation}
 		if p := j.index.partitions[id]; p != nil {
@@ -333,8 +341,9 @@ func (j *journal) onTrimmed(topic, partition uint16) {
 	}
 }
 
-// tick does what is due and returns when to call it again, or 0.
-func (j *journal) tick(now time.Duration) time.Duration {
+// tick runs a leader's due retries, deletes obsolete rows and writes pages. It returns when to call it again, or 0 if
+// no call is needed.
+func (j *journalRanges) tick(now time.Duration) time.Duration {
 	if j.collector == nil {
 		return 0
 	}

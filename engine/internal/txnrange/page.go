@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A page is a control record of a partition with some of that partition's aborted ranges, and references to earlier
-// pages. The pages that no other refers to are the roots, which have a row in rangeTable:
+// A page is a control record, stored in a partition, that holds some of that partition's aborted ranges and references
+// to earlier pages. Pages thus form trees. A root is a page that no other page refers to. One row of rangeTable lists a
+// partition's roots. These are the layouts of a page and of that row:
 //
 //	page       kind u8 = 1 | children u8 | reference ... | range ...
 //	reference  height u8 | first u64 | last u64 | at u64
@@ -20,11 +21,12 @@ import (
 const (
 	pageKind      = 1
 	pageHeaderLen = 2
-	refLen        = 1 + 8 + 8 + 8
+	pageRefLen    = 1 + 8 + 8 + 8
 	pagedRangeLen = 8 + 8 + 8
 	rootsKeyLen   = floorKeyLen + 1
-	// sequenceFromEnd is how far before the end of a reference its last field begins.
-	sequenceFromEnd = 8
+	// pageSeqBytesFromEnd is the offset of a reference's last field, the page's sequence, counted back from the
+	// reference's end.
+	pageSeqBytesFromEnd = 8
 )
 
 // pageRef refers to the page at a sequence. Its span includes the ranges of the page and of all pages below it.
@@ -40,7 +42,7 @@ type pagedRange struct {
 	span
 }
 
-// page has at least one range. Its children are in the order in which they were written.
+// page is a decoded page. It has at least one range. Its children are in the order in which they were written.
 type page struct {
 	children []pageRef
 	ranges   []pagedRange
@@ -48,8 +50,9 @@ type page struct {
 
 func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind) }
 
-// newPage returns the next page of a partition, and the other roots. If the newest fanOut roots have the same height,
-// they become its children. That keeps the number of roots logarithmic in the number of pages.
+// newPage returns the next page of a partition, and the roots that do not become its children. If the newest fanOut
+// roots have the same height, they become the page's children. That keeps the number of roots logarithmic in the number
+// of pages.
 func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others []pageRef) {
 	if n := len(roots) - fanOut; n >= 0 && roots[n].height == roots[len(roots)-1].height {
 		return page{roots[n:], ranges}, slices.Clone(roots[:n])
@@ -75,7 +78,7 @@ func (pg page) ref(at wal.Sequence) pageRef {
 }
 
 func (pg page) encode() []byte {
-	b := make([]byte, 0, pageHeaderLen+len(pg.children)*refLen+len(pg.ranges)*pagedRangeLen)
+	b := make([]byte, 0, pageHeaderLen+len(pg.children)*pageRefLen+len(pg.ranges)*pagedRangeLen)
 	b = appendRefs(append(b, pageKind, byte(len(pg.children))), pg.children)
 	for _, r := range pg.ranges {
 		b = appendSpan(binary.BigEndian.AppendUint64(b, r.producer), r.span)
@@ -83,12 +86,12 @@ func (pg page) encode() []byte {
 	return b
 }
 
-// decodePage fails unless b is the page that ref describes.
+// decodePage decodes b. It returns false if b is malformed, or is not the page that ref describes.
 func decodePage(b []byte, ref pageRef) (pg page, ok bool) {
 	if len(b) < pageHeaderLen || b[0] != pageKind {
 		return pg, false
 	}
-	n := pageHeaderLen + int(b[1])*refLen
+	n := pageHeaderLen + int(b[1])*pageRefLen
 	if len(b) <= n || (len(b)-n)%pagedRangeLen != 0 {
 		return pg, false
 	}
@@ -110,8 +113,8 @@ func appendRefs(b []byte, refs []pageRef) []byte {
 }
 
 func decodeRefs(b []byte) (refs []pageRef, ok bool) {
-	for ; len(b) >= refLen; b = b[refLen:] {
-		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[refLen-sequenceFromEnd:])), b[0]}
+	for ; len(b) >= pageRefLen; b = b[pageRefLen:] {
+		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[pageRefLen-pageSeqBytesFromEnd:])), b[0]}
 		if r.first == 0 || r.first > r.last || r.last > r.sequence || r.sequence < lastPageSequence(refs) {
 			return nil, false
 		}

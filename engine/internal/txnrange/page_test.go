@@ -35,7 +35,7 @@ func TestPage_HasFrozenBytes(t *testing.T) {
 
 func FuzzPage(f *testing.F) {
 	f.Add(samplePage.encode())
-	f.Add(samplePage.encode()[:pageHeaderLen+refLen])
+	f.Add(samplePage.encode()[:pageHeaderLen+pageRefLen])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if pg, ok := decodePage(b, samplePage.ref(8)); ok && !bytes.Equal(pg.encode(), b) {
 			t.Fatalf("%+v encodes differently", pg)
@@ -170,7 +170,7 @@ func TestPages_AgreeWithAListOfRanges(t *testing.T) {
 			}
 		}
 		x.settle()
-		if x.index.abortedCount > tinyLimits.ledgerRanges || len(x.rows().windows) > tinyLimits.cacheWindows {
+		if x.index.abortedCount > tinyLimits.maxLedgerRanges || len(x.rows().windows) > tinyLimits.maxCachedWindows {
 			t.Fatalf("seed %d: %d rows and %d windows are in memory", seed, x.index.abortedCount, len(x.rows().windows))
 		}
 		for _, r := range x.rows().roots {

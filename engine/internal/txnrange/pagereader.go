@@ -8,24 +8,24 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// pageReader loads and caches the windows of a journal's partitions, in every role of the node. It reads one page at a
-// time.
+// pageReader loads and caches the windows of a journal's partitions, on leaders and followers alike. It reads one page
+// at a time.
 type pageReader struct {
 	ledger     Ledger
 	partitions Partitions
 	limits     pageLimits
 
-	// loads has an entry for each reader that waits. The first one is running.
+	// loads has an entry for each reader that waits for a window. Only the first entry is being loaded.
 	loads container.Deque[loadRequest]
 	// cache holds the windows, oldest first, and cachedRanges counts their ranges.
-	cache        container.Deque[*window]
+	cache        container.Deque[*pageWindow]
 	cachedRanges int
 }
 
 type loadRequest struct {
-	part *Partition
-	seq  wal.Sequence
-	then func(error)
+	part     *Partition
+	seq      wal.Sequence
+	onLoaded func(error)
 }
 
 func (x *pageReader) enqueue(l loadRequest) {
@@ -39,7 +39,7 @@ func (x *pageReader) startLoad() {
 	if l := x.loads.Front(); l.part.Loaded(l.seq) {
 		x.finishLoad(nil)
 	} else {
-		x.readNextPage(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unbounded}})
+		x.readNextPage(&windowSearch{part: l.part, seq: l.seq, limits: &x.limits, span: span{1, unboundedSequence}})
 	}
 }
 
@@ -74,40 +74,42 @@ func (x *pageReader) finishLoad(err error) {
 	if x.loads.Len() > 0 {
 		x.ledger.Do(x.startLoad)
 	}
-	l.then(err)
+	l.onLoaded(err)
 }
 
 // cacheWindow adds w to the cache, and evicts the oldest windows if the cache is full.
-func (x *pageReader) cacheWindow(w *window) {
+func (x *pageReader) cacheWindow(w *pageWindow) {
 	x.cachedRanges += len(w.ranges)
-	for x.cache.Len() >= x.limits.cacheWindows || (x.cache.Len() > 0 && x.cachedRanges > x.limits.cacheRanges) {
+	for x.cache.Len() >= x.limits.maxCachedWindows || (x.cache.Len() > 0 && x.cachedRanges > x.limits.maxCachedRanges) {
 		old := x.cache.Pop()
 		x.cachedRanges -= len(old.ranges)
-		old.part.windows = slices.DeleteFunc(old.part.windows, func(o *window) bool { return o == old })
+		old.part.windows = slices.DeleteFunc(old.part.windows, func(o *pageWindow) bool { return o == old })
 	}
 	x.cache.Push(w)
 	w.part.windows = append(w.part.windows, w)
 }
 
-// pages is the part of a partition's aborted ranges that is on disk.
-type pages struct {
+// partitionPages is the part of a partition's aborted ranges that is on disk.
+type partitionPages struct {
 	roots []pageRef
-	// windows is emptied when the roots change. The one that was used last comes first.
-	windows []*window
+	// windows has the partition's cached windows, the most recently used one first. It is emptied when the roots
+	// change.
+	windows []*pageWindow
 }
 
-// AnyControl reports whether a page, or a range in one, may lie from first to last.
-func (p *pages) AnyControl(first, last wal.Sequence) bool {
+// AnyControl reports whether the sequences from first to last may include a page's control record, or an aborted range
+// that a page lists.
+func (p *partitionPages) AnyControl(first, last wal.Sequence) bool {
 	return slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.first <= last && first <= r.sequence })
 }
 
 // Loaded reports whether seq can be checked against the aborted ranges without reading a page.
-func (p *pages) Loaded(seq wal.Sequence) bool {
+func (p *partitionPages) Loaded(seq wal.Sequence) bool {
 	return seq > lastPageSequence(p.roots) || p.windowOf(seq) != nil ||
 		!slices.ContainsFunc(p.roots, func(r pageRef) bool { return r.contains(seq) })
 }
 
-func (p *pages) windowOf(seq wal.Sequence) *window {
+func (p *partitionPages) windowOf(seq wal.Sequence) *pageWindow {
 	if seq > lastPageSequence(p.roots) {
 		return nil
 	}

@@ -12,39 +12,41 @@ import (
 )
 
 const (
-	// pagedPerWrite is the number of ranges at which a write takes no further page.
-	pagedPerWrite = 4 * maxWriteRows
-	// pagesPerWrite bounds the pages of a write.
-	pagesPerWrite = 1024
+	// targetRangesPerWrite is the number of ranges after which no further page is added to a write.
+	targetRangesPerWrite = 4 * maxWriteRows
+	// maxPagesPerWrite bounds the pages of a write.
+	maxPagesPerWrite = 1024
 	// pageRetryDelay is how long the writer waits when it can write nothing, as on a full disk.
 	pageRetryDelay = time.Second
 	// refusalBackoff is how long the writer skips a partition that has refused a page.
 	refusalBackoff = time.Minute
 )
 
-// pageWriter moves aborted ranges from the ledger into pages while there are too many. One write appends the pages and
-// deletes the rows, so every node always has one or the other. Only a leader has a pageWriter.
+// pageWriter moves aborted ranges from the ledger into pages while the ledger has too many. One atomic write appends
+// the pages and deletes the rows, so every node always has each range in a row or in a page. Only a leader has a
+// pageWriter.
 type pageWriter struct {
-	index      *index
+	index      *rangeIndex
 	ledger     Ledger
 	partitions Partitions
 	topics     *port.Topics
-	collector  *collector
+	collector  *rowCollector
 	limits     pageLimits
 
-	busy     bool
-	resumeAt time.Duration
+	writeInFlight bool
+	resumeAt      time.Duration
 }
 
 // step starts a write if one is due. It returns when to call it again, or 0.
 func (x *pageWriter) step(now time.Duration) time.Duration {
-	if x.busy || x.index.abortedCount <= x.limits.ledgerRanges || x.topics.FeatureLevel() < feature.AbortedRanges.Level {
+	if x.writeInFlight || x.index.abortedCount <= x.limits.maxLedgerRanges ||
+		x.topics.FeatureLevel() < feature.AbortedRanges.Level {
 		return 0
 	}
 	if now >= x.resumeAt {
 		x.writePages(now)
 	}
-	if x.busy {
+	if x.writeInFlight {
 		return 0
 	}
 	return x.resumeAt
@@ -68,11 +70,11 @@ func (x *pageWriter) writePages(now time.Duration) {
 	w, moved := new(port.Write), 0
 	var paged []*Partition // parallel to w.Messages
 	for _, p := range x.fullestPartitions(now) {
-		if moved >= pagedPerWrite || len(paged) == pagesPerWrite {
+		if moved >= targetRangesPerWrite || len(paged) == maxPagesPerWrite {
 			break
 		}
 		if rows := p.abortedUpTo(x.partitions.Extent(p.ID).Last); len(rows) > 0 {
-			rows = rows[:min(len(rows), x.limits.pageRanges)]
+			rows = rows[:min(len(rows), x.limits.maxRangesPerPage)]
 			x.addPage(w, p, rows)
 			paged, moved, p.writingPage = append(paged, p), moved+len(rows), true
 		}
@@ -81,9 +83,9 @@ func (x *pageWriter) writePages(now time.Duration) {
 	if len(paged) == 0 {
 		return
 	}
-	x.busy = true
+	x.writeInFlight = true
 	w.Done = func(refusal *port.Refusal) {
-		x.busy = false
+		x.writeInFlight = false
 		for _, p := range paged {
 			p.writingPage = false
 			if x.index.partitions[p.ID] == p {
@@ -99,8 +101,8 @@ func (x *pageWriter) writePages(now time.Duration) {
 	propose(x.ledger, w)
 }
 
-// addPage adds to w the replacement of some rows of p by a page.
-func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*row) {
+// addPage adds to w the changes that replace the given rows of p with a new page.
+func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*rangeRow) {
 	ranges := make([]pagedRange, len(rows))
 	for i, r := range rows {
 		ranges[i] = pagedRange{r.producerID(), span{r.first, r.last}}
@@ -112,15 +114,17 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*row) {
 	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
 	w.Messages = append(w.Messages, port.WriteMessage{
 		Topic: p.ID.Topic, Partition: p.ID.Partition, Incarnation: p.ID.Incarnation,
-		Record: wal.Record{Flags: wal.FlagControl, Value: pg.encode()}, SequenceAt: w.Changes.Len() - sequenceFromEnd,
+		Record:     wal.Record{Flags: wal.FlagControl, Value: pg.encode()},
+		SequenceAt: w.Changes.Len() - pageSeqBytesFromEnd,
 	})
 	for _, r := range rows {
 		w.Changes.Delete(rangeTable, r.key())
 	}
 }
 
-// truncateRoots adds to w the roots of p, truncated to last because the later records are lost. The messages that a
-// lost page covered stay unreadable, but new messages that reuse the lost sequences are not affected.
+// truncateRoots adds to w a change that limits the roots of p to the sequences up to last, because the later records
+// are lost. The messages that a lost page covered stay unreadable, but new messages that reuse the lost sequences are
+// not affected.
 func truncateRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
 	for _, r := range p.roots {

@@ -10,27 +10,31 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Partition is the committed rows of one partition. It implements logread.Transactions.
+// Partition holds the open and aborted transaction ranges of one partition, as committed in the ledger. It implements
+// logread.Transactions.
 type Partition struct {
 	ID kafkatxn.Partition
-	// Floor is where reads must begin, because the aborted ranges before it are forgotten; 0 if none is.
+	// Floor is the lowest sequence that may be read, because the aborted ranges before it were deleted after a trim. It
+	// is 0 if that has not happened.
 	Floor wal.Sequence
 
-	// All lists are ordered by first. The ranges of one producer do not overlap.
-	open         []*row
-	aborted      map[uint64][]*row // by the producer id of their records
-	emptyAborted []*row            // aborted before anything was appended to the partition
+	// Each list of rows is ordered by first sequence. The ranges of one producer do not overlap.
+	openRows          []*rangeRow
+	abortedByProducer map[uint64][]*rangeRow // by the producer id of their records
+	emptyAbortedRows  []*rangeRow            // aborted before anything was appended to the partition
 	// abortedSpans caches the sorted union of the aborted ranges. It is invalid while spansStale is set.
 	abortedSpans []span
 	spansStale   bool
-	// abortedCount counts the rows in aborted. peakAborted is its maximum since the last shrink.
-	abortedCount, peakAborted int
+	// abortedCount counts the rows in abortedByProducer. peakAbortedCount is its maximum since shrinkAbortedRows last
+	// ran.
+	abortedCount, peakAbortedCount int
 
-	pages
+	partitionPages
 	reader *pageReader
 
-	// queued is set while the partition is in the collector's queue, and writingPage while a page write is in flight.
-	queued, writingPage bool
+	// inCollectorQueue is set while the partition is in the rowCollector's queue. writingPage is set while a write of
+	// one of its pages is in flight.
+	inCollectorQueue, writingPage bool
 	// backoffUntil is when the pageWriter may try the partition again.
 	backoffUntil time.Duration
 }
@@ -43,33 +47,34 @@ func (s span) extendedBy(o span) span         { return span{min(s.first, o.first
 
 // FirstOpen returns the lowest sequence that an open transaction may have, or 0 if none is open.
 func (p *Partition) FirstOpen() wal.Sequence {
-	if len(p.open) == 0 {
+	if len(p.openRows) == 0 {
 		return 0
 	}
-	return p.open[0].first
+	return p.openRows[0].first
 }
 
-// Load makes Loaded true for seq and calls then, in a later turn.
+// Load reads the pages that are needed to make Loaded true for seq. It calls then with the outcome, in a later turn.
 func (p *Partition) Load(seq wal.Sequence, then func(error)) {
 	p.reader.enqueue(loadRequest{p, seq, then})
 }
 
-// Aborted reports whether an aborted range of a producer covers seq, which must be Loaded.
+// Aborted reports whether an aborted range of a producer covers seq. Loaded must be true for seq.
 func (p *Partition) Aborted(producerID uint64, seq wal.Sequence) bool {
 	w := p.windowOf(seq)
-	return (w != nil && w.aborted(producerID, seq)) || p.abortedRowAt(producerID, seq) != nil
+	return (w != nil && w.isAborted(producerID, seq)) || p.abortedRowAt(producerID, seq) != nil
 }
 
 // abortedRowAt returns the aborted row of a producer that covers seq, or nil.
-func (p *Partition) abortedRowAt(producerID uint64, seq wal.Sequence) *row {
-	rows := p.aborted[producerID]
+func (p *Partition) abortedRowAt(producerID uint64, seq wal.Sequence) *rangeRow {
+	rows := p.abortedByProducer[producerID]
 	if i := sort.Search(len(rows), func(i int) bool { return rows[i].first > seq }); i > 0 && seq <= rows[i-1].last {
 		return rows[i-1]
 	}
 	return nil
 }
 
-// AnyAborted reports whether a record from first to last may be hidden. It is exact where there are no pages.
+// AnyAborted reports whether a record from first to last may be hidden from readers. It can return a false positive
+// only for sequences that pages cover.
 func (p *Partition) AnyAborted(first, last wal.Sequence) bool {
 	return p.AnyControl(first, last) || p.anyAbortedRow(first, last)
 }
@@ -80,30 +85,33 @@ func (p *Partition) anyAbortedRow(first, last wal.Sequence) bool {
 	return i < len(spans) && spans[i].first <= last
 }
 
-// Restricts reports whether the partition has an open range, or one that hides messages.
+// Restricts reports whether transactions limit what the partition's readers see: it has an open range, or an aborted
+// range that hides messages.
 func (p *Partition) Restricts() bool {
-	return len(p.open) > 0 || len(p.aborted) > 0 || len(p.roots) > 0
+	return len(p.openRows) > 0 || len(p.abortedByProducer) > 0 || len(p.roots) > 0
 }
 
-func (p *Partition) unused() bool { return !p.Restricts() && len(p.emptyAborted) == 0 && p.Floor == 0 }
-
-func (p *Partition) hasOpen(producer int64) bool {
-	return slices.ContainsFunc(p.open, func(r *row) bool { return r.txn.Producer == producer })
+func (p *Partition) hasNoRows() bool {
+	return !p.Restricts() && len(p.emptyAbortedRows) == 0 && p.Floor == 0
 }
 
-func (p *Partition) add(r *row) {
+func (p *Partition) hasOpenRange(producer int64) bool {
+	return slices.ContainsFunc(p.openRows, func(r *rangeRow) bool { return r.txn.Producer == producer })
+}
+
+func (p *Partition) add(r *rangeRow) {
 	switch {
 	case !r.aborted:
-		p.open = insertRow(p.open, r)
+		p.openRows = insertRow(p.openRows, r)
 	case r.last < r.first:
-		p.emptyAborted = insertRow(p.emptyAborted, r)
+		p.emptyAbortedRows = insertRow(p.emptyAbortedRows, r)
 	default:
-		if p.aborted == nil {
-			p.aborted = make(map[uint64][]*row)
+		if p.abortedByProducer == nil {
+			p.abortedByProducer = make(map[uint64][]*rangeRow)
 		}
-		p.aborted[r.producerID()] = insertRow(p.aborted[r.producerID()], r)
+		p.abortedByProducer[r.producerID()] = insertRow(p.abortedByProducer[r.producerID()], r)
 		p.abortedCount++
-		p.peakAborted = max(p.peakAborted, p.abortedCount)
+		p.peakAbortedCount = max(p.peakAbortedCount, p.abortedCount)
 		if n := len(p.abortedSpans); p.spansStale || (n > 0 && r.last < p.abortedSpans[n-1].last) {
 			p.spansStale = true
 		} else {
@@ -112,35 +120,35 @@ func (p *Partition) add(r *row) {
 	}
 }
 
-func (p *Partition) remove(r *row) {
+func (p *Partition) remove(r *rangeRow) {
 	switch {
 	case !r.aborted:
-		p.open = removeRow(p.open, r)
+		p.openRows = removeRow(p.openRows, r)
 	case r.last < r.first:
-		p.emptyAborted = removeRow(p.emptyAborted, r)
+		p.emptyAbortedRows = removeRow(p.emptyAbortedRows, r)
 	default:
 		id := r.producerID()
-		p.aborted[id] = removeRow(p.aborted[id], r)
-		if len(p.aborted[id]) == 0 {
-			delete(p.aborted, id)
+		p.abortedByProducer[id] = removeRow(p.abortedByProducer[id], r)
+		if len(p.abortedByProducer[id]) == 0 {
+			delete(p.abortedByProducer, id)
 		}
 		if merged := p.abortedRowAt(id, r.first); merged == nil || merged.last < r.last {
 			p.abortedSpans, p.spansStale = nil, true
 		}
 		p.abortedCount--
-		if p.abortedCount < p.peakAborted/4 {
-			p.shrink()
+		if p.abortedCount < p.peakAbortedCount/4 {
+			p.shrinkAbortedRows()
 		}
 	}
 }
 
-// shrink gives back the memory of removed rows, which maps and slices keep.
-func (p *Partition) shrink() {
-	aborted := make(map[uint64][]*row, len(p.aborted))
-	for id, rows := range p.aborted {
+// shrinkAbortedRows copies abortedByProducer to free the memory of removed rows, which Go's maps and slices retain.
+func (p *Partition) shrinkAbortedRows() {
+	aborted := make(map[uint64][]*rangeRow, len(p.abortedByProducer))
+	for id, rows := range p.abortedByProducer {
 		aborted[id] = slices.Clone(rows)
 	}
-	p.aborted, p.peakAborted = aborted, p.abortedCount
+	p.abortedByProducer, p.peakAbortedCount = aborted, p.abortedCount
 }
 
 // mergeSpan adds s to abortedSpans. s must not end before the last span does.
@@ -155,7 +163,7 @@ func (p *Partition) mergeSpan(s span) {
 func (p *Partition) abortedUnion() []span {
 	if p.spansStale {
 		p.abortedSpans, p.spansStale = nil, false
-		for _, r := range p.abortedUpTo(unbounded) {
+		for _, r := range p.abortedUpTo(unboundedSequence) {
 			p.mergeSpan(span{r.first, r.last})
 		}
 	}
@@ -163,23 +171,23 @@ func (p *Partition) abortedUnion() []span {
 }
 
 // abortedUpTo returns the aborted ranges that are not empty and end at or before seq, ordered by their ends.
-func (p *Partition) abortedUpTo(seq wal.Sequence) (list []*row) {
-	for _, rows := range p.aborted {
+func (p *Partition) abortedUpTo(seq wal.Sequence) (list []*rangeRow) {
+	for _, rows := range p.abortedByProducer {
 		list = append(list, rows[:sort.Search(len(rows), func(i int) bool { return rows[i].last > seq })]...)
 	}
-	slices.SortFunc(list, func(a, b *row) int {
+	slices.SortFunc(list, func(a, b *rangeRow) int {
 		return cmp.Or(cmp.Compare(a.last, b.last), cmp.Compare(a.txn.Producer, b.txn.Producer))
 	})
 	return list
 }
 
-func insertRow(rows []*row, r *row) []*row {
+func insertRow(rows []*rangeRow, r *rangeRow) []*rangeRow {
 	return slices.Insert(rows, sort.Search(len(rows), func(i int) bool { return rows[i].first > r.first }), r)
 }
 
 // removeRow returns rows without r. It takes constant time in the two usual cases: r is the first row or, after a
 // merge, the second to last.
-func removeRow(rows []*row, r *row) []*row {
+func removeRow(rows []*rangeRow, r *rangeRow) []*rangeRow {
 	i := len(rows) - 2
 	if i < 0 || rows[i] != r {
 		i = slices.Index(rows, r)

@@ -9,9 +9,9 @@ import (
 )
 
 // Fence rewrites the ledger snapshots of a backup's journals so that no transaction continues after a restore. Every
-// transactional id gets a new epoch, because its producer may be in a transaction that began after the cut. Open ranges
-// are aborted unless their commit was decided; the first leader finds their ends. A snapshot that needs no change is
-// left as it is.
+// transactional id gets a new epoch, because its producer may be in a transaction that began after the backup. Open
+// ranges are aborted unless their commit was already decided. The first leader after the restore sets the ends of those
+// aborted ranges. A snapshot that needs no change is left as it is.
 func Fence(states []wal.ImageState) error {
 	committed := make(map[kafkatxn.Txn]bool)
 	for i := range states {
@@ -38,12 +38,12 @@ func Fence(states []wal.ImageState) error {
 }
 
 func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
-	for key, value := range book.Table(idTable).All() {
+	for key, value := range book.Table(transactionalIDTable).All() {
 		fenced, last, err := kafkatxn.Restored(value)
 		if err != nil {
 			return fmt.Errorf("transactional id %q: %w", key, err)
 		}
-		changes.Put(idTable, []byte(key), fenced)
+		changes.Put(transactionalIDTable, []byte(key), fenced)
 		if last != nil {
 			committed[*last] = true
 		}
@@ -65,5 +65,5 @@ func closeRanges(book *ledger.Book, changes *ledger.Changes, committed map[kafka
 			changes.Put(rangeTable, r.key(), aborted.value())
 		}
 	}
-	return x.err
+	return x.decodeErr
 }

@@ -3,7 +3,7 @@
 // back while the transaction is open, is deleted by a commit, and hides the batches after an abort.
 //
 // Each journal's rows are indexed and written in that journal's delivery loop. The Service runs the
-// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md and aborted-ranges.md.
+// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
 package txnrange
 
 import (
@@ -19,9 +19,10 @@ import (
 
 // The ledger tables that transactions use. The first two exist only in journal 0, and other packages encode their rows.
 const (
-	offsetTable ledger.TableID = 3
-	idTable     ledger.TableID = 4
-	// rangeTable has a row for each range, and one for each partition with pages (see page.go) or a floor:
+	offsetTable          ledger.TableID = 3
+	transactionalIDTable ledger.TableID = 4
+	// rangeTable has a row for each range (the first layout below), and a row for each partition that has a
+	// Partition.Floor (the second layout). page.go describes a third kind of row.
 	//
 	//	key    topic u16 | partition u16 | incarnation u64 | producer u64 | epoch u16 | number u64
 	//	value  started_ms u64 | aborted u8 | first u64 | last u64
@@ -36,16 +37,16 @@ const (
 	floorValueLen = 8
 	rangeKeyLen   = floorKeyLen + 8 + 2 + 8
 	rangeValueLen = 8 + 1 + 8 + 8
-	// firstFromEnd and lastFromEnd are how far before the end of a value its sequences begin.
-	firstFromEnd = 16
-	lastFromEnd  = 8
+	// These are the offsets of the fields first and last in a range's value, counted back from the value's end.
+	firstSeqBytesFromEnd = 16
+	lastSeqBytesFromEnd  = 8
 )
 
-// unbounded is the last sequence of a range that is open, or was aborted while its partition's end was unknown.
-const unbounded wal.Sequence = port.UnknownEnd
+// unboundedSequence is the last sequence of a range that is open, or was aborted while its partition's end was unknown.
+const unboundedSequence wal.Sequence = port.UnknownEnd
 
-// row is the range of one transaction in one partition, as stored in rangeTable.
-type row struct {
+// rangeRow is the range of one transaction in one partition, as stored in rangeTable.
+type rangeRow struct {
 	partition   kafkatxn.Partition
 	txn         kafkatxn.Txn
 	startedMs   uint64
@@ -59,13 +60,13 @@ func floorKey(p kafkatxn.Partition) []byte {
 		p.Incarnation)
 }
 
-func (r *row) key() []byte {
+func (r *rangeRow) key() []byte {
 	be := binary.BigEndian
 	b := be.AppendUint64(floorKey(r.partition), uint64(r.txn.Producer))
 	return be.AppendUint64(be.AppendUint16(b, uint16(r.txn.Epoch)), r.txn.Number)
 }
 
-func (r *row) value() []byte {
+func (r *rangeRow) value() []byte {
 	be := binary.BigEndian
 	b := append(be.AppendUint64(make([]byte, 0, rangeValueLen), r.startedMs), 0)
 	if r.aborted {
@@ -74,58 +75,60 @@ func (r *row) value() []byte {
 	return be.AppendUint64(be.AppendUint64(b, uint64(r.first)), uint64(r.last))
 }
 
-// decodePartition reads the beginning of either kind of key.
+// decodePartition decodes the partition with which every key of rangeTable begins.
 func decodePartition(key []byte) kafkatxn.Partition {
 	be := binary.BigEndian
 	return kafkatxn.Partition{Topic: be.Uint16(key), Partition: be.Uint16(key[2:]), Incarnation: be.Uint64(key[4:])}
 }
 
-func decodeRow(key, value []byte) (r row, ok bool) {
+func decodeRow(key, value []byte) (r rangeRow, ok bool) {
 	if len(key) != rangeKeyLen || len(value) != rangeValueLen {
 		return r, false
 	}
 	be, k := binary.BigEndian, key[floorKeyLen:]
 	id, epoch := be.Uint64(k), be.Uint16(k[8:])
-	r = row{
+	r = rangeRow{
 		partition: decodePartition(key),
 		txn:       kafkatxn.Txn{Producer: int64(id), Epoch: int16(epoch), Number: be.Uint64(k[10:])},
 		startedMs: be.Uint64(value), aborted: value[8] == 1,
 		first: wal.Sequence(be.Uint64(value[9:])), last: wal.Sequence(be.Uint64(value[17:])),
 	}
 	return r, id <= math.MaxInt64 && epoch <= math.MaxInt16 && value[8] <= 1 && r.first > 0 &&
-		(r.aborted || r.last == unbounded)
+		(r.aborted || r.last == unboundedSequence)
 }
 
 // producerID returns the id that the range's records carry.
-func (r *row) producerID() uint64 { return uint64(r.txn.Producer) | producer.KafkaBit }
+func (r *rangeRow) producerID() uint64 { return uint64(r.txn.Producer) | producer.KafkaBit }
 
-func (r *row) gate() port.Gate {
+func (r *rangeRow) gate() port.Gate {
 	return port.Gate{
 		Topic: r.partition.Topic, Partition: r.partition.Partition, Incarnation: r.partition.Incarnation,
 		Producer: r.producerID(), Epoch: uint16(r.txn.Epoch),
 	}
 }
 
-func (r *row) asRange() kafkatxn.Range {
+func (r *rangeRow) asRange() kafkatxn.Range {
 	return kafkatxn.Range{Txn: r.txn, Partition: r.partition, StartedMs: r.startedMs, First: uint64(r.first)}
 }
 
-// addOpening adds r to w as a new range, which begins where its partition ends when w is appended.
-func (r row) addOpening(w *port.Write) {
-	r.last = unbounded
+// addOpening adds r to w as a new open range. When the shard appends w, it sets the range's first sequence to the
+// partition's next sequence.
+func (r rangeRow) addOpening(w *port.Write) {
+	r.last = unboundedSequence
 	w.Changes.Put(rangeTable, r.key(), r.value())
-	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstFromEnd})
+	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstSeqBytesFromEnd})
 }
 
-// addClosing adds the end of r to w. An aborted range ends where its partition does when w is appended.
-func (r row) addClosing(w *port.Write, commit bool) {
+// addClosing adds the commit or abort of r to w. A commit deletes the row. For an abort, the shard sets the range's
+// last sequence to the partition's last sequence when it appends w.
+func (r rangeRow) addClosing(w *port.Write, commit bool) {
 	stamp := port.Stamp{Gate: r.gate()}
 	if commit {
 		w.Changes.Delete(rangeTable, r.key())
 	} else {
 		r.aborted = true
 		w.Changes.Put(rangeTable, r.key(), r.value())
-		stamp.At = w.Changes.Len() - lastFromEnd
+		stamp.At = w.Changes.Len() - lastSeqBytesFromEnd
 	}
 	w.Stamps = append(w.Stamps, stamp)
 }

@@ -17,20 +17,22 @@ import (
 
 // Clock is the time that all loops share. Any goroutine may read it.
 type Clock interface {
-	// Read returns the monotonic time, the time without the periods in which nothing could be committed, and the wall
-	// clock.
+	// Read returns three times. real is the monotonic time. now is a monotonic time that stands still while nothing can
+	// be committed. wallMs is the wall clock in Unix milliseconds.
 	Read() (real, now time.Duration, wallMs uint64)
-	// AgingMs returns the time that ages data at wallMs, if the data is kept for keptMs.
+	// AgingMs returns the time by which to expire data that is retained for keptMs. It is wallMs without the clock
+	// steps that would expire such data early.
 	AgingMs(wallMs, keptMs uint64) uint64
 }
 
-// Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the coordinator.
+// Service manages a broker's Kafka transactions: the ranges of all journals and, on a leader, the transaction
+// coordinator (kafkatxn.Machine).
 type Service struct {
 	topics   *port.Topics
 	place    port.Placement
 	clock    Clock
 	log      *slog.Logger
-	journals []*journal
+	journals []*journalRanges
 
 	// mu guards machine. It is taken on the delivery loops, so nothing blocks while it is held.
 	mu      sync.Mutex
@@ -48,26 +50,28 @@ func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logge
 
 // Add registers the next journal. Add all journals, in order, before their ledgers are recovered.
 func (s *Service) Add(l Ledger, partitions Partitions) {
-	j := &journal{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
+	j := &journalRanges{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), maxRanges: MaxRanges}
 	l.Table(rangeTable).Watch(j.rowChanged)
 	s.journals = append(s.journals, j)
 }
 
-// Follow makes the ranges take effect on a node that does not lead. Call it in a pause after recovery, before any read.
+// Follow applies the recovered ranges to readers on a node that does not lead. Call it while the loops are paused,
+// after recovery and before any read.
 func (s *Service) Follow() {
 	for _, j := range s.journals {
 		j.publishRanges()
 	}
 }
 
-// Lead starts the coordinator. Call it in a pause, before groups are opened and appends accepted. It returns an error
-// for each journal whose rows cannot be trusted, and starts nothing then.
+// Lead starts the transaction coordinator. Call it while the loops are paused, before consumer groups are opened and
+// appends are accepted. It returns an error for each journal whose rows cannot be trusted. If there is any such error,
+// the coordinator is not started.
 func (s *Service) Lead() (errs map[int]error) {
 	s.Follow()
 	errs = make(map[int]error)
 	for i, j := range s.journals {
-		if j.index.err != nil {
-			errs[i] = j.index.err
+		if j.index.decodeErr != nil {
+			errs[i] = j.index.decodeErr
 		}
 	}
 	if len(errs) > 0 {
@@ -77,14 +81,14 @@ func (s *Service) Lead() (errs map[int]error) {
 	for _, j := range s.journals {
 		open = append(open, j.becomeLeader()...)
 	}
-	table := s.journals[0].ledger.Table(idTable)
+	table := s.journals[0].ledger.Table(transactionalIDTable)
 	rows := make([]kafkatxn.Row, 0, table.Len())
 	for key, value := range table.All() {
 		rows = append(rows, kafkatxn.Row{Key: key, Value: value})
 	}
 	s.withLock(func() {
 		var err error
-		s.machine, err = kafkatxn.New(host{s}, rows, open)
+		s.machine, err = kafkatxn.New(machineHost{s}, rows, open)
 		if err != nil {
 			s.machine, errs[0] = nil, fmt.Errorf("loading the Kafka transactional ids: %w", err)
 		}
@@ -92,7 +96,8 @@ func (s *Service) Lead() (errs map[int]error) {
 	return errs
 }
 
-// Do runs f with exclusive access to the coordinator, or returns why it does not. Any goroutine may call it.
+// Do runs f with exclusive access to the transaction coordinator. It returns an error instead if this node does not
+// lead, or if the feature level is too low. Any goroutine may call it.
 func (s *Service) Do(f func(*kafkatxn.Machine)) error {
 	err := s.topics.FeatureLevel().Require(feature.KafkaTransactions)
 	if err != nil {
@@ -125,12 +130,14 @@ func (s *Service) withLock(f func()) {
 	}
 }
 
-// Trimmed reports, in a pause, that a partition's start has moved.
+// Trimmed notifies the service that a partition was trimmed, so that its obsolete rows can be deleted. Call it while
+// the loops are paused.
 func (s *Service) Trimmed(topic, partition uint16) {
 	s.journals[s.place(topic, partition)].onTrimmed(topic, partition)
 }
 
-// Tick does what is due in a leader's journal, and returns when to call it again, or 0. Call it in that loop's turn.
+// Tick runs a leader's due work for the journal with the given number. For journal 0 that includes the transaction
+// timeouts. It returns when to call it again, or 0 if no call is needed. Call it in the turn of that journal's loop.
 func (s *Service) Tick(number int, now time.Duration) time.Duration {
 	next := s.journals[number].tick(now)
 	if number > 0 {
@@ -150,7 +157,7 @@ func (s *Service) Tick(number int, now time.Duration) time.Duration {
 	return next
 }
 
-// Stats is documented at coord.KafkaTxStats.
+// Stats counts a broker's Kafka transactions. coord.KafkaTxStats describes the fields.
 type Stats struct {
 	OldestOpen        time.Duration
 	Ranges, MaxRanges int
@@ -159,13 +166,13 @@ type Stats struct {
 	Committed, Aborted, TimedOut uint64
 }
 
-// Stats describes what is committed. Any goroutine may call it.
+// Stats returns the statistics, which reflect only committed changes. Any goroutine may call it.
 func (s *Service) Stats() Stats {
 	_, _, wallMs := s.clock.Read()
 	st := Stats{MaxRanges: MaxRanges}
 	for _, j := range s.journals {
 		st.Ranges = max(st.Ranges, int(j.index.rangeCount.Load()))
-		if ms := j.index.oldestMs.Load(); ms != 0 && ms < wallMs {
+		if ms := j.index.oldestOpenStartMs.Load(); ms != 0 && ms < wallMs {
 			st.OldestOpen = max(st.OldestOpen, time.Duration(wallMs-ms)*time.Millisecond)
 		}
 	}

@@ -24,7 +24,7 @@ func TestRow_HasFrozenBytes(t *testing.T) {
 		key   = "0001" + "0002" + "0000000000000003" + "0000000000000004" + "0005" + "0000000000000006"
 		value = "0000000000000007" + "01" + "0000000000000008" + "0000000000000009"
 	)
-	r := row{
+	r := rangeRow{
 		partition: kafkatxn.Partition{Topic: 1, Partition: 2, Incarnation: 3},
 		txn:       kafkatxn.Txn{Producer: 4, Epoch: 5, Number: 6}, startedMs: 7, aborted: true, first: 8, last: 9,
 	}
@@ -38,7 +38,7 @@ func TestRow_HasFrozenBytes(t *testing.T) {
 
 // A row is either reported as malformed, or encodes to the same bytes and can be deleted without a trace.
 func FuzzIndex(f *testing.F) {
-	r := row{first: 1, last: unbounded}
+	r := rangeRow{first: 1, last: unboundedSequence}
 	f.Add(r.key(), r.value())
 	f.Add(r.key(), r.value()[1:])
 	f.Add(r.key()[1:], r.value())
@@ -46,14 +46,14 @@ func FuzzIndex(f *testing.F) {
 	f.Add(rootsKey(r.partition), appendRefs(nil, []pageRef{{span{1, 2}, 3, 0}}))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		x := newIndex()
-		if p := x.apply(string(key), append([]byte{}, value...)); (p == nil) != (x.err != nil) {
-			t.Fatalf("partition %v, error %v", p, x.err)
+		if p := x.apply(string(key), append([]byte{}, value...)); (p == nil) != (x.decodeErr != nil) {
+			t.Fatalf("partition %v, error %v", p, x.decodeErr)
 		}
 		if r := x.rows[string(key)]; r != nil && !(bytes.Equal(r.key(), key) && bytes.Equal(r.value(), value)) {
 			t.Fatalf("%+v encodes differently", r)
 		}
 		x.apply(string(key), nil)
-		if len(x.rows)+len(x.partitions)+len(x.open)+len(x.byAge) > 0 {
+		if len(x.rows)+len(x.partitions)+len(x.openTxns)+len(x.openByStartTime) > 0 {
 			t.Fatalf("left behind: %+v", x)
 		}
 	})
@@ -61,7 +61,7 @@ func FuzzIndex(f *testing.F) {
 
 // rig is a leader's journal with one topic, whose shard stamps and commits writes on request.
 type rig struct {
-	*journal
+	*journalRanges
 	t      *testing.T
 	book   *ledger.Book
 	queued []*port.Write
@@ -87,7 +87,7 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	topics.Load(meta)
 	s := New(topics, nil, nil, nil)
 	s.Add(x, x)
-	x.journal = s.journals[0]
+	x.journalRanges = s.journals[0]
 	if snapshot != nil {
 		if err := x.book.Load(snapshot); err != nil {
 			t.Fatal(err)
@@ -202,7 +202,7 @@ func (x *rig) restart() *rig { return newRig(x.t, x.book.AppendSnapshot(nil, 0, 
 func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 	for seed := range uint64(30) {
 		rng, x := rand.New(rand.NewPCG(seed, 0)), newRig(t, nil, Extent{})
-		open, aborted := map[int64]row{}, []row{}
+		open, aborted := map[int64]rangeRow{}, []rangeRow{}
 		for step := range uint64(200) {
 			id := rng.Int64N(4)
 			switch r, isOpen := open[id]; {
@@ -211,13 +211,13 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 			case rng.IntN(20) == 0:
 				x.trim(max(x.extent.Start, 1+wal.Sequence(rng.Uint64N(uint64(x.extent.Last)+1))))
 			case !isOpen:
-				open[id] = row{txn: kafkatxn.Txn{Producer: id, Number: step}, first: x.extent.Last + 1}
+				open[id] = rangeRow{txn: kafkatxn.Txn{Producer: id, Number: step}, first: x.extent.Last + 1}
 				x.mustBegin(open[id].txn, testPartition)
 			default:
 				commit := rng.IntN(2) == 0
 				r.last = x.extent.Last
 				if !commit && r.last >= r.first {
-					adjoins := func(o row) bool { return o.txn.Producer == id && o.last+1 == r.first }
+					adjoins := func(o rangeRow) bool { return o.txn.Producer == id && o.last+1 == r.first }
 					if i := slices.IndexFunc(aborted, adjoins); i >= 0 {
 						aborted[i].last = r.last
 					} else {
@@ -228,7 +228,7 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 				delete(open, id)
 			}
 			x.extent.Last += wal.Sequence(rng.IntN(3))
-			aborted = slices.DeleteFunc(aborted, func(r row) bool {
+			aborted = slices.DeleteFunc(aborted, func(r rangeRow) bool {
 				if r.last < x.extent.Start && x.rows().Floor <= r.last {
 					t.Fatalf("seed %d: the floor %d does not cover the trimmed %+v", seed, x.rows().Floor, r)
 				}
@@ -239,7 +239,7 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 	}
 }
 
-func compare(t *testing.T, rng *rand.Rand, x *rig, open map[int64]row, aborted []row) {
+func compare(t *testing.T, rng *rand.Rand, x *rig, open map[int64]rangeRow, aborted []rangeRow) {
 	p, firstOpen := x.rows(), wal.Sequence(0)
 	for _, r := range open {
 		if firstOpen == 0 || r.first < firstOpen {
@@ -252,10 +252,10 @@ func compare(t *testing.T, rng *rand.Rand, x *rig, open map[int64]row, aborted [
 	for range 20 {
 		id, first := rng.Int64N(4), 1+wal.Sequence(rng.Uint64N(uint64(x.extent.Last)+1))
 		last := first + wal.Sequence(rng.IntN(4))
-		hides := slices.ContainsFunc(aborted, func(r row) bool {
+		hides := slices.ContainsFunc(aborted, func(r rangeRow) bool {
 			return r.txn.Producer == id && r.first <= first && first <= r.last
 		})
-		meets := slices.ContainsFunc(aborted, func(r row) bool { return r.first <= last && first <= r.last })
+		meets := slices.ContainsFunc(aborted, func(r rangeRow) bool { return r.first <= last && first <= r.last })
 		if p.Aborted(uint64(id)|producer.KafkaBit, first) != hides || p.AnyAborted(first, last) != meets {
 			t.Fatalf("producer %d, %d to %d: want %t and %t with %+v", id, first, last, hides, meets, aborted)
 		}
@@ -277,8 +277,8 @@ func TestJournal_ALargeTransactionTakesSeveralWrites(t *testing.T) {
 	}
 	x.extent.Last = 20
 	x.end(txn, false)
-	if len(x.index.open) > 0 || len(x.index.rows) != len(ids) {
-		t.Fatalf("%d transactions are open, with %d ranges", len(x.index.open), len(x.index.rows))
+	if len(x.index.openTxns) > 0 || len(x.index.rows) != len(ids) {
+		t.Fatalf("%d transactions are open, with %d ranges", len(x.index.openTxns), len(x.index.rows))
 	}
 	x.topics.Load(metadata.NewState())
 	x.settle()
@@ -340,7 +340,7 @@ func TestJournal_ARangeWithoutAnEndGetsOneBeforeAnotherOpens(t *testing.T) {
 	x.now = x.tick(x.now)
 	x.settle()
 	x.mustBegin(next, testPartition)
-	if p := x.rows(); !p.AnyAborted(5, 5) || p.AnyAborted(6, unbounded) {
+	if p := x.rows(); !p.AnyAborted(5, 5) || p.AnyAborted(6, unboundedSequence) {
 		t.Errorf("aborted: %v, want 1 to 5", p.abortedUnion())
 	}
 }
@@ -350,7 +350,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 	book := ledger.NewBook(nil, nil)
 	var c ledger.Changes
 	for n := range uint64(MaxRanges) {
-		r := row{txn: kafkatxn.Txn{Number: n}, aborted: true, first: 1, last: 1}
+		r := rangeRow{txn: kafkatxn.Txn{Number: n}, aborted: true, first: 1, last: 1}
 		c.Put(rangeTable, r.key(), r.value())
 	}
 	if err := book.Apply(c.Bytes(), 0, new(ledger.Effects)); err != nil {

@@ -8,11 +8,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// window holds in memory every range of a partition's pages that overlaps a span.
-type window struct {
+// pageWindow caches the aborted ranges from a partition's pages for one span of sequences. It has every such range that
+// overlaps the span.
+type pageWindow struct {
 	span
 	part *Partition
-	// ranges is ordered by producer and sequence. Those of one producer do not overlap.
+	// ranges is ordered by producer and sequence. The ranges of one producer do not overlap.
 	ranges []pagedRange
 }
 
@@ -20,9 +21,9 @@ func comparePaged(a, b pagedRange) int {
 	return cmp.Or(cmp.Compare(a.producer, b.producer), cmp.Compare(a.first, b.first))
 }
 
-// newWindow sorts and merges ranges in place, and returns a window with a copy of them. They may overlap, because a row
-// can be merged while it is being written to a page.
-func newWindow(p *Partition, s span, ranges []pagedRange) *window {
+// newWindow sorts and merges ranges in place, and returns a window with a copy of the result. The input ranges may
+// overlap, because a row can be merged with a newer abort while it is being written to a page.
+func newWindow(p *Partition, s span, ranges []pagedRange) *pageWindow {
 	slices.SortFunc(ranges, comparePaged)
 	kept := ranges[:0]
 	for _, r := range ranges {
@@ -32,32 +33,33 @@ func newWindow(p *Partition, s span, ranges []pagedRange) *window {
 			kept = append(kept, r)
 		}
 	}
-	return &window{s, p, slices.Clone(kept)}
+	return &pageWindow{s, p, slices.Clone(kept)}
 }
 
-func (w *window) aborted(producerID uint64, seq wal.Sequence) bool {
+func (w *pageWindow) isAborted(producerID uint64, seq wal.Sequence) bool {
 	wanted := pagedRange{producerID, span{seq, seq}}
 	i := sort.Search(len(w.ranges), func(i int) bool { return comparePaged(w.ranges[i], wanted) > 0 })
 	return i > 0 && w.ranges[i-1].producer == producerID && w.ranges[i-1].contains(seq)
 }
 
-// windowSearch walks a partition's pages, oldest first, for a window around seq. It narrows the window's span to
-// exclude every page that it does not read.
+// windowSearch builds a pageWindow around seq by walking a partition's pages, oldest first. It narrows the window's
+// span to exclude the ranges of every page that it does not read.
 type windowSearch struct {
 	part   *Partition
 	seq    wal.Sequence
 	limits *pageLimits
 
-	span   span
-	ranges []pagedRange
-	reads  int
-	// stack holds the pages still to visit. Those up to sequence visitedUpTo are done, and those up to pushedUpTo will
-	// be done when the stack is empty.
+	span      span
+	ranges    []pagedRange
+	pagesRead int
+	// stack holds the pages still to visit. The pages stored at sequences up to visitedUpTo have been visited. Those up
+	// to pushedUpTo will have been visited when the stack is empty.
 	stack                   []pageVisit
 	visitedUpTo, pushedUpTo wal.Sequence
 }
 
-// pageVisit is a page to read or, once its children are on the stack, its own ranges.
+// pageVisit is an entry of a windowSearch's stack. If ranges is nil, it is a page that has not been read. Otherwise it
+// holds the ranges of a page that has been read, which are collected after those of the page's children.
 type pageVisit struct {
 	pageRef
 	ranges []pagedRange
@@ -99,14 +101,14 @@ func (s *windowSearch) collectRanges(v pageVisit) {
 			s.ranges = append(s.ranges, r)
 		}
 	}
-	if len(s.ranges) >= s.limits.windowRanges || s.reads >= s.limits.windowReads {
+	if len(s.ranges) >= s.limits.targetWindowRanges || s.pagesRead >= s.limits.targetWindowReads {
 		s.span.last = min(s.span.last, v.last)
 	}
 }
 
 // addPage continues the search with the page that nextPage asked for.
 func (s *windowSearch) addPage(ref pageRef, pg page) {
-	s.reads++
+	s.pagesRead++
 	s.stack = append(s.stack, pageVisit{pageRef{span: enclosingSpan(pg.ranges), sequence: ref.sequence}, pg.ranges})
 	s.push(pg.children)
 }
