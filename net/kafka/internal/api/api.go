@@ -17,8 +17,8 @@ import (
 // Route serves a range of versions of one API key.
 type Route struct {
 	Key, Min, Max int16
-	// Serve runs on the connection's goroutine, one request at a time, and may block. A nil response rejects the
-	// request as exceeding a limit, or closes the connection if Call.Context has ended.
+	// Serve runs on the connection's goroutine, one request at a time, and may block. If it returns nil, the listener
+	// rejects the request as exceeding a limit, or closes the connection if Call.Context has ended.
 	Serve func(*Call, kmsg.Request) kmsg.Response
 }
 
@@ -31,8 +31,8 @@ func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) k
 // Broker is an *engine.Engine or an *engine.Node.
 type Broker interface{ View() engine.View }
 
-// ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Unlike a lost
-// connection, that is no sign that a record has made the client fail.
+// ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Share groups
+// distinguish it from a lost connection, which may mean that a record has crashed the client.
 var ErrLoginLapsed = errors.New("the login was not renewed")
 
 // Call is the context of one request. It is valid until the handler returns.
@@ -40,15 +40,16 @@ type Call struct {
 	// Context ends when the listener stops or abandons the connection.
 	Context context.Context
 	Key     int16
-	// ClientID is the client's own text. Host is its IP address.
+	// ClientID is the client id from the request's header. Host is the client's IP address.
 	ClientID, Host string
 	Session        *access.Session
 	Broker         Broker
-	// Queues is shared by the listener's connections.
+	// Queues orders the requests for each transactional id. All connections of the listener share it.
 	Queues *TransactionQueues
-	// View is taken when the request arrives.
+	// View is a snapshot of the broker's state, taken when the request arrives.
 	View engine.View
-	// Release gives back the request's share of the memory budget. A handler calls it before it waits for other clients' requests.
+	// Release returns the request's memory reservation to the listener's budget. A handler calls it before it waits for
+	// other clients' requests, which may need that memory.
 	Release func()
 }
 
@@ -58,7 +59,8 @@ func (c *Call) Refresh() { c.View = c.Broker.View() }
 // MaxTopicLen is the longest topic name that Kafka allows.
 const MaxTopicLen = 249
 
-// ValidTopic reports whether both Kafka and MortarMQ allow a topic name. Topics with other names are hidden from Kafka clients.
+// ValidTopic reports whether both Kafka and MortarMQ allow a topic name. Topics with other names are hidden from Kafka
+// clients.
 func ValidTopic(name string) bool {
 	for _, c := range []byte(name) {
 		if letter := c | 0x20; (letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '.' && c != '_' && c != '-' {
@@ -68,8 +70,8 @@ func ValidTopic(name string) bool {
 	return name != "" && len(name) <= MaxTopicLen && name[0] != '.' && name[len(name)-1] != '.' && !strings.Contains(name, "..")
 }
 
-// Topic finds a topic, or returns the error code. It does not check authorization. Only a leader with its lease calls a topic unknown,
-// because that makes consumers give up their position.
+// Topic finds a topic, or returns the error code. It does not check authorization. Only a leader that holds its lease
+// reports a topic as unknown, because that error makes consumers give up their position.
 func (c *Call) Topic(name string) (*coord.Topic, int16) {
 	r := c.View.Registry
 	switch {
@@ -111,7 +113,7 @@ func (c *Call) Coordinator() int16 {
 	return 0
 }
 
-// May reports whether the caller has a right. A refusal is audited.
+// May reports whether the caller has the permission that need describes. It records a refusal in the audit log.
 func (c *Call) May(need access.Need) bool {
 	return c.Session.Allowed(need) || c.Session.Check(kmsg.NameForKey(c.Key), need) == nil
 }

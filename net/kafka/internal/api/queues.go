@@ -9,20 +9,22 @@ import (
 
 // TransactionQueues serves the requests for each transactional id in the order of their arrival, on all connections.
 //
-// A client that times out repeats its request on a new connection. If the repetition overtook the abandoned request,
-// that one could end or change the client's next transaction. A connection has at most one request in the queues.
+// A client that times out retries its request on a new connection. If the retry overtook the abandoned request, the
+// abandoned one could then end or change the client's next transaction. A connection has at most one request in the
+// queues.
 //
 // The zero value is ready to use.
 type TransactionQueues struct {
 	mu sync.Mutex
-	// byID has no empty queue. The first request of each is being served.
+	// byID maps a transactional id to its queue, which is never empty. The first request of each queue is being served.
 	byID map[string][]ticket
 }
 
 // ticket is a request's place in a queue. It receives OK when the earlier requests have left.
 type ticket chan kafkatxn.Code
 
-// join queues a request, which must leave later. If it is the first, its ticket receives nothing.
+// join appends a request to the queue of id. The caller must call leave afterwards. If first is true, the request may
+// proceed at once, and its ticket receives nothing.
 func (q *TransactionQueues) join(id string) (t ticket, first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -34,6 +36,7 @@ func (q *TransactionQueues) join(id string) (t ticket, first bool) {
 	return t, len(q.byID[id]) == 1
 }
 
+// leave removes a request from the queue of id. If the request was the first, the next one may proceed.
 func (q *TransactionQueues) leave(id string, t ticket) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

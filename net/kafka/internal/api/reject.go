@@ -7,14 +7,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// These bound a rejection. Clients take an entry that is missing from a response as failed.
+// These limit the size of a response that Reject builds: how many entries it has, and how many of them carry the error
+// message. Clients treat an entry that is missing from a response as failed.
 const (
 	maxRejectedEntries  = 1 << 17
 	maxExplainedEntries = 2048
 )
 
-// Reject returns a response of any type in which the whole request, and each topic, partition or other entry of it, has
-// failed. It returns nil if the response has no place for an error, because it would then read as a success.
+// Reject builds the response to a request of any type, with the error code set on the whole request and on each of its
+// topics, partitions or other entries. It returns nil if the response has no field for an error, because the client
+// would read such a response as a success.
 func Reject(req kmsg.Request, code int16, message string) kmsg.Response {
 	asked := reflect.ValueOf(req).Elem()
 	if moves, ok := req.(*kmsg.AlterReplicaLogDirsRequest); ok { // its response is not grouped by directory
@@ -37,14 +39,16 @@ func Reject(req kmsg.Request, code int16, message string) kmsg.Response {
 	return resp
 }
 
-// rejection relies on kmsg's naming: an entry of a response repeats the fields that identify it in the request.
+// rejection fills in an error response by reflection. It relies on kmsg's naming: the fields that identify an entry
+// have the same names in the request and in the response.
 type rejection struct {
-	code    int16
-	message *string
-	entries int
+	code       int16
+	message    *string
+	entryCount int
 }
 
-// fill makes out the failed counterpart of asked, which is a struct, or a name or number in a list.
+// fill sets out to the error result for asked. asked is a struct of the request, or a name or number from one of the
+// request's lists.
 func (r *rejection) fill(out, asked reflect.Value) {
 	if d, ok := out.Addr().Interface().(interface{ Default() }); ok {
 		d.Default()
@@ -55,7 +59,7 @@ func (r *rejection) fill(out, asked reflect.Value) {
 		case name == "ErrorCode":
 			field.SetInt(int64(r.code))
 		case name == "ErrorMessage":
-			if r.entries <= maxExplainedEntries {
+			if r.entryCount <= maxExplainedEntries {
 				copyScalar(field, reflect.ValueOf(r.message))
 			}
 		case asked.Kind() != reflect.Struct:
@@ -72,15 +76,16 @@ func (r *rejection) fillList(out, asked reflect.Value) {
 	if asked.Kind() != reflect.Slice {
 		return
 	}
-	for i := 0; i < asked.Len() && r.entries < maxRejectedEntries; i++ {
-		r.entries++
+	for i := 0; i < asked.Len() && r.entryCount < maxRejectedEntries; i++ {
+		r.entryCount++
 		out.Set(reflect.Append(out, reflect.Zero(out.Type().Elem())))
 		r.fill(out.Index(i), asked.Index(i))
 	}
 }
 
-// matchingRequestList returns the list that a response's list corresponds to: the one of the same name or else, for a
-// list of results, the first that has entries.
+// matchingRequestList returns the list in the request struct asked that corresponds to the response's list called name.
+// It prefers a list of the same name. Otherwise, if the response's entries have an error code, it returns the request's
+// first list that is not empty.
 func matchingRequestList(asked reflect.Value, name string, entry reflect.Type) reflect.Value {
 	hasEntries := func(v reflect.Value) bool {
 		return v.Kind() == reflect.Slice && v.Len() > 0 && v.Type().Elem().Kind() != reflect.Uint8
@@ -98,7 +103,8 @@ func matchingRequestList(asked reflect.Value, name string, entry reflect.Type) r
 	return reflect.Value{}
 }
 
-// copyScalar copies a name, id or number, and reports whether the types allowed it. Either may be a pointer.
+// copyScalar copies a name, id or number, and reports whether the types allowed the copy. Both to and from may be
+// pointers.
 func copyScalar(to, from reflect.Value) bool {
 	from = reflect.Indirect(from)
 	switch {

@@ -7,7 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Membership returns the replica group's part in a Kafka cluster of several, or nil if it has none.
+// Membership returns the replica group's state as a member of a Kafka cluster of several replica groups. It returns nil
+// if the replica group is not a member of one.
 func Membership(v *engine.View) *kafkahome.State {
 	if v.Registry == nil || v.Registry.KafkaHome().Own() == nil {
 		return nil
@@ -15,10 +16,12 @@ func Membership(v *engine.View) *kafkahome.State {
 	return v.Registry.KafkaHome()
 }
 
-// Secondary reports whether the replica group only stores partitions, and leaves all else to its home.
+// Secondary reports whether the replica group is a secondary: it only stores partitions, and the home replica group
+// does all coordination.
 func Secondary(v *engine.View) bool { return Membership(v).IsSecondary() }
 
-// CoordinatesNothing reports whether the node knows that another one coordinates all groups and transactions.
+// CoordinatesNothing reports whether this node knows that another node coordinates all groups and transactions. That is
+// so on a follower that knows its leader, and on every node of a secondary.
 func CoordinatesNothing(v *engine.View) bool {
 	return (v.Engine == nil && v.Leader >= 0) || Secondary(v)
 }
@@ -43,14 +46,17 @@ func Partitions(t *coord.Topic) int32 {
 	return int32(t.Partitions)
 }
 
-// DecidesCount reports whether the route of a spread topic in the home names this very replica group. In a restored
-// home it does not until the controller has replaced it, and it may lack the partitions that are newer than the backup.
+// DecidesCount reports whether this home has the authority over the partition count of the spread topic t. It does if
+// the first placement of the topic's route names this replica group's cluster id. A home that was restored from a
+// backup has another id until the controller updates the route, and may lack partitions that were added after the
+// backup.
 func DecidesCount(v *engine.View, t *coord.Topic) bool {
 	return t.Route.Shares[0].ClusterID == v.ClusterID
 }
 
-// AwaitsReplacement reports whether the replica group is a restored copy of the home that has not replaced its
-// original. Any topic may have been adopted or created since the backup, so it knows no topic's partition count.
+// AwaitsReplacement reports whether the replica group is a restored copy of the home that has not yet replaced the
+// original. Such a copy cannot be sure of any topic's partition count, because any topic may have been created or
+// turned into a spread topic since the backup.
 func AwaitsReplacement(v *engine.View) bool {
 	s := Membership(v)
 	return s.IsHome() && !s.Includes(v.ClusterID)
@@ -64,8 +70,8 @@ func FirstPartition(t *coord.Topic) int32 {
 	return 0
 }
 
-// LocalPartition returns the number that one of Kafka's partitions has in the local topic t, which may be nil. The
-// result means something only if Holds.
+// LocalPartition converts a partition number that Kafka clients use to the partition's number in the local topic t,
+// which may be nil. For a spread topic, the result is valid only if Call.Holds is true.
 func LocalPartition(t *coord.Topic, partition int32) uint16 {
 	if t != nil {
 		partition -= FirstPartition(t)
@@ -73,8 +79,8 @@ func LocalPartition(t *coord.Topic, partition int32) uint16 {
 	return uint16(partition)
 }
 
-// Holds reports whether a partition of a spread topic is this replica group's. A restored copy holds none until the
-// route names it.
+// Holds reports whether this replica group stores the given partition of the spread topic t. A copy that was restored
+// from a backup holds no partition until the route names its cluster id.
 func (c *Call) Holds(t *coord.Topic, partition int32) bool {
 	share, _, ok := t.Route.Locate(int(partition))
 	return ok && share == t.Route.Local && t.Route.Shares[share].ClusterID == c.View.ClusterID
@@ -88,7 +94,7 @@ func (c *Call) BrokerID(node int32) int32 {
 	return node
 }
 
-// EpochBase returns what is added to the replica group's leader epochs for Kafka clients.
+// EpochBase returns the number that is added to the replica group's leader epochs before Kafka clients see them.
 func (c *Call) EpochBase() uint32 {
 	if s := Membership(&c.View); s != nil {
 		return s.Own().EpochBase()
@@ -99,7 +105,7 @@ func (c *Call) EpochBase() uint32 {
 // LeaderEpoch returns the leader epoch as Kafka clients see it.
 func (c *Call) LeaderEpoch() uint32 { return c.View.Epoch + c.EpochBase() }
 
-// spreadTopic is Topic for a name that has a route, and for any name in a secondary.
+// spreadTopic does the lookup of Topic for a spread topic, and for every topic name in a secondary.
 func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 	r := c.View.Registry
 	s, route := Membership(&c.View), r.Route(name)
@@ -109,7 +115,7 @@ func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 		return nil, ErrInvalidTopic // Kafka clients do not retry after this code
 	case stored && Visible(r, t) && (s.IsHome() || s.Includes(c.View.ClusterID)):
 		return t, 0
-	case s.IsSecondary(): // only the home may call a topic unknown
+	case s.IsSecondary(): // only the home may report a topic as unknown
 		return nil, ErrNotLeaderOrFollower
 	case route.State == protocol.RouteDeleting && c.View.Writable:
 		return nil, ErrUnknownTopicOrPartition
@@ -117,7 +123,8 @@ func (c *Call) spreadTopic(name string) (*coord.Topic, int16) {
 	return nil, ErrLeaderNotAvailable
 }
 
-// IDOf returns Kafka's id of a local topic. A secondary has those that its home has told it, and returns zero otherwise.
+// IDOf returns the Kafka topic id of a local topic. A secondary knows only the ids that its home has sent it, and
+// returns zero for other topics.
 func IDOf(v *engine.View, t *coord.Topic) [16]byte {
 	switch s := Membership(v); {
 	case !s.IsSecondary():

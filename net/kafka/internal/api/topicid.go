@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// Origin returns the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
-// A secondary has its home's, or zero until it has heard from that.
+// Origin returns the cluster id that Kafka clients see. Unlike the native cluster id, it stays the same when the
+// cluster is moved by restoring a final backup. A secondary returns its home's id, or zero until it has heard from the
+// home.
 func Origin(v *engine.View) [16]byte {
 	if s := Membership(v); s.IsSecondary() {
 		return s.Directory.ClusterID
@@ -21,8 +22,8 @@ func Origin(v *engine.View) [16]byte {
 	return v.ClusterID
 }
 
-// TopicID returns Kafka's id of a topic, which differs from that of any later topic with the same name or native id. It
-// is zero, which means none, until the cluster has an id.
+// TopicID computes the Kafka id of a topic from the cluster id origin. A later topic with the same name or native id
+// gets a different one. While origin is zero the result is zero, which Kafka takes as no id.
 func TopicID(origin [16]byte, t *coord.Topic) (id [16]byte) {
 	if origin != id {
 		be := binary.BigEndian

@@ -13,7 +13,8 @@ import (
 const (
 	// transactionWait bounds a request for a transactional id. It is below the clients' usual request timeout.
 	transactionWait = 25 * time.Second
-	// electionWait outlasts a failover, and soon lets a client move on from a node that is cut off.
+	// electionWait is how long AwaitLeader waits. It is longer than a failover, but short enough for a client to move
+	// on soon from a node that is cut off.
 	electionWait = 3 * time.Second
 	// leadershipPollInterval is how often a waiting request checks that this node still leads.
 	leadershipPollInterval = 100 * time.Millisecond
@@ -28,7 +29,8 @@ func (c *Call) TransactionsEnabled() error {
 	return feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaTransactions)
 }
 
-// AwaitLeader gives an election time to end. franz-go fails a transaction if a single search for the coordinator does.
+// AwaitLeader waits up to electionWait until a leader is known. franz-go fails a transaction as soon as one
+// FindCoordinator request fails, so that request should not fail during an election.
 func (c *Call) AwaitLeader() {
 	for deadline := time.Now().Add(electionWait); c.View.Leader < 0 && time.Now().Before(deadline); c.Refresh() {
 		select {
@@ -39,7 +41,8 @@ func (c *Call) AwaitLeader() {
 	}
 }
 
-// Transactor identifies the caller to the transaction coordinator.
+// Transactor returns the description of the caller that the transaction coordinator needs: its transactional id,
+// producer and user.
 func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Caller {
 	caller := kafkatxn.Caller{ID: id, Producer: kafkatxn.Producer{ID: producerID, Epoch: epoch}}
 	caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster})
@@ -61,7 +64,8 @@ func (u sessionUsers) Admin(user string) bool {
 	return u.session.UserAllowed(user, access.Need{Action: access.ManageCluster})
 }
 
-// DenyOwned audits the refusal of a transactional id that belongs to another user, and returns the error code.
+// DenyOwned records in the audit log that the caller was refused a transactional id that belongs to another user. It
+// returns the error code for the response.
 func (c *Call) DenyOwned(id string) int16 {
 	var owner string
 	c.Transactions(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
@@ -74,7 +78,7 @@ func (c *Call) DenyOwned(id string) int16 {
 func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
 	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
 	if !granted || c.TransactionsEnabled() != nil {
-		return ErrTransactionalIDAuthorizationFailed // clients report this one at once
+		return ErrTransactionalIDAuthorizationFailed // clients report this error without retrying
 	}
 	return 0
 }
@@ -90,8 +94,11 @@ func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 	return 0
 }
 
-// Transact makes a request of the transaction coordinator and returns its result, after the id's earlier requests and
-// changes. submit passes done to the coordinator, or returns an error code. It may be called repeatedly.
+// Transact sends a request to the transaction coordinator and returns the result. It first waits for the earlier
+// requests with the same transactional id.
+//
+// submit must pass done to the coordinator and return 0, or return an error code. If the coordinator is busy with
+// another change of the id, Transact waits for that change and calls submit again.
 func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
@@ -143,7 +150,8 @@ func (c *Call) awaitResult(result <-chan kafkatxn.Code, deadline time.Time) int1
 	}
 }
 
-// WithoutFenced replaces PRODUCER_FENCED for the requests and versions that do not have it.
+// WithoutFenced translates PRODUCER_FENCED to INVALID_PRODUCER_EPOCH, for the requests and versions that do not define
+// the former. It returns any other code unchanged.
 func WithoutFenced(code int16) int16 {
 	if code == int16(kafkatxn.Fenced) {
 		return ErrInvalidProducerEpoch
