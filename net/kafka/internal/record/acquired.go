@@ -7,7 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// unknownEpoch is Kafka's leader epoch -1. A delivery does not tell under which leader its message was stored.
+// unknownEpoch is Kafka's leader epoch -1. It is used because a work queue's delivery does not carry the epoch in which
+// its message was stored.
 const unknownEpoch wal.Epoch = math.MaxUint32
 
 // MaxAcquiredLen returns the most bytes that an AcquiredEncoder needs for m.
@@ -18,20 +19,20 @@ func MaxAcquiredLen(m *batch.Stored) int {
 // AcquiredEncoder turns the messages that a share consumer has acquired into Kafka batches. The zero value is ready to
 // use.
 type AcquiredEncoder struct {
-	// AppendTime is set if the topic has LogAppendTime now.
+	// AppendTime is set if the topic's message.timestamp.type is currently LogAppendTime.
 	AppendTime bool
-	// Codec compresses each batch, unless that saves no space.
+	// Codec is the compression for each batch. A batch that would not get smaller is left uncompressed.
 	Codec batch.Codec
 
-	// builder has the current batch, which begins at sequence first.
-	builder    batch.Builder
-	first      wal.Sequence
-	origin     batchOrigin
-	compressor compressor
+	// builder holds the current batch, which begins at firstSequence.
+	builder       batch.Builder
+	firstSequence wal.Sequence
+	origin        batchOrigin
+	compressor    compressor
 }
 
-// Add adds a message to the current batch. If it does not continue that batch, the batch is appended to dst and a new
-// one begins. Flush must follow a partition's last message.
+// Add adds a message to the current batch and returns dst. If the message cannot be part of that batch, Add first
+// appends the batch to dst and starts a new one. The caller must call Flush after a partition's last message.
 func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	m, from := s.Message, batchOrigin{epoch: unknownEpoch}
 	switch {
@@ -45,8 +46,9 @@ func (e *AcquiredEncoder) Add(dst []byte, s *batch.Stored) []byte {
 	}
 	m.Headers = m.Headers.Unfold()
 	seq := wal.Sequence(s.Sequence)
-	if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || from != e.origin || !e.builder.Add(&m) {
-		dst, e.first, e.origin = e.Flush(dst), seq, from
+	if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.origin ||
+		!e.builder.Add(&m) {
+		dst, e.firstSequence, e.origin = e.Flush(dst), seq, from
 		e.builder.Add(&m) // any stored message fits in an empty builder
 	}
 	return dst
@@ -61,12 +63,12 @@ func (e *AcquiredEncoder) Flush(dst []byte) []byte {
 	if packed := e.compressor.compress(&e.builder, e.Codec); packed != nil {
 		h.Codec, body = e.Codec, packed
 	}
-	dst = appendBatch(dst, e.first, e.origin, &h, body)
+	dst = appendBatch(dst, e.firstSequence, e.origin, &h, body)
 	e.builder.Reset()
 	return dst
 }
 
-// CodecOf returns the compression of the first of some stored records.
+// CodecOf returns the compression codec of the first stored record in records.
 func CodecOf(records []byte) batch.Codec {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)

@@ -5,25 +5,27 @@ import "iter"
 // HeaderLen is the length in bytes of a Kafka batch without its body.
 const HeaderLen = headerLen
 
-// MinBorrowed is the smallest body that is left where it is stored. Copying a smaller one is cheaper.
+// MinBorrowed is the size in bytes of the smallest batch body that Encoder refers to in place. Copying a smaller body
+// is cheaper.
 const MinBorrowed = 4 << 10
 
 // Batches is the encoded Kafka batches of one partition. The zero value is empty.
 type Batches struct {
-	// Own has the headers and the bodies that were copied.
+	// Own holds the batches' headers, and the bodies that were copied.
 	Own []byte
-	// Borrowed are the other bodies, in order.
+	// Borrowed lists, in order, the bodies that were not copied and remain in the engine's memory or in a file.
 	Borrowed      []Body
 	borrowedBytes int
 }
 
-// Body is a piece that belongs before Batches.Own[at].
+// Body is a batch body that was not copied. In the response it is inserted before Batches.Own[insertAt].
 type Body struct {
 	Piece
-	at int
+	insertAt int
 }
 
-// Piece is consecutive bytes of a response: Data, or else InFile bytes of file FD from Offset on.
+// Piece is a contiguous part of a response. Its bytes are either in memory, in Data, or they are the InFile bytes at
+// Offset in the file FD.
 type Piece struct {
 	Data []byte
 
@@ -44,10 +46,10 @@ func (b *Batches) Pieces() iter.Seq[Piece] {
 	return func(yield func(Piece) bool) {
 		start := 0
 		for _, body := range b.Borrowed {
-			if !yield(Piece{Data: b.Own[start:body.at]}) || !yield(body.Piece) {
+			if !yield(Piece{Data: b.Own[start:body.insertAt]}) || !yield(body.Piece) {
 				return
 			}
-			start = body.at
+			start = body.insertAt
 		}
 		if start < len(b.Own) {
 			yield(Piece{Data: b.Own[start:]})

@@ -10,7 +10,8 @@ type compressor struct {
 	scratch []byte
 }
 
-// compress returns the compressed body of b, which is valid until the next call, or nil unless that is smaller.
+// compress returns the compressed body of b, which is valid until the next call. It returns nil if the body is too
+// short to be worth compressing, or would not get smaller.
 func (c *compressor) compress(b *batch.Builder, codec batch.Codec) []byte {
 	_, body := b.Body()
 	if codec == batch.None || len(body) < minCompressedLen {

@@ -16,16 +16,18 @@ type Encoder struct {
 	Borrow bool
 	// EpochBase is added to the leader epoch of each record.
 	EpochBase uint32
-	// builder collects messages that have to be encoded again. They begin at sequence first.
-	builder batch.Builder
-	first   wal.Sequence
-	origin  batchOrigin
-	headers []byte
+	// builder collects the messages that have to be encoded again. They begin at firstSequence.
+	builder       batch.Builder
+	firstSequence wal.Sequence
+	origin        batchOrigin
+	headerScratch []byte
 }
 
-// Append appends the records from sequence from on, as far as out stays within limit bytes. With force, the first
-// record is appended whatever its size. It returns the sequence after the last message appended. A batch is appended
-// whole even if it begins before from. After an error, out is as it was.
+// Append converts the stored records from sequence from on and appends them to out, for as long as out stays within
+// limit bytes. With force, the first record is appended whatever its size. A stored batch is appended whole even if it
+// begins before from.
+//
+// Append returns the sequence after the last message that it appended. After an error, out is unchanged.
 func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, force bool) (next uint64, err error) {
 	var rec wal.Record
 	b := *out
@@ -62,13 +64,13 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 	return next, nil
 }
 
-// Copies estimates how many bytes Append adds to Batches.Own for these records.
+// Copies estimates how many bytes Append would copy into Batches.Own for these records.
 func (e *Encoder) Copies(records []byte) int {
 	n := len(records)
 	for rec := (wal.Record{}); e.Borrow && len(records) > 0; {
 		size := wal.PeekRecord(records, &rec)
 		if rec.Flags&wal.FlagBatch == 0 || size < MinBorrowed+wal.RecordHeaderLen+batch.HeaderLen {
-			break // the others are probably no different
+			break // assume that the remaining records are copied too
 		}
 		n, records = n-size+headerLen, records[size:]
 	}
@@ -88,7 +90,8 @@ func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from batchOrigin, h 
 	}
 }
 
-// deriveChecksum completes the header at the end of dst, for the body of the stored batch that begins with head.
+// deriveChecksum sets the CRC in the Kafka header at the end of dst, without reading the body. It derives the CRC from
+// the checksum in head, which is the part of the stored batch that precedes the body.
 func deriveChecksum(dst, head []byte, bodyLen int) {
 	header := dst[len(dst)-headerLen:]
 	be.PutUint32(header[magicOffset+1:], batch.Rechecksum(header[crcEnd:], head, bodyLen))
@@ -99,7 +102,7 @@ func canSendVerbatim(rec *wal.Record, h *batch.Header) bool {
 	if !isPlainBatch(rec) {
 		return false
 	}
-	// Earlier releases stored LZ4 frames at which the Java client stops.
+	// Earlier releases stored some LZ4 frames that the Java client cannot decode.
 	return h.Codec != batch.LZ4 || batch.CheckLZ4(rec.Value[batch.HeaderLen+h.TagsLen:]) == nil
 }
 
@@ -108,10 +111,10 @@ func isPlainBatch(rec *wal.Record) bool {
 	return rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) == wal.FlagBatch && rec.DelayMs == 0
 }
 
-// batchOrigin is what the messages of a Kafka batch have in common.
+// batchOrigin is the leader epoch and the append time, which all messages of one Kafka batch must share.
 type batchOrigin struct {
 	epoch wal.Epoch
-	// appendedMs is 0 unless the timestamp type is LogAppendTime.
+	// appendedMs is the batch's LogAppendTime in Unix milliseconds, or 0 if the batch has another timestamp type.
 	appendedMs uint64
 }
 
@@ -124,7 +127,7 @@ func (e *Encoder) originOf(rec *wal.Record, h *batch.Header, source timeSource) 
 	return batchOrigin{epoch: epoch}
 }
 
-// maxEncodedLen returns the most that a record adds to the output.
+// maxEncodedLen returns an upper bound on the bytes that a record adds to the output.
 func maxEncodedLen(rec *wal.Record, h *batch.Header, verbatim bool) int {
 	if verbatim {
 		return headerLen + len(rec.Value) - batch.HeaderLen - h.TagsLen
@@ -141,8 +144,9 @@ func (e *Encoder) pendingBytes() int {
 	return 0
 }
 
-// reencode adds the messages of rec to the builder. If they need several batches, it leaves out those that end before
-// the consumer's position: sarama would skip a message for each.
+// reencode adds the messages of rec to the builder, and appends each batch that it completes to dst. It drops a batch
+// that ends before position, the next sequence that the consumer wants. The sarama client would skip one message for
+// each such batch.
 func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, position wal.Sequence) ([]byte, error) {
 	var digits [20]byte
 	var due []byte
@@ -155,24 +159,27 @@ func (e *Encoder) reencode(dst []byte, rec *wal.Record, h *batch.Header, positio
 			m.Headers = m.Headers.Unfold()
 		}
 		if due != nil {
-			m.Headers = m.Headers.With(e.headers, batch.DueHeader, due)
-			e.headers = m.Headers
+			m.Headers = m.Headers.With(e.headerScratch, batch.DueHeader, due)
+			e.headerScratch = m.Headers
 		}
-		// Retention leaves gaps around delayed messages, and a batch cannot have any.
-		if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || from != e.origin || !e.builder.Add(&m) {
+		// Retention leaves gaps in the sequences around delayed messages. The builder needs consecutive sequences, so a
+		// gap starts a new batch.
+		if n := e.builder.Count(); n == 0 || seq != e.firstSequence+wal.Sequence(n) || from != e.origin ||
+			!e.builder.Add(&m) {
 			if seq <= position {
 				e.builder.Reset()
 			}
-			dst, e.first, e.origin = e.flush(dst), seq, from
+			dst, e.firstSequence, e.origin = e.flush(dst), seq, from
 			e.builder.Add(&m) // any stored message and one small header fit in an empty builder
 		}
 	})
 	return dst, err
 }
 
+// flush appends the builder's messages to dst as one batch, and empties the builder.
 func (e *Encoder) flush(dst []byte) []byte {
 	if h, body := e.builder.Body(); h.Count > 0 {
-		dst = appendBatch(dst, e.first, e.origin, &h, body)
+		dst = appendBatch(dst, e.firstSequence, e.origin, &h, body)
 		e.builder.Reset()
 	}
 	return dst

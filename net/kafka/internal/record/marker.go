@@ -7,7 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The attributes of a control batch, and where they are in it.
+// markerAttributes is the attributes field of a control batch, and attributesOffset is that field's position in the
+// header.
 const (
 	markerAttributes = 1<<4 | 1<<5 // transactional, control
 	attributesOffset = crcEnd

@@ -1,10 +1,10 @@
-// Package record converts between Kafka's record batches (magic 2) and stored records. Both encode messages in the same way, so only the
-// header changes and a compressed body stays compressed. Kafka's header is, in big-endian integers:
+// Package record converts between Kafka's record batches (magic 2) and stored records. Both encode messages in the same
+// way, so only the header changes and a compressed body stays compressed. Kafka's header is, in big-endian integers:
 //
 //	 0 base_offset i64 |  8 length i32 | 12 leader_epoch i32 | 16 magic i8 | 17 crc32c u32 | 21 attributes i16 | 23 last_offset_delta i32
 //	27 base_time i64   | 35 max_time i64 | 43 producer_id i64 | 51 producer_epoch i16 | 53 base_sequence i32 | 57 count i32
 //
-// length counts the bytes after it, and so does the checksum.
+// The length field counts the bytes that follow it. The checksum covers the bytes that follow it.
 package record
 
 import (
@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	// The layout of a Kafka batch's header. lengthEnd and crcEnd are the offsets just after those two fields.
 	headerLen   = 61
 	lengthEnd   = 12
 	magicOffset = 16
@@ -38,11 +39,11 @@ var (
 var (
 	// ErrCorrupt means that the bytes are not what the producer encoded.
 	ErrCorrupt = errors.New("corrupt record batch")
-	// ErrUnsupported means a batch that arrived as it was sent, and that the broker does not take.
+	// ErrUnsupported means that the batch was not damaged in transit, but the broker does not accept it.
 	ErrUnsupported = errors.New("unsupported record batch")
 )
 
-// Producer is what a batch says about its producer. ID is negative if that is not idempotent.
+// Producer holds the producer fields of a batch's header. ID is negative if the producer is not idempotent.
 type Producer struct {
 	ID       int64
 	Epoch    int16
@@ -58,7 +59,8 @@ type Produced struct {
 	Transactional bool
 	// AppendTime is set if the batch says that it has LogAppendTime.
 	AppendTime bool
-	// Folded is set if some message has excess headers.
+	// Folded is set if some message has more headers than native clients accept. The excess is then stored where only
+	// Kafka consumers get it; see package batch.
 	Folded bool
 }
 
@@ -67,12 +69,14 @@ func Compressed(records []byte) bool {
 	return len(records) >= headerLen && be.Uint16(records[crcEnd:])&codecMask != 0
 }
 
-// OneBatch reports whether records are as long as their first batch says. Adopt refuses all others.
+// OneBatch reports whether records holds exactly one batch, according to that batch's length field. Adopt refuses
+// anything else.
 func OneBatch(records []byte) bool {
 	return len(records) >= lengthEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthEnd)
 }
 
-// Adopt verifies the records of one partition and converts them, overwriting their header. See batch.Adopt for limits and scratch.
+// Adopt verifies the Kafka batch that a producer sent for one partition, and converts it to the stored format. It
+// overwrites the header in records. See batch.Adopt for limits and scratch.
 func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) error {
 	return p.adopt(records, false, limits, scratch)
 }

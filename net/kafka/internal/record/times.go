@@ -8,15 +8,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// timeSource says what the Kafka timestamps of a record's messages are.
+// timeSource says where the Kafka timestamps of a record's messages come from.
 type timeSource uint8
 
 const (
-	producerTime timeSource = iota // as sent, 0 and -1 included
+	producerTime timeSource = iota // the timestamp that the producer sent, even if it is 0 or -1
 	appendTime                     // the record's timestamp, marked as LogAppendTime
-	// producerTimeIfSet is the record's timestamp in place of 0, by which a native producer means no time.
+	// producerTimeIfSet is the producer's timestamp or, if that is 0, the record's. A native producer sends 0 for a
+	// message without a time.
 	producerTimeIfSet
-	// importedTime is the one time that all messages of the batch have, marked as LogAppendTime.
+	// importedTime is the LogAppendTime from the broker that the batch was imported from. Every message of the batch
+	// carries that same time.
 	importedTime
 )
 
@@ -31,7 +33,8 @@ func headerOf(rec *wal.Record) (batch.Header, error) {
 	return batch.ParseHeader(rec.Value)
 }
 
-// maxTimestamp returns the latest timestamp of a record. known is false if only some messages have a producer time.
+// maxTimestamp returns the latest Kafka timestamp of a record's messages. known is false if the header does not tell,
+// which happens when only some of the messages have a producer time.
 func (s timeSource) maxTimestamp(rec *wal.Record, h *batch.Header) (timeMs int64, known bool) {
 	if s == producerTime || s == importedTime {
 		return h.MaxTimeMs, true
@@ -39,7 +42,8 @@ func (s timeSource) maxTimestamp(rec *wal.Record, h *batch.Header) (timeMs int64
 	return int64(rec.TimestampMs), s == appendTime || h.MaxTimeMs == 0
 }
 
-// setTimes gives h the times of a Kafka batch that has the stored body.
+// setTimes sets the timestamps in h for a Kafka batch that reuses the stored body. latest is the result of
+// maxTimestamp.
 func (s timeSource) setTimes(h *batch.Header, latest int64) {
 	h.MaxTimeMs = latest
 	if s == producerTimeIfSet {
@@ -47,11 +51,12 @@ func (s timeSource) setTimes(h *batch.Header, latest int64) {
 	}
 }
 
+// decoder reads the messages of stored records and determines their Kafka timestamps.
 type decoder struct {
-	// AppendTime is set if the topic has LogAppendTime now. That decides for the records whose flags do not: native
-	// ones, and those stored below feature level 3.
-	AppendTime bool
-	inflated   []byte
+	// AppendTime is set if the topic's message.timestamp.type is currently LogAppendTime. It applies only to records
+	// without a timestamp flag: native records, and those stored below feature level 3.
+	AppendTime     bool
+	inflateScratch []byte
 }
 
 func (d *decoder) timeSourceOf(rec *wal.Record, h *batch.Header) timeSource {
@@ -77,12 +82,12 @@ func (d *decoder) eachMessage(rec *wal.Record, h *batch.Header, visit func(wal.S
 			m.Key = rec.Key
 		}
 		if m.Value == nil {
-			m.Value = []byte{} // a single message has no null
+			m.Value = []byte{} // a record that is not a batch cannot have a null value
 		}
 		visit(rec.Sequence, m)
 		return nil
 	}
-	body, err := batch.Inflate(rec.Value, &d.inflated)
+	body, err := batch.Inflate(rec.Value, &d.inflateScratch)
 	for i, previous := 0, -1; err == nil && i < h.Count; i++ {
 		n, index := batch.NextAt(body, h, &m, previous)
 		if n == 0 {
@@ -104,8 +109,8 @@ type Match struct {
 	Epoch    uint32
 }
 
-// Search finds the first message from sequence from on whose timestamp is at least timeMs, and the latest timestamp of all messages from
-// there on. It decompresses only batches whose header does not tell.
+// Search looks at the messages from sequence from on. It returns the first one whose timestamp is at least timeMs, and
+// the latest timestamp among all of them. It decompresses a batch only if the batch's header is not enough to tell.
 func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match, latest int64, err error) {
 	var rec wal.Record
 	for latest = math.MinInt64; len(records) > 0; {
@@ -133,7 +138,8 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 	return found, latest, nil
 }
 
-// Extent returns the first and last sequence and the broker's timestamp of the first of some stored records.
+// Extent returns the first sequence, the last sequence and the broker's timestamp of the first stored record in
+// records.
 func Extent(records []byte) (first, last, timeMs uint64) {
 	var rec wal.Record
 	wal.PeekRecord(records, &rec)
@@ -152,9 +158,11 @@ func (p *Produced) Flags(appendTime bool) uint16 {
 	return flags
 }
 
-// ImportedFlags is Flags for a batch that another broker stored at timeMs. A record's own timestamp never falls and is
-// never in the future, so a LogAppendTime survives exactly only if every message carries it. See batch.Inflate for
-// scratch.
+// ImportedFlags is like Flags, but for an imported batch that its original broker stored at timeMs.
+//
+// The timestamp of the stored record may differ from timeMs, because record timestamps never decrease and are never in
+// the future. The original LogAppendTime is therefore preserved exactly only if every message in the batch carries it.
+// ImportedFlags checks that, and then adds importedTimeFlags. See batch.Inflate for scratch.
 func (p *Produced) ImportedFlags(timeMs int64, scratch *[]byte) uint16 {
 	flags := p.Flags(p.AppendTime)
 	if !p.AppendTime || timeMs <= 0 || p.MaxTimeMs != timeMs {
