@@ -14,7 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// measureInterval is how often a secondary tells the home where its partitions end, for the lag of Kafka groups.
+// measureInterval is how often a secondary tells the home where its partitions end. The home needs the ends to compute
+// the lag of Kafka groups.
 const measureInterval = 5 * time.Second
 
 // Extent has a partition's first and last sequence.
@@ -40,8 +41,8 @@ func Measure(ctx context.Context, e *engine.Engine) (map[uint64][]Extent, error)
 	return extents, nil
 }
 
-// measureLoop measures the local partitions periodically. It has its own goroutine because it waits for the delivery
-// loops, which must not delay reports.
+// measureLoop measures the extents of the local partitions every measureInterval, for the next report. It has its own
+// goroutine because measuring waits for the delivery loops, and that wait must not delay the reports.
 func (r *reporter) measureLoop(ctx context.Context) {
 	for {
 		if e := r.link.opts.View().Engine; e != nil {
@@ -61,7 +62,8 @@ type extentTable struct {
 	byCluster map[kafkahome.ID]map[uint64][]Extent
 }
 
-// store replaces a secondary's extents, and forgets those of former members.
+// store replaces the extents of the secondary with the given cluster id. It also drops the extents of replica groups
+// that are no longer members of c.
 func (t *extentTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c *kafkahome.Cluster) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,21 +76,22 @@ func (t *extentTable) store(cluster kafkahome.ID, extents map[uint64][]Extent, c
 	})
 }
 
-// reset drops all extents. Only the leader gets reports, so any other node's would grow old unnoticed.
+// reset drops all extents. Only the leader receives reports, so the extents on any other node would become stale.
 func (t *extentTable) reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.byCluster = nil
 }
 
-// Extent returns what a secondary last reported of a global partition of a route, if anything, and whether that
-// secondary has fallen silent since.
+// Extent returns the first and last sequence that a secondary last reported for a partition of the route r. The
+// partition is numbered across the whole route. known is false if there is no such report. outdated is true if the
+// secondary has stopped reporting since.
 func (l *Link) Extent(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool) {
 	share, local, ok := r.Locate(partition)
 	if !ok {
 		return extent, false, false
 	}
-	outdated = l.table.silent(r.Shares[share].Group, time.Now())
+	outdated = l.groupTable.isSilent(r.Shares[share].Group, time.Now())
 	l.extents.mu.Lock()
 	defer l.extents.mu.Unlock()
 	extents := l.extents.byCluster[r.Shares[share].ClusterID][r.ID]

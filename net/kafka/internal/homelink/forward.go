@@ -14,17 +14,19 @@ import (
 // maxForwards bounds the forwarded requests that a node has in progress at each other member. Each takes a connection.
 const maxForwards = 16
 
-// ErrHomeSilent says that the home cannot be reached, and that the request has had no effect there.
+// ErrHomeSilent means that the home cannot be reached, and that the request has had no effect there.
 var ErrHomeSilent = errors.New("the home is silent")
 
-// Forward has another member's leader serve a request. kind is protocol.KafkaLinkRead or protocol.KafkaLinkChange.
+// Forward sends a request to the leader of another member and returns the response. kind is protocol.KafkaLinkRead or
+// protocol.KafkaLinkChange.
 func (l *Link) Forward(
 	ctx context.Context, to kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
 ) ([]byte, error) {
 	return l.pool.call(ctx, to, protocol.KafkaLink{Kind: kind, Body: request})
 }
 
-// ForwardToHome is Forward on a secondary's leader. It gives up as soon as the home is silent, however it has failed.
+// ForwardToHome is Forward from a secondary's leader to the home. It gives up once the home has not responded to
+// reports for silenceTimeout, even if the request's own connection still seems to be open.
 func (l *Link) ForwardToHome(
 	ctx context.Context, home kafkahome.Member, kind protocol.KafkaLinkKind, request []byte,
 ) ([]byte, error) {
@@ -78,9 +80,9 @@ func (p *connPool) call(ctx context.Context, to kafkahome.Member, m protocol.Kaf
 			p.putIdle(conns, conn)
 			return result, err
 		}
-		_ = conn.Close() // it logged in with a token that has been replaced
+		_ = conn.Close() // the connection logged in with a token that has been replaced since
 	}
-	// Dial tries each node once, and during a failover none may take the connection.
+	// One dial tries each node once. During a failover all nodes may refuse the connection, so keep dialing.
 	for {
 		conn, err := p.dial(ctx, to)
 		if err == nil {
@@ -94,7 +96,8 @@ func (p *connPool) call(ctx context.Context, to kafkahome.Member, m protocol.Kaf
 	}
 }
 
-// connsOf returns a member's connections, and closes those to its former addresses.
+// connsOf returns the connections to a member. If the member has changed, for example in its addresses, connsOf closes
+// the old idle connections and starts a new set.
 func (p *connPool) connsOf(m kafkahome.Member) *memberConns {
 	p.mu.Lock()
 	conns := p.byName[m.Group]

@@ -12,28 +12,32 @@ import (
 
 // Layout is a snapshot of the brokers and leaders of all replica groups. The zero value has no leaders.
 type Layout struct {
-	// Brokers ascend by id, so the home's come first.
+	// Brokers is sorted by broker id, so the home's brokers come first.
 	Brokers []kmsg.MetadataResponseBroker
 
-	home   string
-	groups map[string]kmsg.MetadataResponseTopicPartition
+	// homeName is the name of the home replica group.
+	homeName string
+	// partitionByGroup has, by replica group name, the leader and replicas that all partitions of that group share.
+	partitionByGroup map[string]kmsg.MetadataResponseTopicPartition
 }
 
-// leaderlessPartition describes a partition of a replica group that nothing is known of.
+// leaderlessPartition describes a partition of a replica group about which nothing is known.
 var leaderlessPartition = kmsg.MetadataResponseTopicPartition{ErrorCode: api.ErrLeaderNotAvailable, Leader: -1,
 	LeaderEpoch: -1}
 
-// newLayout translates descriptions of members of c for the clients of the internal or the external port.
+// newLayout builds the layout from the descriptions of the members of c. It uses the nodes' external addresses if
+// external is set, and otherwise their internal ones.
 func newLayout(c *kafkahome.Cluster, groups []Group, external bool) Layout {
-	l := Layout{home: c.Home().Group, groups: map[string]kmsg.MetadataResponseTopicPartition{}}
+	l := Layout{homeName: c.Home().Group, partitionByGroup: map[string]kmsg.MetadataResponseTopicPartition{}}
 	for _, g := range groups {
-		l.add(c.Member(g.Name), &g, external)
+		l.addGroup(c.Member(g.Name), &g, external)
 	}
 	slices.SortFunc(l.Brokers, func(a, b kmsg.MetadataResponseBroker) int { return int(a.NodeID - b.NodeID) })
 	return l
 }
 
-func (l *Layout) add(m *kafkahome.Member, g *Group, external bool) {
+// addGroup adds the brokers and the leader of one replica group.
+func (l *Layout) addGroup(m *kafkahome.Member, g *Group, external bool) {
 	p, isHome := leaderlessPartition, m.Slot == 0
 	for _, n := range g.Nodes {
 		id, addr := m.BrokerID(n.ID), n.Internal
@@ -51,7 +55,8 @@ func (l *Layout) add(m *kafkahome.Member, g *Group, external bool) {
 		if online && n.ID == g.Leader {
 			p.ErrorCode, p.Leader, p.LeaderEpoch = 0, id, int32(g.Epoch)
 		}
-		// It may be this replica group that is cut off, so it must not keep its clients from a silent home.
+		// The brokers of a silent home stay in the list. This replica group may be the one that is cut off, and its
+		// clients may still be able to reach the home.
 		if online || (isHome && g.Silent() && addr.Host != "") {
 			broker := kmsg.MetadataResponseBroker{NodeID: id, Host: addr.Host, Port: addr.Port}
 			if n.Rack != "" {
@@ -60,12 +65,12 @@ func (l *Layout) add(m *kafkahome.Member, g *Group, external bool) {
 			l.Brokers = append(l.Brokers, broker)
 		}
 	}
-	l.groups[g.Name] = p
+	l.partitionByGroup[g.Name] = p
 }
 
 // Controller returns the home's leader, or -1.
 func (l *Layout) Controller() int32 {
-	if p, known := l.groups[l.home]; known {
+	if p, known := l.partitionByGroup[l.homeName]; known {
 		return p.Leader
 	}
 	return -1
@@ -81,12 +86,12 @@ func (l *Layout) SecondaryBrokers() []kmsg.MetadataResponseBroker {
 	return nil
 }
 
-// Partitions describes every partition of a route, each with the leader and the epoch of its own replica group. None is
-// left out, because producers hash keys over as many as they are told of.
+// Partitions describes every partition of a route, each with the leader and the epoch of its own replica group. It
+// includes the partitions without a leader, because producers hash keys over the number of partitions in the list.
 func (l *Layout) Partitions(r *protocol.TopicRoute) []kmsg.MetadataResponseTopicPartition {
 	partitions := make([]kmsg.MetadataResponseTopicPartition, 0, r.Partitions())
 	for _, share := range r.Shares {
-		p, known := l.groups[share.Group]
+		p, known := l.partitionByGroup[share.Group]
 		if !known {
 			p = leaderlessPartition
 		}

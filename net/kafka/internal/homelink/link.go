@@ -1,8 +1,8 @@
 // Package homelink connects the leaders of the replica groups that form one Kafka cluster; see package kafkahome.
 //
-// Each secondary's leader reports to the home's, and gets back who leads the other replica groups. While the home is
-// silent, the secondaries report to each other. None of this is stored, and neither etcd nor the controller takes part.
-// The link also carries the Kafka requests that a replica group cannot serve itself.
+// Each secondary's leader sends reports to the home's leader, whose response says who leads the other replica groups.
+// While the home does not respond, the secondaries report to each other. The reports are not stored, and neither etcd
+// nor the controller takes part. The link also carries the Kafka requests that a replica group cannot serve itself.
 package homelink
 
 import (
@@ -23,18 +23,21 @@ import (
 
 const (
 	reportInterval = 250 * time.Millisecond
-	// silenceTimeout is how long a replica group may go unheard before it counts as leaderless. It outlasts a failover.
+	// silenceTimeout is how long without a report makes a replica group silent, so that it counts as having no leader.
+	// It is longer than a failover.
 	silenceTimeout = 3 * time.Second
-	// firstReportWait is how long a new leader waits to hear from the others before it responds without them.
+	// firstReportWait is how long a new leader waits for reports from the other replica groups. After that it serves
+	// clients without them.
 	firstReportWait = time.Second
-	// pollInterval paces the waits for a report.
+	// pollInterval is how often a caller that waits for a report checks whether one has arrived.
 	pollInterval = 20 * time.Millisecond
 )
 
 // Options configures a Link.
 type Options struct {
 	View func() engine.View
-	// Nodes describes the nodes of this replica group, on its leader. own is its entry among the members.
+	// Nodes describes the nodes of this replica group. It is called on the group's leader. own is the replica group's
+	// entry in the list of members.
 	Nodes func(v *engine.View, own *kafkahome.Member) []Node
 	// Dial connects to another member with the link's token. If it is nil, no other member can be reached.
 	Dial func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
@@ -43,12 +46,12 @@ type Options struct {
 
 // Link is one node's end of the link. Its methods are safe for concurrent use.
 type Link struct {
-	opts      Options
-	table     groupTable
-	extents   extentTable
-	directory directoryCache
-	pool      *connPool
-	// lastNotLeading is when Run last saw this node not leading a member.
+	opts       Options
+	groupTable groupTable
+	extents    extentTable
+	directory  directoryCache
+	pool       *connPool
+	// lastNotLeading is when Run last found that this node was not the leader of a member replica group.
 	lastNotLeading atomic.Pointer[time.Time]
 	// lastHomeResponse is when the home last responded to a report, or nil.
 	lastHomeResponse atomic.Pointer[time.Time]
@@ -68,15 +71,15 @@ func New(o Options) *Link {
 	return l
 }
 
-// term is a stretch of time in which this node leads a member, and the members stay the same.
+// term identifies a period in which this node leads a member replica group and the list of members does not change.
 type term struct {
-	engine  *engine.Engine
-	epoch   uint32
-	version uint64
+	engine         *engine.Engine
+	epoch          uint32
+	membersVersion uint64
 }
 
-// membershipIfLeader returns the replica group's membership if this node leads it, and it is no restored copy.
-// Otherwise it is nil.
+// membershipIfLeader returns the replica group's membership if this node is its leader. It returns nil on a follower,
+// outside a Kafka cluster, and in a restored copy of a member.
 func membershipIfLeader(v *engine.View) *kafkahome.State {
 	if s := api.Membership(v); v.Writable && s.Includes(v.ClusterID) {
 		return s
@@ -84,7 +87,8 @@ func membershipIfLeader(v *engine.View) *kafkahome.State {
 	return nil
 }
 
-// Run sends the reports whenever this node leads a secondary, and logs who falls silent, until ctx ends.
+// Run sends reports whenever this node leads a secondary, and logs the replica groups that become silent or are heard
+// from again. It returns when ctx ends.
 func (l *Link) Run(ctx context.Context) {
 	defer l.pool.close()
 	var current term
@@ -109,7 +113,8 @@ func (l *Link) Run(ctx context.Context) {
 	stop()
 }
 
-// startReports starts the reporters of a secondary. stop ends them and waits for that. s may be nil.
+// startReports starts a reporter for each other member if s belongs to a secondary. s may be nil. The returned function
+// stops the reporters and waits for them to exit.
 func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -118,7 +123,7 @@ func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func(
 			if m.Group == s.Self {
 				continue
 			}
-			r := &reporter{link: l, to: m}
+			r := &reporter{link: l, recipient: m}
 			running.Go(func() { r.run(ctx) })
 			if m.Slot == 0 {
 				running.Go(func() { r.measureLoop(ctx) })
@@ -131,6 +136,7 @@ func (l *Link) startReports(ctx context.Context, s *kafkahome.State) (stop func(
 	}
 }
 
+// logSilenceChanges logs the replica groups that are in only one of the two lists, and returns silent.
 func (l *Link) logSilenceChanges(was, silent []string) []string {
 	for _, name := range silent {
 		if slices.Contains(was, name) {
@@ -151,8 +157,8 @@ func (l *Link) logSilenceChanges(was, silent []string) []string {
 	return silent
 }
 
-// Silent names the other members that this node does not hear from. It is empty unless the node leads a member, and
-// has done so for long enough to tell.
+// Silent returns the names of the other members without a recent report. It returns nil unless this node has been the
+// leader of a member for longer than silenceTimeout.
 func (l *Link) Silent(v *engine.View) []string {
 	if s := membershipIfLeader(v); s != nil && time.Since(*l.lastNotLeading.Load()) > silenceTimeout {
 		return l.Unheard(v)
@@ -166,7 +172,7 @@ func (l *Link) Unheard(v *engine.View) (names []string) {
 	if s == nil {
 		return nil
 	}
-	heard := l.table.list(&s.Cluster, time.Now())
+	heard := l.groupTable.list(&s.Cluster, time.Now())
 	for _, m := range s.Cluster.Members {
 		live := slices.ContainsFunc(heard, func(g Group) bool { return g.Name == m.Group && !g.Silent() })
 		if m.Slot == 0 {
@@ -189,8 +195,11 @@ func (l *Link) isNewLeader() bool {
 	return time.Since(*l.lastNotLeading.Load()) < reportInterval+firstReportWait
 }
 
-// Layout returns who leads where, for the clients of the internal or the external port. Only a leader knows. A new one
-// first waits a moment for reports, since a client that hears of a missing leader takes seconds to ask again.
+// Layout returns the brokers and leaders of all replica groups, with the addresses of the internal or the external
+// port. On a node that does not lead, the layout is empty.
+//
+// A new leader first waits briefly for reports, because a client that is told of a partition without a leader takes
+// seconds to ask again.
 func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout {
 	s := membershipIfLeader(v)
 	if s == nil {
@@ -201,9 +210,9 @@ func (l *Link) Layout(ctx context.Context, v *engine.View, external bool) Layout
 	return newLayout(&s.Cluster, l.knownGroups(v, s), external)
 }
 
-// knownGroups returns all that this leader knows of the members, itself included.
+// knownGroups returns the latest description of each member that this leader knows of, including its own replica group.
 func (l *Link) knownGroups(v *engine.View, s *kafkahome.State) []Group {
-	return append(l.table.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
+	return append(l.groupTable.list(&s.Cluster, time.Now()), l.describeOwnGroup(v, s))
 }
 
 // describeOwnGroup returns this leader's description of its replica group.

@@ -20,33 +20,35 @@ import (
 )
 
 const (
-	// reportTimeout leaves the connection time to find a new leader past one that hangs.
+	// reportTimeout bounds one report. It is long enough for the connection to give up on a hung leader and find the
+	// new one.
 	reportTimeout = 5 * time.Second
-	// peerReportDelay is how long the home may be silent before secondaries report to each other. It is below
-	// silenceTimeout, so their reports arrive before those that the home passed on expire.
+	// peerReportDelay is how long the home may fail to respond before the secondaries report to each other. It is below
+	// silenceTimeout, so the direct reports arrive before the descriptions that the home relayed expire.
 	peerReportDelay = time.Second
 )
 
 // Report is the body of protocol.KafkaLinkReport.
 type Report struct {
 	Group Group `json:"group"`
-	// Directory is the digest of the sender's copy.
+	// Directory is the digest of the sender's copy of the home's topic directory.
 	Directory kafkahome.ID `json:"directory"`
-	// Extents has the sender's partitions by route id, every measureInterval.
+	// Extents has the extents of the sender's partitions, by route id. It is included once per measureInterval.
 	Extents map[uint64][]Extent `json:"extents,omitempty"`
 }
 
 // Response is the result of a Report.
 type Response struct {
 	Groups []Group `json:"groups"`
-	// Directory is set if the home's differs from the sender's copy.
+	// Directory is the home's topic directory. It is set only if the sender's copy differs.
 	Directory *kafkahome.Directory `json:"directory,omitempty"`
 }
 
 // ErrNotLeading is the error of a request that only the leader of a member serves.
 var ErrNotLeading = errors.New("this node does not lead")
 
-// Receive takes another member's report.
+// Receive stores another member's report, and responds with the descriptions of all replica groups that this node
+// knows.
 func (l *Link) Receive(r Report) (Response, error) {
 	v := l.opts.View()
 	s := membershipIfLeader(&v)
@@ -64,7 +66,7 @@ func (l *Link) Receive(r Report) (Response, error) {
 	if err != nil {
 		return Response{}, fmt.Errorf("report of replica group %.64q: %w: %w", r.Group.Name, err, protocol.CodeRouteConflict)
 	}
-	l.table.merge(r.Group, time.Now())
+	l.groupTable.merge(r.Group, time.Now())
 	response := Response{Groups: l.knownGroups(&v, s)}
 	if !s.IsHome() {
 		return response, nil
@@ -80,9 +82,9 @@ func (l *Link) Receive(r Report) (Response, error) {
 
 // reporter sends a secondary's reports to one other member.
 type reporter struct {
-	link *Link
-	to   kafkahome.Member
-	conn kafkahome.Conn // nil while there is none
+	link      *Link
+	recipient kafkahome.Member
+	conn      kafkahome.Conn // nil while there is none
 	// unsentExtents is the measurement to include in the next report, or nil.
 	unsentExtents atomic.Pointer[map[uint64][]Extent]
 }
@@ -90,12 +92,12 @@ type reporter struct {
 func (r *reporter) run(ctx context.Context) {
 	defer r.disconnect()
 	for {
-		if r.to.Slot == 0 {
-			r.noteOutcome(r.report(ctx))
+		if r.recipient.Slot == 0 {
+			r.noteOutcome(r.sendReport(ctx))
 		} else if r.link.heardHomeWithin(peerReportDelay) {
 			r.disconnect()
 		} else {
-			_ = r.report(ctx) // the member shows as silent
+			_ = r.sendReport(ctx) // a failure needs no handling: the member then counts as silent
 		}
 		if ctxtime.Sleep(ctx, reportInterval) != nil {
 			return
@@ -103,6 +105,7 @@ func (r *reporter) run(ctx context.Context) {
 	}
 }
 
+// noteOutcome stores the result of the latest report to the home.
 func (r *reporter) noteOutcome(err error) {
 	if err == nil {
 		r.link.lastReportErr.Store(nil)
@@ -118,12 +121,12 @@ func (r *reporter) disconnect() {
 	}
 }
 
-func (r *reporter) report(ctx context.Context) error {
+func (r *reporter) sendReport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	l := r.link
 	if r.conn == nil {
-		conn, err := l.opts.Dial(ctx, r.to)
+		conn, err := l.opts.Dial(ctx, r.recipient)
 		if err != nil {
 			return err
 		}
@@ -140,7 +143,7 @@ func (r *reporter) report(ctx context.Context) error {
 	}
 	response, err := kafkahome.Call[Response](ctx, r.conn, protocol.KafkaLinkReport, report)
 	if errors.Is(err, protocol.CodeAccessDenied) {
-		r.disconnect() // it logged in with a token that has been replaced
+		r.disconnect() // the connection logged in with a token that has been replaced since
 	}
 	if err != nil {
 		return err
@@ -148,10 +151,10 @@ func (r *reporter) report(ctx context.Context) error {
 	now := time.Now()
 	for _, g := range response.Groups {
 		if g.Name != s.Self && g.check(&s.Cluster) == nil {
-			l.table.merge(g, now)
+			l.groupTable.merge(g, now)
 		}
 	}
-	if r.to.Slot != 0 {
+	if r.recipient.Slot != 0 {
 		return nil
 	}
 	l.lastHomeResponse.Store(&now)
@@ -166,22 +169,26 @@ func (r *reporter) report(ctx context.Context) error {
 	})
 }
 
-// directoryCache computes a directory and its digest once for each registry.
-type directoryCache struct{ latest atomic.Pointer[directory] }
+// directoryCache holds the topic directory and its digest, which it computes again only when the registry changes.
+type directoryCache struct {
+	latest atomic.Pointer[cachedDirectory]
+}
 
-type directory struct {
+// cachedDirectory is a topic directory with its digest, and the registry that it was computed from.
+type cachedDirectory struct {
 	kafkahome.Directory
 	digest   kafkahome.ID
 	registry *coord.Registry
 }
 
-// forView returns the directory of the home, or a secondary's copy.
-func (c *directoryCache) forView(v *engine.View) *directory {
+// forView returns the topic directory for a view. The home builds it from its topics, and a secondary uses its stored
+// copy.
+func (c *directoryCache) forView(v *engine.View) *cachedDirectory {
 	if d := c.latest.Load(); d != nil && d.registry == v.Registry {
 		return d
 	}
 	s := v.Registry.KafkaHome()
-	d := &directory{Directory: s.Directory, registry: v.Registry}
+	d := &cachedDirectory{Directory: s.Directory, registry: v.Registry}
 	if s.IsHome() {
 		d.Directory = homeDirectory(v)
 	}

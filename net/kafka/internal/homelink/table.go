@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Address is where Kafka clients reach a node. Host is empty if they cannot.
+// Address is the address at which Kafka clients reach a node. Host is empty if the node has no such address.
 type Address struct {
 	Host string `json:"host"`
 	Port int32  `json:"port"`
@@ -18,7 +18,7 @@ type Address struct {
 
 // Node is a node of a replica group, as its leader sees it.
 type Node struct {
-	// ID is its node_id.
+	// ID is the node's node_id setting.
 	ID       int32   `json:"id"`
 	Internal Address `json:"internal"`
 	External Address `json:"external,omitzero"`
@@ -28,7 +28,7 @@ type Node struct {
 	Lagging bool `json:"lagging,omitempty"`
 }
 
-// Group is what a leader says about its replica group.
+// Group is the description of a replica group that its leader reports.
 type Group struct {
 	Name      string       `json:"name"`
 	ClusterID kafkahome.ID `json:"cluster_id"`
@@ -36,14 +36,15 @@ type Group struct {
 	Epoch  uint32 `json:"epoch"`
 	Leader int32  `json:"leader"`
 	Nodes  []Node `json:"nodes"`
-	// Age is the time since the leader said it. Hosts do not share a clock, so they pass on ages instead of times.
+	// Age is the time since the leader made this description. Hosts do not share a clock, so they exchange ages instead
+	// of timestamps.
 	Age time.Duration `json:"age_ns,omitempty"`
 }
 
-// Silent reports whether the description is too old to name a leader.
+// Silent reports whether the description is older than silenceTimeout, so that its leader can no longer be trusted.
 func (g *Group) Silent() bool { return g.Age > silenceTimeout }
 
-// check returns why the description is not that of a member of c, or nil.
+// check returns an error unless g is a valid description of a member of c.
 func (g *Group) check(c *kafkahome.Cluster) error {
 	badID := func(n Node) bool { return n.ID < 0 || n.ID >= kafkahome.BrokersPerSlot }
 	switch m := c.Member(g.Name); {
@@ -63,12 +64,12 @@ type groupTable struct {
 
 type groupEntry struct {
 	Group
-	// reportedAt is when its Age was 0.
+	// reportedAt is when the group's leader made the description, by this node's clock.
 	reportedAt time.Time
 }
 
-// merge keeps a description unless the table has a better one. A report of a former leader may arrive after that of its
-// successor, so a higher epoch wins for as long as it is not silent.
+// merge stores a description unless the table has a more recent one. A former leader's report may arrive after its
+// successor's, so the description with the higher epoch wins unless it is older than silenceTimeout.
 func (t *groupTable) merge(g Group, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,14 +87,14 @@ func (t *groupTable) merge(g Group, now time.Time) {
 	t.groups[g.Name] = groupEntry{g, at}
 }
 
-// silent reports whether the table has no recent description of a replica group.
-func (t *groupTable) silent(name string, now time.Time) bool {
+// isSilent reports whether the table has no recent description of a replica group.
+func (t *groupTable) isSilent(name string, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return now.Sub(t.groups[name].reportedAt) > silenceTimeout
 }
 
-// list returns the descriptions of the members of c that it has, in the order of their slots.
+// list returns the stored descriptions of the members of c in slot order, each with its current Age.
 func (t *groupTable) list(c *kafkahome.Cluster, now time.Time) (groups []Group) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
