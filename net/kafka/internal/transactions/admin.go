@@ -16,7 +16,8 @@ import (
 // maxPatternBytes bounds the regular expression of ListTransactions, which is matched against every id.
 const maxPatternBytes = 1024
 
-// kafkaStates has the states that a filter may name. The last two do not occur here.
+// kafkaStates lists the transaction states that a ListTransactions filter may name. This broker never reports the last
+// two.
 var kafkaStates = []string{
 	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
 }
@@ -85,7 +86,7 @@ func listFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kaf
 	}, true
 }
 
-// matchesFilter reports whether a sorted filter is empty or has v.
+// matchesFilter reports whether the sorted filter contains v. An empty filter matches everything.
 func matchesFilter[T cmp.Ordered](filter []T, v T) bool {
 	_, found := slices.BinarySearch(filter, v)
 	return found || len(filter) == 0
@@ -162,7 +163,7 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	for _, rt := range req.Topics {
 		topic, missing := c.Topic(rt.Topic)
-		if topic == nil || topic.Route == nil { // no transaction writes a spread topic, so a secondary can say so
+		if topic == nil || topic.Route == nil { // transactions never write to spread topics, so any node can answer
 			missing = cmp.Or(refused, missing)
 		}
 		if !c.MayDescribe(rt.Topic) {
@@ -189,8 +190,8 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 	return resp
 }
 
-// writeMarkers serves "kafka-transactions abort". Kafka would abort the transaction in the named partitions alone. Here
-// it is aborted as a whole, as if it had timed out.
+// writeMarkers serves WriteTxnMarkers, which the tool "kafka-transactions abort" sends. Kafka would abort the
+// transaction only in the named partitions. This broker aborts the whole transaction, as if it had timed out.
 func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
 	var writers map[kafkatxn.Partition][]kafkatxn.Writer
 	var refused int16

@@ -30,8 +30,8 @@ const (
 // endTxnV2 is the first version of EndTxn that raises the epoch.
 const endTxnV2 = 5
 
-// Routes returns the handlers. Their versions do not depend on the feature level: a client that learns of
-// transaction.version 2 on a new connection uses it on its older ones too.
+// Routes returns the handlers of the transaction requests. The advertised versions do not depend on the feature level,
+// because a client that learns of transaction.version 2 on a new connection uses it on its older connections too.
 func Routes(offsets *groups.Coordinator) []api.Route {
 	return []api.Route{
 		api.Handle(0, 5, initProducerID), api.Handle(0, 3, addPartitions), api.Handle(0, 4, addOffsets),
@@ -51,7 +51,8 @@ func runRequest(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(ka
 	})
 }
 
-// codeForVersion replaces PRODUCER_FENCED in versions before since, which lack that code.
+// codeForVersion returns code, except that it replaces PRODUCER_FENCED if version is below since. since is the first
+// version of the request that defines that code.
 func codeForVersion(code, version, since int16) int16 {
 	if version < since {
 		return api.WithoutFenced(code)
@@ -59,8 +60,8 @@ func codeForVersion(code, version, since int16) int16 {
 	return code
 }
 
-// initProducerID needs no state without a transactional id: producer ids are random, and a producer that asks for a new
-// epoch gets a new id, as from Kafka.
+// initProducerID serves InitProducerId. Without a transactional id it stores nothing and returns a random producer id.
+// Such a producer gets a new id even if it asks only for a new epoch, as it would from Kafka.
 func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response {
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	if req.TransactionalID == nil || *req.TransactionalID == "" {
@@ -69,7 +70,7 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 	}
 	caller := c.Transactor(*req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
-	var given kafkatxn.Producer // read only after a result
+	var given kafkatxn.Producer // valid only if code is 0
 	code := c.MayTransact(caller)
 	if code == 0 && (!utf8.ValidString(caller.ID) || strings.ContainsFunc(caller.ID, unicode.IsControl)) {
 		code = api.ErrInvalidRequest
@@ -89,7 +90,8 @@ func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response 
 	return resp
 }
 
-// locatePartition returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+// locatePartition returns the partition of t with the given index, or an error code. code is the result of the topic's
+// lookup, and is returned unless it is 0.
 func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
 	switch {
 	case code != 0:
@@ -100,10 +102,12 @@ func locatePartition(t *coord.Topic, code int16, index int32) (kafkatxn.Partitio
 	return kafkatxn.Partition{Topic: t.ID, Partition: uint16(index), Incarnation: t.Incarnation}, 0
 }
 
-// addPartitions adds none of the partitions if one is unknown or not granted.
+// addPartitions serves AddPartitionsToTxn. If any partition is unknown or the caller has no grant for it, none is
+// added.
 //
-// Transactions cannot write spread topics, but librdkafka takes a refusal here as fatal. So such a partition only
-// begins the transaction. Produce refuses its batches, after which clients abort and go on.
+// Transactions cannot write to spread topics, but librdkafka treats an error in this response as fatal. A partition of
+// a spread topic is therefore reported as added, although it only begins the transaction. Produce then refuses its
+// batches, after which clients abort the transaction and continue.
 func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Response {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
@@ -120,7 +124,7 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		for i, index := range rt.Partitions {
 			p, code := locatePartition(topic, cmp.Or(refused, missing), index)
 			if code == 0 && topic.Settings.Import.Copying() {
-				code = api.ErrUnknownTopicOrPartition // in this response clients retry it, unlike NOT_ENOUGH_REPLICAS
+				code = api.ErrUnknownTopicOrPartition // here clients retry this code, but not NOT_ENOUGH_REPLICAS
 			}
 			out[i].Partition, out[i].ErrorCode = index, code
 			if code != 0 {
@@ -164,7 +168,7 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	code := c.MayTransact(caller)
-	next := kafkatxn.NoProducer // read only after a result
+	next := kafkatxn.NoProducer // valid only if code is 0
 	if code == 0 {
 		end := func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)) {
 			if req.Version < endTxnV2 {
