@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Group is one group. It is not safe for concurrent use, and neither are groups that share a Budget.
+// Group is the state machine of one classic group. It is not safe for concurrent use. Groups that share a Budget must
+// not be used concurrently either.
 type Group struct {
 	state                  State
 	generation             int32
@@ -18,33 +19,35 @@ type Group struct {
 	members    []*member // in the order of arrival
 	byID       map[string]*member
 	byInstance map[string]*member
-	// pendingIDs has the expiry of each id that was sent with MemberIDRequired.
+	// pendingIDs maps each member id that was issued with MemberIDRequired, and is not in use yet, to its expiry time.
 	pendingIDs map[string]time.Duration
 
-	// phaseDeadline is when members that have not joined, or after that not synced, are removed.
+	// phaseDeadline is when the current rebalance phase times out. The members that have not sent its request,
+	// JoinGroup or later SyncGroup, are then removed.
 	phaseDeadline time.Duration
-	// initialDelayEnd is the end of the InitialDelay, or 0.
+	// initialDelayEnd is when the InitialDelay of the first rebalance ends, or 0 if the group is not waiting for that.
 	initialDelayEnd time.Duration
 	nextTick        time.Duration
 
-	budget  *Budget
-	bytes   int
-	replies []Reply
-	changed bool // see Changed
+	budget        *Budget
+	usedBytes     int
+	replies       []Reply
+	needsSnapshot bool // set until Changed has returned the new state
 }
 
-// member is a member's latest Join, with its current Identity, and its progress.
+// member is a member's latest Join request, with its current Identity, and its progress in the rebalance.
 type member struct {
 	Join
 	assignment []byte
-	// joinTicket and syncTicket identify its waiting requests, or are 0. Its session does not expire while it has one.
+	// joinTicket and syncTicket identify the member's JoinGroup and SyncGroup that await a reply, or are 0. The session
+	// does not expire while a request waits.
 	joinTicket, syncTicket Ticket
 	sessionDeadline        time.Duration
-	// synced is set once it has sent SyncGroup in this generation.
+	// synced is set once the member has sent SyncGroup in this generation.
 	synced bool
 }
 
-func (m *member) waiting() bool { return m.joinTicket != 0 || m.syncTicket != 0 }
+func (m *member) hasWaitingRequest() bool { return m.joinTicket != 0 || m.syncTicket != 0 }
 
 // New returns an empty group.
 func New(budget *Budget) *Group {
@@ -61,7 +64,7 @@ func (g *Group) Replies() []Reply {
 	return replies
 }
 
-// Deadline returns when to call Tick. It may be early, but is never late.
+// Deadline returns when to call Tick next. Nothing may turn out to be due at that time, but nothing is due before it.
 func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // State returns the group's phase.
@@ -70,10 +73,10 @@ func (g *Group) State() State { return g.state }
 // Unused reports whether the group has no members and expects none, so that it can be discarded.
 func (g *Group) Unused() bool { return len(g.members) == 0 && len(g.pendingIDs) == 0 }
 
-// Discard returns the memory of an Empty group to the budget. Ids that it has issued become unknown.
+// Discard returns the memory of an Empty group to the budget. The group forgets the member ids that it has issued.
 func (g *Group) Discard() {
 	clear(g.pendingIDs)
-	g.addBytes(-g.bytes)
+	g.addBytes(-g.usedBytes)
 }
 
 // Generation returns the number of completed join phases.
@@ -94,7 +97,7 @@ func (g *Group) Members() []Member {
 	return list
 }
 
-// Topics returns the sorted union of the subscriptions that are known.
+// Topics returns the sorted union of the members' subscriptions. Members whose subscription is unknown add nothing.
 func (g *Group) Topics() []string {
 	topics := map[string]bool{}
 	for _, m := range g.members {
@@ -105,8 +108,8 @@ func (g *Group) Topics() []string {
 	return slices.Sorted(maps.Keys(topics))
 }
 
-// Subscribed reports whether a member may be reading the topic. A new subscription counts from the next generation:
-// until then its member has the old partitions.
+// Subscribed reports whether a member may be reading the topic. A changed subscription counts only from the next
+// generation, because the member keeps its old partitions until then.
 func (g *Group) Subscribed(topic string) bool {
 	return slices.ContainsFunc(g.subscriptions, func(topics []string) bool {
 		_, found := slices.BinarySearch(topics, topic)
@@ -127,8 +130,8 @@ func (g *Group) Heartbeat(now time.Duration, id Identity, generation int32) Code
 	return OK
 }
 
-// Commit decides whether an offset commit is allowed. A negative generation is that of a client that assigns partitions by itself, or of an
-// administrator; it is accepted only while the group is empty.
+// Commit decides whether an offset commit is allowed. Administrators, and clients that assign partitions themselves,
+// send a negative generation. Their commits are accepted only while the group is empty.
 func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 	if generation < 0 && g.state == Empty {
 		return OK
@@ -137,7 +140,8 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 	if code != OK {
 		return code
 	}
-	// Members commit before they rejoin, so PreparingRebalance is fine. After that, nobody knows its partitions until the leader syncs.
+	// Members commit before they rejoin, so a commit is allowed in PreparingRebalance. In CompletingRebalance it is
+	// not: no member knows its partitions until the leader has sent SyncGroup.
 	g.extendSession(now, m)
 	if g.state == CompletingRebalance {
 		return RebalanceInProgress
@@ -175,7 +179,7 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 		g.initialDelayEnd = 0
 	}
 	g.removeMembers(now, func(m *member) bool {
-		gone := (!m.waiting() && m.sessionDeadline <= now) || (overdue && g.blocksPhase(m))
+		gone := (!m.hasWaitingRequest() && m.sessionDeadline <= now) || (overdue && g.blocksPhase(m))
 		if gone {
 			expired = append(expired, m.MemberID)
 		}
@@ -191,15 +195,15 @@ func (g *Group) Tick(now time.Duration) (expired []string) {
 		g.scheduleTick(at)
 	}
 	for _, m := range g.members {
-		if !m.waiting() {
+		if !m.hasWaitingRequest() {
 			g.scheduleTick(m.sessionDeadline)
 		}
 	}
 	return expired
 }
 
-// blocksPhase reports whether the current phase waits for m. A static member that misses a join phase keeps its place
-// until its session ends.
+// blocksPhase reports whether the current rebalance phase is still waiting for m's request, and removes m at its
+// deadline. That is never so for a static member in the join phase: it stays in the group until its session expires.
 func (g *Group) blocksPhase(m *member) bool {
 	if g.state == PreparingRebalance {
 		return m.joinTicket == 0 && m.InstanceID == ""
@@ -246,11 +250,11 @@ func (g *Group) removeMembers(now time.Duration, gone func(*member) bool) {
 		g.failWaiting(m, UnknownMember)
 		delete(g.byID, m.MemberID)
 		delete(g.byInstance, m.InstanceID)
-		g.addBytes(-m.size() - len(m.assignment))
+		g.addBytes(-m.memoryBytes() - len(m.assignment))
 		return true
 	})
 	if len(g.members) < before {
-		g.changed = g.changed || g.state == Stable
+		g.needsSnapshot = g.needsSnapshot || g.state == Stable
 		g.rebalance(now)
 	}
 }
@@ -265,7 +269,7 @@ func (g *Group) removePendingID(id string) bool {
 	return issued
 }
 
-// failWaiting fails m's waiting requests.
+// failWaiting replies to m's waiting JoinGroup and SyncGroup with an error code.
 func (g *Group) failWaiting(m *member, code Code) {
 	for _, t := range [...]Ticket{m.joinTicket, m.syncTicket} {
 		if t != 0 {
@@ -279,12 +283,12 @@ func (g *Group) replyWithError(t Ticket, memberID string, code Code) {
 	g.replies = append(g.replies, Reply{Ticket: t, Code: code, MemberID: memberID, Generation: -1})
 }
 
-// fits reports whether the group may grow by n bytes.
-func (g *Group) fits(n int) bool {
-	return n <= 0 || (g.bytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit)
+// canGrowBy reports whether the group's memory may grow by n bytes.
+func (g *Group) canGrowBy(n int) bool {
+	return n <= 0 || (g.usedBytes+n <= MaxBytes && g.budget.Used+n <= g.budget.Limit)
 }
 
 func (g *Group) addBytes(n int) {
-	g.bytes += n
+	g.usedBytes += n
 	g.budget.Used += n
 }

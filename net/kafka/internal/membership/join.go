@@ -12,7 +12,7 @@ const (
 	topicOverhead  = 16
 )
 
-func (j *Join) size() int {
+func (j *Join) memoryBytes() int {
 	n := memberOverhead + len(j.InstanceID) + len(j.ClientID) + len(j.ProtocolType)
 	for _, p := range j.Protocols {
 		n += len(p.Name) + len(p.Metadata)
@@ -37,7 +37,8 @@ func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
 	return nil, false
 }
 
-// Join adds a member or takes a member into the next generation. A refused request changes nothing.
+// Join serves a JoinGroup request, from a new member or from one that rejoins for the next generation. A refused
+// request changes nothing.
 func (g *Group) Join(now time.Duration, j Join) {
 	j.RebalanceTimeout = min(max(j.RebalanceTimeout, MinSessionTimeout), MaxRebalanceTimeout)
 	m, code := g.validateJoin(&j)
@@ -58,7 +59,8 @@ func (g *Group) Join(now time.Duration, j Join) {
 	}
 }
 
-// validateJoin checks a request and returns the member that it continues, or nil for a new one.
+// validateJoin checks a JoinGroup request. It returns the existing member that the request is for, or nil for a new
+// member.
 func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	if !j.ValidTimeout() {
 		return nil, InvalidSessionTimeout
@@ -66,7 +68,7 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	if !g.sharesProtocol(j) {
 		return nil, InconsistentProtocol
 	}
-	growth := j.size()
+	growth := j.memoryBytes()
 	switch _, issued := g.pendingIDs[j.MemberID]; {
 	case j.MemberID == "":
 		if m = g.byInstance[j.InstanceID]; m == nil && len(g.members)+len(g.pendingIDs) >= MaxMembers {
@@ -81,16 +83,16 @@ func (g *Group) validateJoin(j *Join) (m *member, code Code) {
 	}
 	if m != nil {
 		j.InstanceID = m.InstanceID // a request may omit it
-		growth = j.size() - m.size()
+		growth = j.memoryBytes() - m.memoryBytes()
 	}
-	if !g.fits(growth) {
+	if !g.canGrowBy(growth) {
 		return nil, GroupFull
 	}
 	return m, OK
 }
 
-// sharesProtocol reports whether j shares a protocol with all members. As in Kafka, its sender's earlier Join counts
-// too.
+// sharesProtocol reports whether j offers a protocol that all current members support. As in Kafka, that includes the
+// sender itself with the protocols of its previous Join.
 func (g *Group) sharesProtocol(j *Join) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || (len(g.members) > 0 && j.ProtocolType != g.protocolType) {
 		return false
@@ -114,7 +116,7 @@ func (g *Group) addMember(now time.Duration, j Join) {
 	if m.InstanceID != "" {
 		g.byInstance[m.InstanceID] = m
 	}
-	g.addBytes(m.size())
+	g.addBytes(m.memoryBytes())
 	g.protocolType = j.ProtocolType
 	if g.state == Empty || g.initialDelayEnd != 0 {
 		g.initialDelayEnd = now + InitialDelay
@@ -128,7 +130,8 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
 	g.failWaiting(m, RebalanceInProgress)
 	g.updateMember(m, j)
-	// An unchanged request is a retry, except from the leader of a stable group, which rejoins when it sees new partitions.
+	// A Join with unchanged protocols is a retry, and needs no rebalance. The exception is the leader of a stable
+	// group, which rejoins to start a rebalance when it sees new partitions.
 	if same && (g.state == CompletingRebalance || (g.state == Stable && m != g.leader)) {
 		g.replies = append(g.replies, g.replyToJoin(now, m))
 		return
@@ -141,9 +144,10 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
 	g.failWaiting(m, FencedInstance)
 	delete(g.byID, oldID)
-	j.MemberID, g.byID[j.NewID], g.changed = j.NewID, m, true
+	j.MemberID, g.byID[j.NewID], g.needsSnapshot = j.NewID, m, true
 	g.updateMember(m, j)
-	// In CompletingRebalance the leader is assigning to the old id.
+	// Only a stable group can avoid the rebalance. In CompletingRebalance, the leader is computing an assignment for
+	// the old member id.
 	if g.state != Stable || !sameTopics || g.selectProtocol() != g.protocol {
 		g.rebalance(now)
 		return
@@ -152,18 +156,18 @@ func (g *Group) replaceStaticMember(now time.Duration, m *member, j Join) {
 	if m == g.leader {
 		r.SkipAssignment = j.CanSkipAssignment
 		if !r.SkipAssignment {
-			r.Leader, r.Members = oldID, nil // an older client must think that it follows, or it would assign
+			r.Leader, r.Members = oldID, nil // an older client would assign if it knew that it leads
 		}
 	}
 	g.replies = append(g.replies, r)
 }
 
 func (g *Group) updateMember(m *member, j Join) {
-	g.addBytes(j.size() - m.size())
+	g.addBytes(j.memoryBytes() - m.memoryBytes())
 	m.Join, m.joinTicket = j, j.Ticket
 }
 
-// replyToJoin ends m's waiting Join with the current generation.
+// replyToJoin returns the successful reply to m's waiting JoinGroup, and restarts m's session.
 func (g *Group) replyToJoin(now time.Duration, m *member) Reply {
 	r := Reply{
 		Ticket: m.joinTicket, ProtocolType: g.protocolType, Protocol: g.protocol,

@@ -234,8 +234,8 @@ func (m *model) settle() {
 	g, waiting := m.group, 0
 	bytes := len(g.pendingIDs) * memberOverhead
 	for _, x := range g.members {
-		bytes += x.size() + len(x.assignment)
-		if x.waiting() {
+		bytes += x.memoryBytes() + len(x.assignment)
+		if x.hasWaitingRequest() {
 			waiting++
 		} else if g.nextTick > x.sessionDeadline {
 			m.Fatalf("the deadline %v is after the expiry of %v at %v", g.nextTick, x.Identity, x.sessionDeadline)

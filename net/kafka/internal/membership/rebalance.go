@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// rebalance starts a join phase unless one is running, and completes it if it can.
+// rebalance starts a join phase unless one is running. It completes the phase at once if no member has to be waited
+// for.
 func (g *Group) rebalance(now time.Duration) {
 	if g.state == CompletingRebalance {
 		g.dropAssignments()
@@ -42,7 +43,7 @@ func (g *Group) tryCompleteJoin(now time.Duration) {
 	if len(g.members) == 0 {
 		g.nextGeneration()
 		g.state, g.protocol, g.leader, g.phaseDeadline, g.initialDelayEnd = Empty, "", nil, Never, 0
-		g.changed = true
+		g.needsSnapshot = true
 		return
 	}
 	overdue := g.phaseDeadline <= now
@@ -55,7 +56,7 @@ func (g *Group) tryCompleteJoin(now time.Duration) {
 	g.startPhase(now)
 	first := slices.IndexFunc(g.members, func(m *member) bool { return m.joinTicket != 0 })
 	if first < 0 {
-		return // only absent static members are left, and none can assign
+		return // only static members that have not rejoined are left, so no member can be the leader
 	}
 	if g.leader == nil || g.leader.joinTicket == 0 {
 		g.leader = g.members[first]
@@ -77,8 +78,8 @@ func (g *Group) nextGeneration() {
 	}
 }
 
-// selectProtocol picks, among the protocols that all members support, the one that most prefer. The oldest member
-// breaks ties.
+// selectProtocol picks one of the protocols that all members support. Each member votes for its first choice among
+// them, and the oldest member's preference breaks ties.
 func (g *Group) selectProtocol() string {
 	votes := map[string]int{}
 	for _, p := range g.members[0].Protocols {
@@ -103,7 +104,8 @@ func (g *Group) selectProtocol() string {
 	return winner
 }
 
-// Sync gives a member its assignment, as soon as the leader has sent it.
+// Sync serves a SyncGroup request. The reply has the member's assignment, and is ready once the leader has sent the
+// assignments.
 func (g *Group) Sync(now time.Duration, s Sync) {
 	m, code := g.findInGeneration(s.Identity, s.Generation)
 	switch {
@@ -130,21 +132,22 @@ func (g *Group) Sync(now time.Duration, s Sync) {
 	}
 }
 
-// installAssignments installs the leader's assignments. A member that it omits gets an empty one.
+// installAssignments stores the leader's assignments and makes the group Stable. A member that the leader omits gets an
+// empty assignment. If the assignments exceed the memory limits, the group rebalances instead.
 func (g *Group) installAssignments(now time.Duration, assignments map[string][]byte) {
 	g.dropAssignments()
 	size := 0
 	for _, m := range g.members {
 		size += len(assignments[m.MemberID])
 	}
-	if !g.fits(size) {
+	if !g.canGrowBy(size) {
 		g.failWaiting(g.leader, UnknownServerError)
 		g.extendSession(now, g.leader)
 		g.rebalance(now)
 		return
 	}
 	g.addBytes(size)
-	g.state, g.changed = Stable, true
+	g.state, g.needsSnapshot = Stable, true
 	for _, m := range g.members {
 		m.assignment = assignments[m.MemberID]
 		if m.syncTicket != 0 {
@@ -153,7 +156,8 @@ func (g *Group) installAssignments(now time.Duration, assignments map[string][]b
 	}
 }
 
-// dropAssignments ends the previous generation's assignments, which are shown until the leader syncs or fails to.
+// dropAssignments removes the previous generation's assignments. They are kept for Members to report until the leader's
+// SyncGroup arrives or the sync phase fails.
 func (g *Group) dropAssignments() {
 	for _, m := range g.members {
 		g.addBytes(-len(m.assignment))

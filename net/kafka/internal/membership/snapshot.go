@@ -10,27 +10,29 @@ type Snapshot struct {
 	Rebalancing bool
 	// Leader is a member's id, or empty.
 	Leader string
-	// Members is empty if the group is.
+	// Members is empty if the group has no members.
 	Members []StoredMember
 }
 
-// StoredMember is a member of a Snapshot. Of its Join, only the fields that describe the member count.
+// StoredMember is a member of a Snapshot. Only the Join fields that describe the member are meaningful, not those of
+// the request, such as Ticket.
 type StoredMember struct {
 	Join
 	Assignment []byte
 }
 
-// Changed returns the group's state if it has changed, since the last call, in a way that has to outlive the
-// coordinator. The owner stores it before it sends the Replies. Otherwise the next coordinator could continue an older
-// generation, whose partitions have other owners by now, or fence a static member's new process.
+// Changed returns a snapshot if, since the last call, the group has changed in a way that the next coordinator must
+// know of. The caller must store the snapshot before it sends the Replies. Otherwise the next coordinator could
+// continue an older generation, whose partitions have other owners by now, or fence a static member's new process.
 //
-// That is so when the leader's assignment arrives, when a static member restarts and when the group becomes empty. The
-// first member that leaves a stable group counts too, so that the next coordinator does not wait for its session.
+// The changes that count are the arrival of the leader's assignment, the restart of a static member, and the group
+// becoming empty. A member that leaves a stable group counts too, so that the next coordinator does not wait for its
+// session to expire.
 func (g *Group) Changed() (s Snapshot, changed bool) {
-	if !g.changed {
+	if !g.needsSnapshot {
 		return s, false
 	}
-	g.changed = false
+	g.needsSnapshot = false
 	return g.Snapshot(), true
 }
 
@@ -51,20 +53,20 @@ func (g *Group) Snapshot() Snapshot {
 // Interrupt ends all waiting requests with RebalanceInProgress, so that their members join again.
 func (g *Group) Interrupt(now time.Duration) {
 	for _, m := range g.members {
-		if m.waiting() {
+		if m.hasWaitingRequest() {
 			g.failWaiting(m, RebalanceInProgress)
 			g.extendSession(now, m)
 		}
 	}
 }
 
-// Dissolve removes all members, because they continue in a group of another type.
+// Dissolve removes all members. It is called when they have moved to a group of another type.
 func (g *Group) Dissolve(now time.Duration) {
 	g.Interrupt(now)
 	g.removeMembers(now, func(*member) bool { return true })
 }
 
-// Restore continues a snapshot in a new group. Every session starts at now.
+// Restore loads a snapshot into a new group. Every member's session timeout restarts at now.
 func (g *Group) Restore(now time.Duration, s Snapshot) {
 	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
 	for _, stored := range s.Members {
@@ -74,7 +76,7 @@ func (g *Group) Restore(now time.Duration, s Snapshot) {
 			g.byInstance[m.InstanceID] = m
 		}
 		g.subscriptions = append(g.subscriptions, m.Topics)
-		g.addBytes(m.size() + len(m.assignment))
+		g.addBytes(m.memoryBytes() + len(m.assignment))
 		g.extendSession(now, m)
 	}
 	g.leader = g.byID[s.Leader]

@@ -1,14 +1,15 @@
 // Package membership is the state machine of one group under Kafka's classic group protocol.
 //
-// It is pure: time and member ids come from the caller, and responses to JoinGroup and SyncGroup, which may have to wait for other members,
-// are collected with Group.Replies. Members compute the assignment themselves, so eager and cooperative rebalancing look the same here.
+// It is pure: time and member ids come from the caller. JoinGroup and SyncGroup may have to wait for other members, so
+// the caller collects their responses with Group.Replies. Members compute the assignment themselves, so eager and
+// cooperative rebalancing look the same here.
 //
 //	Empty, Stable or CompletingRebalance -- a member joins, leaves, expires or changes its metadata --> PreparingRebalance
 //	PreparingRebalance -- all have joined, or the rebalance timeout ends; the generation rises --> CompletingRebalance, or Empty
 //	CompletingRebalance -- the leader's SyncGroup --> Stable
 //
-// A static member, one with an instance id, can restart within its session timeout without a rebalance. It gets a new member id, and the old
-// one is fenced.
+// A static member, one with an instance id, can restart within its session timeout without a rebalance. It gets a new
+// member id, and the old one is fenced.
 package membership
 
 import (
@@ -18,7 +19,7 @@ import (
 
 // Limits of a group.
 const (
-	// MaxMembers includes the member ids that were issued and not yet used.
+	// MaxMembers bounds the members of a group, counting the member ids that were issued and are not in use yet.
 	MaxMembers = 1000
 	// MaxProtocols is how many protocols (assignors) a member may offer.
 	MaxProtocols = 32
@@ -27,11 +28,12 @@ const (
 
 	MinSessionTimeout = time.Second
 	MaxSessionTimeout = 30 * time.Minute
-	// MaxRebalanceTimeout replaces any longer timeout.
+	// MaxRebalanceTimeout is the longest rebalance timeout. A member that asks for more gets this one.
 	MaxRebalanceTimeout = 24 * time.Hour
 )
 
-// InitialDelay is how long the first rebalance of an empty group waits after each arrival, so that members that start together share it.
+// InitialDelay is how long the first rebalance of an empty group waits for more members after each arrival. Members
+// that start together then need only one rebalance.
 const InitialDelay = 500 * time.Millisecond
 
 // Never is the deadline of a group that waits for nothing.
@@ -91,7 +93,8 @@ type Join struct {
 	Identity
 	// NewID is a unique id for the member, used if MemberID is empty.
 	NewID string
-	// RequireID has a new dynamic member join again with its id (version 4), so that its retries do not add members.
+	// RequireID is set from version 4 of the request. A new member without an instance id is then only given its id,
+	// and must join again with it, so that retries of its first request do not add members.
 	RequireID bool
 	// CanSkipAssignment says that the client understands Reply.SkipAssignment (version 9).
 	CanSkipAssignment bool
@@ -114,7 +117,7 @@ type Sync struct {
 	Generation int32
 	// ProtocolType and Protocol are checked unless they are empty.
 	ProtocolType, Protocol string
-	// Assignments, by member id, count only if the leader sends them.
+	// Assignments has each member's assignment, by member id. It is ignored unless the sender is the leader.
 	Assignments map[string][]byte
 }
 
@@ -124,17 +127,17 @@ type Reply struct {
 	Code                   Code
 	ProtocolType, Protocol string
 
-	// For a Join. Only the leader gets Members.
+	// These fields are set in the reply to a Join. Only the leader gets Members.
 	MemberID, Leader string
 	Generation       int32
 	Members          []Member
 	SkipAssignment   bool
 
-	// For a Sync.
+	// Assignment is set in the reply to a Sync.
 	Assignment []byte
 }
 
-// Member describes a member. Metadata is that of the group's protocol.
+// Member describes a member. Metadata is what the member sent for the protocol that the group has chosen.
 type Member struct {
 	Identity
 	ClientID, Host, User string
