@@ -19,16 +19,17 @@ const (
 // maxBalancePasses bounds the work of balancing overlapping subscriptions. Equal subscriptions need one pass.
 const maxBalancePasses = 32
 
-// topicPool is the topics that have the same subscribers.
+// topicPool is a set of topics that have the same subscribers, and the assignment of their partitions.
 type topicPool struct {
 	topics []Topic
-	// members has the subscribers' indexes, in ascending order. assignments[i] has the partitions of members[i].
+	// members has the subscribers' indexes in the group's member list, in ascending order. assignments[i] has the
+	// partitions of members[i].
 	members     []int
 	assignments [][]Partition
 }
 
-// computeTargets returns the sorted target of each member. It depends only on stored state, so a new leader can rebuild
-// it.
+// computeTargets returns each member's target assignment, sorted. The result depends only on stored state, so a new
+// leader can compute it again.
 func computeTargets(assignor string, members []*Member, topics map[string]Topic) [][]Partition {
 	pools := poolsOf(members, topics)
 	if assignor == Range {
@@ -50,7 +51,7 @@ func computeTargets(assignor string, members []*Member, topics map[string]Topic)
 	return targets
 }
 
-// poolsOf returns the pools, those with the fewest subscribers first.
+// poolsOf groups the subscribed topics into pools. It returns the pools with the fewest subscribers first.
 func poolsOf(members []*Member, topics map[string]Topic) (pools []*topicPool) {
 	subscribers := map[string][]int{}
 	for i, m := range members {
@@ -115,7 +116,8 @@ func assignUniformly(members []*Member, pools []*topicPool) {
 	}
 }
 
-// keepCurrentOwners leaves partitions with owners that still subscribe to them, and returns the others.
+// keepCurrentOwners assigns each partition to its current owner if that member still subscribes to the topic. It
+// returns the remaining partitions.
 func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (unowned []Partition) {
 	for _, t := range p.topics {
 		for index := range t.Partitions {
@@ -128,7 +130,8 @@ func (p *topicPool) keepCurrentOwners(owners map[Partition]int, load []int) (uno
 			}
 		}
 	}
-	// Partitions move from the end of an assignment. In this order a new member gets some of each topic.
+	// balance takes partitions from the end of an assignment. Sorting by partition index interleaves the topics, so a
+	// new member gets some partitions of each.
 	for _, share := range p.assignments {
 		slices.SortFunc(share, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Index, b.Index), a.Compare(b)) })
 	}
@@ -179,7 +182,8 @@ func (p *topicPool) leastLoadedFirst(load []int) scoreHeap {
 	return newScoreHeap(len(p.members), func(i int) int { return load[p.members[i]] })
 }
 
-// donorLoad returns a subscriber's load, or 0 if it has nothing of this pool to give.
+// donorLoad returns the number of partitions that subscriber i has in all pools. It returns 0 if the subscriber has no
+// partition of this pool to give away.
 func (p *topicPool) donorLoad(i int, load []int) int {
 	if len(p.assignments[i]) == 0 {
 		return 0

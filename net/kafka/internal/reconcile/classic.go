@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// A member of the classic protocol reports its partitions only when it joins, so a join is its step towards the target.
-// Its heartbeats tell it when a step is due. Its generation is its member epoch, and no member is the leader.
+// A member of the classic protocol reports the partitions that it owns only in JoinGroup, so it moves towards its
+// target only when it joins. The response to its heartbeat tells it when to join again. Its generation is its member
+// epoch, and no member is the leader.
 
 // Classic describes a member of the classic protocol. It is never modified.
 type Classic struct {
@@ -23,15 +24,15 @@ func (c *Classic) equal(d *Classic) bool {
 	return c.SessionTimeout == d.SessionTimeout && slices.Equal(c.Protocols, d.Protocols)
 }
 
-// Adopt takes over a member of a classic group, which it keeps, unless it has that member already. The member loses
-// any partition that another one holds.
+// Adopt adds a member of a classic group that is being converted, and takes ownership of m. It does nothing if the
+// group already has that member id or instance id. The member loses any partition that another member holds.
 func (g *Group) Adopt(now time.Duration, m *Member) {
 	if g.members[m.ID] != nil || g.Static(m.InstanceID) != nil {
 		return
 	}
-	maps.DeleteFunc(m.Assigned, func(p Partition, _ int32) bool { return g.held[p] })
+	maps.DeleteFunc(m.Assigned, func(p Partition, _ int32) bool { return g.heldPartitions[p] })
 	g.Restore(now, m.Classic.SessionTimeout, m)
-	g.epoch, g.source = max(g.epoch, g.targetEpoch+1, m.Epoch+1), nil
+	g.epoch, g.topicSource = max(g.epoch, g.targetEpoch+1, m.Epoch+1), nil
 	g.markChanged(m)
 }
 
@@ -45,7 +46,7 @@ func (g *Group) OnlyClassic() bool {
 	return true
 }
 
-// CommonProtocol returns the first of some assignors that all classic members have, or "".
+// CommonProtocol returns the first of the given assignor names that every classic member supports, or "".
 func (g *Group) CommonProtocol(protocols []string) string {
 	common := slices.Clone(protocols)
 	for _, m := range g.members {
@@ -60,7 +61,8 @@ func (g *Group) CommonProtocol(protocols []string) string {
 	return common[0]
 }
 
-// ClassicJoin serves a JoinGroup. h has Classic, Names and Owned. isNew says that the caller has just chosen its id.
+// ClassicJoin serves a JoinGroup request, which the caller has translated to h with Classic, Names and Owned set. isNew
+// is true if the caller has just generated the member id.
 func (g *Group) ClassicJoin(now time.Duration, h *Heartbeat, isNew bool, c Conditions) Reply {
 	m, code := g.findMember(h.MemberID, h.InstanceID)
 	switch {
@@ -108,7 +110,7 @@ func (g *Group) ClassicHeartbeat(now time.Duration, memberID, instanceID string,
 		g.revokePartitions(now, m) // starts the rebalance timeout
 	}
 	g.extendSession(now, m, 0)
-	available := func(p Partition) bool { return !g.held[p] }
+	available := func(p Partition) bool { return !g.heldPartitions[p] }
 	if m.Epoch != g.targetEpoch || len(m.Revoking) > 0 || (!m.atTarget && slices.ContainsFunc(m.target, available)) {
 		return RebalanceInProgress
 	}

@@ -7,25 +7,29 @@ import (
 	"time"
 )
 
-// Group is one group. It is not safe for concurrent use, and neither are groups that share a Budget.
+// Group is the state machine of one consumer group. It is not safe for concurrent use. Groups that share a Budget must
+// not be used concurrently either.
 type Group struct {
-	// epoch rises with every change that needs a new target. targetEpoch is the one that the target was computed for.
+	// epoch rises with every change that needs a new target assignment. targetEpoch is the epoch for which the current
+	// target was computed.
 	epoch, targetEpoch int32
-	// nextTargetAt is the earliest time for a new target. Until then members move towards the old one.
+	// nextTargetAt is the earliest time at which a new target assignment may be computed. Until then, members move
+	// towards the old one.
 	nextTargetAt time.Duration
 
 	members map[string]*Member
-	// held has the partitions that some member has as assigned or revoking.
-	held map[Partition]bool
+	// heldPartitions is the set of partitions that are in some member's Assigned or Revoking.
+	heldPartitions map[Partition]bool
 
-	// topics has the subscribed topics that exist in source. source is nil if they have to be looked up again.
-	topics map[string]Topic
-	source Topics
-	// restored is set if the members come from storage, and no heartbeat has rebuilt the target yet.
-	restored bool
+	// topics has the subscribed topics that were found in topicSource. topicSource is nil if they have to be looked up
+	// again.
+	topics      map[string]Topic
+	topicSource Topics
+	// justRestored is set if the members were loaded from storage, and no heartbeat has computed the target since.
+	justRestored bool
 
 	budget     *Budget
-	bytes      int
+	usedBytes  int
 	nextTick   time.Duration
 	changedIDs []string
 }
@@ -34,7 +38,7 @@ type Group struct {
 func New(budget *Budget, epoch int32) *Group {
 	epoch = max(epoch, 1) // as in Kafka, the empty assignment has epoch 1
 	return &Group{
-		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, held: map[Partition]bool{},
+		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, heldPartitions: map[Partition]bool{},
 		budget: budget, nextTick: Never,
 	}
 }
@@ -44,20 +48,20 @@ func New(budget *Budget, epoch int32) *Group {
 func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
 	m.target, m.atTarget = Sorted(m.Assigned), true
 	for _, p := range append(Sorted(m.Revoking), m.target...) {
-		if g.held[p] {
+		if g.heldPartitions[p] {
 			return false
 		}
-		g.held[p] = true
+		g.heldPartitions[p] = true
 	}
 	m.revokeDeadline = now + m.RebalanceTimeout
-	g.members[m.ID], g.restored = m, true
+	g.members[m.ID], g.justRestored = m, true
 	g.extendSession(now, m, sessionTimeout)
-	g.setBytes(g.bytes + m.size() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
+	g.setUsedBytes(g.usedBytes + m.memoryBytes() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
 	return true
 }
 
-// Changes returns the members that have changed since the last call. The group's epoch must be stored before them.
-// Every prefix of the list leaves a state that can be restored.
+// Changes returns the members that have changed since the last call. The caller must store the group's epoch first, and
+// then the changes in order. The group can be restored even if only a prefix of the list was stored.
 func (g *Group) Changes() (list []Change) {
 	for _, id := range slices.Compact(g.changedIDs) {
 		list = append(list, Change{id, g.members[id]})
@@ -138,7 +142,7 @@ func (g *Group) State() State {
 	return Stable
 }
 
-// Deadline returns when to call Tick. It may be early, but is never late.
+// Deadline returns when to call Tick next. Nothing may turn out to be due at that time, but nothing is due before it.
 func (g *Group) Deadline() time.Duration { return g.nextTick }
 
 // Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
@@ -183,11 +187,11 @@ func (g *Group) remove(m *Member) {
 	delete(g.members, m.ID)
 	g.markChanged(m)
 	g.epoch++
-	g.source = nil
-	g.setBytes(g.bytes - m.size())
+	g.topicSource = nil
+	g.setUsedBytes(g.usedBytes - m.memoryBytes())
 	if len(g.members) == 0 {
-		g.topics, g.held, g.targetEpoch = nil, map[Partition]bool{}, g.epoch
-		g.setBytes(0)
+		g.topics, g.heldPartitions, g.targetEpoch = nil, map[Partition]bool{}, g.epoch
+		g.setUsedBytes(0)
 	}
 }
 
@@ -202,13 +206,13 @@ func (g *Group) extendSession(now time.Duration, m *Member, sessionTimeout time.
 
 func (g *Group) freePartitions(partitions map[Partition]int32) {
 	for p := range partitions {
-		delete(g.held, p)
+		delete(g.heldPartitions, p)
 	}
 }
 
 func (g *Group) markChanged(m *Member) { g.changedIDs = append(g.changedIDs, m.ID) }
 
-func (g *Group) setBytes(bytes int) {
-	g.budget.Used += bytes - g.bytes
-	g.bytes = bytes
+func (g *Group) setUsedBytes(bytes int) {
+	g.budget.Used += bytes - g.usedBytes
+	g.usedBytes = bytes
 }

@@ -27,7 +27,8 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	if code != OK {
 		return Reply{Code: code}
 	}
-	// Check this before reconcileMember: a report can confirm only an assignment that the member has been sent.
+	// This must precede reconcileMember, which may change the assignment. The partitions that a member reports can
+	// confirm only an assignment that it has already been sent.
 	if h.Owned != nil {
 		m.assignmentConfirmed = h.Epoch == m.Epoch && len(h.Owned) == len(m.Assigned) &&
 			countOwned(m.Assigned, h.Owned) == len(m.Assigned)
@@ -44,8 +45,9 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	return reply
 }
 
-// join admits a new member, one that starts over, or the successor of a static member that is away. The classic
-// protocol has no way to say so, and there a successor always takes over.
+// join admits a new member, an existing member that joins again, or the new process of a static member. The previous
+// process of a static member must have left with AwayEpoch. The classic protocol cannot leave in that way, so if either
+// process uses it, the new one always takes over.
 func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.updatedBy(h)
 	switch {
@@ -59,7 +61,7 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 		profile.Rack = cmp.Or(profile.Rack, static.Rack)
 		code := g.updateProfile(static, profile, c, false)
 		if code == OK {
-			g.markChanged(static) // deletes the old id first, so that two stored members never hold one partition
+			g.markChanged(static) // the old id is deleted first, so two stored members never hold one partition
 			delete(g.members, static.ID)
 			static.ID, g.members[h.MemberID] = h.MemberID, static
 			g.markChanged(static)
@@ -77,6 +79,7 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	return m, code
 }
 
+// leave removes a member. A static member that leaves with AwayEpoch stays, and keeps its assigned partitions.
 func (g *Group) leave(m *Member, epoch int32) {
 	if epoch != AwayEpoch || m.InstanceID == "" {
 		g.remove(m)
@@ -85,15 +88,17 @@ func (g *Group) leave(m *Member, epoch int32) {
 	g.freePartitions(m.Revoking)
 	m.Epoch, m.Revoking = AwayEpoch, nil
 	for p := range m.Assigned {
-		m.Assigned[p] = JoinEpoch // its successor has them from the start
+		m.Assigned[p] = JoinEpoch // the member's next process holds them from its first epoch
 	}
 	g.markChanged(m)
 }
 
-// updateProfile applies a member's profile and the conditions, and raises the epoch if they call for a new target.
+// updateProfile replaces a member's profile with next, and looks up the subscribed topics in c.Topics. It raises the
+// group's epoch if a new target is needed. If the group would exceed its limits, it changes nothing and returns
+// GroupFull.
 func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool) Code {
 	edited := isNew || !m.equal(&next)
-	if !edited && c.Topics == g.source {
+	if !edited && c.Topics == g.topicSource {
 		return OK
 	}
 	outdated, assignor := isNew || !m.sameSubscription(&next), g.Assignor()
@@ -101,7 +106,8 @@ func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool)
 	if edited {
 		before[m], m.Profile = m.Profile, next
 	}
-	// A user's members with one pattern learn of a topic together. Otherwise the first would get all its partitions.
+	// All members with the same user and pattern get the new list of matched topics at once. Otherwise the first one to
+	// send a heartbeat would be assigned all partitions of a new topic.
 	for _, peer := range members {
 		if peer.Pattern == m.Pattern && peer.User == m.User && !slices.Equal(peer.Matched, m.Matched) {
 			before[peer] = peer.Profile
@@ -120,19 +126,20 @@ func (g *Group) updateProfile(m *Member, next Profile, c Conditions, isNew bool)
 			g.markChanged(peer)
 		}
 	}
-	hasTarget := g.targetEpoch == g.epoch && !g.restored
+	hasTarget := g.targetEpoch == g.epoch && !g.justRestored
 	if outdated || assignor != g.Assignor() || (hasTarget && !maps.Equal(topics, g.topics)) {
 		g.epoch++
 	}
-	g.topics, g.source = topics, c.Topics
-	g.setBytes(bytes)
+	g.topics, g.topicSource = topics, c.Topics
+	g.setUsedBytes(bytes)
 	return OK
 }
 
-// resolveTopics looks up the subscribed topics, and checks the size that the group has with them against the limits.
+// resolveTopics looks up the subscribed topics in source. It also returns the size that the group would have with those
+// topics, and whether the group would stay within its limits.
 func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int, fits bool) {
 	for _, m := range g.members {
-		size := m.size()
+		size := m.memoryBytes()
 		if bytes += size; size > MaxMemberBytes {
 			return nil, 0, false
 		}
@@ -146,21 +153,21 @@ func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int
 		}
 	}
 	bytes += partitions * partitionBytes
-	for p := range g.held {
+	for p := range g.heldPartitions {
 		if !subscribed[p.Topic] {
 			bytes += partitionBytes
 		}
 	}
-	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.bytes)
+	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.usedBytes)
 }
 
 // updateTarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to
 // move.
 func (g *Group) updateTarget(now time.Duration) {
-	if !g.restored && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
+	if !g.justRestored && (g.targetEpoch == g.epoch || now < g.nextTargetAt) {
 		return
 	}
-	if g.bytes > largeGroupBytes {
+	if g.usedBytes > largeGroupBytes {
 		g.nextTargetAt = now + largeTargetInterval
 	}
 	members := g.Members()
@@ -172,16 +179,18 @@ func (g *Group) updateTarget(now time.Duration) {
 		m.target, m.atTarget = target, false
 		g.epoch = max(g.epoch, g.targetEpoch+1)
 	}
-	g.targetEpoch, g.restored = g.epoch, false
+	g.targetEpoch, g.justRestored = g.epoch, false
 }
 
-// reconcileMember moves a member towards its target, as far as its report and the other members allow.
+// reconcileMember moves a member towards its target assignment. The member first has to report that it has given up its
+// revoked partitions. It then gets the partitions of its target that no other member holds.
 func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 	if !g.releaseRevoked(m, h) {
 		return
 	}
 	if !m.atTarget {
-		// A member that never took the partitions up has no reason to report again, so this report counts too.
+		// If the member never started to use the revoked partitions, what it owns does not change and it will not
+		// report again. So the report in this heartbeat is checked against them as well.
 		g.revokePartitions(now, m)
 		if !g.releaseRevoked(m, h) {
 			return
@@ -194,7 +203,8 @@ func (g *Group) reconcileMember(now time.Duration, m *Member, h *Heartbeat) {
 	}
 }
 
-// releaseRevoked frees a member's revoking partitions once it reports none of them. It reports whether none are left.
+// releaseRevoked frees a member's revoked partitions once the heartbeat h shows that the member owns none of them. It
+// returns true if the member has nothing left to give up.
 func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
 	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || (h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0)) {
 		g.freePartitions(m.Revoking)
@@ -204,7 +214,8 @@ func (g *Group) releaseRevoked(m *Member, h *Heartbeat) bool {
 	return len(m.Revoking) == 0
 }
 
-// revokePartitions asks a member to give up what its target lacks.
+// revokePartitions moves the member's partitions that are not in its target from Assigned to Revoking, and starts its
+// rebalance timeout.
 func (g *Group) revokePartitions(now time.Duration, m *Member) {
 	kept, revoking := map[Partition]int32{}, map[Partition]int32{} // new maps, because maps never shrink
 	for p, since := range m.Assigned {
@@ -224,8 +235,8 @@ func (g *Group) revokePartitions(now time.Duration, m *Member) {
 func (g *Group) grantPartitions(m *Member) {
 	before := len(m.Assigned)
 	for _, p := range m.target {
-		if !g.held[p] {
-			g.held[p], m.Assigned[p] = true, g.targetEpoch
+		if !g.heldPartitions[p] {
+			g.heldPartitions[p], m.Assigned[p] = true, g.targetEpoch
 		}
 	}
 	m.atTarget = len(m.Assigned) == len(m.target)

@@ -11,9 +11,11 @@ import (
 type Member struct {
 	ID, InstanceID string
 	Profile
-	// PreviousEpoch is the one that the member still has if it missed the reply with Epoch.
+	// Epoch is the member's current epoch. PreviousEpoch is the epoch that the member still uses if it missed the reply
+	// that carried Epoch.
 	Epoch, PreviousEpoch int32
-	// Assigned and Revoking are the partitions that it holds, each with the epoch at which it got it.
+	// Assigned has the partitions that the member may use, and Revoking those that it must give up. Both map a
+	// partition to the epoch at which the member got it.
 	Assigned, Revoking map[Partition]int32
 
 	target []Partition // sorted
@@ -22,7 +24,7 @@ type Member struct {
 	sessionDeadline, revokeDeadline time.Duration
 }
 
-// Profile is what a member has said about itself. Its slices are sorted and never modified.
+// Profile holds the settings and the subscription that a member has sent. Its slices are sorted and never modified.
 type Profile struct {
 	Client
 	Rack, Assignor, Pattern string
@@ -72,7 +74,7 @@ func (p *Profile) topics() []string {
 	return slices.Compact(all)
 }
 
-func (m *Member) size() int {
+func (m *Member) memoryBytes() int {
 	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.Pattern)
 	var protocols []string
 	if m.Classic != nil {
@@ -107,7 +109,8 @@ func (m *Member) heldSince(p Partition) (epoch int32, held bool) {
 	return epoch, held
 }
 
-// acceptsEpoch reports whether a heartbeat has the member's epoch, or shows only that a reply was lost.
+// acceptsEpoch reports whether a heartbeat's epoch is valid. The member's previous epoch is valid too, because a reply
+// may have been lost, but only if the member reports no partition that it does not hold.
 func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 	if h.Epoch == m.Epoch {
 		return true
@@ -120,8 +123,9 @@ func (m *Member) acceptsEpoch(h *Heartbeat) bool {
 	return h.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch
 }
 
-// MayCommit decides on an offset commit. An earlier epoch is valid for partitions that the member has held since then,
-// because a commit can cross the reply that raises the epoch.
+// MayCommit returns OK if the member may commit offsets for the partitions with the given epoch. An earlier epoch is
+// valid for partitions that the member has held since that epoch, because the member may send a commit before it
+// receives the reply that raises its epoch.
 func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
 	if m.Classic != nil && epoch != m.Epoch {
 		return IllegalGeneration
@@ -137,6 +141,7 @@ func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
 	return OK
 }
 
+// deadline returns when the member is removed, unless it sends a heartbeat or finishes revoking before then.
 func (m *Member) deadline() time.Duration {
 	if len(m.Revoking) > 0 {
 		return min(m.sessionDeadline, m.revokeDeadline)

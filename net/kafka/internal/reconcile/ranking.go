@@ -1,6 +1,6 @@
 package reconcile
 
-// scoreHeap is a binary heap of indexes. The first has the lowest score, and is the lowest index with that score.
+// scoreHeap is a binary min-heap of indexes, ordered by score and then by index.
 type scoreHeap []scoredIndex
 
 type scoredIndex struct{ score, index int }

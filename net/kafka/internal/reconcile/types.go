@@ -1,7 +1,8 @@
 // Package reconcile is the state machine of one group under Kafka's consumer protocol (KIP-848).
 //
-// The group computes a target assignment, and each heartbeat moves one member towards it. A member first gives up what
-// the target takes from it. It then gets the target's epoch, and each of its new partitions once nobody else holds it.
+// The group computes a target assignment, and each heartbeat moves one member towards it. A member first gives up the
+// partitions that are not in its target. It then gets the target's epoch, and each of its new partitions once no other
+// member holds it.
 //
 // The package is pure: time and topics come from the caller. The caller must store Group.Changes, in their order,
 // before it sends any later reply.
@@ -19,20 +20,22 @@ const (
 	MaxMembers = 1000
 	// MaxPartitions bounds the partitions of all subscribed topics.
 	MaxPartitions = 100_000
-	// MaxMemberBytes bounds one member's names, including those of its topics. MaxBytes bounds the whole group.
+	// MaxMemberBytes bounds the estimated memory of one member, which includes the names of its topics. MaxBytes bounds
+	// the estimated memory of the whole group.
 	MaxMemberBytes = 1 << 20
 	MaxBytes       = 32 << 20
 )
 
-// What counts against the limits besides texts. Each figure exceeds the stored size.
+// The bytes that a member, a name and a partition count towards the limits, in addition to the length of their strings.
+// Each figure is larger than the stored size.
 const (
 	memberOverhead = 1024
 	nameOverhead   = 32
 	partitionBytes = 128
 )
 
-// A group above largeGroupBytes gets at most one target per largeTargetInterval, so that a wave of joins costs few of
-// them.
+// A group larger than largeGroupBytes computes its target at most once per largeTargetInterval, so that many members
+// that join together cause only a few computations.
 const (
 	largeGroupBytes     = 2 << 20
 	largeTargetInterval = time.Second
@@ -102,12 +105,13 @@ type Topic struct {
 	Partitions int32
 }
 
-// Topics is an immutable set of topics. It must be comparable: a group looks them up again when the value changes.
+// Topics is an immutable set of topics. Its dynamic type must be comparable, because a group looks up its topics again
+// whenever it is given a different value.
 type Topics interface {
 	Find(name string) (Topic, bool)
 }
 
-// Conditions are the circumstances of a heartbeat.
+// Conditions holds what a heartbeat depends on besides the request: the current topics and the group's session timeout.
 type Conditions struct {
 	Topics Topics
 	// SessionTimeout does not apply to classic members, which have their own.
@@ -117,7 +121,8 @@ type Conditions struct {
 // Client describes the sender of a heartbeat.
 type Client struct{ ClientID, Host, User string }
 
-// Heartbeat is a request. A field that is nil, empty text or a zero duration is unchanged. The group keeps the slices.
+// Heartbeat is a member's request. A field that is nil, an empty string or a zero duration keeps its previous value.
+// The group keeps the slices.
 type Heartbeat struct {
 	MemberID, InstanceID string
 	Epoch                int32
@@ -127,8 +132,8 @@ type Heartbeat struct {
 	// Names is sorted and has no duplicates.
 	Names   []string
 	Pattern *string
-	// Matched has the sorted topics that the pattern MatchedBy selects for this user. It is ignored if the member has
-	// another pattern.
+	// Matched has the sorted topics that match the pattern MatchedBy and that the user may consume. It is ignored if
+	// MatchedBy is not the member's current pattern.
 	Matched   []string
 	MatchedBy string
 	// Owned has the partitions that the member is using.
@@ -137,7 +142,8 @@ type Heartbeat struct {
 	Classic *Classic
 }
 
-// isFullRequest reports whether the request has all fields, as after an error or a timeout.
+// isFullRequest reports whether the request has all its fields set. A client sends such a request after an error or a
+// timeout.
 func (h *Heartbeat) isFullRequest() bool {
 	return h.RebalanceTimeout != 0 && (h.Names != nil || h.Pattern != nil) && h.Owned != nil
 }
