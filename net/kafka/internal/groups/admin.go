@@ -14,8 +14,11 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// missingRight returns a right that the caller lacks for action on a whole group. Rights are granted per topic, so it needs them on all of the
-// group's topics. A group without topics, or one that does not exist, is open to those who may join it and to cluster administrators.
+// missingRight checks whether the caller may do action on a whole group. If not, it returns a permission that the
+// caller lacks.
+//
+// Grants are per topic, so the caller needs one for each of the group's topics. If the group has no topics or does not
+// exist, the caller must be allowed to join it, or be a cluster administrator.
 func missingRight(c *api.Call, action access.Action, group string, topics []string) (need access.Need, missing bool) {
 	if len(topics) == 0 {
 		need = access.Need{Action: access.UseGroup, Group: group}
@@ -35,8 +38,8 @@ func MayAccess(c *api.Call, action access.Action, group string, topics []string)
 	return !missing || c.May(need)
 }
 
-// distinct drops repeated names, each of which would add a whole group to the response.
-func distinct(names []string) []string {
+// distinctNames removes repeated group names in place. Each repetition would add a whole group to the response.
+func distinctNames(names []string) []string {
 	seen := map[string]bool{}
 	return slices.DeleteFunc(names, func(name string) bool {
 		repeated := seen[name]
@@ -47,7 +50,7 @@ func distinct(names []string) []string {
 
 func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeGroupsResponse()
-	for _, name := range distinct(req.Groups) {
+	for _, name := range distinctNames(req.Groups) {
 		var s groupSummary
 		t, code := co.termForGroup(c, name)
 		if code == 0 {
@@ -89,7 +92,7 @@ func (s *groupSummary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 		return
 	}
 	out.State, out.ProtocolType = s.state, s.protocolType
-	for _, m := range s.members {
+	for _, m := range s.classicMembers {
 		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nilIfEmpty(m.InstanceID),
 			ClientID: m.ClientID, ClientHost: "/" + m.Host}
 		member.MemberAssignment = m.Assignment
@@ -121,7 +124,7 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 			}
 		})
 	}
-	if code != 0 || !co.summarizeShares(c, all) {
+	if code != 0 || !co.summarizeShareGroups(c, all) {
 		resp.ErrorCode = api.ErrCoordinatorNotAvailable // NOT_COORDINATOR is not defined for this request
 		return resp
 	}
@@ -135,9 +138,9 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 	return resp
 }
 
-// summarizeShares adds the state and topics of the share groups in a list, and reports whether it could. It asks for
-// all at once, because each query of the engine walks all work queues.
-func (co *Coordinator) summarizeShares(c *api.Call, list []groupSummary) bool {
+// summarizeShareGroups fills in the state and topics of the share groups in list, and reports whether it succeeded. It
+// fetches the statistics of all share groups at once, because each query of the engine visits all work queues.
+func (co *Coordinator) summarizeShareGroups(c *api.Call, list []groupSummary) bool {
 	shares := map[string]*groupSummary{}
 	for i := range list {
 		if list[i].kind == shareType {
@@ -157,14 +160,14 @@ func (co *Coordinator) summarizeShares(c *api.Call, list []groupSummary) bool {
 		case s == nil:
 		case g.State == stat.KafkaStateUnknown:
 			return false
-		case len(g.Topics) == 0 && len(g.Members) > 0: // its members wait for topics, which decide who may see it
+		case len(g.Topics) == 0 && len(g.Members) > 0: // no work queue yet, so the subscriptions decide access
 			var code int16
 			s.state, s.topics, code = co.shares.Summary(c, s.name)
 			if code != 0 {
 				return false
 			}
 		default:
-			if !strings.EqualFold(g.State, s.state) { // a share group is either empty, as summarize has it, or stable
+			if !strings.EqualFold(g.State, s.state) { // summarize has set Empty; the only other state is Stable
 				s.state = membership.Stable.String()
 			}
 			for _, t := range g.Topics {
@@ -175,7 +178,8 @@ func (co *Coordinator) summarizeShares(c *api.Call, list []groupSummary) bool {
 	return true
 }
 
-// filterOf returns a test for the names in a filter of ListGroups. An empty filter passes everything.
+// filterOf returns a function that reports whether a name is in a ListGroups filter, ignoring case. An empty filter
+// matches every name.
 func filterOf(names []string) func(string) bool {
 	wanted := map[string]bool{}
 	for _, name := range names {
@@ -186,7 +190,7 @@ func filterOf(names []string) func(string) bool {
 
 func (co *Coordinator) deleteGroups(c *api.Call, req *kmsg.DeleteGroupsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
-	for _, name := range distinct(req.Groups) {
+	for _, name := range distinctNames(req.Groups) {
 		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: co.deleteGroup(c, name)})
 	}
 	return resp
@@ -203,7 +207,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		if isShare = t.typeOf(name) == shareType; isShare {
 			return nil
 		}
-		g, staged := t.groups[name], t.staged.byGroup(groupKey(name))[name]
+		g, staged := t.classicGroups[name], t.staged.byGroup(groupKey(name))[name]
 		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
 			if topic := p.findTopic(c.View.Registry); topic != nil {
@@ -215,7 +219,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			code = api.ErrGroupAuthorizationFailed
 		case !s.exists && !t.catalog.isCorrupt(name):
 			code = codeGroupIDNotFound
-		case len(s.members) > 0 || t.catalog.nonEmptyGroup(name) != nil:
+		case len(s.classicMembers) > 0 || t.catalog.nonEmptyGroup(name) != nil:
 			code = codeNonEmptyGroup
 		default:
 			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
@@ -232,7 +236,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		return nil
 	})
 	if failed == 0 && isShare {
-		code = co.deleteShare(c, t, name)
+		code = co.deleteShareGroup(c, t, name)
 	}
 	if code = cmp.Or(failed, code); code != 0 {
 		return code
@@ -243,8 +247,8 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	return code
 }
 
-// awaitDeletion returns 0 once a group's rows in the catalog and the member store have committed. The member store may
-// still have a member that timed out, because no request has waited for its removal.
+// awaitDeletion returns 0 once the deletion of a group has committed in both the catalog and the member store. The
+// member store may still hold a member that timed out, because no request has waited for the write that removes it.
 func (t *term) awaitDeletion(group string, written *rowBatch) int16 {
 	return cmp.Or(t.awaitRows(written), t.awaitMembersStored(group))
 }

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxCatalogBytes bounds the catalog's memory. The rows are smaller, so the table itself never fills up.
+	// maxCatalogBytes bounds the catalog's estimated memory. The stored rows are smaller than that estimate, so the
+	// ledger table never reaches its own limit.
 	maxCatalogBytes = 120 << 20
 	recordOverhead  = 256
 
@@ -18,31 +19,31 @@ const (
 	defaultHeartbeatInterval = time.Second
 )
 
-// catalog has the types and configs of the groups, and the members of the consumer protocol, as they will be once all
-// queued rows have committed. A response about a group waits for that group's rows. After a failed write the catalog is
-// discarded and loaded again.
+// catalog holds the types and configs of the groups, and the members of the consumer protocol. It shows them as they
+// will be once all queued rows have committed, so a response about a group must wait for that group's rows. After a
+// failed write, the catalog is discarded and loaded again.
 //
 // The term's lock guards it.
 type catalog struct {
 	term    *term
 	queue   rowQueue
 	records map[string]groupRecord
-	// consumers has the groups with members of the consumer protocol, now or within emptyLinger.
+	// consumers has the groups that have members of the consumer protocol, or had some within emptyGroupLinger.
 	consumers map[string]*consumerGroup
 	// lastWrite has each group's latest write, at least until it has committed.
 	lastWrite map[string]*rowBatch
-	// corrupt has the deletions of the rows of each group that could not be loaded. Such a group has no record, and
-	// takes no members, commits or configs until it is deleted.
+	// corrupt maps each group whose rows could not be loaded to the writes that would delete those rows. Such a group
+	// has no entry in records, and accepts no members, commits or configs until it is deleted.
 	corrupt map[string][]coord.Row
 	budget  reconcile.Budget
 }
 
-// catalogStore is where a term keeps its catalog.
+// catalogStore is the ledger table in which a term stores its catalog.
 type catalogStore struct {
 	table rowTable
-	// cluster is stored in the members' rows; see memberStore.cluster.
-	cluster [16]byte
-	// enabled reports whether the feature level allows rows. It may become true during the term.
+	// clusterID is stored in each member's row; see memberStore.clusterID.
+	clusterID [16]byte
+	// enabled reports whether the feature level allows writing to the table. It may become true during the term.
 	enabled func() bool
 }
 
@@ -66,7 +67,8 @@ func (g groupRecord) size(group string) int {
 	return n
 }
 
-func (g groupRecord) duration(config string, standard time.Duration) time.Duration {
+// durationConfig returns a config whose value is in milliseconds, or standard if it is not set.
+func (g groupRecord) durationConfig(config string, standard time.Duration) time.Duration {
 	if ms, err := strconv.ParseInt(g.configs[config], 10, 32); err == nil && ms > 0 {
 		return time.Duration(ms) * time.Millisecond
 	}
@@ -74,14 +76,14 @@ func (g groupRecord) duration(config string, standard time.Duration) time.Durati
 }
 
 func (g groupRecord) sessionTimeout() time.Duration {
-	return g.duration("consumer.session.timeout.ms", defaultSessionTimeout)
+	return g.durationConfig("consumer.session.timeout.ms", defaultSessionTimeout)
 }
 
 func (g groupRecord) heartbeatInterval() time.Duration {
-	return g.duration("consumer.heartbeat.interval.ms", min(defaultHeartbeatInterval, g.sessionTimeout()/3))
+	return g.durationConfig("consumer.heartbeat.interval.ms", min(defaultHeartbeatInterval, g.sessionTimeout()/3))
 }
 
-// usable reports whether the catalog is loaded and still describes the table.
+// usable reports whether the catalog is loaded, none of its writes has failed, and its term has not ended.
 func (k *catalog) usable() bool { return k != nil && !k.queue.failed.Load() && k.term.ctx.Err() == nil }
 
 func (k *catalog) stopTimers() {
@@ -98,12 +100,12 @@ func (g *consumerGroup) stopTimer() {
 	}
 }
 
-// fits reports whether there is memory for a group's new record.
+// fits reports whether the memory budget allows replacing a group's record with next.
 func (k *catalog) fits(group string, next groupRecord) bool {
 	return k.budget.Fits(next.size(group) - k.records[group].size(group))
 }
 
-// putRecord stores a group's record, and then some rows of its members.
+// putRecord replaces a group's record. It queues the group's row, followed by the given rows of its members.
 func (k *catalog) putRecord(group string, next groupRecord, members ...coord.Row) {
 	k.budget.Used += next.size(group) - k.records[group].size(group)
 	k.records[group] = next
@@ -113,7 +115,8 @@ func (k *catalog) putRecord(group string, next groupRecord, members ...coord.Row
 	k.lastWrite[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)
 }
 
-// clearType frees the id of a group without members for any type. As in Kafka, its configs stay.
+// clearType resets the type of a group without members, so that a group of any type can use the id. As in Kafka, the
+// group's configs are kept.
 func (k *catalog) clearType(group string) {
 	if record := k.records[group]; record.kind != classicType {
 		k.discardGroup(group)
@@ -163,7 +166,7 @@ func (k *catalog) stepGroup(g *consumerGroup, f func(now time.Duration)) {
 	epoch, _ := g.Epochs()
 	var rows []coord.Row
 	for _, change := range g.Changes() {
-		rows = append(rows, memberRow(k.term.catalogStore.cluster, g.name, change))
+		rows = append(rows, memberRow(k.term.catalogStore.clusterID, g.name, change))
 	}
 	if len(rows) > 0 || epoch != before {
 		k.putRecord(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
@@ -205,7 +208,7 @@ func (k *catalog) sweep(o *offsetStore) {
 		}
 	}
 	for name, g := range k.consumers {
-		if g.Len() == 0 && time.Since(g.lastUsed) > emptyLinger {
+		if g.Len() == 0 && time.Since(g.lastUsed) > emptyGroupLinger {
 			k.discardGroup(name)
 		}
 	}
@@ -216,8 +219,8 @@ func (k *catalog) sweep(o *offsetStore) {
 	}
 }
 
-// withCatalog runs f under mu, and returns 0 once the rows of a group have committed. With any other code, f's results
-// are void and its changes may or may not take effect.
+// withCatalog runs f under mu, and returns 0 once the group's rows have committed. If it returns any other code, the
+// caller must ignore f's results, and f's changes may or may not take effect.
 func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
 	t.loadCatalog()
 	t.mu.Lock()

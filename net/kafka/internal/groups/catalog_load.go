@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// loadCatalog reads the catalog unless it is usable. The caller checks the outcome under mu.
+// loadCatalog reads the catalog from its table, unless the current one is usable. Loading can fail, so the caller must
+// check catalog.usable under mu afterwards.
 func (t *term) loadCatalog() {
 	t.catalogLoadMu.Lock()
 	defer t.catalogLoadMu.Unlock()
@@ -57,7 +58,8 @@ func newCatalog(t *term, rows []coord.Row) *catalog {
 	return k
 }
 
-// restoreGroup loads the members in a group's rows, and deletes those of other clusters.
+// restoreGroup loads a group's members from its rows. It deletes the members that were stored under another cluster id,
+// as they are in a restored backup.
 func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 	record, ok := k.records[group]
 	if !ok {
@@ -73,7 +75,7 @@ func (k *catalog) restoreGroup(group string, rows []coord.Row) error {
 		switch cluster, m, ok := decodeMember(id, row.Value); {
 		case !ok || record.kind != consumerType:
 			return malformedRowError(row)
-		case cluster != k.term.catalogStore.cluster:
+		case cluster != k.term.catalogStore.clusterID:
 			foreign = append(foreign, coord.Row{Key: row.Key})
 		case !k.ensureGroup(group).Restore(time.Since(k.term.startedAt), record.sessionTimeout(), m):
 			return fmt.Errorf("member %q holds a partition of another member", id)

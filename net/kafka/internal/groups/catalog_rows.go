@@ -22,16 +22,18 @@ import (
 //	              | instance id | client id | host | user | rack | assignor | pattern
 //	              | list of named topics | list of matched topics | assigned | revoking
 //
-// The last two are lists of topics. Each is a topic id of 16 bytes and a list of: partition u32 | epoch i32.
+// The fields assigned and revoking are lists of topics. Each topic is an id of 16 bytes and a list of:
+// partition u32 | epoch i32.
 //
-// In place of an assignor, a classic member has lines of text: classicMark, its session timeout in milliseconds, and
-// its protocols. Version 0.4.0 takes that for an unknown assignor, and keeps the member's partitions for one session.
+// For a classic member, the assignor field holds lines of text: classicMarker, the session timeout in milliseconds, and
+// one line for each protocol. Version 0.4.0 reads that as an unknown assignor, and keeps the member's partitions until
+// its session times out.
 const (
 	catalogVersion = 1
-	classicMark    = "classic"
+	classicMarker  = "classic"
 )
 
-// groupType is stored, so its values are fixed.
+// groupType is the type of a Kafka group. Its values are stored, so they must not change.
 type groupType uint8
 
 const (
@@ -65,7 +67,8 @@ func (g groupRecord) row(group string) coord.Row {
 	return coord.Row{Key: groupKey(group), Value: b}
 }
 
-func memberTexts(m *reconcile.Member, assignor *string) []*string {
+// memberTextFields returns pointers to a member's text fields, in the order in which its row stores them.
+func memberTextFields(m *reconcile.Member, assignor *string) []*string {
 	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, assignor, &m.Pattern}
 }
 
@@ -74,12 +77,12 @@ func encodeAssignor(m *reconcile.Member) string {
 		return m.Assignor
 	}
 	timeout := strconv.FormatInt(m.Classic.SessionTimeout.Milliseconds(), 10)
-	return strings.Join(append([]string{classicMark, timeout}, m.Classic.Protocols...), "\n")
+	return strings.Join(append([]string{classicMarker, timeout}, m.Classic.Protocols...), "\n")
 }
 
 func decodeAssignor(m *reconcile.Member, text string) (ok bool) {
 	lines := strings.Split(text, "\n")
-	if len(lines) < 3 || lines[0] != classicMark {
+	if len(lines) < 3 || lines[0] != classicMarker {
 		m.Assignor = text
 		return true
 	}
@@ -96,7 +99,7 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 	b := append([]byte{catalogVersion}, cluster[:]...)
 	b = be.AppendUint32(be.AppendUint32(b, uint32(m.Epoch)), uint32(m.PreviousEpoch))
 	b = be.AppendUint32(b, uint32(m.RebalanceTimeout.Milliseconds()))
-	for _, text := range memberTexts(m, new(encodeAssignor(m))) {
+	for _, text := range memberTextFields(m, new(encodeAssignor(m))) {
 		b = appendText(b, *text)
 	}
 	for _, names := range [][]string{m.Names, m.Matched} {
@@ -105,11 +108,11 @@ func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Ro
 			b = appendText(b, name)
 		}
 	}
-	row.Value = appendHeld(appendHeld(b, m.Assigned), m.Revoking)
+	row.Value = appendHeldPartitions(appendHeldPartitions(b, m.Assigned), m.Revoking)
 	return row
 }
 
-func appendHeld(b []byte, held map[reconcile.Partition]int32) []byte {
+func appendHeldPartitions(b []byte, held map[reconcile.Partition]int32) []byte {
 	topics := byTopic(reconcile.Sorted(held))
 	b = be.AppendUint32(b, uint32(len(topics)))
 	for _, t := range topics {
@@ -122,7 +125,8 @@ func appendHeld(b []byte, held map[reconcile.Partition]int32) []byte {
 	return b
 }
 
-// splitCatalogKey returns the names in a key. memberID is empty for a group's row, and both are for a malformed key.
+// splitCatalogKey returns the group name and the member id in a row's key. memberID is empty for a group's own row.
+// Both results are empty if the key is malformed.
 func splitCatalogKey(key string) (group, memberID string) {
 	if len(key) >= 2 {
 		if end := 2 + int(be.Uint16([]byte(key[:2]))); end <= len(key) {
@@ -147,7 +151,7 @@ func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 		r := newRowReader(row.Value)
 		version := r.U8()
 		g := groupRecord{kind: groupType(r.U8()), epoch: int32(r.U32()), configs: map[string]string{}}
-		for range r.items {
+		for range r.listItems {
 			name := r.text()
 			g.configs[name] = r.text()
 		}
@@ -165,11 +169,11 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 	m = &reconcile.Member{ID: id, Epoch: int32(r.U32()), PreviousEpoch: int32(r.U32())}
 	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
 	var assignor string
-	for _, text := range memberTexts(m, &assignor) {
+	for _, text := range memberTextFields(m, &assignor) {
 		*text = r.text()
 	}
 	for _, names := range []*[]string{&m.Names, &m.Matched} {
-		for range r.items {
+		for range r.listItems {
 			*names = append(*names, r.text())
 		}
 	}
@@ -177,8 +181,8 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 	return cluster, m, decodeAssignor(m, assignor) && !r.Bad && len(r.Rest) == 0 && version == catalogVersion
 }
 
-// items reads the count of a list, and yields once for each item until the input fails.
-func (r *rowReader) items(yield func() bool) {
+// listItems reads the count of a list, and yields once for each item. It stops early if the input is malformed.
+func (r *rowReader) listItems(yield func() bool) {
 	for n := r.U32(); n > 0 && !r.Bad && yield(); {
 		n--
 	}
@@ -191,9 +195,9 @@ func (r *rowReader) uuid() (id [16]byte) {
 
 func (r *rowReader) heldPartitions() map[reconcile.Partition]int32 {
 	held := map[reconcile.Partition]int32{}
-	for range r.items {
+	for range r.listItems {
 		topic := r.uuid()
-		for range r.items {
+		for range r.listItems {
 			p := reconcile.Partition{Topic: topic, Index: int32(r.U32())}
 			held[p] = int32(r.U32())
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise it returns the group's
-// authorization error if the caller may read the topic, and the topic's if not.
+// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise it returns
+// GROUP_AUTHORIZATION_FAILED if the caller may read the topic, and TOPIC_AUTHORIZATION_FAILED if not.
 func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	switch {
 	case c.May(access.Need{Action: action, Topic: topic, Group: group}):
@@ -29,7 +29,8 @@ func authorize(c *api.Call, action access.Action, group, topic string) int16 {
 	return api.ErrTopicAuthorizationFailed
 }
 
-// locatePartition returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+// locatePartition returns the partition of topic with the given index, or an error code. code is the result of the
+// topic's lookup, and is returned unless it is 0.
 func locatePartition(topic *coord.Topic, code int16, index int32) (partition, int16) {
 	if code != 0 {
 		return partition{}, code
@@ -44,7 +45,7 @@ func locatePartition(topic *coord.Topic, code int16, index int32) (partition, in
 func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]committedOffset{}
 	t, refused := co.termForGroup(c, req.Group)
-	var reset []string // topics
+	var reset []string // the topics in which the commit is an administrator's reset
 	var located []*kmsg.OffsetCommitResponseTopicPartition
 	for _, rt := range req.Topics {
 		action := access.Join
@@ -64,7 +65,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 			if located = append(located, &out[i]); metadataTooLong(stringOrEmpty(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = storedOffset(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
+				commits[p] = offsetToStore(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
@@ -77,7 +78,8 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
 		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View), fromImporter: yields,
 	}, commits)
-	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
+	// A consumer that assigns partitions itself also commits with a negative generation, and does so all the time. So
+	// the commit is audited as a reset only if the user has no grant to consume in the group.
 	for _, topic := range reset {
 		if code == 0 && len(commits) > 0 && !c.Session.Allowed(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
 			c.Session.Changed(access.Change{Op: "group.reset", Topic: topic, Group: req.Group, Detail: "protocol=kafka"})
@@ -97,7 +99,8 @@ func metadataTooLong(metadata string) bool {
 	return units > maxMetadataLen
 }
 
-// commit returns 0 when the offsets are committed.
+// commit checks that the group accepts offsets from the sender, and stores them. It returns 0 once they are committed,
+// or an error code.
 func (t *term) commit(group string, from committer, commits map[partition]committedOffset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
@@ -113,14 +116,14 @@ func (t *term) commit(group string, from committer, commits map[partition]commit
 			return retry
 		}
 		refused = codeInvalidCommitOffsetSize
-		t.warnFull(group)
+		t.warnOffsetsFull(group)
 		return nil
 	})
 	return cmp.Or(failed, refused)
 }
 
-// warnFull logs, at most once a minute, that a group's offsets did not fit. The caller holds mu.
-func (t *term) warnFull(group string) {
+// warnOffsetsFull logs, at most once a minute, that a group's offsets did not fit. The caller holds mu.
+func (t *term) warnOffsetsFull(group string) {
 	if time.Since(t.warnedFullAt) > time.Minute {
 		t.warnedFullAt = time.Now()
 		t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(),
@@ -174,12 +177,13 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 	return resp
 }
 
-// deleteOffsets deletes offsets, except in the topics that members subscribe to, which it returns.
+// deleteOffsets deletes a group's offsets in the given partitions. It skips the topics that a member subscribes to, and
+// marks those as true in subscribed.
 func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsetStore) (retry <-chan struct{}) {
-		g := t.groups[group]
-		if !t.exists(group, o) || t.typeOf(group) == shareType {
+		g := t.classicGroups[group]
+		if !t.groupExists(group, o) || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
 			return nil
 		}

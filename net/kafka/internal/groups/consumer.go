@@ -19,17 +19,17 @@ import (
 // maxMemberIDBytes lets a member id and a group id fit into the key of one row.
 const maxMemberIDBytes = 255
 
-// failure is an error code, 0 for none, and an optional message for the client.
+// failure is a Kafka error code with an optional message for the client. The zero value means success.
 type failure struct {
 	code    int16
 	message string
 }
 
-func fail(code int16, format string, args ...any) failure {
+func newFailure(code int16, format string, args ...any) failure {
 	return failure{code, fmt.Sprintf(format, args...)}
 }
 
-// failureMessages has the messages for the machine's codes.
+// failureMessages has the message for each error code that reconcile.Group returns.
 var failureMessages = map[reconcile.Code]string{
 	reconcile.UnknownMember:      "the group has no such member; give up all partitions and join again",
 	reconcile.FencedEpoch:        "the member's epoch is out of date; give up all partitions and join again",
@@ -57,7 +57,7 @@ func (co *Coordinator) serveHeartbeat(
 	c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
 ) failure {
 	t, code := co.authorizeMember(c, req.Group)
-	if code == codeInvalidGroupID { // which is not defined for this request
+	if code == codeInvalidGroupID { // this request does not define INVALID_GROUP_ID
 		return invalidName("group.id", maxNameBytes)
 	} else if code != 0 {
 		return failure{code: code}
@@ -93,7 +93,8 @@ func (co *Coordinator) serveHeartbeat(
 }
 
 func invalidName(what string, limit int) failure {
-	return fail(api.ErrInvalidRequest, "%s must be 1 to %d bytes of UTF-8 without control characters", what, limit)
+	return newFailure(api.ErrInvalidRequest,
+		"%s must be 1 to %d bytes of UTF-8 without control characters", what, limit)
 }
 
 func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
@@ -107,12 +108,14 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
 	case req.RackID != nil && !validName(*req.RackID):
 		return invalidName("client.rack", maxNameBytes)
 	case req.MemberEpoch < reconcile.AwayEpoch:
-		return fail(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
+		return newFailure(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
 	case joins && (req.RebalanceTimeoutMillis < 0 || req.Topics == nil || len(req.Topics) > 0 ||
 		(req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil)):
-		return fail(api.ErrInvalidRequest, "a join needs a rebalance timeout, a subscription and an empty assignment")
+		return newFailure(api.ErrInvalidRequest,
+			"a join needs a rebalance timeout, a subscription and an empty assignment")
 	case req.ServerAssignor != nil && assignor != reconcile.Uniform && assignor != reconcile.Range:
-		return fail(codeUnsupportedAssignor, "group.remote.assignor is %.64q, but must be uniform or range", assignor)
+		return newFailure(codeUnsupportedAssignor,
+			"group.remote.assignor is %.64q, but must be uniform or range", assignor)
 	}
 	return failure{}
 }
@@ -142,7 +145,8 @@ func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reco
 	return h
 }
 
-// resolveSubscription checks the caller's grants and sets h.Matched. It does that work outside the term's lock.
+// resolveSubscription checks the caller's grants for the group's and the subscribed topics, and sets h.Matched to the
+// topics that match the member's pattern. Both are done without holding the term's lock.
 func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h *reconcile.Heartbeat) failure {
 	var names, affected []string
 	code := t.withCatalog(group, func(k *catalog) {
@@ -152,7 +156,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 			names, h.MatchedBy = m.Names, m.Pattern
 		}
 		if !c.Session.Fixed() && (!continues || m.User != h.User) {
-			affected = t.subscribedTopics(group) // as in authorizeMembershipChange
+			affected = t.subscribedTopics(group) // a join affects them all; see authorizeMembershipChange
 		}
 	})
 	if code == 0 && !MayAccess(c, access.Join, group, affected) {
@@ -166,10 +170,11 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 	}
 	for _, name := range names {
 		if code := authorize(c, access.Join, group, name); code != 0 {
-			return fail(code, "user %q may not consume topic %.255q in group %q", h.User, name, group)
+			return newFailure(code, "user %q may not consume topic %.255q in group %q", h.User, name, group)
 		}
 		if _, code := c.Topic(name); code == api.ErrInvalidTopic {
-			return fail(api.ErrInvalidTopic, "topic %q is spread over several clusters; use a MortarMQ client", name)
+			return newFailure(api.ErrInvalidTopic,
+				"topic %q is spread over several clusters; use a MortarMQ client", name)
 		}
 	}
 	if h.Pattern != nil {
@@ -180,7 +185,7 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 	}
 	matched, err := co.patterns.match(c.View.Registry, h.MatchedBy)
 	if err != nil {
-		return fail(codeInvalidRegularExpression, "the subscription's pattern is invalid: %v", err)
+		return newFailure(codeInvalidRegularExpression, "the subscription's pattern is invalid: %v", err)
 	}
 	for _, name := range matched {
 		if c.Session.Allowed(access.Need{Action: access.Join, Topic: name, Group: group}) {
@@ -194,16 +199,16 @@ func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h
 func (k *catalog) heartbeat(
 	group string, h *reconcile.Heartbeat, topics reconcile.Topics,
 ) (reply reconcile.Reply, f failure) {
-	isNew, classic := k.consumers[group] == nil, k.term.groups[group]
+	isNew, classic := k.consumers[group] == nil, k.term.classicGroups[group]
 	converts := h.Epoch == reconcile.JoinEpoch && classic != nil && classic.adoptedBy != k
 	var adopted []*reconcile.Member
 	switch {
 	case isNew && h.Epoch != reconcile.JoinEpoch:
 		f = failureFor(reconcile.UnknownMember)
 	case isNew && len(k.consumers) >= maxGroups:
-		f = fail(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
+		f = newFailure(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
 	case k.term.typeOf(group) == shareType:
-		f = fail(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
+		f = newFailure(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
 	case converts:
 		adopted, f = convertClassicMembers(classic, topics)
 	}
@@ -220,7 +225,7 @@ func (k *catalog) heartbeat(
 	case converts && reply.Code == reconcile.OK:
 		k.suspendClassic(classic)
 	case len(adopted) > 0:
-		k.evictAll(g)
+		k.removeAllMembers(g)
 	case isNew && g.Len() == 0:
 		k.discardGroup(group)
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// The protocols of described members.
+// The values of MemberType in a ConsumerGroupDescribe response.
 const classicMemberType, consumerMemberType = 0, 1
 
 func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGroupDescribeRequest) kmsg.Response {
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
-	for _, name := range distinct(req.Groups) {
+	for _, name := range distinctNames(req.Groups) {
 		var s groupSummary
 		out := kmsg.NewConsumerGroupDescribeResponseGroup()
 		t, code := co.termForGroup(c, name)
@@ -24,7 +24,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 			code = t.withOffsets(func(o *offsetStore) {
 				all := t.viewGroups(o, c.View.Registry)
 				s = all.summarize(name)
-				s.consumers = all.consumerMembers(name)
+				s.consumerMembers = all.consumerMembers(name)
 			})
 		}
 		f := failure{code: code}
@@ -33,9 +33,9 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		case !MayAccess(c, access.DescribeGroup, name, s.topics):
 			f.code = api.ErrGroupAuthorizationFailed
 		case !s.exists:
-			f = fail(codeGroupIDNotFound, "group %q does not exist", name)
+			f = newFailure(codeGroupIDNotFound, "group %q does not exist", name)
 		case s.kind != consumerType: // tools then try DescribeGroups
-			f = fail(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
+			f = newFailure(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
 		default:
 			s.describeConsumers(&out, s.heldTopics(c))
 			if req.IncludeAuthorizedOperations {
@@ -48,16 +48,18 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 	return resp
 }
 
-// heldTopics returns the topics of the members' partitions by id. A member may still be giving up a topic that nobody
-// subscribes to, and only then are all topics searched.
+// heldTopics returns, by Kafka topic id, the topics in which the members hold partitions. These are normally among the
+// group's own topics. A member may still be giving up a topic that nobody subscribes to, and only then does heldTopics
+// add all topics that the caller may see.
 func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 	source := topicsOf(&c.View)
 	topics := source.byID(s.topics)
 	unknown := func(p reconcile.Partition) bool { return topics[p.Topic] == nil }
-	if slices.ContainsFunc(s.consumers, func(m consumerMember) bool { return slices.ContainsFunc(m.held, unknown) }) {
+	if slices.ContainsFunc(s.consumerMembers,
+		func(m consumerMember) bool { return slices.ContainsFunc(m.held, unknown) }) {
 		for _, t := range source.registry.Topics() {
 			if c.SeesTopic(t.Name) {
-				topics[api.TopicID(source.origin, t)] = t
+				topics[api.TopicID(source.clusterID, t)] = t
 			}
 		}
 	}
@@ -66,7 +68,7 @@ func (s *groupSummary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
 
 func (s *groupSummary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
 	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocol
-	for _, m := range s.consumers {
+	for _, m := range s.consumerMembers {
 		memberType := int8(consumerMemberType)
 		if m.Classic != nil {
 			memberType = classicMemberType

@@ -15,14 +15,15 @@ import (
 // As in Kafka, a group with members of both protocols is a consumer group. The first member of the consumer protocol
 // converts a classic group, and the group becomes classic again after the last one has left.
 //
-// The two types are stored in different tables, so a failure can leave a group in both. The catalog's version counts if
-// it has a member of the consumer protocol, whose row follows those of all adopted members. Otherwise the classic one
-// does.
+// The two types are stored in different tables, so a failure can leave a group in both. The version in the catalog is
+// then the valid one if it has a member of the consumer protocol, because that member's row is written after the rows
+// of all converted classic members. Otherwise the classic version is the valid one.
 
-// currentTopics returns the topics, or nil if this node no longer coordinates. It is called under the term's lock, so
-// that a group never sees its topics go back in time.
+// currentTopics returns the current topics, or nil if this node is no longer the coordinator. It is called under the
+// term's lock, so that a group never gets an older set of topics after a newer one.
 type currentTopics func() reconcile.Topics
 
+// refreshingTopics returns a currentTopics that first refreshes the view of c.
 func refreshingTopics(c *api.Call) currentTopics {
 	return func() reconcile.Topics {
 		c.Refresh()
@@ -34,7 +35,8 @@ func refreshingTopics(c *api.Call) currentTopics {
 }
 
 // withMembers runs f under mu for a member's request, and returns 0 once the group's rows have committed. It first
-// resolves an interrupted conversion, so in f the catalog has all of the group's members or none.
+// completes or undoes an interrupted conversion, so f finds either all of the group's members in the catalog, or none
+// of them.
 func (t *term) withMembers(group string, current currentTopics, f func(*catalog, reconcile.Topics)) int16 {
 	var adopted *classicGroup
 	var code int16
@@ -47,7 +49,7 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 		}
 		k.resolveGroupType(group, topics)
 		f(k, topics)
-		if g := t.groups[group]; g != nil && g.adoptedBy == k {
+		if g := t.classicGroups[group]; g != nil && g.adoptedBy == k {
 			adopted = g
 		}
 		inCatalog = k.nonEmptyGroup(group) != nil
@@ -58,7 +60,8 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 	if adopted != nil {
 		t.deleteConverted(adopted)
 	}
-	// The next leader must not find a classic group whose partitions this response gives away.
+	// Wait until the classic group's row is deleted. Otherwise the next leader could restore that group, although this
+	// response assigns its partitions to other members.
 	if inCatalog {
 		return t.awaitMembersStored(group)
 	}
@@ -69,27 +72,28 @@ func (t *term) withMembers(group string, current currentTopics, f func(*catalog,
 func (t *term) deleteConverted(g *classicGroup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.groups[g.name] == g && g.adoptedBy != nil {
+	if t.classicGroups[g.name] == g && g.adoptedBy != nil {
 		t.stepGroup(g, g.Dissolve)
 		t.discardGroup(g)
 	}
 }
 
-// resolveGroupType completes or undoes an interrupted conversion, and makes a group classic if all its members are.
+// resolveGroupType completes or undoes an interrupted conversion. It also converts a consumer group back to a classic
+// one if all its members use the classic protocol.
 func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
 	g, classic := k.nonEmptyGroup(group), k.term.classicInUse(group)
 	switch {
 	case g == nil, classic != nil && classic.adoptedBy == k:
 	case classic == nil:
 		if g.OnlyClassic() && k.restoreClassic(g, topics) {
-			k.evictAll(g)
+			k.removeAllMembers(g)
 		}
 	case g.OnlyClassic():
-		k.evictAll(g)
+		k.removeAllMembers(g)
 	default:
 		members, f := convertClassicMembers(classic, topics)
-		if f.code != 0 { // only version 0.4.0 admits members beside such a group, and gives them no partitions
-			k.evictAll(g)
+		if f.code != 0 { // only version 0.4.0 adds members beside such a group, and they hold no partitions
+			k.removeAllMembers(g)
 			return
 		}
 		k.adoptMembers(g, members)
@@ -97,7 +101,7 @@ func (k *catalog) resolveGroupType(group string, topics reconcile.Topics) {
 	}
 }
 
-func (k *catalog) evictAll(g *consumerGroup) {
+func (k *catalog) removeAllMembers(g *consumerGroup) {
 	k.stepGroup(g, func(time.Duration) {
 		for _, m := range g.Members() {
 			g.Remove(m.ID, "")
@@ -114,33 +118,33 @@ func (k *catalog) adoptMembers(g *consumerGroup, members []*reconcile.Member) {
 	})
 }
 
-// suspendClassic makes the waiting members of a converted group join again, through the catalog. The classic group
-// stays until deleteConverted, in case the catalog's write fails.
+// suspendClassic marks a classic group as converted, and makes its waiting members join again, this time in the
+// catalog. The classic group is kept until deleteConverted, in case the catalog's write fails.
 func (k *catalog) suspendClassic(classic *classicGroup) {
 	classic.adoptedBy = k
 	k.term.stepGroup(classic, classic.Interrupt)
 }
 
-// convertClassicMembers translates the members of a classic group. It leaves out those that are still waiting for their
-// first assignment, which join again.
+// convertClassicMembers translates the members of a classic group into members of a consumer group. It leaves out
+// members that are still waiting for their first assignment. They will join again.
 func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (members []*reconcile.Member, f failure) {
 	s := classic.Snapshot()
 	owners := map[reconcile.Partition]*reconcile.Member{} // by the latest assignment
 	for i := range s.Members {
 		stored := &s.Members[i]
 		if s.ProtocolType != consumerProtocol {
-			return nil, fail(codeGroupIDNotFound, "group %q has members of type %q; use another group id",
+			return nil, newFailure(codeGroupIDNotFound, "group %q has members of type %q; use another group id",
 				classic.name, s.ProtocolType)
 		}
 		h := classicHeartbeat(&stored.Join, topics)
 		var assignment kmsg.ConsumerMemberAssignment
 		assigned := len(stored.Assignment) > 0
 		if h == nil || (assigned && (assignment.ReadFrom(stored.Assignment) != nil || len(assignment.UserData) > 0)) {
-			return nil, fail(codeGroupIDNotFound, "group %q has classic members with a custom assignor; "+
+			return nil, newFailure(codeGroupIDNotFound, "group %q has classic members with a custom assignor; "+
 				"switch them to a standard one first, or use another group id", classic.name)
 		}
 		if len(h.MemberID) > maxClassicIDBytes {
-			return nil, fail(codeGroupIDNotFound, "group %q has a classic member whose instance id is too long; "+
+			return nil, newFailure(codeGroupIDNotFound, "group %q has a classic member whose instance id is too long; "+
 				"see docs/reference/limits.md", classic.name)
 		}
 		if !assigned && len(h.Owned) == 0 {
@@ -165,7 +169,8 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 		}
 		members = append(members, m)
 	}
-	// A member may still be giving up what it reported in its last join, but not what another one has got since.
+	// A member may still be using the partitions that it reported in its last JoinGroup, so it keeps them. The
+	// exception is a partition that has since been assigned to another member.
 	for _, m := range members {
 		maps.DeleteFunc(m.Assigned, func(p reconcile.Partition, _ int32) bool {
 			return owners[p] != nil && owners[p] != m
@@ -174,8 +179,9 @@ func convertClassicMembers(classic *classicGroup, topics reconcile.Topics) (memb
 	return members, failure{}
 }
 
-// restoreClassic starts a classic group with g's members, which then rebalance with their own assignor. It reports
-// false while their epochs differ, because one generation could not be valid for all.
+// restoreClassic starts a classic group with g's members, which then rebalance with their own assignor. It returns
+// false if the members' epochs differ, because a classic group has one generation for all members, or if there are too
+// many groups.
 func (k *catalog) restoreClassic(g *consumerGroup, topics reconcile.Topics) bool {
 	members := g.Members()
 	s := membership.Snapshot{

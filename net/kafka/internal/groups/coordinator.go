@@ -22,8 +22,8 @@ import (
 const (
 	// maxNameBytes bounds a group id, an instance id, a protocol type and a protocol name.
 	maxNameBytes = 512
-	// watchInterval bounds how long a request keeps waiting on a node that has lost its leadership. It is short enough
-	// for the request to get NOT_COORDINATOR before the listener closes its connection.
+	// watchInterval is how often the coordinator checks that this node still leads. It is short enough for a waiting
+	// request to get NOT_COORDINATOR before the listener closes its connection.
 	watchInterval = 250 * time.Millisecond
 	// memberEpochsSince is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
 	memberEpochsSince = 9
@@ -44,7 +44,8 @@ const (
 
 // Coordinator serves Kafka groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
-	// Pulse shows that the locks which all groups share are released.
+	// Pulse beats regularly unless one of the locks that all groups share is stuck. The watcher of stalled loops reads
+	// it.
 	Pulse loopwatch.Pulse
 
 	view    func() engine.View
@@ -57,16 +58,17 @@ type Coordinator struct {
 
 	remoteExtent RemoteExtent
 
-	// corruption is a copy for health checks, which must not wait for a lock.
+	// corruption is a copy of the term's list of corrupt groups. Health checks read it, and must not wait for a lock.
 	corruption atomic.Pointer[Corruption]
 
 	mu     sync.Mutex
 	closed bool
-	// term is the groups' state for the engine and epoch in leadership. It is nil unless this node is the coordinator.
+	// term is the state of the groups during the current leadership. It is nil unless this node is the coordinator.
 	term       *term
 	leadership leadership
 }
 
+// leadership identifies one period in which this node leads. The zero value means that it does not lead.
 type leadership struct {
 	engine *engine.Engine
 	epoch  uint32
@@ -105,9 +107,10 @@ func (co *Coordinator) Close() {
 	co.workers.Wait()
 }
 
-// WriteBarrier makes a leader write a record that changes nothing. It does not wait for the outcome.
+// WriteBarrier makes a leader write a record that changes nothing, which reveals a hung disk. It does not wait for the
+// outcome.
 func (co *Coordinator) WriteBarrier() {
-	if v := co.view(); v.Writable && api.Secondary(&v) { // it has no term
+	if v := co.view(); v.Writable && api.Secondary(&v) { // a secondary has no term
 		v.Engine.WriteKafkaRows(barrierRows(), func(error) {})
 	} else if t := co.refreshTerm(); t != nil {
 		t.writeBarrier(func(error) {})
@@ -129,8 +132,8 @@ func (co *Coordinator) runPeriodically(interval time.Duration, f func()) {
 	})
 }
 
-// watchTerm ends a term that is over, and publishes the corrupt groups. It beats Pulse after taking the shared locks,
-// so that an idle coordinator does not look stuck.
+// watchTerm follows changes of the leadership, and updates the list of corrupt groups for health checks. It beats Pulse
+// after it has taken and released the shared locks, so that an idle coordinator does not look stalled.
 func (co *Coordinator) watchTerm() {
 	var found *Corruption
 	if t := co.refreshTerm(); t != nil {
@@ -165,7 +168,7 @@ func (co *Coordinator) refreshTerm() *term {
 			t.catalogStore = catalogStore{v.Engine.KafkaGroups(), v.ClusterID,
 				featureCheck(v.Engine, feature.KafkaGroupTypes)}
 			co.term = t
-			co.workers.Go(func() { t.restoreGroups() }) // sessions run out even if no request comes
+			co.workers.Go(func() { t.restoreGroups() }) // sessions must time out even if no request arrives
 			co.workers.Go(t.loadCatalog)
 			co.workers.Go(func() { t.loadOffsets() }) // so that health reports corrupt offsets before a client asks
 		}
@@ -182,7 +185,8 @@ func featureCheck(e *engine.Engine, f feature.Feature) func() bool {
 	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= f.Level }
 }
 
-// topics returns the current topics, or nil unless this node can be sure of them.
+// topics returns the current topics. It returns nil unless this node is the coordinator, since only then are they
+// certain to be up to date.
 func (co *Coordinator) topics() topicIndex {
 	if v := co.view(); isCoordinator(&v) {
 		return v.Registry

@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// unnamedGroup owns the corrupt rows whose keys name no group, so that they can be deleted like any others.
+// unnamedGroup is the placeholder group for corrupt rows whose key has no valid group name. Deleting this group deletes
+// those rows.
 const unnamedGroup = "$corrupt"
 
-// ownerOfRow returns the group that a row of either table belongs to, even if the row is malformed.
+// ownerOfRow returns the group that a row of the offsets table or the catalog belongs to, even if the row is malformed.
 func ownerOfRow(key string) string {
 	if group, _ := splitCatalogKey(key); validName(group) {
 		return group
@@ -22,7 +23,8 @@ type Corruption struct {
 	Offsets, Members []string
 }
 
-// Corruption returns what the leader has found. It does not block, and is empty on a follower.
+// Corruption returns the corrupt groups that the leader has found. It does not block. On a follower the result is
+// empty.
 func (co *Coordinator) Corruption() Corruption {
 	if c := co.corruption.Load(); c != nil {
 		return *c
@@ -30,7 +32,8 @@ func (co *Coordinator) Corruption() Corruption {
 	return Corruption{}
 }
 
-// corruption describes the tables as they were last loaded. The caller holds mu.
+// corruption lists the groups that were corrupt when the tables were last loaded, and have not been deleted since. The
+// caller holds mu.
 func (t *term) corruption() *Corruption {
 	var c Corruption
 	if t.offsets != nil {

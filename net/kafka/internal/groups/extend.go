@@ -14,9 +14,11 @@ func (co *Coordinator) ReadersOf(topic string) (groups []string, ok bool) {
 	return groups, ok
 }
 
-// Extend prepares for a topic's growth to total partitions: for each group that reads it, it commits offset 0 in the
-// new ones. Otherwise a consumer might start at their end, and miss what producers have already written. Extend returns
-// how many offsets it added, and reports whether all are committed. It never replaces an offset.
+// Extend prepares the groups that read a topic for the topic's growth to total partitions. It commits offset 0 in each
+// new partition, unless the group already has an offset there. Otherwise a consumer might start at the end of a new
+// partition, and miss what producers have already written.
+//
+// Extend returns how many offsets it added, and reports whether all are committed.
 func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool) {
 	full := false
 	ok = co.eachReader(topic.Name, func(t *term, o *offsetStore, group string) {
@@ -24,7 +26,7 @@ func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool
 		for index := api.Partitions(topic); int(index) < total; index++ {
 			p, _ := partitionOf(topic, index)
 			if _, committed := o.forGroup(group)[p]; !committed {
-				starts[p] = committedOffset{next: 0, leaderEpoch: noOffset.leaderEpoch}
+				starts[p] = committedOffset{nextOffset: 0, leaderEpoch: noOffset.leaderEpoch}
 			}
 		}
 		switch {
@@ -32,7 +34,7 @@ func (co *Coordinator) Extend(topic *coord.Topic, total int) (added int, ok bool
 		case o.commit(group, "", starts):
 			added += len(starts)
 		default:
-			t.warnFull(group)
+			t.warnOffsetsFull(group)
 			full = true
 		}
 	})

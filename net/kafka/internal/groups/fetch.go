@@ -19,7 +19,7 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 		for _, g := range req.Groups {
 			if !seen[g.Group] {
 				seen[g.Group] = true
-				resp.Groups = append(resp.Groups, co.fetchGroup(c, g, req.RequireStable))
+				resp.Groups = append(resp.Groups, co.fetchGroupOffsets(c, g, req.RequireStable))
 			}
 		}
 		return resp
@@ -32,7 +32,7 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 	for i, rt := range req.Topics {
 		g.Topics[i].Topic, g.Topics[i].Partitions = rt.Topic, rt.Partitions
 	}
-	fetched := co.fetchGroup(c, g, req.RequireStable)
+	fetched := co.fetchGroupOffsets(c, g, req.RequireStable)
 	resp.ErrorCode = fetched.ErrorCode
 	for _, ft := range fetched.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: ft.Topic}
@@ -44,9 +44,10 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 	return resp
 }
 
-// fetchGroup returns the offsets of the requested partitions, or all of them if Topics is nil. An error of the group is repeated in each partition:
-// version 1 has no other place for it, and a client must not take it for a missing offset.
-func (co *Coordinator) fetchGroup(
+// fetchGroupOffsets returns a group's offsets in the requested partitions, or all its offsets if req.Topics is nil. An
+// error that concerns the whole group is repeated in each partition. Version 1 has no other field for it, and a client
+// must not mistake the error for a missing offset.
+func (co *Coordinator) fetchGroupOffsets(
 	c *api.Call, req kmsg.OffsetFetchRequestGroup, requireStable bool,
 ) kmsg.OffsetFetchResponseGroup {
 	var stored map[partition]committedOffset
@@ -55,7 +56,7 @@ func (co *Coordinator) fetchGroup(
 	if code == 0 {
 		failed := t.withOffsets(func(o *offsetStore) {
 			code = t.admitFetch(req.Group, stringOrEmpty(req.MemberID), req.MemberEpoch)
-			if o.isCorrupt(req.Group) { // a consumer would take a missing offset as a reason to reset its position
+			if o.isCorrupt(req.Group) { // a missing offset would make the consumer reset its position
 				code = t.unavailableCode()
 			}
 			if code != 0 {
@@ -92,7 +93,8 @@ func (co *Coordinator) fetchGroup(
 				}
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
-				Partition: index, Offset: found.next, LeaderEpoch: found.leaderEpoch, Metadata: &found.metadata, ErrorCode: errorCode,
+				Partition: index, Offset: found.nextOffset, LeaderEpoch: found.leaderEpoch,
+				Metadata: &found.metadata, ErrorCode: errorCode,
 			})
 		}
 		resp.Topics = append(resp.Topics, out)

@@ -9,17 +9,18 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// groupsView is what a node knows about all groups. A follower has no members. On the leader it is valid under mu.
+// groupsView gives access to all that a node knows about the groups. On a follower it has no members. On the leader it
+// may be used only while the term's lock is held.
 type groupsView struct {
 	offsets   *offsetStore
-	index     topicIndex
+	topics    topicIndex
 	records   map[string]groupRecord
 	classic   map[string]*classicGroup
 	consumers map[string]*consumerGroup
 }
 
 func (t *term) viewGroups(o *offsetStore, index topicIndex) groupsView {
-	return groupsView{o, index, t.catalog.records, t.groups, t.catalog.consumers}
+	return groupsView{o, index, t.catalog.records, t.classicGroups, t.catalog.consumers}
 }
 
 // groupSummary describes a group at one moment.
@@ -27,15 +28,15 @@ type groupSummary struct {
 	name   string
 	exists bool
 	kind   groupType
-	// state is Kafka's name for it.
+	// state is Kafka's name for the group's state.
 	state                   string
 	generation, targetEpoch int32
 	protocolType, protocol  string
-	// members are those of a classic group, and consumers those of a consumer group, which summarize leaves to its
-	// caller.
-	members   []membership.Member
-	consumers []consumerMember
-	// topics are those with offsets or subscribers, sorted.
+	// classicMembers is set for a classic group, and consumerMembers for a consumer group. summarize does not fill in
+	// consumerMembers, so callers that need them must.
+	classicMembers  []membership.Member
+	consumerMembers []consumerMember
+	// topics is the sorted list of the topics in which the group has offsets or subscribers.
 	topics []string
 }
 
@@ -44,7 +45,7 @@ type consumerMember struct {
 	reconcile.Profile
 	id, instanceID string
 	epoch          int32
-	// held includes what it is still giving up.
+	// held is the member's assigned partitions and those that it is still giving up. target is its target assignment.
 	held, target []reconcile.Partition
 }
 
@@ -58,7 +59,7 @@ func (all groupsView) names() []string {
 
 // summarize describes a group. Of a share group it knows only the type.
 func (all groupsView) summarize(name string) groupSummary {
-	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.index)}
+	s := groupSummary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.topics)}
 	if stored := all.offsets.groups[name]; stored != nil {
 		s.exists, s.protocolType = true, stored.protocolType
 	}
@@ -74,7 +75,7 @@ func (all groupsView) summarize(name string) groupSummary {
 		protocolType, protocol := g.Protocol()
 		s.exists, s.kind, s.state = true, classicType, g.State().String()
 		s.protocolType, s.protocol = cmp.Or(protocolType, s.protocolType), protocol
-		s.generation, s.members, s.topics = g.Generation(), g.Members(), append(s.topics, g.Topics()...)
+		s.generation, s.classicMembers, s.topics = g.Generation(), g.Members(), append(s.topics, g.Topics()...)
 	}
 	slices.Sort(s.topics)
 	s.topics = slices.Compact(s.topics)

@@ -8,11 +8,13 @@ import (
 )
 
 // While a topic is being imported, only the offsets that the importer has copied lack a leader epoch. That
-// distinguishes them from those that were committed here, which the importer must not overwrite.
+// distinguishes them from the offsets that consumers have committed on this broker, which the importer must not
+// overwrite.
 
-// storedOffset returns the form in which the caller's commit is stored.
-func storedOffset(c *api.Call, p partition, o committedOffset) committedOffset {
-	if o.leaderEpoch < 0 && o.next >= 0 && c.ClientID != importwire.ClientID {
+// offsetToStore returns the offset o as it is to be stored. It fills in a missing leader epoch if a client other than
+// the importer commits in a topic that is being imported. See also withDefaultEpoch.
+func offsetToStore(c *api.Call, p partition, o committedOffset) committedOffset {
+	if o.leaderEpoch < 0 && o.nextOffset >= 0 && c.ClientID != importwire.ClientID {
 		if topic := p.findTopic(c.View.Registry); topic != nil && topic.Settings.Import.Copying() {
 			o.leaderEpoch = int32(c.LeaderEpoch())
 		}
@@ -20,10 +22,11 @@ func storedOffset(c *api.Call, p partition, o committedOffset) committedOffset {
 	return withDefaultEpoch(c.View.Registry, p, o)
 }
 
-// dropConflictingImports removes the importer's commits that would replace an offset that was committed here.
+// dropConflictingImports removes the importer's commits that would replace an offset that a consumer has committed on
+// this broker.
 func dropConflictingImports(commits, stored map[partition]committedOffset) {
 	maps.DeleteFunc(commits, func(p partition, _ committedOffset) bool {
 		was, ok := stored[p]
-		return ok && was.next >= 0 && was.leaderEpoch >= 0
+		return ok && was.nextOffset >= 0 && was.leaderEpoch >= 0
 	})
 }

@@ -28,8 +28,8 @@ func (co *Coordinator) authorizeMember(c *api.Call, group string) (*term, int16)
 	return co.termForGroup(c, group)
 }
 
-// authorizeMembershipChange returns the serving term for a join or leave, or an error code. These affect the topics of
-// all members, so the caller needs a grant for each.
+// authorizeMembershipChange returns the serving term for a join or leave, or an error code. A join or leave rebalances
+// the topics of all members, so the caller needs a grant for each of those topics.
 func (co *Coordinator) authorizeMembershipChange(c *api.Call, group string) (*term, int16) {
 	t, code := co.authorizeMember(c, group)
 	if code != 0 || c.Session.Fixed() {
@@ -74,7 +74,8 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	if j.InstanceID != "" && !validName(j.InstanceID) {
 		return errorReply(api.ErrInvalidRequest)
 	}
-	// As in Kafka, a wrong timeout creates no group, while a missing protocol type leaves an empty one.
+	// As in Kafka, an invalid session timeout is refused before the group is created. A request without a protocol type
+	// is refused only later, and leaves an empty group behind.
 	if !j.ValidTimeout() {
 		return errorReply(int16(membership.InvalidSessionTimeout))
 	}
@@ -118,8 +119,8 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 		})
 }
 
-// newMemberID returns an id that no leader has issued before. As in Kafka it begins with the instance id or else the client id: clients check the
-// former, and assignors sort by it.
+// newMemberID returns an id that no leader has issued before. As in Kafka, it begins with the instance id, or with the
+// client id if there is none. Clients check for the instance id prefix, and assignors sort members by id.
 func newMemberID(instanceID, clientID string) string {
 	prefix := instanceID
 	if prefix == "" {
@@ -138,7 +139,8 @@ func newMemberID(instanceID, clientID string) string {
 func decodeSubscription(protocols []membership.Protocol) []string {
 	topics := []string{}
 	for _, p := range protocols {
-		// Every version begins like version 0, and some clients omit the later fields of the version that they declare.
+		// Decode the metadata as version 0. Every version begins with the same fields, and some clients omit the later
+		// fields of the version that they declare.
 		var m kmsg.ConsumerMemberMetadata
 		if len(p.Metadata) < 2 || m.ReadFrom(slices.Concat([]byte{0, 0}, p.Metadata[2:])) != nil {
 			return nil
@@ -239,13 +241,14 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 	return resp
 }
 
-// leave removes a member of either protocol: admin clients send LeaveGroup for both. It returns the member's code once
-// the rows that this changes are stored. Otherwise failed is not 0. The next leader may still restore a classic
-// member that left during a rebalance; see membership.Group.Changed.
+// leave removes a member of either protocol, because admin clients send LeaveGroup for both. It waits until the changed
+// rows are stored, and returns the result for the member in code. failed is not 0 if the rows could not be stored.
+//
+// The next leader may still restore a classic member that left during a rebalance; see membership.Group.Changed.
 func (t *term) leave(group string, id membership.Identity) (code, failed int16) {
 	failed = t.withCatalog(group, func(k *catalog) {
 		code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
-		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, both have the member
+		if g := k.nonEmptyGroup(group); g != nil { // during a conversion, the member is in both groups
 			k.stepGroup(g, func(time.Duration) {
 				if removed := int16(g.Remove(id.MemberID, id.InstanceID)); code == int16(membership.UnknownMember) {
 					code = removed

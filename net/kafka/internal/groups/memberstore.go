@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
-// rowTable is coord.Table.
+// rowTable is a replicated table in the ledger. coord.Table implements it.
 type rowTable interface {
 	Write(rows []coord.Row, done func(error))
 	Rows(ctx context.Context) ([]coord.Row, error)
@@ -22,15 +22,16 @@ type rowTable interface {
 
 // memberStore stores the members of classic groups, so that the next term continues without a rebalance.
 //
-// A row may be missing, which only costs that rebalance. It must never be older than a response that a member has
-// received. So responses wait for the group's latest write, and when that fails, for the deletion of the row.
+// A group's row may be missing, which only costs a rebalance. But the row must never be older than a response that a
+// member has received. So a response waits for the group's latest write and, if that write fails, for the deletion of
+// the row.
 //
 // Its methods are safe for concurrent use. A nil memberStore stores nothing.
 type memberStore struct {
 	table rowTable
-	// cluster is in every row. A restored backup has another id, and does not continue the groups of its original:
-	// their members would keep positions that the restored partitions may not have.
-	cluster [16]byte
+	// clusterID is stored in every row. A restored backup has a new cluster id, and so does not continue the groups of
+	// the original. Their members would otherwise keep positions that the restored partitions may not have.
+	clusterID [16]byte
 	// enabled reports whether the feature level allows storing members. It may become true while this node leads.
 	enabled func() bool
 	log     *slog.Logger
@@ -46,16 +47,18 @@ type memberStore struct {
 
 // memberWrite is one write of a row. err is set before done is closed.
 type memberWrite struct {
-	deletes bool
-	done    chan struct{}
-	err     error
+	isDeletion bool
+	done       chan struct{}
+	err        error
 }
 
 func newMemberStore(table rowTable, cluster [16]byte, enabled func() bool, log *slog.Logger) *memberStore {
-	return &memberStore{table: table, cluster: cluster, enabled: enabled, log: log, pending: map[string]*memberWrite{}}
+	return &memberStore{table: table, clusterID: cluster, enabled: enabled, log: log,
+		pending: map[string]*memberWrite{}}
 }
 
-// load passes the stored groups to restore, unless it has done so before. It reports false if it cannot read them now.
+// load reads the stored groups and calls restore for each. After the first success it does nothing. It returns false if
+// the table cannot be read now.
 func (r *memberStore) load(ctx context.Context, restore func(group string, s membership.Snapshot)) bool {
 	if r == nil || r.loaded.Load() {
 		return true
@@ -75,7 +78,7 @@ func (r *memberStore) load(ctx context.Context, restore func(group string, s mem
 		if err != nil {
 			r.warnNotStored(row.Key, err)
 		}
-		if err == nil && cluster == r.cluster {
+		if err == nil && cluster == r.clusterID {
 			restore(row.Key, s)
 		} else {
 			r.store(row.Key, &membership.Snapshot{})
@@ -93,7 +96,8 @@ func (r *memberStore) read(ctx context.Context) ([]coord.Row, error) {
 	return readAfterBarrier(ctx, r.table)
 }
 
-// readAfterBarrier returns a table's rows after a write that changes nothing, which commits after all earlier ones.
+// readAfterBarrier returns a table's rows once all earlier writes have committed or failed. To be sure of that, it
+// first commits a write that changes nothing.
 func readAfterBarrier(ctx context.Context, table rowTable) ([]coord.Row, error) {
 	const noGroup = "\x00"
 	barrier := make(chan error, 1)
@@ -110,7 +114,7 @@ func readAfterBarrier(ctx context.Context, table rowTable) ([]coord.Row, error) 
 }
 
 func (r *memberStore) submit(row coord.Row) *memberWrite {
-	w := &memberWrite{deletes: row.Value == nil, done: make(chan struct{})}
+	w := &memberWrite{isDeletion: row.Value == nil, done: make(chan struct{})}
 	r.table.Write([]coord.Row{row}, func(err error) {
 		w.err = err
 		close(w.done)
@@ -118,21 +122,23 @@ func (r *memberStore) submit(row coord.Row) *memberWrite {
 	return w
 }
 
-// store starts to write a group's row, or to delete it if the group is empty. The caller orders the calls for a group.
+// store starts to write a group's row, or to delete it if the group is empty. The caller must serialize the calls for
+// one group.
 func (r *memberStore) store(group string, s *membership.Snapshot) {
 	if r == nil || !r.enabled() {
 		return
 	}
 	row := coord.Row{Key: group}
 	if len(s.Members) > 0 {
-		row.Value = encodeMembers(r.cluster, s)
+		row.Value = encodeMembers(r.clusterID, s)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pending[group] = r.submit(row)
 }
 
-// awaitStored waits until a group's row is up to date or deleted. It reports false if neither is possible for now.
+// awaitStored waits until a group's row is up to date or deleted. It returns false if ctx ends, or if the row can be
+// neither written nor deleted now.
 func (r *memberStore) awaitStored(ctx context.Context, group string) bool {
 	if r == nil {
 		return true
@@ -146,7 +152,7 @@ func (r *memberStore) awaitStored(ctx context.Context, group string) bool {
 		case <-ctx.Done():
 			return false
 		}
-		if (w.err != nil && retried && w.deletes) || ctx.Err() != nil {
+		if (w.err != nil && retried && w.isDeletion) || ctx.Err() != nil {
 			return false
 		}
 		w = r.finishWrite(group, w)
@@ -157,7 +163,7 @@ func (r *memberStore) awaitStored(ctx context.Context, group string) bool {
 // finishWrite handles a write's result. If the group's latest write has failed, it submits the row's deletion. It
 // returns the next write to wait for, or nil.
 func (r *memberStore) finishWrite(group string, w *memberWrite) *memberWrite {
-	if w.err != nil && !w.deletes {
+	if w.err != nil && !w.isDeletion {
 		r.warnNotStored(group, w.err)
 	}
 	r.mu.Lock()
@@ -173,7 +179,8 @@ func (r *memberStore) finishWrite(group string, w *memberWrite) *memberWrite {
 	return r.pending[group]
 }
 
-// awaitAllStored finishes the writes that no request waits for, such as those after a session timeout.
+// awaitAllStored waits for the pending write of every group. That handles the results of writes that no request waits
+// for, such as those after a session timeout.
 func (r *memberStore) awaitAllStored(ctx context.Context) {
 	if r == nil {
 		return
@@ -206,8 +213,8 @@ func (t *term) awaitMembersStored(group string) int16 {
 	return 0
 }
 
-// restoreGroups continues the groups of the previous term, before the first request of this one. It returns 0, or the
-// code to refuse the request with.
+// restoreGroups loads the classic groups that the previous term stored, unless that is already done. It runs before
+// each request. It returns 0, or the code to refuse the request with.
 func (t *term) restoreGroups() int16 {
 	loaded := t.memberStore.load(t.ctx, func(name string, s membership.Snapshot) {
 		t.mu.Lock()

@@ -11,18 +11,20 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// maxClassicIDBytes is what the key of a row leaves for a member id beside the longest group id. A static classic
-// member's id begins with its instance id.
+// maxClassicIDBytes is the space that is left for a member id in a row's key, after the longest group id and its
+// length. The id of a static classic member can exceed it, because that id begins with the instance id.
 const maxClassicIDBytes = 1024 - 2 - maxNameBytes
 
-// mixedGroup serves one classic request to a consumer group. It is valid while the term's lock is held.
+// mixedGroup is a consumer group while it serves one request of the classic protocol. It is valid only while the term's
+// lock is held.
 type mixedGroup struct {
 	*consumerGroup
 	catalog *catalog
 	topics  reconcile.Topics
 }
 
-// mixedGroupFor returns nil unless a group has members in the catalog.
+// mixedGroupFor returns the mixedGroup that serves a classic request, or nil if the group has no members in the
+// catalog.
 func (k *catalog) mixedGroupFor(group string, topics reconcile.Topics) *mixedGroup {
 	if g := k.nonEmptyGroup(group); g != nil {
 		return &mixedGroup{g, k, topics}
@@ -87,7 +89,8 @@ func (g *mixedGroup) heartbeat(id membership.Identity, generation int32) (code i
 	return code
 }
 
-// classicHeartbeat translates a join, or returns nil if it is not that of a consumer.
+// classicHeartbeat translates a JoinGroup request into a heartbeat of the consumer protocol. It returns nil if the
+// request has no subscription that can be decoded, or no valid list of protocols.
 func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.Heartbeat {
 	if j.Topics == nil || len(j.Protocols) == 0 || len(j.Protocols) > membership.MaxProtocols {
 		return nil
@@ -100,7 +103,8 @@ func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.He
 	}
 	for _, p := range j.Protocols {
 		h.Classic.Protocols = append(h.Classic.Protocols, p.Name)
-		// A member without the field of version 1 is eager: it gives up all its partitions before it joins.
+		// Version 1 of the metadata added the owned partitions. A member that does not send them rebalances eagerly: it
+		// gives up all its partitions before it joins.
 		var m kmsg.ConsumerMemberMetadata
 		if be.Uint16(p.Metadata) == 0 || m.ReadFrom(slices.Concat([]byte{0, 1}, p.Metadata[2:])) != nil {
 			continue
@@ -112,7 +116,7 @@ func classicHeartbeat(j *membership.Join, topics reconcile.Topics) *reconcile.He
 	return h
 }
 
-// addPartitions adds those of a topic's partitions that exist.
+// addPartitions adds the named topic's partitions with the given indexes to set. It skips those that do not exist.
 func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, name string, indexes []int32) {
 	t, _ := topics.Find(name)
 	for _, index := range indexes {
@@ -122,7 +126,8 @@ func addPartitions(set map[reconcile.Partition]bool, topics reconcile.Topics, na
 	}
 }
 
-// encodeAssignment returns the classic form of those sorted partitions that belong to the named topics.
+// encodeAssignment encodes the sorted partitions as an assignment of the classic protocol. It includes only the topics
+// in names.
 func encodeAssignment(partitions []reconcile.Partition, names []string, topics reconcile.Topics) []byte {
 	indexes := map[[16]byte][]int32{}
 	for _, t := range byTopic(partitions) {

@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// maxMetadataLen bounds the text of a committed offset, in UTF-16 code units as Kafka counts it.
+	// maxMetadataLen bounds the metadata string of a committed offset, in UTF-16 code units as Kafka counts it.
 	maxMetadataLen = 4096
-	// maxOffsetBytes bounds all offsets. A group or an offset counts as rowOverhead plus its group's name and its own text.
+	// maxOffsetBytes bounds the total size of all groups' offsets. Each row counts as rowOverhead, plus the length of
+	// the group's name, plus the length of its metadata or protocol type.
 	maxOffsetBytes = 64 << 20
 	rowOverhead    = 96
 	// maxWriteBytes is the size at which a change is split into several ledger records.
@@ -21,28 +22,30 @@ const (
 
 	// offsetRetention is how long offsets outlive their group's last member or commit.
 	offsetRetention = 7 * 24 * time.Hour
-	// activityWriteInterval is how old a group's stored time of activity may get before it is written again.
+	// activityWriteInterval is how often the time of an active group's last activity is written to the table.
 	activityWriteInterval = 10 * time.Minute
 )
 
-// offsetTable is the replicated table of *engine.Engine.
+// offsetTable is the replicated table of offsets. *engine.Engine implements it.
 type offsetTable interface {
 	WriteKafkaRows(rows []coord.Row, done func(error))
 	KafkaRows(ctx context.Context) ([]coord.Row, error)
 	WallClock() *wallclock.Clock
 }
 
-// offsetStore is the table as it will be once all submitted writes have committed.
+// offsetStore is an in-memory copy of the offsets table, as it will be once all submitted writes have committed.
 //
-// A change takes effect here at once, and whoever changed or read anything waits for lastWriteDone before responding.
-// So a member's last commit is visible to the partition's next owner, and no client sees an offset that could still be
-// lost. After a failed write the contents are unknown and must be loaded again. Its owner serializes access.
+// A change takes effect in this copy at once. Every request that changes or reads the copy waits for lastWriteDone
+// before it responds. A partition's next owner therefore sees the previous owner's last commit, and no client sees an
+// offset that could still be lost.
+//
+// After a failed write, the table's contents are unknown and must be loaded again. The term's lock guards the store.
 type offsetStore struct {
-	table  offsetTable
-	groups map[string]*groupOffsets
-	bytes  int
-	// corrupt has each group's rows that cannot be decoded. Such a group neither reads nor commits offsets, and nothing
-	// of it expires, until it is deleted.
+	table     offsetTable
+	groups    map[string]*groupOffsets
+	usedBytes int
+	// corrupt has, by group, the rows that cannot be decoded. Until such a group is deleted, it can neither fetch nor
+	// commit offsets, and its offsets do not expire.
 	corrupt map[string][]coord.Row
 
 	unsentRows []coord.Row
@@ -53,12 +56,12 @@ type offsetStore struct {
 
 type groupOffsets struct {
 	protocolType string
-	// lastActive is the stored time of the last member or commit, by the broker's clock.
+	// lastActive is when the group last had a member or a commit, by the broker's clock, as stored in the table.
 	lastActive time.Time
 	partitions map[partition]committedOffset
 }
 
-// decodeOffsets builds the index of a table's rows.
+// decodeOffsets builds an offsetStore from the rows of the table.
 func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 	settled := make(chan struct{})
 	close(settled)
@@ -75,13 +78,13 @@ func decodeOffsets(t offsetTable, rows []coord.Row) *offsetStore {
 		g := o.ensureGroup(d.group, now)
 		if d.isOffset {
 			g.partitions[d.partition] = d.offset
-			o.bytes += rowSize(d.group, d.offset.metadata)
+			o.usedBytes += rowSize(d.group, d.offset.metadata)
 		} else {
 			g.protocolType, g.lastActive = d.protocolType, now
 			if d.lastActive.Before(now) {
 				g.lastActive = d.lastActive
 			}
-			o.bytes += len(d.protocolType)
+			o.usedBytes += len(d.protocolType)
 		}
 	}
 	return o
@@ -96,7 +99,7 @@ func (o *offsetStore) ensureGroup(group string, now time.Time) *groupOffsets {
 	if g == nil {
 		g = &groupOffsets{lastActive: now, partitions: map[partition]committedOffset{}}
 		o.groups[group] = g
-		o.bytes += rowSize(group, "")
+		o.usedBytes += rowSize(group, "")
 	}
 	return g
 }
@@ -120,7 +123,8 @@ func (o *offsetStore) topics(group string, index topicIndex) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// commit stores offsets, all or none. It reports false if they would exceed maxOffsetBytes. An empty protocolType keeps the stored one.
+// commit stores all the offsets in commits. If they would exceed maxOffsetBytes, it stores none and returns false. An
+// empty protocolType leaves the group's stored protocol type unchanged.
 func (o *offsetStore) commit(group, protocolType string, commits map[partition]committedOffset) bool {
 	old, growth := o.forGroup(group), 0
 	if old == nil && len(commits) == 0 {
@@ -129,14 +133,14 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	for p, c := range commits {
 		growth += o.addedBytes(group, p, c)
 	}
-	if growth > 0 && o.bytes+growth > maxOffsetBytes {
+	if growth > 0 && o.usedBytes+growth > maxOffsetBytes {
 		return false
 	}
 	g := o.ensureGroup(group, time.Time{})
 	o.markActive(group, protocolType)
-	o.bytes += growth
+	o.usedBytes += growth
 	for p, c := range commits {
-		// Idle consumers commit the same offsets every few seconds.
+		// Skip unchanged offsets, which idle consumers commit every few seconds.
 		if was, ok := g.partitions[p]; !ok || was != c {
 			g.partitions[p] = c
 			o.unsentRows = append(o.unsentRows, offsetRow(group, p, c))
@@ -145,7 +149,8 @@ func (o *offsetStore) commit(group, protocolType string, commits map[partition]c
 	return true
 }
 
-// markActive notes that a group that has offsets is in use.
+// markActive records that a group is in use. The group must be in o.groups. Its row is rewritten only once per
+// activityWriteInterval, or if the protocol type changes.
 func (o *offsetStore) markActive(group, protocolType string) {
 	g := o.groups[group]
 	if protocolType == "" {
@@ -153,13 +158,14 @@ func (o *offsetStore) markActive(group, protocolType string) {
 	}
 	if now := o.table.WallClock().Now(); now.Sub(g.lastActive).Abs() >= activityWriteInterval ||
 		protocolType != g.protocolType {
-		o.bytes += len(protocolType) - len(g.protocolType)
+		o.usedBytes += len(protocolType) - len(g.protocolType)
 		g.lastActive, g.protocolType = now, protocolType
 		o.unsentRows = append(o.unsentRows, groupRow(group, now, protocolType))
 	}
 }
 
-// remove deletes the offsets for which gone is true. The group outlives its last offset until a sweep finds it idle.
+// remove deletes a group's offsets in the partitions for which gone is true. A group without offsets stays until sweep
+// finds it idle.
 func (o *offsetStore) remove(group string, gone func(partition) bool) {
 	g := o.groups[group]
 	if g == nil {
@@ -168,7 +174,7 @@ func (o *offsetStore) remove(group string, gone func(partition) bool) {
 	for p, was := range g.partitions {
 		if gone(p) {
 			delete(g.partitions, p)
-			o.bytes -= rowSize(group, was.metadata)
+			o.usedBytes -= rowSize(group, was.metadata)
 			o.unsentRows = append(o.unsentRows, coord.Row{Key: offsetKey(group, p)})
 		}
 	}
@@ -183,12 +189,13 @@ func (o *offsetStore) removeGroup(group string) {
 		}
 		delete(o.corrupt, group)
 		delete(o.groups, group)
-		o.bytes -= rowSize(group, g.protocolType)
+		o.usedBytes -= rowSize(group, g.protocolType)
 		o.unsentRows = append(o.unsentRows, coord.Row{Key: groupKey(group)})
 	}
 }
 
-// sweep deletes the offsets of deleted topics and, if expire is set, of idle groups, whose names it returns.
+// sweep deletes the offsets of deleted topics, and idle groups without offsets. If expire is set, it also deletes the
+// groups that have been idle for offsetRetention, and returns their names.
 func (o *offsetStore) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
 	clock := o.table.WallClock()
 	now := clock.Now()

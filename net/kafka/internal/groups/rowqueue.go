@@ -8,9 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// rowQueue writes rows so that the table always has a prefix of them. The ledger may refuse one write and commit the
-// next, which could store a partition's new owner beside its old one. So one write is in flight at a time, the rows
-// that arrive meanwhile share the next, and nothing is written after a failure or once ctx has ended.
+// rowQueue writes rows in order, so that the table always holds a prefix of the queued rows.
+//
+// The ledger may refuse one write and commit the next, which could store a partition's new owner while its old owner is
+// still stored. So only one write is in flight at a time, and rows that arrive meanwhile are batched for later. Nothing
+// is written after a failure, or once ctx has ended.
 //
 // It is safe for concurrent use.
 type rowQueue struct {
@@ -22,18 +24,19 @@ type rowQueue struct {
 	batches []*rowBatch // the first is in flight
 }
 
-// rowBatch is one write. A nil batch counts as committed.
+// rowBatch is the rows of one write to the table. A nil batch counts as committed.
 type rowBatch struct {
 	rows  []coord.Row
 	bytes int
-	// ok is set before done is closed.
-	ok   atomic.Bool
-	done chan struct{}
+	// succeeded is set before done is closed.
+	succeeded atomic.Bool
+	done      chan struct{}
 }
 
-func (b *rowBatch) committed() bool { return b == nil || b.ok.Load() }
+func (b *rowBatch) committed() bool { return b == nil || b.succeeded.Load() }
 
-// wait reports whether the batch and all before it have committed.
+// wait blocks until the batch's write has ended or ctx has. It reports whether the batch and all earlier ones have
+// committed.
 func (b *rowBatch) wait(ctx context.Context) bool {
 	if !b.committed() {
 		select {
@@ -44,7 +47,7 @@ func (b *rowBatch) wait(ctx context.Context) bool {
 	return b.committed()
 }
 
-// add queues at least one row, and returns the batch of the last.
+// add queues rows, of which there must be at least one. It returns the batch that contains the last row.
 func (q *rowQueue) add(rows ...coord.Row) (last *rowBatch) {
 	q.mu.Lock()
 	queued := len(q.batches)
@@ -84,7 +87,7 @@ func (q *rowQueue) finish(ok bool) {
 	b, rest := q.batches[0], q.batches[1:]
 	q.batches, b.rows = rest, nil
 	q.mu.Unlock()
-	b.ok.Store(ok)
+	b.succeeded.Store(ok)
 	close(b.done)
 	if len(rest) > 0 {
 		q.submit(rest[0])

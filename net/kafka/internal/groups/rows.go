@@ -14,10 +14,11 @@ import (
 //	group    name_len u16 | name                                                    version u8 | active_ms i64 | protocol type
 //	offset   name_len u16 | name | topic u16 | incarnation u64 | partition u16      version u8 | offset i64 | leader_epoch i32 | metadata
 //
-// An offset names its topic by id and incarnation, so it ends with that topic even before its row is deleted.
+// An offset's key has the topic's id and incarnation. So the offset stops applying as soon as its topic is deleted,
+// even before the row is.
 const (
 	rowVersion      = 1
-	partitionBytes  = 2 + 8 + 2
+	partitionKeyLen = 2 + 8 + 2
 	groupHeaderLen  = 1 + 8
 	offsetHeaderLen = 1 + 8 + 4
 )
@@ -49,13 +50,14 @@ func (p partition) findTopic(topics topicIndex) *coord.Topic {
 
 // committedOffset is what a group committed for a partition.
 type committedOffset struct {
-	next        int64
+	// nextOffset is the offset of the next message that the group will read.
+	nextOffset  int64
 	leaderEpoch int32
 	metadata    string
 }
 
 // noOffset is Kafka's response for a partition without a commit.
-var noOffset = committedOffset{next: -1, leaderEpoch: -1}
+var noOffset = committedOffset{nextOffset: -1, leaderEpoch: -1}
 
 func appendGroupKey(dst []byte, group string) []byte {
 	return append(be.AppendUint16(dst, uint16(len(group))), group...)
@@ -64,7 +66,7 @@ func appendGroupKey(dst []byte, group string) []byte {
 func groupKey(group string) string { return string(appendGroupKey(nil, group)) }
 
 func offsetKey(group string, p partition) string {
-	key := appendGroupKey(make([]byte, 0, 2+len(group)+partitionBytes), group)
+	key := appendGroupKey(make([]byte, 0, 2+len(group)+partitionKeyLen), group)
 	return string(be.AppendUint16(be.AppendUint64(be.AppendUint16(key, p.topic), p.incarnation), p.index))
 }
 
@@ -74,7 +76,7 @@ func groupRow(group string, active time.Time, protocolType string) coord.Row {
 
 func offsetRow(group string, p partition, o committedOffset) coord.Row {
 	value := append(make([]byte, 0, offsetHeaderLen+len(o.metadata)), rowVersion)
-	value = be.AppendUint32(be.AppendUint64(value, uint64(o.next)), uint32(o.leaderEpoch))
+	value = be.AppendUint32(be.AppendUint64(value, uint64(o.nextOffset)), uint32(o.leaderEpoch))
 	return coord.Row{Key: offsetKey(group, p), Value: append(value, o.metadata...)}
 }
 
@@ -98,7 +100,7 @@ func decodeKey(text string) (d decodedRow, ok bool) {
 	}
 	end := 2 + int(be.Uint16(key))
 	d.group, key = text[2:end], key[end:]
-	d.isOffset = len(key) == partitionBytes
+	d.isOffset = len(key) == partitionKeyLen
 	if d.isOffset {
 		d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
 	}

@@ -18,7 +18,7 @@ func TestRows_KeepTheirFormat(t *testing.T) {
 	for i, got := range []coord.Row{
 		groupRow("g", time.UnixMilli(0x102), "consumer"),
 		offsetRow("g", partition{topic: 3, incarnation: 4, index: 5},
-			committedOffset{next: 6, leaderEpoch: -1, metadata: "note"}),
+			committedOffset{nextOffset: 6, leaderEpoch: -1, metadata: "note"}),
 	} {
 		if want := frozenRows[i]; got.Key != want.Key || !bytes.Equal(got.Value, want.Value) {
 			t.Errorf("row = %q, want %q", got, want)

@@ -16,7 +16,8 @@ import (
 // maxRecordBytes bounds a group's name and configs, as groupRecord.size counts them.
 const maxRecordBytes = 16 << 10
 
-// Shares is the coordinator of share groups. It is called without any lock, and may call the Coordinator.
+// Shares is the coordinator of share groups. The Coordinator holds no lock when it calls these methods, so they may
+// call the Coordinator.
 type Shares interface {
 	// Summary returns Kafka's name of a group's state, and the group's topics.
 	Summary(c *api.Call, group string) (state string, topics []string, code int16)
@@ -77,8 +78,8 @@ func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]
 	return cmp.Or(failed, code)
 }
 
-// ClaimShare makes an unused id a share group, and returns 0 once that is committed or if it already is one. A group of
-// another type gives GROUP_ID_NOT_FOUND. It checks no grants.
+// ClaimShare turns an unused group id into a share group. It returns 0 once that is committed, or if the id already is
+// a share group. It returns GROUP_ID_NOT_FOUND if the id belongs to a group of another type. It checks no grants.
 func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 	t, code := co.termForTypedGroup(c, group)
 	if code != 0 {
@@ -91,7 +92,7 @@ func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 		case t.typeOf(group) == shareType:
 		case k.isCorrupt(group):
 			code = t.unavailableCode()
-		case t.exists(group, o):
+		case t.groupExists(group, o):
 			code = codeGroupIDNotFound
 		case !k.fits(group, next):
 			code = int16(reconcile.GroupFull)
@@ -132,8 +133,9 @@ func storedRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecor
 	return decodeGroupRecords(rows), nil
 }
 
-// deleteShare deletes a share group's work queues first, so that a failure leaves a group that can be deleted again.
-func (co *Coordinator) deleteShare(c *api.Call, t *term, group string) int16 {
+// deleteShareGroup deletes a share group. It deletes the work queues before the group's type, so that after a failure
+// the group still exists and the request can be repeated.
+func (co *Coordinator) deleteShareGroup(c *api.Call, t *term, group string) int16 {
 	if co.shares == nil {
 		return codeGroupIDNotFound
 	}

@@ -8,14 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// The home keeps the offsets of a spread topic's partitions in every replica group. They are rows of its own share,
-// under the route's partition numbers.
+// The home stores the offsets for all partitions of a spread topic, including those in other replica groups. The rows
+// name the home's local topic, and number the partitions across the whole route.
 
-// RemoteExtent returns what a secondary last reported of a partition of a spread topic, if anything, and whether that
-// secondary has fallen silent since.
+// RemoteExtent returns the first and last sequence that a secondary last reported for a partition of a spread topic.
+// known is false if there is no such report. outdated is true if the secondary has stopped reporting since.
 type RemoteExtent func(r *protocol.TopicRoute, partition int) (extent coord.PartitionStats, known, outdated bool)
 
-// SetRemoteExtent provides the ends of other replica groups' partitions. Call it before Stats.
+// SetRemoteExtent sets the function that looks up the extents of other replica groups' partitions. Call it before
+// Stats.
 func (co *Coordinator) SetRemoteExtent(f RemoteExtent) { co.remoteExtent = f }
 
 // partitionCount returns how many partitions Kafka groups see in a topic.
@@ -26,7 +27,7 @@ func partitionCount(t *coord.TopicStats) int {
 	return len(t.Parts)
 }
 
-// Why the home has no current end for a secondary's partition.
+// The messages in the statistics that explain why the home does not know where a secondary's partition currently ends.
 const (
 	endUnknown  = "this node has not learned where its partitions end, which it reports to the home's leader"
 	endOutdated = "it no longer reports to the home, so the ends of its partitions may be outdated"
@@ -35,11 +36,13 @@ const (
 // partitionBounds is what the home knows of a partition's offsets.
 type partitionBounds struct {
 	first, end int64 // end is -1 if unknown
-	// replicaGroup is empty in the home. staleReason is empty if end is current.
+	// replicaGroup names the secondary that holds the partition, and is empty for the home's own partitions.
+	// staleReason says why end may be wrong, and is empty if end is current.
 	replicaGroup, staleReason string
 }
 
-// boundsOf returns the first and end offsets of a partition. committed is a group's offset there.
+// boundsOf returns the first and end offsets of a partition. committed is the group's offset in it. A secondary's
+// report may be older than that commit, so the end is raised to committed if necessary.
 func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExtent) partitionBounds {
 	if index < len(t.Parts) {
 		s := partitionBounds{first: int64(t.Parts[index].FirstSeq) - 1, end: int64(t.Parts[index].LastSeq)}
@@ -62,7 +65,8 @@ func boundsOf(t *coord.TopicStats, index int, committed int64, remote RemoteExte
 	return s
 }
 
-// appendIfStale adds the replica group to a list, once, if the partition's end is unknown or outdated.
+// appendIfStale adds the partition's replica group to list if the partition's end is unknown or outdated. It does not
+// add a replica group twice.
 func (s *partitionBounds) appendIfStale(list []stat.Unreachable) []stat.Unreachable {
 	listed := func(u stat.Unreachable) bool { return u.ReplicaGroup == s.replicaGroup }
 	if s.staleReason == "" || slices.ContainsFunc(list, listed) {
@@ -74,7 +78,7 @@ func (s *partitionBounds) appendIfStale(list []stat.Unreachable) []stat.Unreacha
 // withDefaultEpoch fills in a missing leader epoch for an offset in a secondary's partition. It uses the lowest epoch
 // since the secondary's last restore, because a consumer detects a restore only if it has an epoch.
 func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committedOffset {
-	if o.leaderEpoch >= 0 || o.next < 0 || !r.KafkaHome().IsHome() {
+	if o.leaderEpoch >= 0 || o.nextOffset < 0 || !r.KafkaHome().IsHome() {
 		return o
 	}
 	topic := p.findTopic(r)
@@ -88,12 +92,13 @@ func withDefaultEpoch(r *coord.Registry, p partition, o committedOffset) committ
 	return o
 }
 
-// Rewind moves every group's offsets back to the ends of a restored secondary. endOf returns false for the partitions
-// of other replica groups. Rewind returns how many offsets were past their end, and reports whether the change is
-// committed.
+// Rewind moves every group's offsets back to where the partitions of a restored secondary end. endOf returns that end,
+// or false for a partition of another replica group. Rewind returns how many offsets were past the end, and reports
+// whether the change is committed.
 //
-// The offsets get the lowest epoch of the original, which ends exactly there. The copy's epochs do not exist until it
-// has replaced the original, and a consumer that was told of one would ignore every leader before that.
+// The offsets get the lowest leader epoch of the original secondary. OffsetForLeaderEpoch later reports that this
+// epoch ends where the restored partition does. An epoch of the restored copy would not do: those epochs do not exist
+// until the copy has replaced the original, and a consumer that knew one would ignore every leader until then.
 func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) (int64, bool)) (moved int, ok bool) {
 	t, v := co.refreshTerm(), co.view()
 	if t == nil || !isCoordinator(&v) {
@@ -110,11 +115,11 @@ func (co *Coordinator) Rewind(endOf func(r *protocol.TopicRoute, partition int) 
 				if !restored {
 					continue
 				}
-				if was.next > end {
+				if was.nextOffset > end {
 					moved++
 				}
 				g.partitions[p] = withDefaultEpoch(v.Registry, p,
-					committedOffset{min(was.next, end), noOffset.leaderEpoch, was.metadata})
+					committedOffset{min(was.nextOffset, end), noOffset.leaderEpoch, was.metadata})
 				o.unsentRows = append(o.unsentRows, offsetRow(name, p, g.partitions[p]))
 			}
 		}

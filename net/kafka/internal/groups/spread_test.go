@@ -20,7 +20,7 @@ func TestStats_NameASecondaryWhoseEndsAreInDoubt(t *testing.T) {
 	r := groupReport{groupSummary{topics: []string{"t"}}, map[partition]committedOffset{}}
 	source := topicSource{registry: new(coord.Registry)}
 	for i := range uint16(3) {
-		r.offsets[partition{index: i}] = committedOffset{next: 10}
+		r.offsets[partition{index: i}] = committedOffset{nextOffset: 10}
 	}
 	for _, c := range []struct {
 		known, outdated bool

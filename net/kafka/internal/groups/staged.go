@@ -9,12 +9,12 @@ import (
 // supersedeWait bounds how long a change of offsets waits for transactions that have staged the same ones.
 const supersedeWait = 5 * time.Second
 
-// stagedOffsets gives access to the offsets in open transactions. It is engine.Engine.KafkaTransactions, or nil. Its
-// users hold the term's lock, so nothing is staged or committed meanwhile.
+// stagedOffsets gives access to the offsets that open transactions have staged. It is engine.Engine.KafkaTransactions,
+// or nil. Callers hold the term's lock, so no offset is staged or committed during a call.
 type stagedOffsets func(func(*kafkatxn.Machine)) error
 
-// ifAny runs f unless nothing is staged.
-func (s stagedOffsets) ifAny(f func(*kafkatxn.Machine)) {
+// ifAnyStaged runs f on the transaction coordinator if any transaction has staged offsets.
+func (s stagedOffsets) ifAnyStaged(f func(*kafkatxn.Machine)) {
 	if s == nil {
 		return
 	}
@@ -25,10 +25,10 @@ func (s stagedOffsets) ifAny(f func(*kafkatxn.Machine)) {
 	})
 }
 
-// byGroup returns the partitions of the staged offsets whose keys have a prefix.
+// byGroup returns, by group, the partitions that have a staged offset whose row key begins with prefix.
 func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 	var keys map[string]bool
-	s.ifAny(func(m *kafkatxn.Machine) { keys = m.Unstable(prefix) })
+	s.ifAnyStaged(func(m *kafkatxn.Machine) { keys = m.Unstable(prefix) })
 	groups := map[string][]partition{}
 	for key := range keys {
 		if d, ok := decodeKey(key); ok {
@@ -38,12 +38,15 @@ func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
 	return groups
 }
 
-// supersede keeps open transactions from undoing the commits and deletions that the caller is about to make in o. If
-// it returns a channel, the caller must change nothing, and try again when that is closed.
+// supersede prepares for commits and deletions that the caller is about to make in o. It revises the open transactions
+// that have staged the same offsets, so that they cannot undo the change when they commit.
+//
+// If one of those transactions is busy, supersede returns a channel. The caller must then change nothing, and try again
+// when the channel is closed.
 func (s stagedOffsets) supersede(
 	o *offsetStore, group string, commits map[partition]committedOffset, deleted []partition,
 ) (retry <-chan struct{}) {
-	s.ifAny(func(m *kafkatxn.Machine) {
+	s.ifAnyStaged(func(m *kafkatxn.Machine) {
 		rows := offsetRows(group, commits)
 		for _, p := range deleted {
 			rows = append(rows, kafkatxn.Row{Key: offsetKey(group, p)})

@@ -27,7 +27,7 @@ func (r *rig) startStaging(group string) {
 	expect(r, err, nil)
 	m.Init(c, time.Hour, 1, func(p kafkatxn.Producer, _ kafkatxn.Code) { c.Producer = p })
 	h.last.Stored(nil)
-	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {next: 5}}), func(code kafkatxn.Code) {
+	m.Stage(c, offsetRows(group, map[partition]committedOffset{first: {nextOffset: 5}}), func(code kafkatxn.Code) {
 		r.Fatalf("staging ended with code %d", code)
 	})
 	r.staged = func(f func(*kafkatxn.Machine)) error {

@@ -21,7 +21,8 @@ type groupReport struct {
 	offsets map[partition]committedOffset
 }
 
-// Stats describes the groups, sorted by name, as far as q's Topic and Group select them. e is this node's engine, whether or not it leads.
+// Stats describes the groups that match q.Topic and q.Group, sorted by name. e is this node's engine, whether or not
+// the node leads.
 func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
 	list, err := co.offsetGroupStats(ctx, e, q)
 	if err != nil || co.shares == nil {
@@ -50,7 +51,7 @@ func (co *Coordinator) offsetGroupStats(
 	if err != nil || len(reports) == 0 {
 		return nil, err
 	}
-	// The ends are read after the offsets, so that a consumer does not appear to be ahead of them.
+	// Read the partitions' ends after the offsets, so that no committed offset appears to be past the end.
 	read := map[string]bool{}
 	for i := range reports {
 		for _, topic := range reports[i].topics {
@@ -75,8 +76,8 @@ func (co *Coordinator) offsetGroupStats(
 	return list, nil
 }
 
-// collectReports uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a
-// commit. t is nil on a follower.
+// collectReports returns a report for each group that q selects. It uses the term's offsets if they are loaded, and
+// otherwise reads the table. It never waits for a commit. t is nil on a follower.
 func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]groupReport, error) {
 	var o *offsetStore
 	var records map[string]groupRecord
@@ -84,7 +85,7 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 		t.mu.Lock()
 		o = t.cachedOffsets()
 		if t.catalog.usable() {
-			records = t.catalog.records // read only under the lock, below
+			records = t.catalog.records // the map is read below, when the lock is held again
 		}
 		t.mu.Unlock()
 	}
@@ -101,11 +102,11 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 			return nil, err
 		}
 	}
-	all := groupsView{offsets: o, index: index, records: records}
+	all := groupsView{offsets: o, topics: index, records: records}
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		all.classic = t.groups
+		all.classic = t.classicGroups
 		if t.catalog.usable() {
 			all = t.viewGroups(o, index)
 		}
@@ -118,7 +119,7 @@ func collectReports(ctx context.Context, t *term, e *engine.Engine, index topicI
 	for _, name := range names {
 		s, live := all.summarize(name), all.classic[name] != nil || all.consumers[name] != nil
 		if (live || len(s.topics) > 0 || o.isCorrupt(name)) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
-			s.consumers = all.consumerMembers(name)
+			s.consumerMembers = all.consumerMembers(name)
 			reports = append(reports, groupReport{s, maps.Clone(o.forGroup(name))})
 		}
 	}
@@ -136,12 +137,12 @@ func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSou
 	case membership.Stable.String():
 		g.State = "stable"
 	}
-	for _, m := range r.members {
+	for _, m := range r.classicMembers {
 		g.Members = append(g.Members, stat.KafkaMember{
 			ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
 	}
-	owners := r.owners(topics)
+	owners := r.partitionOwners(topics)
 	r.addConsumers(&g, owners, source)
 	for _, name := range r.topics {
 		t := topics[name]
@@ -152,12 +153,13 @@ func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSou
 		for i := range partitionCount(t) {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
 			o, committed := r.offsets[p]
-			s := boundsOf(t, i, o.next, remote)
+			s := boundsOf(t, i, o.nextOffset, remote)
 			row := stat.KafkaPartition{
-				Partition: i, Committed: noOffset.next, End: s.end, Member: owners[p], ReplicaGroup: s.replicaGroup,
+				Partition: i, Committed: noOffset.nextOffset, End: s.end, Member: owners[p],
+				ReplicaGroup: s.replicaGroup,
 			}
-			if committed && o.next >= 0 {
-				row.Committed, row.Lag = o.next, uint64(max(s.end-max(o.next, s.first), 0))
+			if committed && o.nextOffset >= 0 {
+				row.Committed, row.Lag = o.nextOffset, uint64(max(s.end-max(o.nextOffset, s.first), 0))
 				out.Unreachable = s.appendIfStale(out.Unreachable)
 			}
 			if committed || row.Member != "" {
@@ -172,7 +174,7 @@ func (r *groupReport) stats(topics map[string]*coord.TopicStats, source topicSou
 // addConsumers adds the members of the consumer protocol.
 func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
 	topics := source.byID(r.topics)
-	for _, m := range r.consumers {
+	for _, m := range r.consumerMembers {
 		g.Members = append(g.Members, stat.KafkaMember{
 			ID: m.id, InstanceID: m.instanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
@@ -184,10 +186,10 @@ func (r *groupReport) addConsumers(g *stat.KafkaGroup, owners map[partition]stri
 	}
 }
 
-// owners returns the member id of each assigned partition.
-func (r *groupReport) owners(topics map[string]*coord.TopicStats) map[partition]string {
+// partitionOwners returns the member id of each assigned partition.
+func (r *groupReport) partitionOwners(topics map[string]*coord.TopicStats) map[partition]string {
 	owners := map[partition]string{}
-	for _, m := range r.members {
+	for _, m := range r.classicMembers {
 		var assignment kmsg.ConsumerMemberAssignment
 		if r.protocolType != consumerProtocol || assignment.ReadFrom(m.Assignment) != nil {
 			continue

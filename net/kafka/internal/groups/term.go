@@ -14,21 +14,23 @@ import (
 )
 
 const (
-	// maxGroups and maxMemberBytes bound the groups that have members, or had some within emptyLinger.
-	maxGroups      = 10_000
-	maxMemberBytes = 256 << 20
-	emptyLinger    = time.Minute
+	// maxGroups and maxMemberBytes bound the number and the memory of the groups that have members, or had some within
+	// emptyGroupLinger.
+	maxGroups        = 10_000
+	maxMemberBytes   = 256 << 20
+	emptyGroupLinger = time.Minute
 
 	sweepInterval = time.Minute
-	// expiryGrace lets members find a new leader before it takes their groups for idle, as it would after a long outage.
+	// expiryGrace is how long after the start of a term no offsets expire. After a long outage every group looks idle,
+	// and its members need time to find the new leader.
 	expiryGrace = time.Hour
 )
 
 // term is the state of all groups during one uninterrupted leadership of this node.
 type term struct {
-	table     offsetTable
-	log       *slog.Logger
-	startedAt time.Time
+	offsetTable offsetTable
+	log         *slog.Logger
+	startedAt   time.Time
 
 	memberStore  *memberStore
 	catalogStore catalogStore
@@ -39,17 +41,18 @@ type term struct {
 
 	// offsetsLoadMu is held while the offsets are loaded. It is taken before mu.
 	offsetsLoadMu sync.Mutex
-	// catalogLoadMu is held while the catalog is loaded. Replacing the catalog needs both it and mu.
+	// catalogLoadMu is held while the catalog is loaded. Both catalogLoadMu and mu must be held to replace the catalog.
 	catalogLoadMu sync.Mutex
 
-	// mu makes a commit's generation check and its place in the log one step.
+	// mu guards the fields below. An offset commit holds it from the generation check until its write is submitted, so
+	// that no rebalance can come between the two.
 	mu            loopwatch.Mutex
-	groups        map[string]*classicGroup
+	classicGroups map[string]*classicGroup
 	budget        membership.Budget
 	replyChannels map[membership.Ticket]chan<- membership.Reply
 	lastTicket    membership.Ticket
 	offsets       *offsetStore // nil until first needed
-	catalog       *catalog     // likewise
+	catalog       *catalog     // nil until first needed
 	warnedFullAt  time.Time
 }
 
@@ -60,16 +63,17 @@ type classicGroup struct {
 	timer         *time.Timer
 	timerDeadline time.Duration // when timer fires
 	lastUsed      time.Time     // when it last had a member or a request
-	// adoptedBy is the catalog that has taken over the members, if any.
+	// adoptedBy is the catalog that has taken over the members when the group was converted to a consumer group, or
+	// nil.
 	adoptedBy *catalog
 }
 
 func newTerm(t offsetTable, log *slog.Logger) *term {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &term{
-		table: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
-		catalogStore: catalogStore{enabled: func() bool { return false }},
-		groups:       map[string]*classicGroup{}, budget: membership.Budget{Limit: maxMemberBytes},
+		offsetTable: t, log: log, startedAt: time.Now(), ctx: ctx, cancel: cancel,
+		catalogStore:  catalogStore{enabled: func() bool { return false }},
+		classicGroups: map[string]*classicGroup{}, budget: membership.Budget{Limit: maxMemberBytes},
 		replyChannels: map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
@@ -80,18 +84,18 @@ func (t *term) end() {
 	defer t.mu.Unlock()
 	t.cancel()
 	t.catalog.stopTimers()
-	for _, g := range t.groups {
+	for _, g := range t.classicGroups {
 		g.timer.Stop()
 	}
 }
 
 // ensureGroup returns a group, which it creates if necessary, or nil at maxGroups. The caller holds mu.
 func (t *term) ensureGroup(name string) *classicGroup {
-	g := t.groups[name]
-	if g == nil && len(t.groups) < maxGroups {
+	g := t.classicGroups[name]
+	if g == nil && len(t.classicGroups) < maxGroups {
 		g = &classicGroup{Group: membership.New(&t.budget), name: name, timerDeadline: membership.Never}
 		g.timer = time.AfterFunc(membership.Never, func() { t.onTimer(g) })
-		t.groups[name] = g
+		t.classicGroups[name] = g
 	}
 	return g
 }
@@ -134,9 +138,10 @@ func (t *term) onTimer(g *classicGroup) {
 	})
 }
 
-// runImmediate runs a request that waits for no other member. An unknown group counts as empty. The caller holds mu.
+// runImmediate runs f on a classic group, for a request that does not wait for other members. For an unknown group, f
+// gets a temporary empty one. The caller holds mu.
 func (t *term) runImmediate(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
-	g := t.groups[name]
+	g := t.classicGroups[name]
 	if g == nil {
 		return int16(f(membership.New(&t.budget), 0))
 	}
@@ -144,16 +149,17 @@ func (t *term) runImmediate(name string, f func(g *membership.Group, now time.Du
 	return code
 }
 
-// runAndAwaitReply runs a Join or a Sync and waits for its reply. Only a Join creates the group.
+// runAndAwaitReply runs f, which passes a Join or a Sync to a classic group, and waits for the reply. If create is set,
+// a missing group is created.
 func (t *term) runAndAwaitReply(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
 	reply := make(chan membership.Reply, 1)
 	t.loadCatalog()
 	t.mu.Lock()
-	g, missing := t.groups[name], membership.UnknownMember
+	g, missing := t.classicGroups[name], membership.UnknownMember
 	switch {
 	case !t.catalog.usable(): // a failed write may have converted the group
 		g, missing = nil, membership.Code(t.unavailableCode())
-	case t.catalog.nonEmptyGroup(name) != nil: // converted since the caller looked
+	case t.catalog.nonEmptyGroup(name) != nil: // the group was converted after the caller checked
 		g, missing = nil, membership.RebalanceInProgress
 	case create && t.classicMustWait(name):
 		g, missing = nil, membership.Code(codeLoadInProgress)
@@ -183,8 +189,10 @@ func errorReply(code int16) membership.Reply {
 	return membership.Reply{Code: membership.Code(code), Generation: -1}
 }
 
-// withOffsets runs f under mu and returns 0 once everything that f read or changed is committed. With any other code, f's results are void and
-// its changes may or may not take effect. f may also use the catalog, whose rows are not waited for.
+// withOffsets runs f under mu, and returns 0 once every offset that f read or changed is committed. If it returns any
+// other code, the caller must ignore f's results, and f's changes may or may not take effect.
+//
+// f may also use the catalog, but withOffsets does not wait for the catalog's rows to commit.
 func (t *term) withOffsets(f func(o *offsetStore)) int16 {
 	t.loadCatalog()
 	o := t.loadOffsets()
@@ -222,10 +230,10 @@ func (t *term) cachedOffsets() *offsetStore {
 	return t.offsets
 }
 
-// barrierRows deletes a row that cannot exist.
+// barrierRows returns a write that changes nothing: the deletion of a row that cannot exist.
 func barrierRows() []coord.Row { return []coord.Row{{Key: groupKey("")}} }
 
-func (t *term) writeBarrier(done func(error)) { t.table.WriteKafkaRows(barrierRows(), done) }
+func (t *term) writeBarrier(done func(error)) { t.offsetTable.WriteKafkaRows(barrierRows(), done) }
 
 // loadOffsets returns the offsets, which it reads from the table if necessary, or nil if that fails.
 func (t *term) loadOffsets() *offsetStore {
@@ -237,7 +245,8 @@ func (t *term) loadOffsets() *offsetStore {
 	if o != nil {
 		return o
 	}
-	// A write that was reported as failed may still commit. This one commits after all of them.
+	// A write that was reported as failed may still commit. The barrier commits after all such writes, so the table is
+	// read only when their outcome is final.
 	barrier := make(chan error, 1)
 	t.writeBarrier(func(err error) { barrier <- err })
 	var rows []coord.Row
@@ -248,13 +257,13 @@ func (t *term) loadOffsets() *offsetStore {
 		return nil
 	}
 	if err == nil {
-		rows, err = t.table.KafkaRows(t.ctx)
+		rows, err = t.offsetTable.KafkaRows(t.ctx)
 	}
 	if err != nil {
 		t.log.Debug("cannot load Kafka offsets", "err", err)
 		return nil
 	}
-	o = decodeOffsets(t.table, rows)
+	o = decodeOffsets(t.offsetTable, rows)
 	for group, rows := range o.corrupt {
 		t.log.Error("a stored Kafka offset is corrupt; stop the group's consumers, note its offsets and delete it",
 			logevent.KafkaOffsetsCorrupt.Attr(), "group", group, "err", malformedRowError(rows[0]))
@@ -265,7 +274,9 @@ func (t *term) loadOffsets() *offsetStore {
 	return o
 }
 
-// sweep removes what is no longer needed. It calls topics under mu, so that the index has the topic of every offset. A nil index skips the offsets.
+// sweep deletes expired offsets and the offsets of deleted topics, and discards unused groups. It calls topics under
+// mu, so that the result includes the topic of every offset committed so far. If topics returns nil, the offsets and
+// the catalog are left alone.
 func (t *term) sweep(topics func() topicIndex) {
 	if t.restoreGroups() != 0 {
 		return
@@ -276,7 +287,7 @@ func (t *term) sweep(topics func() topicIndex) {
 		if index := topics(); index != nil {
 			staged := t.staged.byGroup("")
 			inUse := func(name string) bool {
-				return t.groups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil ||
+				return t.classicGroups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil ||
 					t.catalog.isCorrupt(name)
 			}
 			expired = o.sweep(index, inUse, time.Since(t.startedAt) > expiryGrace)
@@ -290,8 +301,8 @@ func (t *term) sweep(topics func() topicIndex) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, g := range t.groups {
-		if g.Unused() && time.Since(g.lastUsed) > emptyLinger {
+	for _, g := range t.classicGroups {
+		if g.Unused() && time.Since(g.lastUsed) > emptyGroupLinger {
 			t.discardGroup(g)
 		}
 	}
@@ -301,5 +312,5 @@ func (t *term) sweep(topics func() topicIndex) {
 func (t *term) discardGroup(g *classicGroup) {
 	g.timer.Stop()
 	g.Discard()
-	delete(t.groups, g.name)
+	delete(t.classicGroups, g.name)
 }

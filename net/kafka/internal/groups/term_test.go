@@ -110,7 +110,7 @@ func (r *rig) failOver() {
 }
 
 func (r *rig) set(group string, next int64) int16 {
-	return r.commit(group, committer{epoch: -1}, map[partition]committedOffset{first: {next: next}})
+	return r.commit(group, committer{epoch: -1}, map[partition]committedOffset{first: {nextOffset: next}})
 }
 
 // get returns an offset, -1 if there is none, or an error code below that.
@@ -118,7 +118,7 @@ func (r *rig) get(group string) int64 {
 	next := int64(-1)
 	if code := r.withOffsets(func(o *offsetStore) {
 		if stored, ok := o.forGroup(group)[first]; ok {
-			next = stored.next
+			next = stored.nextOffset
 		}
 	}); code != 0 {
 		return -int64(code)
@@ -230,7 +230,7 @@ func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
 		r.pass(offsetRetention/2, func() {})
 		expect(r, r.get("member")+r.get("committer"), 10)
 		r.pass(time.Hour, func() {})
-		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+		expect(r, len(r.table.rows)+r.offsets.usedBytes, 0)
 	})
 }
 
@@ -263,7 +263,7 @@ func TestOffsets_OfADeletedTopicAreSweptEvenIfItsIDIsReused(t *testing.T) {
 		r.set("g", 5)
 		r.topics[1].Incarnation++
 		r.pass(activityWriteInterval, func() {})
-		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+		expect(r, len(r.table.rows)+r.offsets.usedBytes, 0)
 	})
 }
 
@@ -280,7 +280,7 @@ func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
 		expect(r, r.get("g"), -1)
 		r.pass(activityWriteInterval, func() {})
 		expect(r, remove(), codeGroupIDNotFound)
-		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+		expect(r, len(r.table.rows)+r.offsets.usedBytes, 0)
 	})
 }
 
@@ -300,7 +300,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	withRig(t, func(r *rig) {
 		from := committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}
-		code := r.commit("g", from, map[partition]committedOffset{first: {next: 5}})
+		code := r.commit("g", from, map[partition]committedOffset{first: {nextOffset: 5}})
 		expect(r, membership.Code(code), membership.IllegalGeneration)
 		expect(r, len(r.table.rows), 0)
 	})
@@ -314,11 +314,11 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 			large[partition{topic: 1, index: i}] = committedOffset{metadata: text}
 		}
 		expect(r, r.commit("large", committer{epoch: -1}, large), 0)
-		counted := r.offsets.bytes
+		counted := r.offsets.usedBytes
 		r.failOver()
 		expect(r, r.commit("more", committer{epoch: -1}, map[partition]committedOffset{first: {metadata: text}}),
 			codeInvalidCommitOffsetSize)
-		expect(r, r.offsets.bytes, counted)
+		expect(r, r.offsets.usedBytes, counted)
 		expect(r, r.set("g", 2), 0)
 	})
 }
@@ -336,7 +336,7 @@ func TestOffsets_ACorruptRowStopsOnlyItsGroupUntilThatIsDeleted(t *testing.T) {
 			expect(r, fmt.Sprint(r.corruption().Offsets), "["+owner+"]")
 			expect(r, string(r.table.rows[key]), string([]byte{rowVersion + 1}))
 			r.withOffsets(func(o *offsetStore) { o.removeGroup(owner) })
-			expect(r, len(r.table.rows)+r.offsets.bytes+len(r.corruption().Offsets), 0)
+			expect(r, len(r.table.rows)+r.offsets.usedBytes+len(r.corruption().Offsets), 0)
 		})
 	}
 }
@@ -361,6 +361,6 @@ func TestTerm_GroupsAreLimitedAndForgottenWhenEmpty(t *testing.T) {
 		expect(r, r.join("last").Code, membership.OK)
 		expect(r, r.join("one more").Code, membership.GroupFull)
 		r.pass(membership.MaxSessionTimeout+2*activityWriteInterval, func() {})
-		expect(r, len(r.groups)+r.budget.Used, 0)
+		expect(r, len(r.classicGroups)+r.budget.Used, 0)
 	})
 }

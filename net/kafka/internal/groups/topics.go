@@ -17,16 +17,17 @@ import (
 
 const (
 	maxPatternBytes = 1024
-	// maxPatternTerms bounds a pattern with its counted repetitions written out, and thereby the cost of matching.
+	// maxPatternTerms bounds the size of a pattern after repetitions such as x{100} are expanded. That bounds the cost
+	// of matching.
 	maxPatternTerms = 4096
-	// maxCachedBytes bounds the cached results of patterns.
-	maxCachedBytes = 16 << 20
+	// maxPatternCacheBytes bounds the memory of a patternCache.
+	maxPatternCacheBytes = 16 << 20
 )
 
 // topicSource implements reconcile.Topics for one registry.
 type topicSource struct {
-	registry *coord.Registry
-	origin   [16]byte
+	registry  *coord.Registry
+	clusterID [16]byte
 }
 
 func topicsOf(v *engine.View) topicSource { return topicSource{v.Registry, api.Origin(v)} }
@@ -37,26 +38,26 @@ func (s topicSource) Find(name string) (reconcile.Topic, bool) {
 	if !ok || !api.Visible(s.registry, t) {
 		return reconcile.Topic{}, false
 	}
-	return reconcile.Topic{ID: api.TopicID(s.origin, t), Partitions: api.Partitions(t)}, true
+	return reconcile.Topic{ID: api.TopicID(s.clusterID, t), Partitions: api.Partitions(t)}, true
 }
 
-// partition translates a partition of the registry.
-func (s topicSource) partition(p partition) reconcile.Partition {
-	return reconcile.Partition{Topic: api.TopicID(s.origin, p.findTopic(s.registry)), Index: int32(p.index)}
+// consumerPartition converts p to a reconcile.Partition. The topic of p must be in the registry.
+func (s topicSource) consumerPartition(p partition) reconcile.Partition {
+	return reconcile.Partition{Topic: api.TopicID(s.clusterID, p.findTopic(s.registry)), Index: int32(p.index)}
 }
 
-// byID returns those of the named topics that exist.
+// byID looks up the named topics, and returns those that exist by their Kafka topic id.
 func (s topicSource) byID(names []string) map[[16]byte]*coord.Topic {
 	topics := map[[16]byte]*coord.Topic{}
 	for _, name := range names {
 		if t, ok := s.registry.ByName(name); ok {
-			topics[api.TopicID(s.origin, t)] = t
+			topics[api.TopicID(s.clusterID, t)] = t
 		}
 	}
 	return topics
 }
 
-// byTopic groups sorted partitions.
+// byTopic groups a sorted list of partitions by topic.
 func byTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic) {
 	for i, p := range partitions {
 		if i == 0 || p.Topic != partitions[i-1].Topic {
@@ -68,7 +69,8 @@ func byTopic(partitions []reconcile.Partition) (topics []kmsg.ConsumerGroupHeart
 	return topics
 }
 
-// patternCache matches each pattern once per change of the registry. It is safe for concurrent use.
+// patternCache caches the topics that match each subscription pattern, until the registry changes. It is safe for
+// concurrent use.
 type patternCache struct {
 	mu       sync.Mutex
 	registry *coord.Registry
@@ -99,7 +101,7 @@ func (pc *patternCache) match(registry *coord.Registry, pattern string) ([]strin
 	slices.Sort(names)
 	pc.mu.Lock()
 	defer pc.mu.Unlock()
-	if pc.registry != registry || pc.bytes+size > maxCachedBytes {
+	if pc.registry != registry || pc.bytes+size > maxPatternCacheBytes {
 		pc.registry, pc.matches, pc.bytes = registry, map[string][]string{}, 0
 	}
 	pc.matches[pattern], pc.bytes = names, pc.bytes+size
@@ -110,7 +112,7 @@ func compilePattern(pattern string) (*regexp.Regexp, error) {
 	if len(pattern) > maxPatternBytes {
 		return nil, fmt.Errorf("it has %d bytes, and the limit is %d", len(pattern), maxPatternBytes)
 	}
-	// It is parsed alone first, or one such as "a)|(b" would escape the anchors.
+	// Parse the pattern before adding the anchors. Otherwise a pattern such as "a)|(b" would escape them.
 	parsed, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
 		return nil, err

@@ -15,17 +15,19 @@ import (
 
 // A transaction stages rows of the offsets table with the transaction coordinator, which writes them together with the
 // decision to commit. Staging, committing and the check for staged offsets all happen under the term's lock. So once a
-// member's generation has been accepted, the partition's next owner sees its offset as either unstable or committed.
+// member's generation has been accepted, the partition's next owner either gets UNSTABLE_OFFSET_COMMIT or sees the
+// transaction's outcome.
 
 const codeUnstableOffsetCommit int16 = 88
 
-// The first versions of TxnOffsetCommit that have TRANSACTION_ABORTABLE, and that need no AddOffsetsToTxn.
+// abortableCommitSince is the first version of TxnOffsetCommit that defines TRANSACTION_ABORTABLE. implicitBeginSince
+// is the first version that needs no AddOffsetsToTxn before it.
 const (
 	abortableCommitSince = 4
 	implicitBeginSince   = 5
 )
 
-// TxnOffsetCommit serves the request of that name.
+// TxnOffsetCommit serves the TxnOffsetCommit request, which stages a group's offsets in a transaction.
 func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]committedOffset{}
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
@@ -46,7 +48,7 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 			if located = append(located, &out[i]); metadataTooLong(stringOrEmpty(rp.Metadata)) {
 				out[i].ErrorCode = codeOffsetMetadataTooLarge
 			} else {
-				commits[p] = storedOffset(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
+				commits[p] = offsetToStore(c, p, committedOffset{rp.Offset, rp.LeaderEpoch, stringOrEmpty(rp.Metadata)})
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
@@ -85,7 +87,7 @@ func stageOffsets(
 			m.Stage(caller, offsetRows(req.Group, commits), done)
 			return
 		}
-		// The producer takes its transaction as begun, whatever the group says.
+		// Begin the transaction although the group has refused the offsets, because the producer considers it begun.
 		m.AddOffsets(caller, func(code kafkatxn.Code) { done(cmp.Or(code, kafkatxn.Code(refused))) })
 	})
 }
@@ -101,7 +103,8 @@ func admitOffsets(
 	if code != 0 {
 		return code
 	}
-	// A commit cannot be refused later, so the table may exceed its limit by the size of the staged offsets.
+	// The transaction's commit cannot be refused later, so the size limit is checked now. The table may therefore
+	// exceed the limit by the size of the staged offsets.
 	if !o.fits(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
 		return codeInvalidCommitOffsetSize
 	}
@@ -122,15 +125,17 @@ func admitTransactional(
 	return membership.OK
 }
 
-// fits reports whether commits would stay within maxOffsetBytes, or add nothing.
+// fits reports whether the offsets would stay within maxOffsetBytes after commits. Commits that add no bytes always
+// fit.
 func (o *offsetStore) fits(group string, commits map[partition]committedOffset) bool {
 	growth := 0
 	for p, next := range commits {
 		growth += o.addedBytes(group, p, next)
 	}
-	return growth <= 0 || o.bytes+growth <= maxOffsetBytes
+	return growth <= 0 || o.usedBytes+growth <= maxOffsetBytes
 }
 
+// addedBytes returns by how much storing next would change the size of the offsets.
 func (o *offsetStore) addedBytes(group string, p partition, next committedOffset) int {
 	if was, ok := o.forGroup(group)[p]; ok {
 		return len(next.metadata) - len(was.metadata)
@@ -138,8 +143,8 @@ func (o *offsetStore) addedBytes(group string, p partition, next committedOffset
 	return rowSize(group, next.metadata)
 }
 
-// EndTransaction runs end, which ends the transaction of an id, so that the groups learn of the offsets that it
-// commits. It returns Kafka's error code.
+// EndTransaction calls end, which must commit or abort the transaction with the given transactional id. It passes end a
+// callback that applies the transaction's committed offsets to the groups. It returns Kafka's error code.
 func (co *Coordinator) EndTransaction(
 	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)),
 ) int16 {
@@ -161,12 +166,12 @@ func (o *offsetStore) applyTransactionRows(rows []kafkatxn.Row) (stored func(err
 	for _, row := range rows {
 		d, err := decodeRow(coord.Row(row))
 		if err != nil {
-			o.failed.Store(true) // loading the table again reports it
+			o.failed.Store(true) // the table is then loaded again, which reports the corrupt row
 			break
 		}
 		g := o.ensureGroup(d.group, time.Time{})
 		o.markActive(d.group, "")
-		o.bytes += o.addedBytes(d.group, d.partition, d.offset)
+		o.usedBytes += o.addedBytes(d.group, d.partition, d.offset)
 		g.partitions[d.partition] = d.offset
 	}
 	o.lastWriteDone, stored = o.beginWrite()

@@ -8,14 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// A group id has one type at a time. A share group excludes the other two until it is deleted. The classic and the
-// consumer protocol share their offsets, and convert.go changes a group from one to the other.
+// A group id has one type at a time. While it is a share group, neither the classic nor the consumer protocol can use
+// it. Those two protocols share their offsets, and convert.go changes a group from one to the other.
 //
 // The callers of this file's methods hold mu.
 
-// classicInUse returns a group if it has or expects members of the classic protocol, or nil.
+// classicInUse returns the classic group of that name if it has members or has issued member ids. Otherwise it returns
+// nil.
 func (t *term) classicInUse(group string) *classicGroup {
-	if g := t.groups[group]; g != nil && !g.Unused() {
+	if g := t.classicGroups[group]; g != nil && !g.Unused() {
 		return g
 	}
 	return nil
@@ -28,14 +29,14 @@ func (t *term) typeOf(group string) groupType {
 	return t.catalog.records[group].kind
 }
 
-// exists reports whether a group has a stored type, or has or lately had members or offsets.
-func (t *term) exists(group string, o *offsetStore) bool {
-	return t.groups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
+// groupExists reports whether a group has a stored type, or has or recently had members or offsets.
+func (t *term) groupExists(group string, o *offsetStore) bool {
+	return t.classicGroups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
 }
 
 // subscribedTopics returns the topics of a group's members in both protocols.
 func (t *term) subscribedTopics(group string) (topics []string) {
-	if g := t.groups[group]; g != nil {
+	if g := t.classicGroups[group]; g != nil {
 		topics = g.Topics()
 	}
 	if g := t.catalog.nonEmptyGroup(group); g != nil {
@@ -55,7 +56,8 @@ func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 	return 0
 }
 
-// classicMustWait reports whether another type has the group, or could have it again after a failed write.
+// classicMustWait reports whether a classic member cannot start the group yet. That is so while the catalog has another
+// type for the id, or might have one again if a pending write fails.
 func (t *term) classicMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
@@ -86,7 +88,7 @@ func (t *term) admitCommit(
 		return "", codeGroupIDNotFound
 	case kind == consumerType || t.catalog.member(group, from.MemberID) != nil:
 		return consumerProtocol, t.catalog.admitCommit(group, from, commits)
-	case from.epoch >= 0 && !t.exists(group, o):
+	case from.epoch >= 0 && !t.groupExists(group, o):
 		return "", int16(membership.IllegalGeneration)
 	}
 	code = t.runImmediate(group, func(g *membership.Group, now time.Duration) membership.Code {
@@ -111,9 +113,9 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 		return api.ErrUnsupportedVersion
 	}
 	var partitions []reconcile.Partition
-	if from.epoch != m.Epoch { // only then do they matter
+	if from.epoch != m.Epoch { // MayCommit needs the partitions only for an earlier epoch
 		for p := range commits {
-			partitions = append(partitions, from.topics.partition(p))
+			partitions = append(partitions, from.topics.consumerPartition(p))
 		}
 	}
 	code := m.MayCommit(from.epoch, partitions)
@@ -123,7 +125,7 @@ func (k *catalog) admitCommit(group string, from committer, commits map[partitio
 	return int16(code)
 }
 
-// hasClassicInstance reports whether a classic member of a consumer group has an instance id.
+// hasClassicInstance reports whether the consumer group has a classic member with the given instance id.
 func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 	g := k.nonEmptyGroup(group)
 	if g == nil {
@@ -133,7 +135,8 @@ func (k *catalog) hasClassicInstance(group, instanceID string) bool {
 	return m != nil && m.Classic != nil
 }
 
-// admitFetch returns 0 unless an OffsetFetch comes from a member of the consumer protocol that is out of date.
+// admitFetch checks the member of an OffsetFetch request to a consumer group. It returns an error code if the member is
+// unknown or its epoch is stale, and otherwise 0.
 func (t *term) admitFetch(group, memberID string, epoch int32) int16 {
 	switch m := t.catalog.member(group, memberID); {
 	case memberID == "" || t.typeOf(group) != consumerType:

@@ -11,7 +11,7 @@ type writeTracker struct {
 	failed atomic.Bool
 
 	mu       sync.Mutex
-	inFlight []*trackedWrite // from the oldest that has not ended
+	inFlight []*trackedWrite // in order of submission, starting with the oldest write that has not ended
 }
 
 type trackedWrite struct {
@@ -19,7 +19,8 @@ type trackedWrite struct {
 	settled chan struct{}
 }
 
-// beginWrite adds a write. settled is closed once end was called for it and for all earlier ones.
+// beginWrite registers a write. The caller must call end with the write's result. settled is closed once this write and
+// all earlier ones have ended.
 func (ws *writeTracker) beginWrite() (settled <-chan struct{}, end func(error)) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
