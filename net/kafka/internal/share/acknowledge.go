@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// sessionRequest is one request in a share session, whose mutex it holds.
+// sessionRequest is one request in a share session. It holds the session's mutex while it runs.
 type sessionRequest struct {
 	co      *Coordinator
 	call    *api.Call
@@ -33,8 +33,8 @@ func (x *sessionRequest) resolveTopic(id [16]byte) (*coord.Topic, refusal) {
 	return t, refusal{code: r.code}
 }
 
-// lockMillis returns the shortest lock duration among the session's topics, since a response can report only one.
-func (x *sessionRequest) lockMillis() int32 {
+// lockDurationMs returns the shortest lock duration among the session's topics, since a response can report only one.
+func (x *sessionRequest) lockDurationMs() int32 {
 	shortest := x.co.opts.DefaultLease
 	for i, f := range x.session.topics {
 		if i == 0 || f.lease < shortest {
@@ -44,7 +44,8 @@ func (x *sessionRequest) lockMillis() int32 {
 	return int32(shortest / time.Millisecond)
 }
 
-// pendingAck is one partition's acknowledgements, either refused or waiting for their commit.
+// pendingAck is the state of one partition's acknowledgements. Either they were refused, or wait is set and waits for
+// their commit.
 type pendingAck struct {
 	refused refusal
 	wait    func(context.Context) error
@@ -76,7 +77,7 @@ func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
 	return r
 }
 
-// awaitResult waits for the commit.
+// awaitResult waits until the acknowledgements are committed, and returns the result for their partition.
 func (s pendingAck) awaitResult(ctx context.Context) refusal {
 	if s.wait == nil {
 		return s.refused
@@ -102,7 +103,7 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	default:
 		x.session, r = t.sessions.resume(key, req.ShareSessionEpoch)
 	}
-	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code != 0 {
 		return resp
 	}
@@ -125,12 +126,12 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 		for _, p := range asked.Partitions {
 			r, sent = sent[0].awaitResult(ctx), sent[1:]
 			out.Partitions = append(out.Partitions, kmsg.ShareAcknowledgeResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
+				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.message,
 				CurrentLeader: kmsg.ShareAcknowledgeResponseTopicPartitionCurrentLeader(noLeaderHint),
 			})
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	resp.AcquisitionLockTimeoutMillis = x.lockMillis()
+	resp.AcquisitionLockTimeoutMillis = x.lockDurationMs()
 	return resp
 }

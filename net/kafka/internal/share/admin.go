@@ -20,14 +20,14 @@ const assignor = "simple"
 
 // groupSnapshot describes a group id at one moment.
 type groupSnapshot struct {
-	exists  bool // as a share group
+	exists  bool // the id is a share group
 	configs configs
 	epoch   int32
 	members []member
 	queues  []coord.GroupStats
-	// topics have a work queue or a subscriber.
+	// topics is the sorted list of the topics on which the group has a work queue or a subscribed member.
 	topics []string
-	// graceLeft is how much longer members of an earlier term may return.
+	// graceLeft is how much longer the members of a previous leader may still reconnect; see gracePeriod.
 	graceLeft time.Duration
 }
 
@@ -68,7 +68,8 @@ func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queue
 	return f(q, &s)
 }
 
-// checkEmpty refuses a group that has or may have members, or has workers of any protocol on the topics.
+// checkEmpty returns a refusal if the group has members, or is in its grace period and so may have some. It also
+// refuses if the group's work queue on one of the topics has workers of any protocol.
 func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	if len(s.members) > 0 {
 		return refuse(codeNonEmptyGroup, "the group has %d members: stop them first", len(s.members))
@@ -86,8 +87,8 @@ func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	return refusal{}
 }
 
-// state returns Kafka's name for the group's state. During the grace period that is Stable, because tools delete empty
-// groups.
+// state returns Kafka's name for the group's state. A group in its grace period is reported as Stable, because tools
+// delete the groups that are Empty.
 func (s *groupSnapshot) state() string {
 	if len(s.members) == 0 && s.graceLeft == 0 {
 		return "Empty"
@@ -126,7 +127,8 @@ func (co *Coordinator) Delete(c *api.Call, group string) int16 {
 	}).code
 }
 
-// checkGroupCount refuses the nth group of a request if that is one too many. Only the first refusal has a text.
+// checkGroupCount refuses the nth group of a request if n exceeds maxAdminEntries. Only the first such refusal has a
+// message.
 func checkGroupCount(n int) refusal {
 	switch {
 	case n <= maxAdminEntries:
@@ -168,7 +170,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 		if r.code == 0 {
 			r = co.withGroupSnapshot(c, group, fill)
 		}
-		out.GroupID, out.ErrorCode, out.ErrorMessage = group, r.code, r.text
+		out.GroupID, out.ErrorCode, out.ErrorMessage = group, r.code, r.message
 		resp.Groups = append(resp.Groups, out)
 	}
 	return resp
@@ -182,7 +184,7 @@ func (s *groupSnapshot) describedBytes() (n int) {
 			n += len(name)
 		}
 		for _, a := range m.assignment {
-			n += len(a.id) + len(a.name) + indexBytes*int(a.partitions)
+			n += len(a.id) + len(a.name) + indexBytes*int(a.partitionCount)
 		}
 	}
 	return n
@@ -197,12 +199,12 @@ func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
 			SubscribedTopicNames: m.topics,
 		}
 		for _, a := range m.assignment {
-			if indexes[a.partitions] == nil {
-				indexes[a.partitions] = a.indexes()
+			if indexes[a.partitionCount] == nil {
+				indexes[a.partitionCount] = a.partitionIndexes()
 			}
 			described.Assignment.TopicPartitions = append(described.Assignment.TopicPartitions,
 				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{
-					TopicID: a.id, Topic: a.name, Partitions: indexes[a.partitions],
+					TopicID: a.id, Topic: a.name, Partitions: indexes[a.partitionCount],
 				})
 		}
 		out.Members = append(out.Members, described)
@@ -240,7 +242,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 			g.Generation, g.State = epoch, "stable"
 			if len(members) == 0 {
 				g.State = "empty"
-				if t.grace.remaining(name, configs{}.duration(sessionTimeout)) > 0 { // assumes the default
+				if t.grace.remaining(name, configs{}.duration(sessionTimeout)) > 0 { // assumes the default timeout
 					g.State = "rebalancing"
 				}
 			}

@@ -9,35 +9,39 @@ import (
 )
 
 const (
-	// minSampledBytes is the least that a response must have for its codec to be worth a read.
+	// minSampledBytes is the estimated size of a response below which no codec is sampled, because that costs a read of
+	// the log.
 	minSampledBytes = 4 << 10
-	// maxSampleInterval is the most responses from one sample to the next.
+	// maxSampleInterval is the largest number of responses between two samples.
 	maxSampleInterval = 64
 )
 
-// codecSampler chooses the codec of a topic's responses. A work queue delivers single messages, without their batches,
-// so it samples the log. It follows the producers' choice, which Kafka would make consumers read too.
+// codecSampler chooses the compression codec for a topic's responses. It uses the codec that the producers chose, as
+// consumers of Kafka would get it. A work queue delivers single messages without their batches, so the sampler
+// occasionally reads a batch from the log to find the codec.
 type codecSampler struct {
 	codec batch.Codec
-	// The interval doubles while the samples agree. skip counts the responses before the next one.
-	interval, skip int
+	// interval is the number of responses between samples, and doubles while the samples agree. responsesToSkip counts
+	// down to the next sample.
+	interval, responsesToSkip int
 }
 
-// observe updates the codec for a response with these records, if a sample is due.
+// observe is called with the records of each response. If a sample is due, it reads the codec of one record's batch and
+// updates c.codec.
 func (c *codecSampler) observe(e *engine.Engine, t *coord.Topic, records []workqueue.Record) {
 	r := &records[len(records)/2]
 	if len(records)*record.MaxAcquiredLen(&r.Stored) < minSampledBytes {
 		return
 	}
-	if c.skip > 0 {
-		c.skip--
+	if c.responsesToSkip > 0 {
+		c.responsesToSkip--
 		return
 	}
 	if codec, ok := storedCodec(e, t, r); ok && codec != c.codec {
 		c.codec, c.interval = codec, 0
 	}
 	c.interval = min(max(2*c.interval, 1), maxSampleInterval)
-	c.skip = c.interval - 1
+	c.responsesToSkip = c.interval - 1
 }
 
 // readSignal is closed when its read has finished.
@@ -45,7 +49,8 @@ type readSignal chan struct{}
 
 func (s readSignal) ReadDone(*engine.Read) { close(s) }
 
-// storedCodec returns the codec of the batch that contains r. ok is false if the log no longer has one.
+// storedCodec returns the codec of the stored batch that contains r. ok is false if the batch cannot be read from the
+// log.
 func storedCodec(e *engine.Engine, t *coord.Topic, r *workqueue.Record) (codec batch.Codec, ok bool) {
 	done := make(readSignal)
 	read := engine.Read{Topic: t, Partition: r.Partition, From: r.Sequence, MaxBytes: 1, Sink: done}

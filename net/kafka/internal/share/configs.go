@@ -23,57 +23,58 @@ import (
 
 // The configs of the resource type GROUP. Package groups reads the last two.
 const (
-	offsetReset       = "share.auto.offset.reset"
-	lockDuration      = "share.record.lock.duration.ms"
-	deliveryLimit     = "share.delivery.count.limit"
-	isolationLevel    = "share.isolation.level"
-	sessionTimeout    = "share.session.timeout.ms"
-	heartbeatInterval = "share.heartbeat.interval.ms"
-	consumerTimeout   = "consumer.session.timeout.ms"
-	consumerInterval  = "consumer.heartbeat.interval.ms"
+	offsetReset               = "share.auto.offset.reset"
+	lockDuration              = "share.record.lock.duration.ms"
+	deliveryLimit             = "share.delivery.count.limit"
+	isolationLevel            = "share.isolation.level"
+	sessionTimeout            = "share.session.timeout.ms"
+	heartbeatInterval         = "share.heartbeat.interval.ms"
+	consumerSessionTimeout    = "consumer.session.timeout.ms"
+	consumerHeartbeatInterval = "consumer.heartbeat.interval.ms"
 
 	resetLatest  = "latest"
 	maxTimeoutMs = 3_600_000
 )
 
-// configRule has a config's default and, for a number, its range.
+// configRule has a config's default and, for a number, its range. The default of lockDuration is empty, which stands
+// for Options.DefaultLease.
 type configRule struct {
-	fallback string
-	min, max int64
+	defaultValue string
+	min, max     int64
 }
 
 var configRules = map[string]configRule{
-	offsetReset:       {fallback: resetLatest},
-	isolationLevel:    {fallback: "read_committed"},
-	lockDuration:      {"", metadata.MinLease.Milliseconds(), metadata.MaxLease.Milliseconds()}, // the broker's lease
-	deliveryLimit:     {"5", 1, math.MaxUint16},
-	sessionTimeout:    {"45000", 1000, maxTimeoutMs},
-	consumerTimeout:   {"45000", 1000, maxTimeoutMs},
-	heartbeatInterval: {"1000", 100, maxTimeoutMs},
-	consumerInterval:  {"1000", 100, maxTimeoutMs},
+	offsetReset:               {defaultValue: resetLatest},
+	isolationLevel:            {defaultValue: "read_committed"},
+	lockDuration:              {"", metadata.MinLease.Milliseconds(), metadata.MaxLease.Milliseconds()},
+	deliveryLimit:             {"5", 1, math.MaxUint16},
+	sessionTimeout:            {"45000", 1000, maxTimeoutMs},
+	consumerSessionTimeout:    {"45000", 1000, maxTimeoutMs},
+	heartbeatInterval:         {"1000", 100, maxTimeoutMs},
+	consumerHeartbeatInterval: {"1000", 100, maxTimeoutMs},
 }
 
-// configs are those that are set on a group. Their values have passed checkConfig.
+// configs holds the configs that are set on a group, by name. Their values have passed checkConfig.
 type configs map[string]string
 
-func (c configs) get(name string) string { return cmp.Or(c[name], configRules[name].fallback) }
+func (c configs) get(name string) string { return cmp.Or(c[name], configRules[name].defaultValue) }
 
-// number returns 0 for a config that has neither a value nor a default.
-func (c configs) number(name string) int64 {
+// intValue returns a numeric config. It returns 0 if the config has neither a value nor a default.
+func (c configs) intValue(name string) int64 {
 	n, _ := strconv.ParseInt(c.get(name), 10, 64)
 	return n
 }
 
 func (c configs) duration(name string) time.Duration {
-	return time.Duration(c.number(name)) * time.Millisecond
+	return time.Duration(c.intValue(name)) * time.Millisecond
 }
 
 // byDurationPattern matches the ISO 8601 durations of days and smaller units.
 var byDurationPattern = regexp.MustCompile(
 	`^by_duration:(?i:P(?:(\d{1,9})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{0,9})?)S)?)?)$`)
 
-// resetAge parses a value such as "by_duration:PT1H".
-func resetAge(value string) (age time.Duration, ok bool) {
+// parseResetAge parses a value such as "by_duration:PT1H".
+func parseResetAge(value string) (age time.Duration, ok bool) {
 	const day, longest = 24 * 3600, 100 * 365 * 24 * 3600
 	parts := byDurationPattern.FindStringSubmatch(value)
 	if parts == nil || strings.ContainsAny(value[len(value)-1:], "PTpt") {
@@ -87,7 +88,7 @@ func resetAge(value string) (age time.Duration, ok bool) {
 	return time.Duration(min(seconds, longest) * float64(time.Second)), true
 }
 
-// checkConfig returns the form in which a value is stored.
+// checkConfig validates a config's value, and returns it in the normalized form in which it is stored.
 func checkConfig(name, value string) (string, error) {
 	rule, known := configRules[name]
 	switch value = strings.TrimSpace(value); {
@@ -96,10 +97,10 @@ func checkConfig(name, value string) (string, error) {
 	case !known:
 		return "", fmt.Errorf("%.80q is not offered: groups have %s", name,
 			strings.Join(slices.Sorted(maps.Keys(configRules)), ", "))
-	case name == isolationLevel && value != rule.fallback:
+	case name == isolationLevel && value != rule.defaultValue:
 		return "", fmt.Errorf("%s is %.80q: share groups are always read_committed", name, value)
 	case name == offsetReset:
-		if _, ok := resetAge(value); !ok && value != resetLatest && value != "earliest" {
+		if _, ok := parseResetAge(value); !ok && value != resetLatest && value != "earliest" {
 			return "", fmt.Errorf("%s is %.80q: use latest, earliest or an age such as by_duration:PT1H", name, value)
 		}
 	case rule.max > 0:
@@ -115,8 +116,8 @@ func checkConfig(name, value string) (string, error) {
 // ConfigEdit is one operation on a config.
 type ConfigEdit = kmsg.IncrementalAlterConfigsRequestResourceConfig
 
-// edited returns a copy of c with the edits applied.
-func (c configs) edited(edits []ConfigEdit) (configs, refusal) {
+// withEdits returns a copy of c with the edits applied.
+func (c configs) withEdits(edits []ConfigEdit) (configs, refusal) {
 	next := configs{}
 	maps.Copy(next, c)
 	for _, e := range edits {
@@ -135,23 +136,25 @@ func (c configs) edited(edits []ConfigEdit) (configs, refusal) {
 			return nil, refuse(api.ErrInvalidConfig, "%v", err)
 		}
 	}
-	for _, pair := range [][2]string{{sessionTimeout, heartbeatInterval}, {consumerTimeout, consumerInterval}} {
-		if next.number(pair[0]) <= next.number(pair[1]) {
+	for _, pair := range [][2]string{{sessionTimeout, heartbeatInterval},
+		{consumerSessionTimeout, consumerHeartbeatInterval}} {
+		if next.intValue(pair[0]) <= next.intValue(pair[1]) {
 			return nil, refuse(api.ErrInvalidConfig, "%s must be greater than %s", pair[0], pair[1])
 		}
 	}
 	return next, refusal{}
 }
 
-// queuePatch returns the native settings for the configs that were set or removed on the way from was to c, or nil.
-// A queue's other settings may have been changed natively, and stay.
+// queuePatch returns a JSON patch that applies the lock duration and the delivery limit in c to a work queue, or nil if
+// there is nothing to apply. It includes a setting only if it differs from was, or if the edits set it. Other settings
+// are left alone, because a native client may have changed them.
 func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 	patch := map[string]*int64{}
 	for name, setting := range map[string]string{lockDuration: "lease_ms", deliveryLimit: "max_attempts"} {
 		named := slices.ContainsFunc(edits, func(e ConfigEdit) bool { return e.Name == name })
 		if c[name] != was[name] || (named && c[name] != "") {
-			if patch[setting] = nil; c.number(name) != 0 {
-				patch[setting] = new(c.number(name))
+			if patch[setting] = nil; c.intValue(name) != 0 {
+				patch[setting] = new(c.intValue(name))
 			}
 		}
 	}
@@ -173,15 +176,16 @@ func (co *Coordinator) snapshotAnyGroup(t *term, q queueAdmin) (groupSnapshot, r
 	return s, r
 }
 
-// asConfigResult returns r as the result of a request that clients send to any node.
+// asConfigResult translates r for the response to a config request. Clients send those requests to any node, so they do
+// not expect the error codes of a group coordinator.
 func (r refusal) asConfigResult() (int16, *string) {
 	switch r.code {
 	case api.ErrNotCoordinator, api.ErrCoordinatorNotAvailable:
-		return api.ErrNotController, r.text
+		return api.ErrNotController, r.message
 	case codeInvalidGroupID:
 		return api.ErrInvalidRequest, new("the group id is empty or invalid")
 	}
-	return r.code, r.text
+	return r.code, r.message
 }
 
 // DescribeConfigs fills in the configs of a group of any type, or of an unused id.
@@ -237,7 +241,7 @@ func (co *Coordinator) alterConfigs(t *term, q queueAdmin, ch ConfigChange) refu
 	if r.code != 0 {
 		return r
 	}
-	// A group without topics may get any later.
+	// A group without topics may later consume any topic, so changing it needs a cluster administrator.
 	if (len(s.topics) == 0 && !q.call.May(access.Need{Action: access.ManageCluster})) ||
 		!groups.MayAccess(q.call, access.ManageGroup, ch.Group, s.topics) {
 		return refuse(errGroupDenied.code, `this needs an admin grant for the group's topics, or for "*" without any`)
@@ -246,10 +250,11 @@ func (co *Coordinator) alterConfigs(t *term, q queueAdmin, ch ConfigChange) refu
 	if ch.Replace {
 		next = nil
 	}
-	if next, r = next.edited(ch.Edits); r.code != 0 || ch.ValidateOnly {
+	if next, r = next.withEdits(ch.Edits); r.code != 0 || ch.ValidateOnly {
 		return r
 	}
-	// The queues come first, so that repeating a failed request completes it.
+	// Update the work queues before storing the configs. If either step fails, a retry then still sees the change and
+	// completes it.
 	if patch := next.queuePatch(s.configs, ch.Edits); patch != nil {
 		for i := range s.queues {
 			if err := q.update(s.queues[i].Topic, patch); err != nil {

@@ -23,23 +23,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// docs/reference/limits.md lists these.
+// The limits of share groups. docs/reference/limits.md lists them.
 const (
-	// One user gets half of maxSessions and of maxMembers.
+	// maxSessions and maxMembers are for the whole node. One user may have at most half of each.
 	maxSessions = 2000
 	maxMembers  = 10_000
-	// maxTopics is for one member or session.
+	// maxTopics bounds the topics of one member or session.
 	maxTopics = 64
 	// maxIDBytes bounds a member id and a rack id.
 	maxIDBytes = 255
 	// maxAdminEntries bounds the groups or topics that an administrative request names.
 	maxAdminEntries = 1024
-	// maxDescribedBytes bounds the members in one ShareGroupDescribe, each of which lists all of its partitions.
+	// maxDescribedBytes bounds the members' descriptions in one ShareGroupDescribe response. Each member lists all its
+	// partitions, so they can be large.
 	maxDescribedBytes = 16 << 20
 
-	// workTimeout bounds the commits of one request. It is below the clients' usual request timeout.
+	// workTimeout bounds how long one request waits for its commits. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second
-	// watchInterval bounds how long a request keeps waiting on a node that has lost its leadership.
+	// watchInterval is how often Run checks the leadership and the members' timeouts. It bounds how long a request
+	// keeps waiting on a node that no longer leads.
 	watchInterval = 250 * time.Millisecond
 )
 
@@ -59,16 +61,16 @@ const (
 
 // refusal is an error code with an optional message. The zero value means success.
 type refusal struct {
-	code int16
-	text *string
+	code    int16
+	message *string
 }
 
 func refuse(code int16, format string, args ...any) refusal {
 	return refusal{code, new(fmt.Sprintf(format, args...))}
 }
 
-// Counters sum over all share groups. Sessions and Held are gauges; the others count records, except for Refused,
-// which counts members and sessions.
+// Counters holds the totals of all share groups. Sessions and Held are gauges of the open sessions and the locked
+// records. Refused counts the members and sessions that were refused at a limit. The other fields count records.
 type Counters struct {
 	Sessions, Held                                           atomic.Int64
 	Acquired, Accepted, Released, Rejected, Expired, Refused atomic.Uint64
@@ -81,7 +83,7 @@ type Options struct {
 	Queues workqueue.Queues
 	// TopicName returns the name of the topic that has a Kafka id, or "".
 	TopicName func(c *api.Call, id [16]byte) string
-	// DefaultLease is that of a work queue which sets none.
+	// DefaultLease is the lease of a work queue whose settings do not have one.
 	DefaultLease time.Duration
 	Logger       *slog.Logger
 }
@@ -89,7 +91,8 @@ type Options struct {
 // Coordinator serves share groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
 	Counters Counters
-	// Pulse shows that Run gets the locks which all share groups need.
+	// Pulse beats regularly unless one of the locks that all share groups need is stuck. The watcher of stalled loops
+	// reads it.
 	Pulse loopwatch.Pulse
 
 	opts       Options
@@ -105,7 +108,7 @@ type term struct {
 	engine   *engine.Engine
 	epoch    uint32
 	ctx      context.Context
-	end      context.CancelFunc
+	cancel   context.CancelFunc
 	members  memberTable
 	sessions sessionTable
 	recall   recall
@@ -127,9 +130,10 @@ func (co *Coordinator) Routes() []api.Route {
 	}
 }
 
-// Run ends terms and removes silent members, until the coordinator's context ends.
+// Run follows changes of the leadership, and removes the members whose session has timed out. It returns when the
+// coordinator's context ends.
 func (co *Coordinator) Run() {
-	for pause(co.ctx, watchInterval) {
+	for sleep(co.ctx, watchInterval) {
 		co.Pulse.Beat()
 		if t := co.refreshTerm(); t != nil {
 			t.members.expire(time.Now())
@@ -137,8 +141,8 @@ func (co *Coordinator) Run() {
 	}
 }
 
-// pause reports whether d has passed before ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
@@ -154,13 +158,13 @@ func (co *Coordinator) refreshTerm() *term {
 	v := co.opts.View()
 	leads := v.Writable && !v.Registry.Quarantined() && !api.Secondary(&v) && co.ctx.Err() == nil
 	if t := co.term; t != nil && (!leads || t.engine != v.Engine || t.epoch != v.Epoch) {
-		t.end()
+		t.cancel()
 		co.term = nil
 	}
 	if leads && co.term == nil {
 		co.term = &term{engine: v.Engine, epoch: v.Epoch}
 		co.term.grace.startedAt, co.term.recall.log = time.Now(), co.opts.Logger
-		co.term.ctx, co.term.end = context.WithCancel(co.ctx)
+		co.term.ctx, co.term.cancel = context.WithCancel(co.ctx)
 	}
 	return co.term
 }

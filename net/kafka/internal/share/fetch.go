@@ -17,33 +17,35 @@ import (
 const (
 	// maxFetchBytes bounds the records of a response, apart from an oversized first one.
 	maxFetchBytes = 4 << 20
-	// minFetchWait allows for the round trip to the work queue, which usually starts with the fetch.
+	// minFetchWait is the shortest time that a fetch waits for records. It covers one round trip to the work queue,
+	// which usually begins only when the fetch arrives.
 	minFetchWait = 2 * time.Millisecond
 	maxFetchWait = 20 * time.Second
 	// errorWait slows down clients that repeat a refused fetch at once.
 	errorWait = 100 * time.Millisecond
-	// maxHoldingWait is the longest wait of a fetch whose client holds records.
+	// maxHoldingWait is the longest time that a fetch waits for records while its client holds unacknowledged ones.
 	maxHoldingWait = 500 * time.Millisecond
 )
 
 // fetchRequest is a ShareFetch in progress.
 type fetchRequest struct {
 	sessionRequest
-	req     *kmsg.ShareFetchRequest
-	queues  queueAdmin
-	out     *responseBuilder
-	reserve func(bytes int) []byte
+	req           *kmsg.ShareFetchRequest
+	queues        queueAdmin
+	response      *responseBuilder
+	reserveBuffer func(bytes int) []byte
 }
 
-// Fetch serves ShareFetch. reserve returns an empty buffer that is valid until the response is written, or nil if it
-// cannot.
+// Fetch serves ShareFetch. It calls reserve to get the memory for the records. reserve returns an empty buffer that is
+// valid until the response is written, or nil if there is not enough memory.
 func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) []byte) kmsg.Response {
-	f := fetchRequest{sessionRequest: sessionRequest{co: co, call: c}, req: req, out: newResponse(), reserve: reserve}
+	f := fetchRequest{sessionRequest: sessionRequest{co: co, call: c}, req: req,
+		response: newResponse(), reserveBuffer: reserve}
 	resp := kmsg.NewPtrShareFetchResponse()
 	r := f.lockSession()
 	if r.code == 0 {
 		r = f.serve()
-		resp.AcquisitionLockTimeoutMillis = f.lockMillis()
+		resp.AcquisitionLockTimeoutMillis = f.lockDurationMs()
 		f.session.unlock(req.ShareSessionEpoch)
 		if r.code != 0 {
 			f.session.close(nil)
@@ -54,11 +56,11 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 	}
 	if r.code == codeSessionLimitReached {
 		co.Counters.Refused.Add(1)
-		pause(c.Context, min(f.maxWait(), errorWait))
+		sleep(c.Context, min(f.maxWait(), errorWait))
 	}
-	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code == 0 {
-		resp.Topics = f.out.topics
+		resp.Topics = f.response.topics
 	}
 	return resp
 }
@@ -71,10 +73,10 @@ func (f *fetchRequest) maxWait() time.Duration {
 func (f *fetchRequest) redirectToLeader() {
 	for _, t := range f.req.Topics {
 		for _, p := range t.Partitions {
-			f.out.fail(partitionID{t.TopicID, p.Partition}, refusal{code: api.ErrNotLeaderOrFollower})
+			f.response.fail(partitionID{t.TopicID, p.Partition}, refusal{code: api.ErrNotLeaderOrFollower})
 		}
 	}
-	pause(f.call.Context, min(f.maxWait(), errorWait))
+	sleep(f.call.Context, min(f.maxWait(), errorWait))
 }
 
 // lockSession finds or opens the request's session, and locks it.
@@ -101,7 +103,8 @@ func hasAcknowledgements(t kmsg.ShareFetchRequestTopic) bool {
 	})
 }
 
-// serve acquires records while the acknowledgements are being committed. A refusal ends the session.
+// serve submits the request's acknowledgements, and acquires new records while those are being committed. If it returns
+// a refusal, the caller ends the session.
 func (f *fetchRequest) serve() (r refusal) {
 	s := f.session
 	var cancel context.CancelFunc
@@ -129,7 +132,7 @@ func (f *fetchRequest) updatePartitions() refusal {
 		topic, r := f.resolveTopic(asked.TopicID)
 		to := s.findTopic(asked.TopicID)
 		if to == nil && topic != nil {
-			if len(s.topics) == 2*maxTopics { // one subscription may be replacing another
+			if len(s.topics) == 2*maxTopics { // twice the limit, as one subscription may be replacing another
 				return errTooManyTopics
 			}
 			to = &sessionTopic{id: asked.TopicID, topic: topic, lease: f.co.opts.DefaultLease}
@@ -137,12 +140,12 @@ func (f *fetchRequest) updatePartitions() refusal {
 		}
 		for _, p := range asked.Partitions {
 			id := partitionID{asked.TopicID, p.Partition}
-			f.out.ensurePartition(id)
+			f.response.ensurePartition(id)
 			if topic != nil && p.Partition < int32(topic.Partitions) {
 				to.setInSession(p.Partition, true)
 			}
 			if r := checkPartition(topic, r, p.Partition); r.code != 0 {
-				f.out.fail(id, r)
+				f.response.fail(id, r)
 			}
 		}
 	}
@@ -156,7 +159,8 @@ func (f *fetchRequest) updatePartitions() refusal {
 	return refusal{}
 }
 
-// sendAcknowledgements returns a function that waits for their results and adds them to the response.
+// sendAcknowledgements submits the request's acknowledgements. It returns a function that waits for their results and
+// adds any errors to the response.
 func (f *fetchRequest) sendAcknowledgements() (confirm func()) {
 	var ids []partitionID
 	var sent []pendingAck
@@ -175,8 +179,8 @@ func (f *fetchRequest) sendAcknowledgements() (confirm func()) {
 	return func() {
 		for i, id := range ids {
 			if r := sent[i].awaitResult(f.queues.ctx); r.code != 0 {
-				p := f.out.ensurePartition(id)
-				p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = r.code, r.text
+				p := f.response.ensurePartition(id)
+				p.AcknowledgeErrorCode, p.AcknowledgeErrorMessage = r.code, r.message
 			}
 		}
 	}
@@ -188,7 +192,7 @@ func (f *fetchRequest) acquireRecords() refusal {
 	limit := responseBudget{records: int(f.req.MaxRecords), bytes: min(int(f.req.MaxBytes), maxFetchBytes)}
 	var all []*topicRecords
 	for i := range s.topics {
-		from := s.topics[(i+int(s.epoch))%len(s.topics)] // each comes first in turn
+		from := s.topics[(i+int(s.nextEpoch))%len(s.topics)] // rotate, so that each topic is first in turn
 		switch r := f.joinQueue(from); {
 		case r.code == codeSessionLimitReached:
 			return r
@@ -202,7 +206,7 @@ func (f *fetchRequest) acquireRecords() refusal {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, f.waitTime())
 	defer cancel()
-	s.interrupt.Store(&cancel)
+	s.cancelFetchWait.Store(&cancel)
 	receiveAny(ctx, all, limit.records)
 	if s.ctx.Err() == nil {
 		f.deliver(all, limit)
@@ -211,32 +215,32 @@ func (f *fetchRequest) acquireRecords() refusal {
 }
 
 // waitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
-// key the next records need those acknowledgements. So a client that holds records gets a short wait, which grows with
-// the time that it has held them.
+// key the next records are not delivered until it does. So a client that holds records gets a short wait, which grows
+// with the time that it has held them.
 func (f *fetchRequest) waitTime() time.Duration {
 	wait := f.maxWait()
-	if f.out.failed {
+	if f.response.hasError {
 		wait = min(wait, errorWait)
 	}
 	for _, from := range f.session.topics {
 		if from.heldCount() > 0 {
-			wait = min(wait, time.Since(from.sentAt)/4, maxHoldingWait)
-		} else if from.recalled() { // the transfer may be given up
+			wait = min(wait, time.Since(from.lastSentAt)/4, maxHoldingWait)
+		} else if from.isRecalled() { // check again soon, because the leader transfer may be cancelled
 			wait = min(wait, maxHoldingWait)
 		}
 	}
 	return max(wait, minFetchWait)
 }
 
-// joinQueue checks a topic and the grant for it. It joins the work queue once the session has all partitions, unless a
-// recall prevents that.
+// joinQueue checks that the topic still exists and that the caller may consume it. It then joins the topic's work
+// queue, once the session has all the topic's partitions and unless a recall is in the way.
 func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	topic, r := f.resolveTopic(to.id)
 	if r.code != 0 {
 		return r
 	}
 	to.topic = topic
-	if to.worker != nil || !to.hasAllPartitions() || to.recalled() {
+	if to.worker != nil || !to.hasAllPartitions() || to.isRecalled() {
 		return refusal{}
 	}
 	unlock := f.co.groupLocks.lock(f.queues.group)
@@ -246,9 +250,9 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	}
 	unlock()
 	if r.code == errGroupDenied.code {
-		return refusal{errTopicDenied.code, r.text} // clients expect no error about the group in a partition
+		return refusal{errTopicDenied.code, r.message} // clients do not expect a group's error code in a partition
 	} else if r.code != 0 {
-		return f.retriableError(r.text)
+		return f.retriableError(r.message)
 	}
 	to.recall = nil
 	if settings.ByKey() {
@@ -264,7 +268,7 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)
 	} else if err != nil {
-		to.leaveQueue(workqueue.Returned) // or a recall would wait for it
+		to.leaveQueue(workqueue.Returned) // otherwise a recall would wait for this topic forever
 		return f.retriableError(new(err.Error()))
 	}
 	to.worker, to.locks = worker, newRecordLocks(worker, &f.co.Counters)
@@ -272,7 +276,7 @@ func (f *fetchRequest) joinQueue(to *sessionTopic) refusal {
 	return refusal{}
 }
 
-// retriableError returns a partition's error after which every client fetches again.
+// retriableError returns an error for a partition, with a code on which all clients retry the fetch.
 func (f *fetchRequest) retriableError(why *string) refusal {
 	if !f.call.Broker.View().Writable {
 		return refusal{api.ErrNotLeaderOrFollower, why}
@@ -282,14 +286,14 @@ func (f *fetchRequest) retriableError(why *string) refusal {
 
 // failTopic reports a topic's error and leaves its work queue. The next fetch joins again, unless the topic is gone.
 func (f *fetchRequest) failTopic(from *sessionTopic, r refusal) {
-	f.out.failTopic(from, r)
+	f.response.failTopic(from, r)
 	from.leaveQueue(workqueue.Returned)
 	if r.code == api.ErrUnknownTopicID {
 		from.inSession = nil
 	}
 }
 
-// deliver puts received records in the response, as far as they fit.
+// deliver adds the received records to the response and locks them. Records that do not fit go back to their queues.
 func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 	for _, h := range all {
 		_, r := f.resolveTopic(h.id) // the grant may have been withdrawn during the wait
@@ -305,25 +309,25 @@ func (f *fetchRequest) deliver(all []*topicRecords, limit responseBudget) {
 		}
 	}
 	if throttleRetries(all, holdsRecentRecords(f.session.topics)) {
-		pause(f.session.ctx, f.waitTime())
+		sleep(f.session.ctx, f.waitTime())
 		return
 	}
 	size := 0
 	for _, h := range all {
 		size += h.trimToBudget(&limit)
 	}
-	buf := f.reserve(size)
+	buf := f.reserveBuffer(size)
 	if buf == nil {
 		for _, h := range all {
 			h.trimToBudget(&responseBudget{})
 		}
-		pause(f.session.ctx, min(f.maxWait(), errorWait))
+		sleep(f.session.ctx, min(f.maxWait(), errorWait))
 		return
 	}
 	for _, h := range all {
 		if len(h.records) > 0 {
 			h.compression.observe(f.call.View.Engine, h.topic, h.records)
-			buf, h.sentAt = f.out.addRecords(buf, h), time.Now()
+			buf, h.lastSentAt = f.response.addRecords(buf, h), time.Now()
 			h.locks.acquire(h.records, h.lease)
 		}
 	}

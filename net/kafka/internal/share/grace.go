@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// gracePeriod stands in for the members that a term has not seen yet. Kafka stores a group's members, so they count
-// after a change of leader until their sessions time out. Here they are not stored, so every group that is older than
-// the term may have some for that long.
+// gracePeriod accounts for members that a new leader has not seen yet. Kafka stores a group's members, so after a
+// change of leader they remain members until their sessions time out. This broker does not store them. It assumes
+// instead that every group from before the term may have members, for one session timeout.
 type gracePeriod struct {
 	startedAt time.Time
 	// created has the names of the existing groups that were created in this term.

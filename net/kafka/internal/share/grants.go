@@ -7,13 +7,15 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
-// Describing or deleting a group needs grants for all of its topics. A user who could bring another topic into a group
-// would therefore lock its owner out. The callers of these checks hold the group's lock.
+// Describing or deleting a group needs grants for all of its topics. If one user could add a topic to another user's
+// group, the other user could no longer describe or delete it. The checks in this file prevent that. Their callers hold
+// the group's lock.
 
 var errOtherUsersGroup = refuse(errGroupDenied.code,
 	"the share group has topics for which this user has no grant: use another group id")
 
-// checkNewMember requires a grant for the topics of all present members, as the other types of group do.
+// checkNewMember requires that the caller has a grant for the topics of all current members, as in the other types of
+// group.
 func checkNewMember(q queueAdmin) refusal {
 	if q.call.Session.Fixed() {
 		return refusal{}
@@ -25,7 +27,8 @@ func checkNewMember(q queueAdmin) refusal {
 	return refusal{}
 }
 
-// checkNewTopics requires a grant for all topics of an existing group, unless it already has the named ones.
+// checkNewTopics checks a request that may add the named topics to an existing group. If any of them is new to the
+// group, the caller needs a grant for all topics that the group already has.
 func (co *Coordinator) checkNewTopics(q queueAdmin, action access.Action, names ...string) refusal {
 	if q.call.Session.Fixed() {
 		return refusal{}

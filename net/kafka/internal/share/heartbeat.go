@@ -25,10 +25,10 @@ const (
 )
 
 var (
-	errGroupDenied   = refusal{code: api.ErrGroupAuthorizationFailed}
-	errTopicDenied   = refusal{code: api.ErrTopicAuthorizationFailed}
-	errMemberID      = refuse(api.ErrInvalidRequest, "give a group id, and a member id of 1 to %d bytes", maxIDBytes)
-	errTooManyTopics = refuse(api.ErrInvalidRequest, "a share consumer may have at most %d topics", maxTopics)
+	errGroupDenied     = refusal{code: api.ErrGroupAuthorizationFailed}
+	errTopicDenied     = refusal{code: api.ErrTopicAuthorizationFailed}
+	errInvalidMemberID = refuse(api.ErrInvalidRequest, "give a group id, and a member id of 1 to %d bytes", maxIDBytes)
+	errTooManyTopics   = refuse(api.ErrInvalidRequest, "a share consumer may have at most %d topics", maxTopics)
 )
 
 func validID(id string) bool {
@@ -39,7 +39,7 @@ func mayUseGroup(c *api.Call, group string) bool {
 	return c.May(access.Need{Action: access.UseGroup, Group: group})
 }
 
-// topicFor finds a topic on which the caller may act for a group.
+// topicFor finds a topic, after checking that the caller may do action on it for the group. It refuses spread topics.
 func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Topic, refusal) {
 	if !c.May(access.Need{Action: action, Topic: name, Group: group}) {
 		return nil, errTopicDenied
@@ -60,7 +60,7 @@ func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
 	case !mayUseGroup(c, req.GroupID):
 		return errGroupDenied
 	case req.GroupID == "" || !validID(req.MemberID):
-		return errMemberID
+		return errInvalidMemberID
 	case req.RackID != nil && !validID(*req.RackID):
 		return refuse(api.ErrInvalidRequest, "a rack id has 1 to %d bytes", maxIDBytes)
 	case req.MemberEpoch < finalEpoch || (req.MemberEpoch == firstEpoch && len(topics) == 0):
@@ -79,7 +79,7 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatReque
 	if r.code == 0 {
 		r = co.serveHeartbeat(c, req, resp)
 	}
-	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	if r.code == codeGroupMaxSizeReached {
 		co.Counters.Refused.Add(1)
 	}
@@ -119,7 +119,7 @@ func (co *Coordinator) serveHeartbeat(
 		return r
 	}
 	if !known || !slices.Equal(m.topics, was.topics) || !slices.Equal(m.assignment, was.assignment) {
-		defer co.groupLocks.lock(req.GroupID)() // until the member is listed, so that a reset or deletion sees it
+		defer co.groupLocks.lock(req.GroupID)() // held until the member is listed, so a reset or deletion sees it
 		q, cancel := t.newQueueAdmin(c, req.GroupID)
 		defer cancel()
 		if !known {
@@ -137,23 +137,24 @@ func (co *Coordinator) serveHeartbeat(
 		return refusal{code: code}
 	}
 	set := configs(stored.Configs)
-	m.deadline = time.Now().Add(set.duration(sessionTimeout))
+	m.sessionDeadline = time.Now().Add(set.duration(sessionTimeout))
 	resp.MemberEpoch, r = t.members.put(req.GroupID, m)
 	if r.code != 0 {
 		return r
 	}
-	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.number(heartbeatInterval))
+	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.intValue(heartbeatInterval))
 	if resp.MemberEpoch != req.MemberEpoch || req.SubscribedTopicNames != nil {
 		resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
 		for _, a := range m.assignment {
 			resp.Assignment.TopicPartitions = append(resp.Assignment.TopicPartitions,
-				kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: a.id, Partitions: a.indexes()})
+				kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: a.id,
+					Partitions: a.partitionIndexes()})
 		}
 	}
 	return refusal{}
 }
 
-// assignTopics returns the topics of a subscription that exist.
+// assignTopics returns a member's assignment, which consists of the subscribed topics that exist.
 func assignTopics(c *api.Call, group string, topics []string) (list []assignedTopic, _ refusal) {
 	for _, name := range topics {
 		if t, r := topicFor(c, access.Join, name, group); r.code == 0 {
@@ -165,11 +166,11 @@ func assignTopics(c *api.Call, group string, topics []string) (list []assignedTo
 	return list, refusal{}
 }
 
-// ensureQueues makes the group a share group with a work queue on each topic, and returns the last one's settings. The
-// caller holds the group's lock.
+// ensureQueues makes the group a share group, and creates its missing work queues on the topics. It returns the
+// settings of the last topic's queue. The caller holds the group's lock.
 func (co *Coordinator) ensureQueues(q queueAdmin, topics ...assignedTopic) (settings metadata.GroupSettings, _ refusal) {
-	for _, a := range topics { // first, so that a refused member leaves nothing behind
-		if _, err := q.settings(a.name); errors.Is(err, errNotShared) {
+	for _, a := range topics { // check all topics first, so that a refused member creates nothing
+		if _, err := q.settings(a.name); errors.Is(err, errNotWorkQueue) {
 			return settings, q.refusalFor(err)
 		}
 	}

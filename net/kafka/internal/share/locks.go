@@ -18,14 +18,15 @@ const (
 	ackRenew
 )
 
-// ackOutcomes is indexed by acknowledgement type. A client reports a gap for an acquired offset that it could not find,
-// which a dead letter makes visible.
+// ackOutcomes maps an acknowledgement type to the work queue's outcome. A client sends ackGap for an acquired offset at
+// which it found no record. That counts as a rejection, so the record becomes a dead letter instead of disappearing.
 var ackOutcomes = [...]workqueue.Outcome{
 	ackGap: workqueue.Rejected, ackAccept: workqueue.Accepted, ackRelease: workqueue.Released,
 	ackReject: workqueue.Rejected, ackRenew: workqueue.Renewed,
 }
 
-// ackRange acknowledges consecutive offsets. It has one type for all of them, or one for each.
+// ackRange acknowledges the offsets from first to last. types has either one acknowledgement type for the whole range,
+// or one for each offset.
 type ackRange struct {
 	first, last int64
 	types       []int8
@@ -55,8 +56,8 @@ func checkRanges(ranges []ackRange, mayRenew bool) refusal {
 	return refusal{}
 }
 
-// recordLocks has the acquisition locks of one share session on one topic. The worker renews its leases by itself, so
-// the client's deadlines are kept here. All locks share one timer.
+// recordLocks has the acquisition locks of one share session on one topic. The worker renews its leases in the work
+// queue automatically, so the deadlines that apply to the Kafka client are enforced here. All locks share one timer.
 type recordLocks struct {
 	worker    workqueue.Worker
 	counters  *Counters
@@ -81,7 +82,7 @@ func (l *recordLocks) len() int {
 	return l.held.len
 }
 
-// beginUpdate takes the mutex. Its result updates the gauge and releases the mutex.
+// beginUpdate locks the mutex. The function that it returns updates the gauge Counters.Held and unlocks the mutex.
 func (l *recordLocks) beginUpdate() (done func()) {
 	l.mu.Lock()
 	before := l.held.len
@@ -106,7 +107,7 @@ func (l *recordLocks) acquire(records []workqueue.Record, d time.Duration) {
 	for i := range records {
 		r := &records[i]
 		at := position{int64(r.Partition), offsetOf(r)}
-		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // delivered again, as after a reset
+		if ended := l.held.put(at, recordLock{r.Delivery, deadline}); ended != nil { // redelivered, as after a reset
 			l.worker.Settle([]workqueue.Verdict{{Delivery: ended, Outcome: workqueue.Returned}})
 		}
 	}
@@ -119,8 +120,9 @@ func offsetOf(r *workqueue.Record) int64 { return int64(r.Sequence) - 1 }
 var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every acknowledged record: "+
 	"a lock has expired, or a record was acknowledged before")
 
-// acknowledge applies all of a partition's ranges, which have passed checkRanges, or none. A renewed lock lasts for d.
-// wait is nil if the member does not hold every offset.
+// acknowledge applies a partition's acknowledgements, which have passed checkRanges. A renewed lock lasts for d. The
+// returned function waits for the commit. If the member does not hold every offset, acknowledge applies nothing and
+// returns nil.
 func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
 	defer l.beginUpdate()()
 	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
@@ -130,7 +132,7 @@ func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Dur
 			if delivery == nil {
 				return nil
 			} else if !delivery.Active() {
-				l.armTimer(time.Since(l.startedAt)) // the client will not try again, so forget the ended deliveries
+				l.armTimer(time.Since(l.startedAt)) // the client will not retry, so drop the ended locks now
 				return nil
 			}
 			verdicts = append(verdicts, workqueue.Verdict{Delivery: delivery, Outcome: ackOutcomes[r.typeAt(offset)]})
@@ -155,7 +157,8 @@ func (l *recordLocks) acknowledge(partition int32, ranges []ackRange, d time.Dur
 	return l.worker.Settle(verdicts)
 }
 
-// expire fails the records whose locks have run out, and forgets those whose deliveries the broker has ended.
+// expire reports the records whose locks have timed out as failed. It also drops the locks of deliveries that the
+// broker has ended.
 func (l *recordLocks) expire() {
 	defer l.beginUpdate()()
 	var verdicts []workqueue.Verdict
@@ -180,7 +183,8 @@ func (l *recordLocks) expire() {
 	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
 }
 
-// dropAll ends all locks with an outcome. Closing the worker, which must follow, is what returns records.
+// dropAll ends all locks with the given outcome. The caller must close the worker afterwards. For the outcome Returned
+// nothing is sent here, because closing the worker returns the records.
 func (l *recordLocks) dropAll(outcome workqueue.Outcome) {
 	defer l.beginUpdate()()
 	l.timer.Stop()

@@ -7,48 +7,52 @@ import (
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
-// pageLen is small enough that a lone lock's page fits in what the gateway charges for a receipt.
-const pageLen = 16
+// locksPerPage is small, so that a page with only one lock takes no more memory than the gateway charges for one
+// receipt.
+const locksPerPage = 16
 
-// position has an offset that is not negative.
+// position identifies a record within a topic. Its offset is never negative.
 type position struct{ partition, offset int64 }
 
-func (p position) pageStart() position { return position{p.partition, p.offset - p.offset%pageLen} }
+func (p position) pageStart() position {
+	return position{p.partition, p.offset - p.offset%locksPerPage}
+}
 
 type recordLock struct {
 	delivery workqueue.Delivery // nil if there is no lock
-	deadline time.Duration      // since locks.began
+	deadline time.Duration      // measured from recordLocks.startedAt
 }
 
 type lockPage struct {
-	start position
-	used  int
-	locks [pageLen]recordLock
+	start     position
+	lockCount int
+	locks     [locksPerPage]recordLock
 }
 
-// lockTable maps positions to locks. Offsets mostly come in runs, so it hashes once per page. The zero value is empty.
+// lockTable maps positions to locks. It keeps the locks of consecutive offsets in pages, because offsets mostly come in
+// sequence and one map lookup then serves a whole page. The zero value is empty.
 type lockTable struct {
-	len    int
-	pages  map[position]*lockPage // none is empty
-	recent *lockPage
+	len          int
+	pages        map[position]*lockPage // none is empty
+	lastUsedPage *lockPage
 }
 
 func (t *lockTable) page(at position) *lockPage {
-	if start := at.pageStart(); t.recent == nil || t.recent.start != start {
-		t.recent = t.pages[start]
+	if start := at.pageStart(); t.lastUsedPage == nil || t.lastUsedPage.start != start {
+		t.lastUsedPage = t.pages[start]
 	}
-	return t.recent
+	return t.lastUsedPage
 }
 
 // get returns the locked delivery, or nil.
 func (t *lockTable) get(at position) workqueue.Delivery {
 	if p := t.page(at); p != nil {
-		return p.locks[at.offset%pageLen].delivery
+		return p.locks[at.offset%locksPerPage].delivery
 	}
 	return nil
 }
 
-// put returns the delivery that it has replaced, or nil.
+// put stores a lock. It returns the delivery of the lock that it has replaced, or nil.
 func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery) {
 	p := t.page(at)
 	if p == nil {
@@ -58,23 +62,23 @@ func (t *lockTable) put(at position, k recordLock) (replaced workqueue.Delivery)
 		p = &lockPage{start: at.pageStart()}
 		t.pages[p.start] = p
 	}
-	slot := &p.locks[at.offset%pageLen]
+	slot := &p.locks[at.offset%locksPerPage]
 	if replaced, *slot = slot.delivery, k; replaced == nil {
-		p.used++
+		p.lockCount++
 		t.len++
 	}
 	return replaced
 }
 
-// remove deletes a lock that exists. It may be called during all.
+// remove deletes a lock, which must exist. It may be called while iterating over all.
 func (t *lockTable) remove(at position) {
 	p := t.page(at)
-	p.locks[at.offset%pageLen] = recordLock{}
+	p.locks[at.offset%locksPerPage] = recordLock{}
 	t.len--
-	p.used--
-	if p.used == 0 {
+	p.lockCount--
+	if p.lockCount == 0 {
 		delete(t.pages, p.start)
-		t.recent = nil
+		t.lastUsedPage = nil
 	}
 }
 

@@ -12,13 +12,13 @@ import (
 
 // assignedTopic is a topic of an assignment. A member always gets all of its partitions.
 type assignedTopic struct {
-	name       string
-	id         [16]byte
-	partitions uint16
+	name           string
+	id             [16]byte
+	partitionCount uint16
 }
 
-func (a assignedTopic) indexes() []int32 {
-	list := make([]int32, a.partitions)
+func (a assignedTopic) partitionIndexes() []int32 {
+	list := make([]int32, a.partitionCount)
 	for i := range list {
 		list[i] = int32(i)
 	}
@@ -33,9 +33,10 @@ type member struct {
 	epoch, previousEpoch int32
 	topics               []string
 	assignment           []assignedTopic
-	deadline             time.Time
+	sessionDeadline      time.Time
 }
 
+// liveGroup is a share group that currently has members.
 type liveGroup struct {
 	epoch   int32
 	members map[string]member
@@ -57,7 +58,7 @@ func (r *memberTable) find(group, id string) (m member, ok bool) {
 	return m, ok
 }
 
-// list returns a group's epoch, and its members by id.
+// list returns a group's epoch, and its members sorted by id.
 func (r *memberTable) list(group string) (int32, []member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,7 +73,8 @@ func (r *memberTable) list(group string) (int32, []member) {
 
 var errOtherUsersMember = refuse(errGroupDenied.code, "another user has this member id")
 
-// put adds or replaces a member, and returns its epoch. That rises if its subscription or assignment has changed.
+// put adds or replaces a member, and returns the member's epoch. The epoch rises if the member is new, or if its
+// subscription or assignment has changed.
 func (r *memberTable) put(group string, m member) (int32, refusal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +129,7 @@ func (r *memberTable) expire(now time.Time) {
 	defer r.mu.Unlock()
 	for name, g := range r.groups {
 		for id, m := range g.members {
-			if now.After(m.deadline) {
+			if now.After(m.sessionDeadline) {
 				r.removeLocked(name, id)
 			}
 		}

@@ -29,14 +29,15 @@ func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroup
 				topics, r = co.offsetsOf(c, g.GroupID, g.Topics)
 			}
 			resp.Groups = append(resp.Groups, kmsg.DescribeShareGroupOffsetsResponseGroup{
-				GroupID: g.GroupID, Topics: topics, ErrorCode: r.code, ErrorMessage: r.text,
+				GroupID: g.GroupID, Topics: topics, ErrorCode: r.code, ErrorMessage: r.message,
 			})
 		}
 	}
 	return resp
 }
 
-// offsetsOf describes the asked partitions, or with nil all that the caller may see.
+// offsetsOf describes a group's offsets in the partitions of asked. If asked is nil, it describes all partitions that
+// the caller may see.
 func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOffsets) (out []describedOffsets, r refusal) {
 	t, r := co.termForGroup(c, group)
 	if r.code != 0 {
@@ -53,8 +54,8 @@ func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []requestedOff
 		g := &list[i]
 		parts[g.Topic] = g.Parts
 		if all && c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: group}) {
-			whole := assignedTopic{partitions: uint16(len(g.Parts))}
-			asked = append(asked, requestedOffsets{Topic: g.Topic, Partitions: whole.indexes()})
+			whole := assignedTopic{partitionCount: uint16(len(g.Parts))}
+			asked = append(asked, requestedOffsets{Topic: g.Topic, Partitions: whole.partitionIndexes()})
 		}
 	}
 	if len(asked) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
@@ -73,7 +74,7 @@ func describeTopic(c *api.Call, group string, a requestedOffsets, parts []coord.
 	case 0:
 		out.TopicID = topicID(c, topic)
 	case api.ErrUnknownTopicOrPartition:
-		r = refusal{} // it has no offsets
+		r = refusal{} // the group has no offsets in an unknown topic
 	}
 	for _, index := range a.Partitions {
 		p := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{
@@ -123,12 +124,13 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 		return r
 	})
 	if r.code != 0 {
-		resp.ErrorCode, resp.ErrorMessage, resp.Topics = r.code, r.text, nil
+		resp.ErrorCode, resp.ErrorMessage, resp.Topics = r.code, r.message, nil
 	}
 	return resp
 }
 
-// alterTopic moves partitions of a work queue, which it creates if necessary. A refusal fails the whole request.
+// alterTopic sets the start offsets of a topic's partitions in the group's work queue, which it creates if necessary. A
+// refusal fails the whole request.
 func (co *Coordinator) alterTopic(
 	q queueAdmin, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
 ) refusal {
@@ -144,7 +146,7 @@ func (co *Coordinator) alterTopic(
 		r := missing
 		switch {
 		case topic == nil:
-			missing.text = nil // once is enough
+			missing.message = nil // only the first partition carries the message
 		case p.Partition < 0 || p.Partition >= int32(topic.Partitions):
 			r.code = api.ErrUnknownTopicOrPartition
 		case p.StartOffset < 0:
@@ -158,7 +160,7 @@ func (co *Coordinator) alterTopic(
 			}
 		}
 		out.Partitions = append(out.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
-			Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
+			Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.message,
 		})
 	}
 	return refusal{}
@@ -187,11 +189,11 @@ func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffs
 				}
 				out.TopicID = topicID(c, topic)
 			}
-			out.ErrorCode, out.ErrorMessage = r.code, r.text
+			out.ErrorCode, out.ErrorMessage = r.code, r.message
 			resp.Topics = append(resp.Topics, out)
 		}
 		return refusal{}
 	})
-	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.message
 	return resp
 }

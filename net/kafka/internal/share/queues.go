@@ -17,10 +17,12 @@ import (
 )
 
 const (
-	// newQueueBackoff is short because Kafka's users expect a released record back at once.
+	// newQueueBackoff is the retry delay of a work queue that a share group creates. It is short because Kafka's users
+	// expect a released record to be delivered again at once.
 	newQueueBackoff = 10 * time.Millisecond
-	// consoleGroup is the default group of Kafka's console tool. Retention waits for a work queue, so the queue of
-	// somebody who only had a look must not stay.
+	// consoleGroup is the default group of Kafka's console consumer. Its work queues are deleted after being idle for
+	// consoleExpiry. A work queue holds back retention, so one that somebody used only to look at a topic must not
+	// stay.
 	consoleGroup  = "console-share-consumer"
 	consoleExpiry = time.Hour
 )
@@ -65,7 +67,7 @@ func (q queueAdmin) declare(topic string, m protocol.Declare) ([]byte, error) {
 	return q.call.View.Engine.DeclareRaw(q.ctx, &m)
 }
 
-// commitChange commits a change. It is audited unless it has certainly failed.
+// commitChange commits a change to a work queue, and records it in the audit log unless it has certainly failed.
 func (q queueAdmin) commitChange(op, topic, detail string, m protocol.Declare) error {
 	_, err := q.declare(topic, m)
 	record := access.Change{Op: op, Topic: topic, Group: q.group, Detail: detail}
@@ -82,15 +84,16 @@ func (q queueAdmin) commitChange(op, topic, detail string, m protocol.Declare) e
 	return err
 }
 
-var errNotShared = errors.New("is not a work queue: use another group id, or delete that group")
+var errNotWorkQueue = errors.New("is not a work queue: use another group id, or delete that group")
 
-// refusalFor translates an error for a request to the coordinator. Clients retry those that are not listed.
+// refusalFor translates an error into the refusal of a request to the group coordinator. Errors without a case of their
+// own become COORDINATOR_NOT_AVAILABLE, which clients retry.
 func (q queueAdmin) refusalFor(err error) refusal {
 	code := api.ErrCoordinatorNotAvailable
 	switch {
 	case err == nil:
 		return refusal{}
-	case errors.Is(err, errNotShared):
+	case errors.Is(err, errNotWorkQueue):
 		code = codeGroupIDNotFound
 	case errors.Is(err, protocol.CodeQuotaExceeded), errors.Is(err, protocol.CodeGroupAssignmentLimit):
 		code = codeGroupMaxSizeReached
@@ -111,7 +114,7 @@ func (q queueAdmin) settings(topic string) (s metadata.GroupSettings, err error)
 		s, err = metadata.ParseGroupSettings(result.Settings)
 	}
 	if err == nil && !s.Shared {
-		err = fmt.Errorf("consumer group %q of topic %q %w", q.group, topic, errNotShared)
+		err = fmt.Errorf("consumer group %q of topic %q %w", q.group, topic, errNotWorkQueue)
 	}
 	return s, err
 }
@@ -127,7 +130,7 @@ func (q queueAdmin) maxAttempts(topic string, s *metadata.GroupSettings) int {
 		return 0
 	}
 	n := list[0].Settings.MaxAttempts
-	if after, err := q.settings(topic); err == nil && after.Equal(s) { // or n may be the queue's own new limit
+	if after, err := q.settings(topic); err == nil && after.Equal(s) { // after a change, n may not be the default
 		q.term.defaultAttempts.Store(int64(n))
 	}
 	return n
@@ -135,14 +138,15 @@ func (q queueAdmin) maxAttempts(topic string, s *metadata.GroupSettings) int {
 
 // ensureQueue creates a missing work queue, and returns the queue's settings. The caller holds the group's lock.
 //
-// A queue that starts at a time is created at the oldest message and then moved, so a failure in between skips nothing.
+// If the group starts at a time in the past, the queue is created at the oldest message and then reset to that time. A
+// failure between the two steps therefore skips no message.
 func (q queueAdmin) ensureQueue(topic string, set configs) (metadata.GroupSettings, error) {
 	s, err := q.settings(topic)
 	if !errors.Is(err, protocol.CodeUnknownGroup) {
 		return s, err
 	}
 	s = metadata.GroupSettings{
-		Shared: true, MaxAttempts: uint16(set.number(deliveryLimit)), Lease: set.duration(lockDuration),
+		Shared: true, MaxAttempts: uint16(set.intValue(deliveryLimit)), Lease: set.duration(lockDuration),
 		Retry: metadata.RetryList, Delays: []time.Duration{newQueueBackoff},
 	}
 	if q.group == consoleGroup {
@@ -153,7 +157,7 @@ func (q queueAdmin) ensureQueue(topic string, set configs) (metadata.GroupSettin
 		m.StartPolicy = protocol.StartLatest
 	}
 	err = q.commitChange("group.create", topic, string(m.Settings), m)
-	if age, ok := resetAge(set.get(offsetReset)); ok && err == nil {
+	if age, ok := parseResetAge(set.get(offsetReset)); ok && err == nil {
 		from := uint64(max(q.call.View.Clock.Now().Add(-age).UnixMilli(), 0))
 		err = q.reset(topic, fmt.Sprint("time_ms=", from),
 			protocol.Reset{To: protocol.ResetTime, Value: from, Partition: protocol.AnyPartition})
@@ -165,7 +169,7 @@ func (q queueAdmin) reset(topic, detail string, to protocol.Reset) error {
 	return q.commitChange("group.reset", topic, detail, protocol.Declare{Flags: protocol.DeclareFlagReset, Reset: to})
 }
 
-// seek makes offset the next one of a partition, or the nearest that it has.
+// seek moves the work queue in one partition to offset, or to the nearest offset that the partition has.
 func (q queueAdmin) seek(topic string, partition uint16, offset int64) error {
 	return q.reset(topic, fmt.Sprintf("partition=%d offset=%d", partition, offset),
 		protocol.Reset{To: protocol.ResetSequence, Value: uint64(offset) + 1, Partition: partition})

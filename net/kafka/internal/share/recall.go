@@ -12,29 +12,32 @@ import (
 )
 
 const (
-	// recallLifetime is how long a recall outlasts the latest request for it. That bridges the retries of a transfer.
+	// recallLifetime is how long a recall stays active after the latest call of PrepareTransfer. It covers the pauses
+	// between the retries of a leader transfer.
 	recallLifetime = 6 * time.Second
 	// recallPruneInterval is how often a recall prompts the sessions to leave their queues.
 	recallPruneInterval = 20 * time.Millisecond
-	// maxRenewingWait is how long a recall waits for a client that renews its locks, since those may never expire. It
-	// is below the default timeout of 'mortarmq leader transfer'.
+	// maxRenewingWait is how long a recall waits for a client that renews its locks, since renewed locks may never
+	// expire. It is below the default timeout of 'mortarmq leader transfer'.
 	maxRenewingWait = 8 * time.Second
-	// maxStopWait is how long the recall of a node that stops waits for any client.
+	// maxStopWait is how long a recall waits for any client when the node is stopping.
 	maxStopWait = 5 * time.Second
-	// slowRecallThreshold is the time to leave a queue from which a worker counts as slow.
+	// slowRecallThreshold marks a worker as slow if it takes at least this long to leave its queue after a recall.
 	slowRecallThreshold = time.Second
 )
 
-// recall takes the workers out of the queues with order per key before a planned transfer or a stop. Each worker is a
-// sessionTopic. Once recalled it gets no more records, and leaves its queue when it holds none.
+// recall takes the workers out of the work queues with order per key, before a planned leader transfer or a stop. Each
+// worker is a sessionTopic. A recalled worker gets no more records, and leaves its queue when it holds none.
 //
-// Their locks cannot move to the next leader as native leases do. Kafka's clients drop the acknowledgements of a former
-// leader's records but keep processing them, so the next leader could not learn when a key is free. An overdue worker
-// therefore detaches its locks as it leaves: each holds its key until it expires, and the record is delivered again.
+// The recall is needed because a share consumer's locks cannot move to the next leader, as native leases do. Kafka's
+// clients keep processing a former leader's records but drop their acknowledgements, so the next leader could not learn
+// when a key is free. A worker that takes too long is overdue, and is removed with its locks detached: each lock blocks
+// its key until it expires, and the record is then delivered again.
 //
-// A recall has two rounds, so that one long job does not stop all queues. In the first, a worker that has left may join
-// again. The final round begins when every worker has left once or is overdue, and lets none back in. It is short,
-// because the slow workers have had only one record at a time since the first. A stop has only the final round.
+// A recall has two rounds, so that one long job does not stop all queues. In the first round, a worker that has left
+// may join again. The final round begins when every worker has left once or is overdue, and lets no worker join. It is
+// short, because slow workers get only one record at a time after they have left in the first round. A stop has only
+// the final round.
 type recall struct {
 	log *slog.Logger
 
@@ -47,12 +50,13 @@ type recall struct {
 // recallEntry is the recall state of a worker that is in a queue with order per key, or is joining one.
 type recallEntry struct {
 	session *session
-	// recalledAt is zero if the worker has joined since the round began.
+	// recalledAt is when the worker was told to leave. It is zero if the worker has joined since the round began.
 	recalledAt time.Time
 	overdue    bool
 }
 
-// PrepareTransfer starts or prolongs a recall, and returns nil once it is complete. It does not block.
+// PrepareTransfer starts or extends a recall. It returns an error while share consumers still hold records with order
+// per key, and nil once the recall is complete. It does not block.
 func (co *Coordinator) PrepareTransfer() error {
 	if t := co.refreshTerm(); t != nil {
 		return t.recall.startOrExtend()
@@ -64,7 +68,7 @@ func (co *Coordinator) PrepareTransfer() error {
 func (co *Coordinator) PrepareStop(ctx context.Context) {
 	if t := co.refreshTerm(); t != nil {
 		t.recall.beginStop()
-		for t.recall.startOrExtend() != nil && pause(ctx, time.Millisecond) {
+		for t.recall.startOrExtend() != nil && sleep(ctx, time.Millisecond) {
 		}
 	}
 }
@@ -123,8 +127,8 @@ func (r *recall) advanceRound(now time.Time) *session {
 	return r.checkOverdue(now)
 }
 
-// checkOverdue marks the workers that are overdue, and returns a session that the current round waits for, or nil. The
-// first round skips an overdue worker. The final one waits until it is evicted.
+// checkOverdue marks the workers that are overdue. It returns a session that the current round still waits for, or nil.
+// The first round does not wait for an overdue worker. The final round waits until that worker has been evicted.
 func (r *recall) checkOverdue(now time.Time) (s *session) {
 	for f, o := range r.entries {
 		if o.recalledAt.IsZero() {
@@ -177,7 +181,7 @@ func (r *recall) tryRegister(f *sessionTopic, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); r.active(now) {
-		r.advanceRound(now) // the last worker to leave must not start another job
+		r.advanceRound(now) // if this worker was the last to leave, it must not rejoin and start another job
 		if r.finalRound {
 			return false
 		}

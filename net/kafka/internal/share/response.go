@@ -22,35 +22,35 @@ var noLeaderHint = kmsg.ShareFetchResponseTopicPartitionCurrentLeader{LeaderID: 
 
 // responseBuilder builds the topics of a ShareFetch response, in which each partition appears once.
 type responseBuilder struct {
-	topics      []kmsg.ShareFetchResponseTopic
-	topicAt     map[[16]byte]int
-	partitionAt map[partitionID]int
-	failed      bool // a partition has an error
+	topics         []kmsg.ShareFetchResponseTopic
+	topicIndex     map[[16]byte]int
+	partitionIndex map[partitionID]int
+	hasError       bool // a partition has an error
 }
 
 func newResponse() *responseBuilder {
-	return &responseBuilder{topicAt: map[[16]byte]int{}, partitionAt: map[partitionID]int{}}
+	return &responseBuilder{topicIndex: map[[16]byte]int{}, partitionIndex: map[partitionID]int{}}
 }
 
 // ensurePartition adds a partition unless it is there. The result is valid until the next call.
 func (b *responseBuilder) ensurePartition(id partitionID) *kmsg.ShareFetchResponseTopicPartition {
-	if _, ok := b.topicAt[id.topic]; !ok {
-		b.topicAt[id.topic] = len(b.topics)
+	if _, ok := b.topicIndex[id.topic]; !ok {
+		b.topicIndex[id.topic] = len(b.topics)
 		b.topics = append(b.topics, kmsg.ShareFetchResponseTopic{TopicID: id.topic})
 	}
-	t := &b.topics[b.topicAt[id.topic]]
-	if _, ok := b.partitionAt[id]; !ok {
-		b.partitionAt[id] = len(t.Partitions)
+	t := &b.topics[b.topicIndex[id.topic]]
+	if _, ok := b.partitionIndex[id]; !ok {
+		b.partitionIndex[id] = len(t.Partitions)
 		t.Partitions = append(t.Partitions, kmsg.ShareFetchResponseTopicPartition{
 			Partition: id.index, CurrentLeader: noLeaderHint, Records: []byte{}, // the Java client stalls on null
 		})
 	}
-	return &t.Partitions[b.partitionAt[id]]
+	return &t.Partitions[b.partitionIndex[id]]
 }
 
 func (b *responseBuilder) fail(id partitionID, r refusal) {
 	p := b.ensurePartition(id)
-	p.ErrorCode, p.ErrorMessage, b.failed = r.code, r.text, true
+	p.ErrorCode, p.ErrorMessage, b.hasError = r.code, r.message, true
 }
 
 // failTopic fails the partitions of a topic that are in the session.
@@ -58,14 +58,14 @@ func (b *responseBuilder) failTopic(f *sessionTopic, r refusal) {
 	for index, wanted := range f.inSession {
 		if wanted {
 			b.fail(partitionID{f.id, int32(index)}, r)
-			r.text = nil // once is enough
+			r.message = nil // only the first partition carries the message
 		}
 	}
 }
 
 var encoders = sync.Pool{New: func() any { return new(record.AcquiredEncoder) }}
 
-// addRecords encodes a topic's records into buf, and returns what is left of it.
+// addRecords encodes a topic's records into buf and adds them to the response. It returns the unused rest of buf.
 func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 	sorted := make([]*workqueue.Record, len(h.records))
 	for i := range sorted {
@@ -93,7 +93,8 @@ func (b *responseBuilder) addRecords(buf []byte, h *topicRecords) []byte {
 
 type acquiredRange = kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
 
-// appendAcquired adds a record to the ranges of those before it.
+// appendAcquired adds a record's offset to ranges. It extends the last range if the offset follows it and has the same
+// delivery count.
 func appendAcquired(ranges []acquiredRange, r *workqueue.Record) []acquiredRange {
 	offset, count := offsetOf(r), int16(min(r.Attempt, 1<<15-1))
 	last := len(ranges) - 1

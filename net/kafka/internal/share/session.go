@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// sessionKey has the user, so that nobody can reach another user's records by guessing a member id.
+// sessionKey identifies a share session. It includes the user, so that nobody can reach another user's records by
+// guessing a member id.
 type sessionKey struct{ user, group, member string }
 
 var (
@@ -28,14 +29,14 @@ type session struct {
 	key    sessionKey
 	term   *term
 	ctx    context.Context
-	end    context.CancelCauseFunc
+	cancel context.CancelCauseFunc
 	closed chan struct{} // closed when its workers have left
-	// interrupt ends the wait of the latest fetch.
-	interrupt atomic.Pointer[context.CancelFunc]
+	// cancelFetchWait makes the latest fetch stop waiting for records.
+	cancelFetchWait atomic.Pointer[context.CancelFunc]
 
-	mu     sync.Mutex // held throughout a request
-	epoch  int32      // of the next request
-	topics []*sessionTopic
+	mu        sync.Mutex // held throughout a request
+	nextEpoch int32      // the session epoch that the next request must have
+	topics    []*sessionTopic
 }
 
 // sessionTable has a term's sessions. The zero value is empty.
@@ -50,18 +51,19 @@ func (t *sessionTable) find(key sessionKey) *session {
 	return s
 }
 
-// identifySession checks what ShareFetch and ShareAcknowledge have in common. The term is nil if this node does not
-// lead.
+// identifySession checks the group id, the member id and the grant of a ShareFetch or ShareAcknowledge request. It
+// returns the term and the key of the request's session. The term is nil if the request is refused.
 func (co *Coordinator) identifySession(c *api.Call, group, member *string) (t *term, key sessionKey, r refusal) {
 	switch {
 	case group == nil:
-		return nil, key, errMemberID
+		return nil, key, errInvalidMemberID
 	case !mayUseGroup(c, *group):
 		return nil, key, errGroupDenied
 	case member == nil || !validID(*member):
-		return nil, key, errMemberID
+		return nil, key, errInvalidMemberID
 	}
-	// Later fetches name no partitions, so only this error makes a client leave a former leader.
+	// A client's later fetches name no partitions that could carry an error. Only SHARE_SESSION_NOT_FOUND makes it stop
+	// using a former leader.
 	if t, r = co.termForGroup(c, *group); r.code == api.ErrNotCoordinator {
 		r = errNoSession
 	}
@@ -78,17 +80,17 @@ func (co *Coordinator) openSession(c *api.Call, t *term, key sessionKey) (*sessi
 			"node's %d", key.user, held, maxSessions)
 	}
 	co.Counters.Sessions.Add(1)
-	s := &session{key: key, term: t, closed: make(chan struct{}), epoch: firstEpoch + 1}
-	s.ctx, s.end = context.WithCancelCause(t.ctx)
+	s := &session{key: key, term: t, closed: make(chan struct{}), nextEpoch: firstEpoch + 1}
+	s.ctx, s.cancel = context.WithCancelCause(t.ctx)
 	s.mu.Lock()
 	if rival, ok := t.sessions.byKey.Swap(key, s); ok {
-		rival.(*session).end(nil)
+		rival.(*session).cancel(nil)
 	}
 	unwatch := context.AfterFunc(c.Context, func() {
 		if errors.Is(context.Cause(c.Context), api.ErrLoginLapsed) {
-			s.end(nil)
+			s.cancel(nil)
 		} else if co.refreshTerm() == t { // otherwise this node has closed the connection
-			s.end(errConnectionLost)
+			s.cancel(errConnectionLost)
 		}
 	})
 	context.AfterFunc(s.ctx, func() {
@@ -108,27 +110,27 @@ func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	if s == nil {
 		return nil, errNoSession
 	}
-	s.interruptFetch() // the client has given up on a fetch on another connection
+	s.interruptFetch() // a fetch that still waits came on a connection that the client has abandoned
 	s.mu.Lock()
 	switch {
 	case s.ctx.Err() != nil:
 		s.mu.Unlock()
 		return nil, errNoSession
-	case epoch != s.epoch && epoch != finalEpoch:
+	case epoch != s.nextEpoch && epoch != finalEpoch:
 		s.mu.Unlock()
 		return nil, refusal{code: codeInvalidSessionEpoch}
 	}
-	s.epoch = max(s.epoch+1, 1)
+	s.nextEpoch = max(s.nextEpoch+1, 1)
 	return s, refusal{}
 }
 
 func (s *session) interruptFetch() {
-	if interrupt := s.interrupt.Load(); interrupt != nil {
+	if interrupt := s.cancelFetchWait.Load(); interrupt != nil {
 		(*interrupt)()
 	}
 }
 
-// unlock ends the request with the given epoch, and after the final one the session.
+// unlock releases the session at the end of a request. If the request had finalEpoch, it also closes the session.
 func (s *session) unlock(epoch int32) {
 	s.mu.Unlock()
 	if epoch == finalEpoch {
@@ -138,15 +140,16 @@ func (s *session) unlock(epoch int32) {
 
 // close ends the session, and waits until its records are available to others.
 func (s *session) close(cause error) {
-	s.end(cause)
+	s.cancel(cause)
 	select {
 	case <-s.closed:
 	case <-s.term.ctx.Done():
 	}
 }
 
-// leaveQueues gives up the records that the client holds. They use an attempt if the client has ended the session,
-// because one of them may be the reason. They use none if the broker has.
+// leaveQueues leaves all work queues, and gives up the records that the client holds. If the client has closed the
+// session or lost its connection, that costs each record an attempt, because one of them may have made the client fail.
+// If the broker has ended the session, it costs none.
 func (s *session) leaveQueues() {
 	outcome := workqueue.Returned
 	switch cause := context.Cause(s.ctx); {
@@ -172,12 +175,12 @@ func (s *session) findTopic(id [16]byte) *sessionTopic {
 	return nil
 }
 
-// pruneTopics leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled. It
-// also leaves those for which a recall waits no longer.
+// pruneTopics leaves each work queue from which the client holds no records, if the session has no partition of the
+// topic or the worker is recalled. It also leaves the queues from which a recall evicts an overdue worker.
 func (s *session) pruneTopics() {
 	s.topics = slices.DeleteFunc(s.topics, func(f *sessionTopic) bool {
 		unused := !slices.Contains(f.inSession, true) && f.heldCount() == 0
-		if unused || (f.recalled() && f.heldCount() == 0) {
+		if unused || (f.isRecalled() && f.heldCount() == 0) {
 			f.leaveQueue(workqueue.Returned)
 		} else if f.recall != nil && f.recall.mustEvict(f) {
 			f.leaveQueue(workqueue.Detached)
@@ -186,7 +189,8 @@ func (s *session) pruneTopics() {
 	})
 }
 
-// pruneSoon interrupts a waiting fetch, which then prunes the topics. An idle session is pruned in the background.
+// pruneSoon makes the session run pruneTopics soon. It interrupts a waiting fetch, which prunes before it responds. If
+// no request is in progress, it prunes on a new goroutine.
 func (s *session) pruneSoon() {
 	s.interruptFetch()
 	if s.mu.TryLock() {

@@ -20,7 +20,7 @@ const settingsRefreshInterval = time.Second
 type sessionTopic struct {
 	id    [16]byte
 	topic *coord.Topic
-	// inSession has the partitions that are in the session.
+	// inSession is indexed by partition, and is true for the partitions that the client has added to the session.
 	inSession []bool
 
 	// recall is nil unless the work queue has order per key.
@@ -28,16 +28,16 @@ type sessionTopic struct {
 	// renewsLocks is set once the client has renewed a lock. slowToRecall is set if leaving for a recall took at least
 	// slowRecallThreshold. Neither needs the session's mutex.
 	renewsLocks, slowToRecall atomic.Bool
-	// worker and locks are nil until it has joined the work queue.
+	// worker and locks are nil unless the session is in the topic's work queue.
 	worker workqueue.Worker
 	locks  *recordLocks
 	lease  time.Duration
-	// settingsAt is when the queue's settings were read, and sentAt when the client last got records.
-	settingsAt, sentAt time.Time
-	// recordBytes is the mean size of the latest records.
-	recordBytes int
-	retries     retryLimiter
-	compression codecSampler
+	// settingsReadAt is when the queue's settings were last read, and lastSentAt when the client last got records.
+	settingsReadAt, lastSentAt time.Time
+	// meanRecordBytes is the mean encoded size of the records that were last received from the queue.
+	meanRecordBytes int
+	retries         retryLimiter
+	compression     codecSampler
 }
 
 func (f *sessionTopic) setInSession(partition int32, wanted bool) {
@@ -49,7 +49,8 @@ func (f *sessionTopic) setInSession(partition int32, wanted bool) {
 	}
 }
 
-// hasAllPartitions reports whether the session has all partitions. A work queue delivers from any of them.
+// hasAllPartitions reports whether the session has all partitions of the topic. It needs them all, because a work queue
+// may deliver from any partition.
 func (f *sessionTopic) hasAllPartitions() bool {
 	return len(f.inSession) >= int(f.topic.Partitions) && !slices.Contains(f.inSession, false)
 }
@@ -67,7 +68,7 @@ func (f *sessionTopic) leaveQueue(outcome workqueue.Outcome) {
 		f.locks.dropAll(outcome)
 		f.worker.Close()
 		f.worker, f.locks = nil, nil
-		f.settingsAt = time.Time{} // the next worker needs them at once
+		f.settingsReadAt = time.Time{} // make the next worker read the settings at once
 	}
 	if f.recall != nil {
 		f.recall.unregister(f)
@@ -82,20 +83,21 @@ func (f *sessionTopic) recordLimit() int {
 	return f.recall.recordLimit(f)
 }
 
-func (f *sessionTopic) recalled() bool { return f.recordLimit() == 0 }
+func (f *sessionTopic) isRecalled() bool { return f.recordLimit() == 0 }
 
-// canReceive reports whether a fetch may get records from it.
+// canReceive reports whether a fetch may take records from the topic's work queue now.
 func (f *sessionTopic) canReceive() bool {
-	return f.worker != nil && f.hasAllPartitions() && f.heldCount() < workqueue.MaxHeld && !f.recalled()
+	return f.worker != nil && f.hasAllPartitions() && f.heldCount() < workqueue.MaxHeld && !f.isRecalled()
 }
 
-// refreshSettings reads the work queue's settings, unless that was done recently. After a failure the last ones stay.
+// refreshSettings reads the work queue's settings, unless that was done recently. If reading fails, the previous
+// settings stay in effect.
 func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration) {
-	if time.Since(f.settingsAt) < settingsRefreshInterval {
+	if time.Since(f.settingsReadAt) < settingsRefreshInterval {
 		return
 	}
 	if s, err := q.settings(f.topic.Name); err == nil {
-		f.lease, f.settingsAt = cmp.Or(s.Lease, defaultLease), time.Now()
+		f.lease, f.settingsReadAt = cmp.Or(s.Lease, defaultLease), time.Now()
 		f.retries.maxAttempts = q.maxAttempts(f.topic.Name, &s)
 		if f.worker != nil {
 			f.worker.SetLimited(s.Limited())
@@ -106,7 +108,7 @@ func (f *sessionTopic) refreshSettings(q queueAdmin, defaultLease time.Duration)
 // topicRecords is what one fetch receives from one topic's work queue.
 type topicRecords struct {
 	*sessionTopic
-	// maxRecords is how many records it may get.
+	// maxRecords is the most records that the fetch may take from this topic.
 	maxRecords int
 	records    []workqueue.Record
 	err        error
@@ -116,8 +118,9 @@ var topicRecordsPool = sync.Pool{New: func() any { return new(topicRecords) }}
 
 func newTopicRecords(f *sessionTopic, limit responseBudget) *topicRecords {
 	h := topicRecordsPool.Get().(*topicRecords)
-	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.heldCount(), max(limit.bytes/max(f.recordBytes, 1), 1))
-	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retries.nextFetch()), 1)
+	h.sessionTopic, h.maxRecords = f, min(limit.records, workqueue.MaxHeld-f.heldCount(),
+		max(limit.bytes/max(f.meanRecordBytes, 1), 1))
+	h.maxRecords = max(min(h.maxRecords, f.recordLimit(), f.retries.nextFetchLimit()), 1)
 	return h
 }
 
@@ -134,8 +137,9 @@ func (h *topicRecords) receive(ctx context.Context, n int) int {
 	return len(h.records) - before
 }
 
-// receiveAny waits until one of the topics has records. Asking each for all that the client wants would mean giving
-// most of them back, so each is asked for an equal part, and those with a backlog then for the rest.
+// receiveAny waits until at least one of the topics has records. If it asked each topic for all the records that the
+// client wants, most would have to be returned. So it first asks each topic for an equal part. It then asks the topics
+// that delivered their whole part for the remainder.
 func receiveAny(ctx context.Context, all []*topicRecords, most int) {
 	const backlogWait = 2 * time.Millisecond
 	switch len(all) {
@@ -187,14 +191,15 @@ func (h *topicRecords) keepOnly(keep func(*workqueue.Record) bool) {
 	h.records = kept
 }
 
-// responseBudget is what is left of a response's limits. Its first record may exceed the bytes.
+// responseBudget is how many more records and bytes fit in a response. The first record is sent even if it exceeds the
+// byte limit.
 type responseBudget struct {
 	records, bytes int
 	hasRecords     bool
 }
 
-// trimToBudget keeps the records that the client has asked for and that fit, and returns the most that they take when
-// encoded. The others go back to the queue.
+// trimToBudget keeps the records that fit in left, and deducts them from it. The others go back to the queue, as do
+// records of partitions outside the session. It returns an upper bound on the encoded size of the kept records.
 func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
 	count, total := len(h.records), 0
 	h.keepOnly(func(r *workqueue.Record) bool {
@@ -209,7 +214,7 @@ func (h *topicRecords) trimToBudget(left *responseBudget) (size int) {
 		return true
 	})
 	if count > 0 {
-		h.recordBytes = total / count
+		h.meanRecordBytes = total / count
 	}
 	return size
 }

@@ -95,16 +95,16 @@ func (endedDelivery) Active() bool { return false }
 
 func TestLocks_ForgetEndedDeliveriesWhenTheyAreAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, w := holding(pageLen)
-		ended := workqueue.Record{Stored: batch.Stored{Sequence: pageLen + 1}, Delivery: endedDelivery{}}
+		l, w := holding(locksPerPage)
+		ended := workqueue.Record{Stored: batch.Stored{Sequence: locksPerPage + 1}, Delivery: endedDelivery{}}
 		l.acquire([]workqueue.Record{ended}, time.Minute)
-		if l.acknowledge(0, []ackRange{{pageLen, pageLen, []int8{ackAccept}}}, time.Minute) != nil {
+		if l.acknowledge(0, []ackRange{{locksPerPage, locksPerPage, []int8{ackAccept}}}, time.Minute) != nil {
 			t.Error("an ended delivery was accepted")
 		}
 		time.Sleep(time.Second)
 		w.expect(t, settled{endedDelivery{}: workqueue.Returned})
-		if l.len() != pageLen {
-			t.Errorf("%d locks are left, want %d", l.len(), pageLen)
+		if l.len() != locksPerPage {
+			t.Errorf("%d locks are left, want %d", l.len(), locksPerPage)
 		}
 	})
 }
@@ -124,8 +124,8 @@ func TestCheckRanges_RefusesMalformedOnes(t *testing.T) {
 func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, _ := holding(1)
-		f := fetchRequest{req: &kmsg.ShareFetchRequest{MaxWaitMillis: 5000}, out: newResponse()}
-		f.session = &session{topics: []*sessionTopic{{locks: l, sentAt: time.Now()}}}
+		f := fetchRequest{req: &kmsg.ShareFetchRequest{MaxWaitMillis: 5000}, response: newResponse()}
+		f.session = &session{topics: []*sessionTopic{{locks: l, lastSentAt: time.Now()}}}
 		for _, step := range [][2]time.Duration{
 			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxHoldingWait},
 			{time.Minute, 5 * time.Second}, // the lock has expired
@@ -144,7 +144,7 @@ func TestRoster_LimitsEachUserAndForgetsSilentMembers(t *testing.T) {
 	var r memberTable
 	now := time.Now()
 	join := func(user string, id int) int16 {
-		_, refused := r.put("g", member{id: fmt.Sprint(id), user: user, deadline: now})
+		_, refused := r.put("g", member{id: fmt.Sprint(id), user: user, sessionDeadline: now})
 		return refused.code
 	}
 	for id := range maxMembers / 2 {
@@ -170,7 +170,7 @@ func TestResetAge(t *testing.T) {
 		"P999999999D": 100 * 365 * 24 * time.Hour, "": invalid, "P": invalid, "P1DT": invalid, "P1M": invalid,
 		"-PT1H": invalid, "1h": invalid,
 	} {
-		if got, ok := resetAge("by_duration:" + text); ok != (want != invalid) || (ok && got != want) {
+		if got, ok := parseResetAge("by_duration:" + text); ok != (want != invalid) || (ok && got != want) {
 			t.Errorf("%q: got %v, %v; want %v", text, got, ok, want)
 		}
 	}

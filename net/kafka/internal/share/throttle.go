@@ -8,26 +8,26 @@ import (
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
-// A worker often fails a whole batch because of one record. As in Kafka, a record that has used half of its attempts
-// therefore comes in a batch that halves with each further one, and alone in its last. Only the bad record then becomes
-// a dead letter.
+// A consumer often fails a whole batch because of one bad record. So, as in Kafka, records that have used half of their
+// attempts are throttled: the batch size halves with each further attempt, and the last attempt is sent alone. Only the
+// bad record then becomes a dead letter.
 
-// lastAttemptWait is how long a last attempt waits for a client to finish its other records. A client can fetch again
-// before its application has seen the previous response, and a failure would then take the records of both. The limit
-// keeps a long job from holding up a worker that runs several at once.
+// lastAttemptWait is how long a record's last attempt is held back while the client has other records. A client can
+// fetch again before its application has seen the previous response, and a failure would then hit the records of both
+// responses. The wait is limited so that one long job does not hold up a consumer that runs several at once.
 const lastAttemptWait = time.Second
 
 // retryLimiter limits the batch size for a topic's records that have failed repeatedly.
 type retryLimiter struct {
 	// maxAttempts is the work queue's limit, or 0 if it is unknown.
 	maxAttempts int
-	// fullSize is the most records that one fetch has received since throttling began.
-	fullSize int
-	// size is that of the latest batch, or 0 if it was not throttled.
-	size int
+	// fullBatchSize is the most records that one fetch has received since throttling began.
+	fullBatchSize int
+	// batchSize is the limit of the latest batch, or 0 if that batch was not throttled.
+	batchSize int
 }
 
-// halvings returns how often the batch of a record is halved in an attempt.
+// halvings returns how many times the batch size is halved for a record in the given attempt.
 func (l *retryLimiter) halvings(attempt uint16) int {
 	const leastFullAttempts = 2
 	if l.maxAttempts <= leastFullAttempts {
@@ -36,42 +36,46 @@ func (l *retryLimiter) halvings(attempt uint16) int {
 	return max(int(attempt)-max((l.maxAttempts+1)/2, leastFullAttempts), 0)
 }
 
-// plan returns the attempt of the received records that may be sent, and how many of them. Both are 0 if all may.
-func (l *retryLimiter) plan(records []workqueue.Record) (attempt uint16, size int) {
+// planBatch decides how to throttle the received records. Only records in the returned attempt may be sent, and at most
+// size of them. Both results are 0 if no throttling is needed.
+func (l *retryLimiter) planBatch(records []workqueue.Record) (attempt uint16, size int) {
 	for i := range records {
 		attempt = max(attempt, records[i].Attempt)
 	}
 	halvings := l.halvings(attempt)
 	if halvings == 0 {
-		l.fullSize, l.size = 0, 0
+		l.fullBatchSize, l.batchSize = 0, 0
 		return 0, 0
 	}
-	l.fullSize, l.size = max(l.fullSize, len(records)), 1
+	l.fullBatchSize, l.batchSize = max(l.fullBatchSize, len(records)), 1
 	if int(attempt) < l.maxAttempts {
-		l.size = max(l.fullSize>>halvings, 1)
+		l.batchSize = max(l.fullBatchSize>>halvings, 1)
 	}
-	return attempt, l.size
+	return attempt, l.batchSize
 }
 
-// nextFetch returns how many records to ask the queue for. A throttled batch is usually followed by others, and
-// receiving all their records each time, only to return most, would take quadratic time.
-func (l *retryLimiter) nextFetch() int { return cmp.Or(l.size, workqueue.MaxHeld) }
+// nextFetchLimit returns how many records to ask the queue for. A throttled batch is usually followed by more.
+// Receiving a full batch each time, only to return most of it, would take quadratic time.
+func (l *retryLimiter) nextFetchLimit() int { return cmp.Or(l.batchSize, workqueue.MaxHeld) }
 
 // holdsRecentRecords reports whether a client holds records of a topic that sent some within lastAttemptWait.
 func holdsRecentRecords(feeds []*sessionTopic) bool {
 	return slices.ContainsFunc(feeds, func(f *sessionTopic) bool {
-		return f.heldCount() > 0 && time.Since(f.sentAt) < lastAttemptWait
+		return f.heldCount() > 0 && time.Since(f.lastSentAt) < lastAttemptWait
 	})
 }
 
-// throttleRetries reduces a response that has throttled records to one batch of them. The rest goes back to the queues.
-// So does a last attempt while the client is busy with other records; the result is then true, and the response empty.
+// throttleRetries applies throttling to a response. If some topic has throttled records, only one batch of them is
+// kept, and all other records go back to their queues.
+//
+// If that batch is a last attempt and busy is set, it goes back as well. The response is then empty, and withheld is
+// true.
 func throttleRetries(all []*topicRecords, busy bool) (withheld bool) {
 	for _, chosen := range all {
 		if len(chosen.records) == 0 {
 			continue
 		}
-		attempt, remaining := chosen.retries.plan(chosen.records)
+		attempt, remaining := chosen.retries.planBatch(chosen.records)
 		if remaining == 0 {
 			continue
 		}

@@ -23,12 +23,12 @@ func TestRetryLimiter_HalvesBatchesAsKafkaDoes(t *testing.T) {
 		l := retryLimiter{maxAttempts: limit}
 		var got []int
 		for i := range want {
-			_, size := l.plan(inAttempts(slices.Repeat([]uint16{uint16(i + 1)}, min(512, l.nextFetch()))...))
+			_, size := l.planBatch(inAttempts(slices.Repeat([]uint16{uint16(i + 1)}, min(512, l.nextFetchLimit()))...))
 			got = append(got, size)
 		}
-		l.plan(inAttempts(1))
-		if !slices.Equal(got, want) || l.nextFetch() != workqueue.MaxHeld {
-			t.Errorf("with %d attempts the sizes are %v and then %d, want %v", limit, got, l.nextFetch(), want)
+		l.planBatch(inAttempts(1))
+		if !slices.Equal(got, want) || l.nextFetchLimit() != workqueue.MaxHeld {
+			t.Errorf("with %d attempts the sizes are %v and then %d, want %v", limit, got, l.nextFetchLimit(), want)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestThrottle_SendsALastAttemptAloneAmongAllTopics(t *testing.T) {
 func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		locks, w := holding(1)
-		f := &sessionTopic{worker: w, locks: locks, sentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
+		f := &sessionTopic{worker: w, locks: locks, lastSentAt: time.Now(), retries: retryLimiter{maxAttempts: 5}}
 		want := func(when string, attempt uint16, sent bool) {
 			t.Helper()
 			h := &topicRecords{sessionTopic: f, records: inAttempts(attempt)}
@@ -66,7 +66,7 @@ func TestThrottle_ALastAttemptWaitsBrieflyForTheClientsOtherRecords(t *testing.T
 		w.expect(t, settled{testDelivery(0): workqueue.Returned})
 		time.Sleep(lastAttemptWait)
 		want("beside a long job", 5, true)
-		f.sentAt = time.Now()
+		f.lastSentAt = time.Now()
 		locks.dropAll(workqueue.Returned)
 		want("after the client's acknowledgement", 5, true)
 	})
