@@ -24,7 +24,8 @@ func (r *linkRequest) adoptTopic(encoded []byte) ([]byte, error) {
 	return route.Append(nil), nil
 }
 
-// checkAdoption runs the checks of adoptTopic without changing anything, and returns the topic's clients.
+// checkAdoption runs the checks of adoptTopic without changing anything. It returns the transactional ids, groups and
+// native connections that use the topic.
 func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error) {
 	route, adopted, err := r.validateAdoption(encoded)
 	if err != nil || adopted {
@@ -36,8 +37,8 @@ func (r *linkRequest) checkAdoption(encoded []byte) (kafkahome.TopicUsers, error
 	return r.usersOf(route.Topic)
 }
 
-// validateAdoption decodes the route and runs the checks that the engine does not. If an earlier attempt has adopted
-// the topic, it returns that attempt's route.
+// validateAdoption decodes the route, and runs those checks for an adoption that the engine does not run itself. If an
+// earlier attempt has already adopted the topic, it returns that attempt's route and adopted is true.
 func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRoute, adopted bool, err error) {
 	if err := route.Decode(encoded); err != nil {
 		return route, false, fmt.Errorf("%s: %w", err.Error(), protocol.CodeInvalidRoute)
@@ -48,7 +49,8 @@ func (r *linkRequest) validateAdoption(encoded []byte) (route protocol.TopicRout
 	if held := r.view.Registry.Route(route.Topic); held != nil {
 		return held.TopicRoute, true, nil
 	}
-	// A transaction that begins after this check fails like any that writes a spread topic, and aborts.
+	// A transaction may still begin after this check. It then fails and aborts, like any transaction that writes to a
+	// spread topic.
 	if id := r.openTransaction(route.Topic); id != "" {
 		return route, false, routeConflict("topic %.64q cannot be adopted: transaction %.64q is writing to it, "+
 			"and transactions cannot write spread topics", route.Topic, id)
@@ -62,7 +64,7 @@ func (r *linkRequest) openTransaction(topic string) (id string) {
 	if !ok {
 		return ""
 	}
-	_ = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // without a coordinator there are none
+	_ = r.view.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // without a coordinator, none is open
 		for p, writers := range m.Writers() {
 			if p.Topic == t.ID && p.Incarnation == t.Incarnation {
 				id = writers[0].ID
@@ -72,8 +74,9 @@ func (r *linkRequest) openTransaction(topic string) (id string) {
 	return id
 }
 
-// usersOf returns the clients of a plain topic. The transaction coordinator forgets a transaction's partitions when it
-// ends, so the writers come from the deduplication state, which also survives restarts and failovers.
+// usersOf returns the transactional ids, groups and native connections that use a plain topic. The transaction
+// coordinator forgets a transaction's partitions when the transaction ends. The producers are therefore taken from the
+// deduplication state, which also survives restarts and failovers.
 func (r *linkRequest) usersOf(topic string) (users kafkahome.TopicUsers, err error) {
 	t, ok := r.view.Registry.ByName(topic)
 	if !ok {

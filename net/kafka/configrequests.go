@@ -23,7 +23,7 @@ import (
 
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 
-// listConfigEntries lists configs by name. Those in set override the defaults.
+// listConfigEntries merges set into defaults, which it modifies, and returns the configs sorted by name.
 func listConfigEntries(defaults, set configs) (list []configEntry) {
 	maps.Copy(defaults, set)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
@@ -37,16 +37,16 @@ func listConfigEntries(defaults, set configs) (list []configEntry) {
 	return list
 }
 
-// majority is the number of nodes that a write with acks=all waits for.
-func (c *conn) majority() int { return len(c.s.nodes())/2 + 1 }
+// quorumSize is the number of nodes that a write with acks=all waits for.
+func (c *conn) quorumSize() int { return len(c.s.nodes())/2 + 1 }
 
 // topicConfigs lists a topic's configs. It caps min.insync.replicas at the majority that writes wait for.
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 	set := configs(t.Settings.ReportedKafkaConfigs())
-	if set.minInSync() > c.majority() {
-		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.majority())
+	if set.minInSyncReplicas() > c.quorumSize() {
+		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.quorumSize())
 	}
-	defaults := topicDefaults(c.majority())
+	defaults := topicDefaults(c.quorumSize())
 	if t.Settings.Compaction == metadata.Compacting {
 		times := metadata.TopicSettings{}.CompactionTimes()
 		defaults[metadata.ConfigMinCompactionLag] = strconv.FormatUint(times.MinLagMs, 10)
@@ -59,7 +59,7 @@ func (c *conn) brokerConfigs() []configEntry {
 	list := listConfigEntries(configs{
 		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes())),
 		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
-		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.majority()),
+		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.quorumSize()),
 		"num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
 	}, nil)
 	for i := range list {
@@ -106,7 +106,8 @@ type configChange struct {
 	// replace clears the configs before the edits.
 	replace bool
 	edits   []configEdit
-	// finishesImport admits producers to an imported topic, together with the edits.
+	// finishesImport is set if the change also ends the topic's import, after which ordinary producers may write to the
+	// topic.
 	finishesImport bool
 }
 
@@ -131,7 +132,7 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
 	resp := kmsg.NewPtrAlterConfigsResponse()
 	for i, r := range c.applyConfigChanges(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
-			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
+			ErrorCode: r.code, ErrorMessage: r.message, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
 	}
 	return resp
@@ -150,7 +151,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
 	for i, r := range c.applyConfigChanges(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
-			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
+			ErrorCode: r.code, ErrorMessage: r.message, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
 	}
 	return resp
@@ -169,7 +170,7 @@ func (c *conn) applyConfigChanges(changes []configChange, validateOnly bool) []r
 		case len(duplicateKeys(ch.edits, func(e configEdit) string { return e.Name })) > 0:
 			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
 		case ch.kind == kmsg.ConfigResourceTypeGroupConfig:
-			results[i].code, results[i].text = c.s.shares.AlterConfigs(ctx, &c.Call, share.ConfigChange{
+			results[i].code, results[i].message = c.s.shares.AlterConfigs(ctx, &c.Call, share.ConfigChange{
 				Group: ch.name, Edits: ch.edits, Replace: ch.replace, ValidateOnly: validateOnly,
 			})
 		default:
@@ -196,7 +197,9 @@ func (c *conn) alterTopicConfigs(ctx context.Context, ch configChange, validateO
 		return refusal{code: code}
 	}
 	set := configs(t.Settings.AllKafkaConfigs())
-	if ch.affectsCleanup() { // otherwise a policy that is only implied must not be stored: it would suspend retention
+	// The reported configs include a cleanup.policy that native settings only imply. Storing that policy would suspend
+	// retention, so start from them only if the request changes the cleanup.
+	if ch.affectsCleanup() {
 		set = t.Settings.ReportedKafkaConfigs()
 	}
 	if ch.replace {
@@ -239,7 +242,8 @@ func (ch *configChange) affectsCleanup() bool {
 	})
 }
 
-// applyCleanupPolicy maps a new cleanup.policy to the native setting. Below feature level 3 it is only stored.
+// applyCleanupPolicy returns s with the native settings that its cleanup.policy calls for. was has the previous
+// settings. Below feature level 3, the policy is stored but has no effect.
 func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
 	if feature.Level(c.View.Registry.FeatureLevel()) < feature.Compaction.Level {
 		return s
@@ -247,8 +251,9 @@ func (c *conn) applyCleanupPolicy(was, s metadata.TopicSettings) metadata.TopicS
 	return s.FollowPolicy(was)
 }
 
-// configPatch returns a JSON patch of the settings. It omits unchanged native settings, so that a concurrent change of
-// those survives. If the topic begins to delete messages, the patch includes both retention limits.
+// configPatch returns the JSON patch that changes a topic's settings from was to s. It omits unchanged native settings,
+// so that it does not undo a concurrent change to them. If the topic begins to delete messages, the patch includes both
+// retention limits.
 func configPatch(was, s metadata.TopicSettings) []byte {
 	patch := map[string]any{"kafka": s.Kafka.Map()}
 	startsDeleting := s.Deletes() && !was.Deletes()
@@ -279,9 +284,10 @@ func (c *conn) logUnmetSettings(topic string, s metadata.TopicSettings, replicas
 		log.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(),
 			"topic", topic, "configs", strings.Join(names, ","))
 	}
-	if nodes := len(c.s.nodes()); replicas > nodes || set.minInSync() > c.majority() {
+	if nodes := len(c.s.nodes()); replicas > nodes || set.minInSyncReplicas() > c.quorumSize() {
 		log.Warn("a Kafka client asked for more replicas than the topic gets", logevent.KafkaFewerReplicas.Attr(),
 			"topic", topic, "requested_replication_factor", max(replicas, nodes), "replication_factor", nodes,
-			"requested_min_insync_replicas", max(set.minInSync(), c.majority()), "min_insync_replicas", c.majority())
+			"requested_min_insync_replicas", max(set.minInSyncReplicas(), c.quorumSize()),
+			"min_insync_replicas", c.quorumSize())
 	}
 }

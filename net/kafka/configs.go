@@ -60,18 +60,19 @@ func (c configs) edit(op kmsg.IncrementalAlterConfigOp, name string, value *stri
 	return refusal{}
 }
 
-// minInSync returns the value of min.insync.replicas, or 0 if it is not set.
-func (c configs) minInSync() int {
+// minInSyncReplicas returns the value of min.insync.replicas, or 0 if it is not set.
+func (c configs) minInSyncReplicas() int {
 	n, _ := strconv.Atoi(c[metadata.ConfigMinInSyncReplicas])
 	return n
 }
 
-// ineffectiveNames returns the names of the configs in c that do not do what they do in Kafka.
+// ineffectiveNames returns the names of the configs in c that this broker stores but does not act on as Kafka would.
+// compacting says whether the topic is compacted.
 func (c configs) ineffectiveNames(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
 		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
-			maxTimeAhead:
+			maxTimeAheadConfig:
 		case cleanupPolicy:
 			if strings.Contains(c[name], "compact") && !compacting {
 				names = append(names, name)

@@ -26,19 +26,22 @@ func badRequest(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errBadRequest, fmt.Sprintf(format, args...))
 }
 
-// conn is a client connection. Its fields belong to the goroutine that reads requests, unless their types say otherwise.
+// conn is a client connection. Only the goroutine that reads requests uses its fields, except for those whose types are
+// safe for concurrent use.
 type conn struct {
 	api.Call
 	s   *Server
 	tcp *net.TCPConn
-	// nc is tcp, or TLS on top of it. in reads from it through socket.
-	nc     net.Conn
-	in     *bufio.Reader
-	socket socket
+	// netConn is tcp itself, or the TLS connection on top of it. reader buffers the requests. It reads from socket,
+	// through TLS if there is any.
+	netConn net.Conn
+	reader  *bufio.Reader
+	socket  socket
 	// external says that the client came through Options.ExternalAddr.
 	external bool
 
-	// cancel ends Context. watchdogDeadline covers waits outside the pipeline, whose requests have their own.
+	// cancel ends Context. watchdogDeadline is the deadline of the current request; each Produce request in the
+	// pipeline has its own.
 	cancel           context.CancelCauseFunc
 	watchdogDeadline tickDeadline
 	readAge          readAge
@@ -49,14 +52,15 @@ type conn struct {
 	fetcher    fetcher
 	prefetched readAhead
 
-	// ingress queues requests for engine. unflushed is set while it holds some.
-	engine    *engine.Engine
-	ingress   *engine.Ingress
-	unflushed bool
+	// ingress is the connection's request queue for engine. hasUnflushed is set while the queue holds requests that
+	// flushIngress has not handed over.
+	engine       *engine.Engine
+	ingress      *engine.Ingress
+	hasUnflushed bool
 }
 
 func newConn(s *Server, tcp *net.TCPConn) *conn {
-	c := &conn{s: s, tcp: tcp, nc: tcp}
+	c := &conn{s: s, tcp: tcp, netConn: tcp}
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
 	c.Context, c.cancel = context.WithCancelCause(s.ctx)
 	c.socket.init(tcp, c.flushIngress)
@@ -86,20 +90,22 @@ func (c *conn) serve() {
 		}
 	}
 	unavailable := errors.Is(err, errDataIncomplete) || errors.Is(err, errHomeUnavailable)
-	if unavailable || (c.login.needsRenewal && c.login.step != rejected) { // a refusal must reach the client
+	if unavailable || (c.login.needsRenewal && c.login.step != loginRejected) { // a reset could lose a login error
 		c.closeWithReset()
 	}
-	_ = c.nc.Close()
+	_ = c.netConn.Close()
 	c.verifySentFiles()
 }
 
-// logTLSFailure reports an error of TLS after the handshake. crypto/tls has no types for these, only a prefix.
+// logTLSFailure logs err if it is a TLS error after the handshake. crypto/tls has no types for these errors, so they
+// are recognized by their text.
 func (c *conn) logTLSFailure(err error) {
-	if err == nil || c.nc == net.Conn(c.tcp) || !strings.Contains(err.Error(), "tls: ") {
+	if err == nil || c.netConn == net.Conn(c.tcp) || !strings.Contains(err.Error(), "tls: ") {
 		return
 	}
 	msg := "Kafka connection closed: TLS failed"
-	// A Java client at its key limit asks for a key update with every record that is already on its way to it.
+	// A Java client that has reached its limit for one TLS key requests a key update for every record that it receives,
+	// until the broker's update arrives. crypto/tls refuses that many updates in a row.
 	if strings.Contains(err.Error(), "too many non-advancing records") {
 		msg = "Kafka connection closed: too many TLS key updates in a row; " +
 			"raise a Java client's jdk.tls.keyLimits, or have it use TLS 1.2"
@@ -146,7 +152,7 @@ func (c *conn) serveNextRequest() error {
 	c.Release = held.release
 	defer held.release()
 	frame := make([]byte, size) // not pooled, so that handlers may keep parts of it
-	if _, err := io.ReadFull(c.in, frame); err != nil {
+	if _, err := io.ReadFull(c.reader, frame); err != nil {
 		return err
 	}
 	return c.handleRequest(h, r, frame)
@@ -156,13 +162,13 @@ func (c *conn) serveNextRequest() error {
 func (c *conn) readRequestSize() (int, error) {
 	c.socket.flushIfFull(sizeLen)
 	c.setReadTimeout(idleTimeout)
-	b, err := c.in.Peek(sizeLen)
+	b, err := c.reader.Peek(sizeLen)
 	if err != nil {
 		return 0, err
 	}
 	size := int(int32(be.Uint32(b)))
 	c.socket.flushIfFull(size)
-	if _, err = c.in.Discard(sizeLen); size > c.in.Buffered() {
+	if _, err = c.reader.Discard(sizeLen); size > c.reader.Buffered() {
 		c.setReadTimeout(transferTimeout)
 	}
 	return size, err
@@ -173,7 +179,7 @@ func (c *conn) setReadTimeout(d time.Duration) {
 	if !c.mustLogIn() && !c.login.needsRenewal {
 		deadline = time.Now().Add(d)
 	}
-	_ = c.nc.SetReadDeadline(deadline) // a closed connection fails the read
+	_ = c.netConn.SetReadDeadline(deadline) // a closed connection fails the read
 }
 
 // peekHeader checks a request's size, key and version, and the login state, before the body is read.
@@ -181,7 +187,7 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	if size < minRequestLen || size > maxProduceBytes {
 		return h, r, badRequest("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
 	}
-	b, err := c.in.Peek(minRequestLen)
+	b, err := c.reader.Peek(minRequestLen)
 	if err != nil {
 		return h, r, err
 	}
@@ -205,8 +211,8 @@ func (c *conn) peekHeader(size int) (h requestHeader, r route, err error) {
 	return h, r, nil
 }
 
-// reserveMemory waits until a request fits in its memory budget. large is the reservation to make if size exceeds
-// smallRequestBytes. Before login, it fails instead of waiting.
+// reserveMemory waits until a request of size bytes fits in its memory budget, and reserves the memory. A request
+// larger than smallRequestBytes gets the reservation large. Before login, reserveMemory fails instead of waiting.
 func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 	held := large
 	switch {
@@ -218,7 +224,7 @@ func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 		}
 		return held, nil
 	case size <= smallRequestBytes:
-		if _, err := c.in.Peek(size); err != nil {
+		if _, err := c.reader.Peek(size); err != nil {
 			return reservation{}, err
 		}
 		held = reservation{c.s.memory.small, int64(size)}
@@ -238,7 +244,7 @@ func (c *conn) reserveMemory(size int, large reservation) (reservation, error) {
 // beginRequest sets up c.Call for a request, and returns a reader positioned at its body.
 func (c *conn) beginRequest(h requestHeader, frame []byte, flexible bool) wireReader {
 	body := wireReader{rest: frame[minRequestLen:]}
-	if id := body.string(); string(id) != c.ClientID { // never compact
+	if id := body.string(); string(id) != c.ClientID { // the client id never uses the compact encoding
 		c.ClientID = string(id)
 		c.info.client.Store(new(protocol.CleanClientName(c.ClientID)))
 	}
@@ -282,7 +288,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 	req, err := c.decodeRequest(h, frame)
 	if err != nil {
 		return err
-	} else if c.View.Refilling && !c.s.racks.isRackAwareFetch(req) { // a consumer with a rack is sent to the leader instead
+	} else if c.View.Refilling && !c.s.racks.isRackAwareFetch(req) { // a consumer with a rack is redirected instead
 		return errDataIncomplete
 	} else if r.unsupported {
 		return c.reject(h, req, api.ErrUnsupportedVersion, "is not served by MortarMQ; see docs/clients/kafka.md")
@@ -306,7 +312,7 @@ func (c *conn) handleRequest(h requestHeader, r route, frame []byte) error {
 		c.watchdogDeadline.stop()
 		return c.rejectOverLimit(h, req)
 	}
-	if err := c.respond(h, resp); err != nil || c.login.step != rejected {
+	if err := c.respond(h, resp); err != nil || c.login.step != loginRejected {
 		return err
 	}
 	return errLoginFailed
@@ -316,8 +322,8 @@ func (c *conn) respond(h requestHeader, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
 		return c.respondToFetch(h, fetched)
 	}
-	c.watchdogDeadline.stop()                                // only the response to a Fetch still needs the disk
-	buf := getBuffer(4096 + int(c.fetcher.reserved.bytes/2)) // see shareFetch
+	c.watchdogDeadline.stop()                                // only a Fetch response still needs the disk
+	buf := getBuffer(4096 + int(c.fetcher.reserved.bytes/2)) // shareFetch reserves twice its records' size
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
 	return c.write(*buf)
@@ -328,8 +334,8 @@ func (c *conn) write(frames []byte) error {
 	if c.mustLogIn() {
 		deadline = c.login.deadline
 	}
-	_ = c.nc.SetWriteDeadline(deadline)
-	_, err := c.nc.Write(frames)
+	_ = c.netConn.SetWriteDeadline(deadline)
+	_, err := c.netConn.Write(frames)
 	return err
 }
 
@@ -340,11 +346,12 @@ func (c *conn) ensureIngress() *engine.Ingress {
 		c.flushIngress()
 		c.engine, c.ingress = c.View.Engine, c.View.Engine.NewIngress()
 	}
-	c.unflushed = true
+	c.hasUnflushed = true
 	return c.ingress
 }
 
-// awaitReads flushes, and waits for reads that may need the disk.
+// awaitReads hands the queued reads to the engine and waits for them. They may need the disk, so the watchdog tracks
+// how long they take.
 func (c *conn) awaitReads(g *readGroup) {
 	c.readAge.start()
 	c.flushIngress()
@@ -352,13 +359,13 @@ func (c *conn) awaitReads(g *readGroup) {
 	c.readAge.stop()
 }
 
-// flushIngress hands the queued requests to the engine. On an idle broker the engine runs them on this goroutine, which
-// then writes the responses too: a lone publish wakes no other thread.
+// flushIngress hands the queued requests to the engine. On an idle broker the engine runs them inline on this
+// goroutine, which then also writes the responses. A single publish therefore wakes no other thread.
 func (c *conn) flushIngress() {
-	if !c.unflushed {
+	if !c.hasUnflushed {
 		return
 	}
-	c.unflushed, c.socket.queuedBytes = false, 0
+	c.hasUnflushed, c.socket.queuedBytes = false, 0
 	if c.ingress.Flush() {
 		c.pipeline.runningInline.Store(true)
 		c.ingress.Lend()

@@ -19,7 +19,7 @@ type Connection struct {
 	// protocol.MaxClientName bytes.
 	User, Client string
 	Age          time.Duration
-	// BytesIn and BytesOut are the system's counts, which include the overhead of TLS.
+	// BytesIn and BytesOut are the kernel's byte counts for the socket, so they include the overhead of TLS.
 	BytesIn, BytesOut uint64
 }
 
@@ -50,7 +50,8 @@ func (s *Server) Connections() []Connection {
 	return list
 }
 
-// transferredBytes reads the kernel's counters, which cost requests nothing. It returns zeros for a closed connection.
+// transferredBytes returns the kernel's byte counts for a socket, which saves counting on the request path. It returns
+// zeros for a closed connection.
 func transferredBytes(tcp *net.TCPConn) (in, out uint64) {
 	raw, err := tcp.SyscallConn()
 	if err != nil {

@@ -30,20 +30,20 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 			continue
 		}
 		if answered[name] = true; !twice[name] {
-			r = c.checkGrowth(&req.Topics[i])
+			r = c.checkPartitionGrowth(&req.Topics[i])
 		}
 		if r.code == 0 {
 			r = c.growTopic(ctx, name, uint16(req.Topics[i].Count), req.ValidateOnly)
 		}
 		resp.Topics = append(resp.Topics,
-			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: r.code, ErrorMessage: r.text})
+			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: r.code, ErrorMessage: r.message})
 	}
 	return resp
 }
 
-// checkGrowth validates the new count and the replica assignment. A valid assignment is then ignored, because every
-// node stores every partition.
-func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
+// checkPartitionGrowth validates the new count and the replica assignment. A valid assignment is then ignored, because
+// every node stores every partition.
+func (c *conn) checkPartitionGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
 	if r := c.checkManageTopic(asked.Topic); r.code != 0 {
 		return r
 	}
@@ -63,7 +63,7 @@ func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
 		return refuse(errInvalidReplicaAssignment, "assign each of the %d new partitions, or none", added)
 	}
 	for _, a := range asked.Assignment {
-		if !c.distinctNodes(a.Replicas) {
+		if !c.areDistinctNodes(a.Replicas) {
 			return refuse(errInvalidReplicaAssignment, "each new partition needs distinct broker ids")
 		}
 	}
@@ -94,7 +94,7 @@ func (c *conn) growTopic(ctx context.Context, topic string, partitions uint16, v
 	switch {
 	case err != nil:
 		return c.reportFailedChange(change, err)
-	case result.Added == 0: // another request was faster
+	case result.Added == 0: // a concurrent request has added the partitions
 		return refusePartitionCount(partitions)
 	case !validateOnly:
 		c.Session.Changed(change)

@@ -43,8 +43,9 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 	return resp
 }
 
-// purgeBounds returns the bounds of the partitions that are not refused, in ascending order, and a code for each
-// partition of the request.
+// purgeBounds checks one topic of a DeleteRecords request. bounds has, for each valid partition in ascending order, the
+// sequence before which messages are to be deleted. codes has the error code or 0 for each partition, in the request's
+// order.
 func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
 	t, code := c.topicOnLeader(asked.Topic, access.ManageTopic)
 	if code == 0 && t.Route != nil { // a spread topic can only be purged whole
@@ -65,9 +66,9 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	for i, e := range extents {
 		offset := asked.Partitions[i].Offset
 		if offset == latestOffset {
-			offset = int64(e.last)
+			offset = int64(e.lastSequence)
 		}
-		if e.code == 0 && (offset < 0 || uint64(offset) > e.last) {
+		if e.code == 0 && (offset < 0 || uint64(offset) > e.lastSequence) {
 			e.code = api.ErrOffsetOutOfRange
 		}
 		if codes = append(codes, e.code); e.code == 0 {
@@ -78,14 +79,15 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	return bounds, codes
 }
 
-// policyDeletes reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored one may
-// differ, as in a topic that a native client has made compacted.
+// policyDeletes reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored policy may
+// differ from it, for example if a native client has made the topic compacted.
 func policyDeletes(t *coord.Topic) bool {
 	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicy]
 	return !named || strings.Contains(policy, "delete")
 }
 
-// purgeTopic commits and audits a bounded purge. It returns the first sequence of each partition afterwards.
+// purgeTopic deletes a topic's messages before the given bounds, and audits the change. It returns the new first
+// sequence of each partition.
 func (c *conn) purgeTopic(ctx context.Context, topic string, bounds []protocol.PurgeBound) (map[uint16]uint64, int16) {
 	if len(bounds) == 0 || ctx.Err() != nil {
 		return nil, api.ErrRequestTimedOut
@@ -105,7 +107,7 @@ func (c *conn) purgeTopic(ctx context.Context, topic string, bounds []protocol.P
 		}
 		return nil, code
 	}
-	if result.Messages > 0 { // Kafka Streams repeats the request with every commit
+	if result.Messages > 0 { // skip empty purges, which Kafka Streams sends with every commit
 		c.Session.Changed(change)
 	}
 	starts := make(map[uint16]uint64, len(bounds))

@@ -1,15 +1,16 @@
 package kafka
 
-// minEvictable is the number of unauthenticated connections at which a full port begins to evict them. A smaller number
-// is probably ordinary clients that are logging in.
-const minEvictable = 16
+// minEvictableConns is the number of unauthenticated connections at which a full port begins to evict them. A smaller
+// number is probably ordinary clients that are logging in.
+const minEvictableConns = 16
 
-// evictIfFull closes a connection that has not logged in if the next one would otherwise be refused.
+// evictIfFull makes space for a new connection if the listener is at its connection limit. It closes one connection
+// that has not logged in, provided there are at least minEvictableConns of them.
 func (s *Server) evictIfFull() {
 	s.mu.Lock()
 	full := len(s.conns) >= s.maxConns
 	s.mu.Unlock()
-	if full && s.unauthenticated.Len() >= minEvictable {
+	if full && s.unauthenticated.Len() >= minEvictableConns {
 		s.unauthenticated.Evict()
 	}
 }

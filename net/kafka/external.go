@@ -12,12 +12,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
-// ErrExternalPort is part of the error of Listen if it concerns Options.ExternalAddr.
+// ErrExternalPort is wrapped in the error that Listen returns if it cannot listen on Options.ExternalAddr.
 var ErrExternalPort = errors.New("opening the external Kafka port")
 
 // externalPort is a second listener, for clients on another network. Only the advertised addresses differ.
 type externalPort struct {
-	listener  *net.TCPListener // nil without one
+	listener  *net.TCPListener // nil if Options.ExternalAddr is empty
 	endpoints atomic.Pointer[[]endpoint]
 }
 
@@ -55,8 +55,9 @@ func (p *externalPort) setNodes(o Options) error {
 	return nil
 }
 
-// rewriteAddresses replaces the brokers' addresses in a response from the leader, which names their internal ones. It
-// fails if the response has brokers of a secondary: the node has yet to learn that its replica group is a member.
+// rewriteAddresses replaces the internal broker addresses in the leader's response with the external ones. It fails if
+// the response lists brokers of a secondary, whose external addresses this node does not know. That happens if this
+// node has not learned yet that its replica group has joined a Kafka cluster.
 func (p *externalPort) rewriteAddresses(h requestHeader, response []byte) ([]byte, error) {
 	if key := kmsg.Key(h.key); key != kmsg.Metadata && key != kmsg.DescribeCluster {
 		return response, nil
@@ -91,5 +92,5 @@ func (p *externalPort) addrOf(id int32) (host string, port int32) {
 			return n.host, n.port
 		}
 	}
-	return "", -1 // the nodes of a cluster agree on their ids
+	return "", -1 // not expected: all nodes of a cluster have the same list of ids
 }

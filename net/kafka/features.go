@@ -6,10 +6,12 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// zeroMinimumSince is the first version of ApiVersions whose clients accept a feature with a minimum of 0.
-const zeroMinimumSince = 4
+// zeroMinVersionSince is the first version of ApiVersions whose clients accept a supported feature with a minimum
+// version of 0.
+const zeroMinVersionSince = 4
 
-// kafkaFeatures are those by which clients choose a protocol. Each is offered if its request is served.
+// kafkaFeatures lists the Kafka features from which clients learn which protocols they may use. A feature is advertised
+// only if the listener serves its request.
 var kafkaFeatures = []struct {
 	name    string
 	version int16
@@ -30,7 +32,8 @@ func (s *Server) featureLevel() feature.Level {
 	return feature.Level(node.FeatureLevel)
 }
 
-// advertiseFeatures adds Kafka's features to a response of some version.
+// advertiseFeatures adds the supported and the finalized Kafka features to an ApiVersions response. version is the
+// response's version.
 //
 // The feature level serves as the features' epoch. Clients keep the features with the highest epoch, so a lagging
 // follower does not take them back to an old protocol.
@@ -39,7 +42,7 @@ func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16
 		if _, served := s.routes[int16(f.request)]; !served {
 			continue
 		}
-		if version >= zeroMinimumSince {
+		if version >= zeroMinVersionSince {
 			resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
 				Name: f.name, MaxVersion: f.version,
 			})

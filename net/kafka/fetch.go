@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// fetchPollInterval is how often a Fetch retries while it is throttled, or lacks memory or a watch.
+	// fetchPollInterval is how often a waiting Fetch tries again while a quota throttles it, the memory budget is
+	// exhausted, or the engine has refused a watch.
 	fetchPollInterval = 10 * time.Millisecond
 	// maxReadBytes bounds one read from the engine, apart from its first record.
 	maxReadBytes = 1 << 20
-	// maxGapReads is how many reads in a row one request spends on a gap.
+	// maxGapReads bounds the consecutive reads of one partition that return only aborted or compacted messages, within
+	// one request.
 	maxGapReads = 64
 	// readCommitted is the isolation level that hides open and aborted transactions.
 	readCommitted = 1
@@ -30,7 +32,8 @@ var encoderPool = sync.Pool{New: func() any { return new(record.Encoder) }}
 
 // fetcher is a connection's state for Fetch.
 //
-// Reads never wait. When a partition has nothing more, a watch is left on it.
+// A Fetch's reads do not wait for new messages. When a partition has no more, the fetcher sets a watch on it, which
+// signals when the partition changes.
 type fetcher struct {
 	watches     watchSet
 	sentFiles   sentFiles
@@ -47,10 +50,12 @@ type fetcher struct {
 
 // responseBuilder collects the results of one Fetch response.
 type responseBuilder struct {
-	// outcomes has an entry for every planned partition. parts has those that are read, in the same order.
+	// outcomes has the result of every partition that the Fetch considers. parts has the read state of those partitions
+	// that are actually read, in the same order.
 	outcomes []*kmsg.FetchResponseTopicPartition
 	parts    []fetchPart
-	// bytes is the size of the records so far, which should end between minBytes and maxBytes. reserved covers them.
+	// bytes is the size of the batches so far. The response should have between minBytes and maxBytes. reserved is the
+	// memory reservation for the batches.
 	bytes, minBytes, maxBytes int
 	reserved                  reservation
 	respondNow                bool
@@ -61,36 +66,38 @@ type responseBuilder struct {
 
 // fetchPart is one partition of a Fetch.
 type fetchPart struct {
-	out     *kmsg.FetchResponseTopicPartition
+	result  *kmsg.FetchResponseTopicPartition
 	read    engine.Read // From is the next sequence wanted
-	batches *batchList  // nil until it has some
+	batches *batchList  // nil until the partition has batches
 	// firstSequence and maxBytes come from the request.
 	firstSequence uint64
 	maxBytes      int
-	// lastEpoch is the leader epoch of the last record that the client has, or negative.
-	lastEpoch int32
-	// bytesLeft is how many more bytes it may get. It is 0 when the partition is finished.
+	// lastFetchedEpoch is the leader epoch of the last record that the client has, or negative.
+	lastFetchedEpoch int32
+	// bytesLeft is how many more bytes of this partition the response may take. It is 0 once the partition is not to be
+	// read any more.
 	bytesLeft int
-	atEnd     bool
-	watch     *watch // nil until it needs one
-	// gapReads counts the latest reads that have returned only a gap.
+	// atEnd is set once the partition has been read to its end.
+	atEnd bool
+	watch *watch // nil until the partition needs a watch
+	// gapReads counts the consecutive reads that have returned only aborted or compacted messages.
 	gapReads int
 }
 
-// fetchPosition is what a request asks of one partition.
+// fetchPosition holds a Fetch request's parameters for one partition.
 type fetchPosition struct {
-	offset                                      int64
-	partition, maxBytes, leaderEpoch, lastEpoch int32
+	offset                                             int64
+	partition, maxBytes, leaderEpoch, lastFetchedEpoch int32
 }
 
 func positionOf(p *kmsg.FetchRequestTopicPartition) fetchPosition {
 	return fetchPosition{
 		offset: p.FetchOffset, partition: p.Partition, maxBytes: p.PartitionMaxBytes,
-		leaderEpoch: p.CurrentLeaderEpoch, lastEpoch: p.LastFetchedEpoch,
+		leaderEpoch: p.CurrentLeaderEpoch, lastFetchedEpoch: p.LastFetchedEpoch,
 	}
 }
 
-// readGroup waits for reads and probes.
+// readGroup waits for a set of engine requests: reads, or the empty appends of probeEnds.
 type readGroup struct{ sync.WaitGroup }
 
 func (g *readGroup) ReadDone(*engine.Read)   { g.Done() }
@@ -132,8 +139,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	return resp
 }
 
-// mayWait reports whether a request can rely on watches. One may not have fired yet for a message that is already
-// acknowledged, which a request that does not wait would miss.
+// mayWait reports whether a Fetch is willing to wait for records. Only such a request may skip a partition whose watch
+// is armed. The watch may not have fired yet for a message that is already acknowledged, and a request that does not
+// wait would miss that message.
 func mayWait(req *kmsg.FetchRequest) bool { return req.MaxWaitMillis > 0 && req.MinBytes > 0 }
 
 // planFetch lists the partitions to read. Without a session, it also lays out the response.
@@ -178,15 +186,15 @@ func (c *conn) planPartition(
 	out.Default()
 	out.Partition, out.HighWatermark, out.RecordBatches = p.partition, -1, []byte{}
 	out.ErrorCode = c.checkPartition(t, code, p.partition, p.leaderEpoch)
-	if out.ErrorCode == 0 && (p.offset < 0 || int64(p.lastEpoch) > int64(c.LeaderEpoch())) {
+	if out.ErrorCode == 0 && (p.offset < 0 || int64(p.lastFetchedEpoch) > int64(c.LeaderEpoch())) {
 		out.ErrorCode = api.ErrOffsetOutOfRange
 	}
 	if out.ErrorCode != 0 {
 		f.respondNow = true
 		return
 	}
-	part := fetchPart{out: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
-	part.bytesLeft, part.lastEpoch = part.maxBytes, p.lastEpoch
+	part := fetchPart{result: out, firstSequence: uint64(p.offset) + 1, maxBytes: max(int(p.maxBytes), 1)}
+	part.bytesLeft, part.lastFetchedEpoch = part.maxBytes, p.lastFetchedEpoch
 	part.read = engine.Read{Topic: t, Partition: api.LocalPartition(t, p.partition), From: part.firstSequence, Sink: &f.reads}
 	part.read.Uncommitted, part.read.Follower = req.IsolationLevel != readCommitted, f.follower.serving
 	if w := f.watches.armedAt(&part); w != nil && mayWait(req) {
@@ -205,25 +213,26 @@ func (p *fetchPart) isIdle() bool {
 
 func (p *fetchPart) key() partitionKey { return partitionKeyOf(p.read.Topic, p.read.Partition) }
 
-// measureUnread fills in the offsets of the partitions that were not read, so that the consumer can compute its lag.
+// measureUnread fills in the high watermark and the other log offsets of the partitions that were not read, so that the
+// consumer can compute its lag.
 func (c *conn) measureUnread() {
 	f := &c.fetcher
 	var unread []*fetchPart
 	for i := range f.parts {
-		if p := &f.parts[i]; p.out.ErrorCode == 0 && p.out.HighWatermark < 0 {
+		if p := &f.parts[i]; p.result.ErrorCode == 0 && p.result.HighWatermark < 0 {
 			unread = append(unread, p)
 		}
 	}
 	c.readExtents(unread)
 	for _, p := range unread {
-		p.out.ErrorCode = readErrorCode(p.read.Code)
-		if p.out.ErrorCode == 0 {
-			p.reportExtent()
+		p.result.ErrorCode = readErrorCode(p.read.Code)
+		if p.result.ErrorCode == 0 {
+			p.setResultOffsets()
 		}
 	}
 }
 
-// readExtents reads only where some partitions begin and end. It overwrites their read.From.
+// readExtents reads where the partitions begin and end, without any records. It overwrites each part's read.From.
 func (c *conn) readExtents(parts []*fetchPart) {
 	for _, p := range parts {
 		p.read.From = pastTheEnd
@@ -231,10 +240,11 @@ func (c *conn) readExtents(parts []*fetchPart) {
 	c.readAll(parts)
 }
 
-func (p *fetchPart) reportExtent() {
+// setResultOffsets copies the high watermark, last stable offset and log start offset from p's read to its result.
+func (p *fetchPart) setResultOffsets() {
 	r := &p.read
-	p.out.HighWatermark, p.out.LastStableOffset = int64(r.Extent.End), int64(r.Extent.Stable)
-	p.out.LogStartOffset = int64(r.Result.Oldest) - 1
+	p.result.HighWatermark, p.result.LastStableOffset = int64(r.Extent.End), int64(r.Extent.Stable)
+	p.result.LogStartOffset = int64(r.Result.Oldest) - 1
 }
 
 // readAll performs the reads of some partitions at once, and waits for them.
@@ -246,8 +256,9 @@ func (c *conn) readAll(parts []*fetchPart) {
 	c.awaitReads(&c.fetcher.reads)
 }
 
-// isFull reports whether the response, or any partition's part of it, can take no more. Batches are sent whole, so it
-// may still be short of the request's minimum. Waiting for other partitions would then only slow down a backlog.
+// isFull reports whether the response, or any one partition in it, has reached its size limit. Batches are sent whole,
+// so a full response may still be below the request's minimum size. It is sent anyway, because waiting for other
+// partitions would slow down a consumer that has a backlog.
 func (f *fetcher) isFull() bool {
 	for i := range f.parts {
 		if f.parts[i].bytesLeft == 0 {
@@ -273,7 +284,8 @@ func (c *conn) readAvailable() bool {
 	return true
 }
 
-// planReads returns as many reads as could fit in the response, and the bytes that they would leave.
+// planReads chooses the partitions to read next and sets the size of each read, so that the results could all fit in
+// the response. left is the space that would remain in the response after those reads.
 func (f *fetcher) planReads() (parts []*fetchPart, left int) {
 	left = f.maxBytes - f.bytes
 	for i := 0; i < len(f.parts) && left > 0; i++ {
@@ -286,7 +298,7 @@ func (f *fetcher) planReads() (parts []*fetchPart, left int) {
 		case oversized && f.bytes > 0 && min(p.bytesLeft, f.maxBytes-f.bytes) <= tooLittle:
 			p.bytesLeft = 0
 		case oversized && len(parts) > 0:
-			return parts, left // the reads before it decide whether it can be sent
+			return parts, left // whether this batch can be sent depends on the results of the earlier reads
 		default:
 			p.read.MaxBytes = min(p.bytesLeft, left, maxReadBytes)
 			parts, left = append(parts, p), left-p.read.MaxBytes
@@ -314,10 +326,10 @@ func (c *conn) readParts(parts []*fetchPart) (progress bool) {
 	defer encoderPool.Put(encoder)
 	for _, p := range parts {
 		from, allowed := p.read.From, p.read.AllowFile
-		if code := c.takeRecords(p, encoder); code != 0 {
+		if code := c.addReadResult(p, encoder); code != 0 {
 			p.bytesLeft = 0
 			if !p.hasRecords() { // otherwise the next request gets the error
-				p.out.ErrorCode, f.respondNow = code, true
+				p.result.ErrorCode, f.respondNow = code, true
 			}
 		}
 		p.read.Release()
@@ -327,25 +339,25 @@ func (c *conn) readParts(parts []*fetchPart) (progress bool) {
 	return progress
 }
 
-// takeRecords adds the result of p's read to the response, or returns an error code.
-func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
+// addReadResult adds the result of p's read to the response, or returns an error code.
+func (c *conn) addReadResult(p *fetchPart, encoder *record.Encoder) int16 {
 	f, r := &c.fetcher, &p.read
 	if r.Code != 0 {
 		return readErrorCode(r.Code)
 	}
-	p.reportExtent()
+	p.setResultOffsets()
 	if r.Follower && (r.Result.Oldest > r.From || r.From > r.Extent.End+1) {
 		return api.ErrNotLeaderOrFollower // only the leader can tell that an offset is out of range
 	}
-	if r.Result.Oldest > r.From || (r.From > r.Extent.End+1 && c.beyondEnd(r.Topic, r.Partition, r.From)) {
+	if r.Result.Oldest > r.From || (r.From > r.Extent.End+1 && c.isBeyondEnd(r.Topic, r.Partition, r.From)) {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower
 		}
-		if p.lastEpoch < 0 || r.Result.Oldest > r.From {
+		if p.lastFetchedEpoch < 0 || r.Result.Oldest > r.From {
 			return api.ErrOffsetOutOfRange
 		}
-		// The client has records that the log does not. It is told at once where to truncate.
-		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Extent.End)
+		// The client has read past the end of the log. Tell it at once where to truncate.
+		p.result.DivergingEpoch.Epoch, p.result.DivergingEpoch.EndOffset = p.lastFetchedEpoch, int64(r.Extent.End)
 		p.bytesLeft, f.respondNow = 0, true
 	}
 	if len(r.Records) > 0 || r.File != nil {
@@ -361,8 +373,9 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 
 // skipGap moves p past a read that has found only aborted or compacted messages.
 //
-// Streams and Connect read until their position is the end offset, so a gap at the end gets a control batch. So does
-// one that is too long for one request. Others get none: kafka-go hands control batches to the application.
+// Kafka Streams and Kafka Connect read until their position reaches the end offset. So if the gap reaches the end of
+// the partition, a control batch is added to move the consumer past it. The same is done if the gap is too long for one
+// request. Other gaps get no control batch, because kafka-go passes control batches to the application.
 func (c *conn) skipGap(p *fetchPart) {
 	r := &p.read
 	r.From = r.Result.Next
@@ -406,7 +419,8 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	f.limitReached = f.limitReached || (cut && f.maxBytes-f.bytes < p.bytesLeft)
 	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
 	p.bytesLeft = max(p.bytesLeft-added, 0)
-	// In a backlog, another read for the small remainder would probably return a record that does not fit.
+	// Stop reading a partition with a backlog if less space is left than the last read took. Another read would
+	// probably return a record that does not fit.
 	if cut || (p.bytesLeft < added && next <= r.Result.Last && f.bytes >= f.minBytes) {
 		p.bytesLeft = 0
 	}
@@ -414,10 +428,11 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 }
 
 // isPlaintext reports whether responses are written straight to the socket, which is so without TLS.
-func (c *conn) isPlaintext() bool { return c.nc == net.Conn(c.tcp) }
+func (c *conn) isPlaintext() bool { return c.netConn == net.Conn(c.tcp) }
 
-// maxBorrowedReads returns how many of the engine's read buffers the listener may hold when this connection borrows
-// one. It is 0 with TLS: borrowTimeout is enforced by a write timeout, after which TLS cannot continue.
+// maxBorrowedReads returns the limit on the engine's read buffers that the whole listener holds, up to which this
+// connection may borrow another. It is 0 with TLS, because borrowTimeout is enforced by a write timeout, and a TLS
+// connection cannot continue after one.
 func (c *conn) maxBorrowedReads() int {
 	if !c.isPlaintext() {
 		return 0
@@ -425,14 +440,16 @@ func (c *conn) maxBorrowedReads() int {
 	return c.View.Engine.MaxKeptReads()
 }
 
-// beyondEnd reports whether a sequence lies past the next one to be assigned. A producer can know of offsets that readers do not have yet.
-func (c *conn) beyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
+// isBeyondEnd reports whether a sequence is greater than the next one that the partition will assign. It asks the
+// shard, because producers may already have been told of offsets that reads do not return yet.
+func (c *conn) isBeyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
 	probe := []engine.Append{{Topic: t, Partition: partition}}
 	c.probeEnds(probe)
 	return probe[0].Code != 0 || sequence > probe[0].Last+1
 }
 
-// awaitRecords returns true when reading again may be worthwhile, and false when it is time to respond.
+// awaitRecords waits until a watch fires or it is time to try again. If poll is set, it waits at most
+// fetchPollInterval. It returns true if the caller should read again, and false if it should respond.
 func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	f := &c.fetcher
 	wait := f.follower.limitWait(c, time.Until(deadline))
@@ -469,7 +486,8 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	return true
 }
 
-// copyBorrowed gives the engine its memory back, before a wait whose length the client decides.
+// copyBorrowed copies the batch bodies that are still in the engine's memory, and releases that memory. It is called
+// before a wait, because the client decides how long that lasts.
 func (g *responseBuilder) copyBorrowed() {
 	for i := range g.parts {
 		if b := g.parts[i].batches; b != nil {

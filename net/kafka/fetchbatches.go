@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// minBorrowBytes is the smallest read that is worth holding on to the engine's memory for.
+// minBorrowBytes is the size of the smallest read whose buffer a response borrows from the engine. Smaller reads are
+// copied.
 const minBorrowBytes = 32 << 10
 
 // fileRange is an engine.Read.File that a response holds.
@@ -21,16 +22,18 @@ type fileRange interface {
 // batchList holds one partition's batches in a Fetch response, and the buffers and files that contain them.
 type batchList struct {
 	record.Batches
-	buf *[]byte // the pooled memory of Own
-	// borrowedReads are the reads whose buffers contain bodies. borrowCount counts them for the whole listener.
+	buf *[]byte // the pooled buffer that backs Batches.Own
+	// borrowedReads are the engine's read buffers that contain borrowed bodies. borrowCount is the number of such
+	// buffers in the whole listener.
 	borrowedReads []coord.Releaser
 	borrowCount   *atomic.Int32
-	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
+	// files are the file ranges that contain bodies. fileEnd is the sequence after the last batch in them.
 	files   []fileRange
 	fileEnd uint64
 }
 
-// add encodes the result of r; see record.Encoder.Append. It borrows from r unless that would exceed maxBorrowed.
+// add appends the records that r has read; see record.Encoder.Append. It borrows r's buffer instead of copying large
+// bodies, unless the listener would then hold more than maxBorrowed buffers.
 func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxBorrowed int) (
 	next uint64, err error,
 ) {

@@ -7,11 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// sentFiles has, by partition, the batches that a connection sent from files and whose successors the consumer has not
-// asked for yet. It is used with Options.Sendfile.
+// sentFiles has, by partition, the last batches that a connection sent from files, until the consumer fetches past
+// them. It is used with Options.Sendfile.
 //
-// Only the consumer verifies them. If it finds a wrong checksum, it asks for them again or disconnects. In both cases
-// the broker reads them in the ordinary way, which verifies the file and reports the damage.
+// With that option, only the consumer verifies the batches. If it finds a wrong checksum, it fetches them again or
+// disconnects. In both cases the broker then reads them in the ordinary way, which verifies the file and reports the
+// damage.
 type sentFiles map[partitionKey]sentRange
 
 // sentRange is the sequences from first up to, but not including, end.
@@ -23,11 +24,11 @@ type sentRange struct {
 // maxSentFiles bounds a sentFiles, which would otherwise keep every partition that a connection has stopped reading.
 const maxSentFiles = 4096
 
-// allowFileReads lets the reads of a planned response return file ranges, where the connection can send them.
+// allowFileReads lets the reads of the current Fetch return file ranges, if the connection can use sendfile.
 func (c *conn) allowFileReads() {
 	f := &c.fetcher
 	switch {
-	case !c.s.sendfile.Load() || !c.isPlaintext():
+	case !c.s.sendfileEnabled.Load() || !c.isPlaintext():
 	case !c.s.opts.Sendfile:
 		f.verifier.allowFileReads(f.parts)
 	case !f.follower.serving: // verifySentFiles needs the leader
@@ -35,7 +36,8 @@ func (c *conn) allowFileReads() {
 	}
 }
 
-// finishFileReads verifies what a complete response has in files, or records it if that is left to the consumer.
+// finishFileReads verifies the file ranges of a complete response, and reads a partition again if its range is damaged.
+// With Options.Sendfile, it only records the ranges, and leaves verifying to the consumer.
 func (c *conn) finishFileReads() {
 	f := &c.fetcher
 	if !slices.ContainsFunc(f.parts, func(p fetchPart) bool { return p.hasFiles() }) {
@@ -46,7 +48,7 @@ func (c *conn) finishFileReads() {
 		f.sentFiles.recordSent(f.parts)
 		return
 	}
-	c.readAge.start() // some file systems cannot refuse a read that would wait
+	c.readAge.start() // verifying may block on the disk, depending on the file system
 	intact := f.verifier.verify(&f.responseBuilder)
 	c.readAge.stop()
 	if !intact {
@@ -57,7 +59,8 @@ func (c *conn) finishFileReads() {
 
 func (p *fetchPart) hasFiles() bool { return p.batches != nil && len(p.batches.files) > 0 }
 
-// allowFileReads lets reads return file ranges, unless they ask for batches again.
+// allowFileReads lets each partition's read return a file range, unless the consumer is fetching batches that it was
+// already sent from a file.
 func (s sentFiles) allowFileReads(parts []fetchPart) {
 	for i := range parts {
 		p := &parts[i]
@@ -79,8 +82,8 @@ func (s sentFiles) recordSent(parts []fetchPart) {
 	}
 }
 
-// verifySentFiles reads the sentFiles of a connection that has ended, and drops the records. The engine reports any
-// damage that it finds.
+// verifySentFiles runs when a connection has ended. It reads the batches in sentFiles once more and discards them, so
+// that the engine reports any damage that may have made the consumer disconnect.
 func (c *conn) verifySentFiles() {
 	f := &c.fetcher
 	for key, sent := range f.sentFiles {

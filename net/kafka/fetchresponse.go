@@ -9,19 +9,21 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// minZeroCopyBytes is the size below which a partition's batches are copied into the response instead of being written
-// from where they lie.
+// minZeroCopyBytes is the size from which a partition's batches are written to the socket from their own buffer.
+// Smaller ones are copied into the response's buffer.
 const minZeroCopyBytes = 16 << 10
 
-// encodeFetch returns the pieces of a Fetch response: slices of *buf, and the larger batches, which kmsg would copy.
-// The batches come from parts, which are in the order of resp.
-// It leaves out what is never offered: aborted transactions and most tagged fields.
+// encodeFetch encodes a Fetch response as a list of pieces. It replaces kmsg's encoder, which would copy all batches.
+// Each piece is either a slice of *buf or a part of the larger batches. The batches come from parts, which are in the
+// same order as the partitions of resp.
+//
+// The list of aborted transactions is always null, and the only tagged field is the diverging epoch.
 func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
 	resp.SetVersion(h.version)
 	e := wireWriter{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size
-	e.int32(h.correlation)
-	e.noTags()
+	e.int32(h.correlationID)
+	e.emptyTags()
 	e.int32(resp.ThrottleMillis)
 	if h.version >= 7 {
 		e.int16(resp.ErrorCode)
@@ -50,10 +52,10 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 				e.int32(p.PreferredReadReplica)
 			}
 			var b record.Batches
-			for len(parts) > 0 && !parts[0].hasRecords() { // a session's response may lack these
+			for len(parts) > 0 && !parts[0].hasRecords() { // a session's response may omit partitions without records
 				parts = parts[1:]
 			}
-			if len(parts) > 0 && parts[0].out == p {
+			if len(parts) > 0 && parts[0].result == p {
 				b, parts = parts[0].batches.Batches, parts[1:]
 			}
 			e.length(b.Len())
@@ -65,9 +67,9 @@ func encodeFetch(buf *[]byte, h requestHeader, resp *kmsg.FetchResponse, parts [
 			}
 			e.partitionTags(p)
 		}
-		e.noTags()
+		e.emptyTags()
 	}
-	e.noTags()
+	e.emptyTags()
 	*buf, frame = e.b, append(frame, record.Piece{Data: e.b[start:]})
 	be.PutUint32(frame[0].Data, uint32(len(e.b)+external-sizeLen))
 	return frame
@@ -101,7 +103,7 @@ func (a *wireWriter) string(s string) {
 	a.b = append(a.b, s...)
 }
 
-func (a *wireWriter) noTags() {
+func (a *wireWriter) emptyTags() {
 	if a.flexible {
 		a.b = append(a.b, 0)
 	}
@@ -109,12 +111,12 @@ func (a *wireWriter) noTags() {
 
 func (a *wireWriter) partitionTags(p *kmsg.FetchResponseTopicPartition) {
 	if !a.flexible || p.DivergingEpoch.EndOffset < 0 {
-		a.noTags()
+		a.emptyTags()
 		return
 	}
 	const count, divergingEpochTag, size = 1, 0, 4 + 8 + 1
 	a.b = append(a.b, count, divergingEpochTag, size)
 	a.int32(p.DivergingEpoch.Epoch)
 	a.int64(p.DivergingEpoch.EndOffset)
-	a.noTags()
+	a.emptyTags()
 }

@@ -31,7 +31,7 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 		for i := range topic.Partitions {
 			if p := &topic.Partitions[i]; len(p.RecordBatches) > 0 {
 				list := &batchList{Batches: record.Batches{Own: p.RecordBatches}}
-				gathered = append(gathered, fetchPart{out: p, batches: list})
+				gathered = append(gathered, fetchPart{result: p, batches: list})
 			}
 		}
 	}

@@ -7,16 +7,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fetchSession is an incremental fetch session (KIP-227): the partitions that a consumer reads, what it last asked of
-// each, and what it was last told. Its requests and responses then carry only the changes.
+// fetchSession is an incremental fetch session (KIP-227). It remembers the partitions that a consumer reads, the
+// consumer's position in each, and the log offsets that were last reported to it. Requests and responses then carry
+// only the changes.
 //
-// Topics are kept as the client names them, so each read resolves and authorizes them like any other Fetch. A session
-// belongs to the one request that has taken it from the sessionCache.
+// The session stores topics by the name or id that the client sent, so each read looks them up and authorizes them like
+// any other Fetch. Only the request that has taken a session from the sessionCache may use it.
 type fetchSession struct {
 	partitions    []*sessionPartition
 	byName        map[partitionName]*sessionPartition
 	lastReadOrder uint64
-	// peakPartitions is the most partitions that it has had. Its memory does not shrink.
+	// peakPartitions is the most partitions that the session has had. The cache charges for the peak, because the
+	// session's memory does not shrink.
 	peakPartitions int
 }
 
@@ -33,13 +35,15 @@ type sessionPartition struct {
 	reported  logOffsets
 	// readOrder orders the reads. A partition that returns records goes to the back, so that none starves.
 	readOrder uint64
-	// watch is set if the consumer has all of the partition and knows its offsets. That holds while it stays armed.
+	// watch is set if the consumer has read the whole partition and knows its log offsets. While the watch stays armed,
+	// there is nothing new to report.
 	watch *watch
 	// planned is set while the partition is part of the current request.
 	planned, forgotten bool
 }
 
-// unreportedOffsets differs from the offsets of every response without an error.
+// unreportedOffsets is the value of sessionPartition.reported that forces a partition into the next response. No
+// successful result has these offsets.
 var unreportedOffsets = logOffsets{-1, -1, -1}
 
 // update adds, changes and then removes the partitions that a request names.
@@ -86,14 +90,15 @@ func (s *fetchSession) moveToBack(p *sessionPartition) {
 	p.readOrder = s.lastReadOrder
 }
 
-// dropWatches makes the next plan include every partition.
+// dropWatches forgets the partitions' watches, so that the next request checks every partition.
 func (s *fetchSession) dropWatches() {
 	for _, p := range s.partitions {
 		p.watch = nil
 	}
 }
 
-// takeDue returns, in read order, the unplanned partitions that may have changed, and marks them as planned.
+// takeDue returns, in read order, the partitions that may have changed and are not yet part of the current request. It
+// marks them as planned.
 func (s *fetchSession) takeDue() (due []*sessionPartition) {
 	for _, p := range s.partitions {
 		if !p.planned && (p.watch == nil || !p.watch.armed.Load()) {

@@ -13,11 +13,11 @@ const fetchByTopicIDSince = 13
 // topicDirectory finds topics by their Kafka id, without hashing every topic for each Fetch.
 type topicDirectory struct{ latest atomic.Pointer[topicNames] }
 
-// topicNames has the names of a registry's topics.
+// topicNames maps the Kafka topic ids of one registry to topic names.
 type topicNames struct {
-	registry *coord.Registry
-	cluster  [16]byte
-	byID     map[[16]byte]string
+	registry  *coord.Registry
+	clusterID [16]byte
+	byID      map[[16]byte]string
 }
 
 // name returns the name of the topic that has an id in c's view, or "".
@@ -28,7 +28,7 @@ func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 	}
 	if names != nil {
 		name := names.byID[id]
-		if names.registry == registry && names.cluster == c.View.ClusterID {
+		if names.registry == registry && names.clusterID == c.View.ClusterID {
 			return name
 		}
 		if t, ok := registry.ByName(name); ok && api.IDOf(&c.View, t) == id {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// verificationLifetime is how long after its verification a response may be sent from files. The rest is copied and
-	// verified again.
+	// verificationLifetime is how long after its verification a response may be sent from files. Whatever is still
+	// unsent then is copied to memory and verified again.
 	verificationLifetime = 100 * time.Millisecond
-	// slowConsumerFetches is how many fetches use ordinary reads after that, so that a slow consumer's batches are
-	// seldom read twice.
+	// slowConsumerFetches is how many fetches avoid file ranges after a response had to be copied, so that a slow
+	// consumer's batches are seldom read twice.
 	slowConsumerFetches = 32
 )
 
@@ -26,12 +26,12 @@ var (
 	errFileChanged = errors.New("a batch has changed in its segment since it was verified")
 )
 
-// fileVerifier is a connection's state for Options.VerifiedSendfile. While a response is written, it belongs to the
-// writer.
+// fileVerifier is a connection's state for Options.VerifiedSendfile. While a response is being written, only its
+// fetchWriter uses the fileVerifier.
 type fileVerifier struct {
-	// expiry is when the verification of the latest response with files ends.
+	// expiry is the time until which the latest verified response may be sent from files.
 	expiry time.Time
-	// fetchesToSkip counts the fetches that have yet to use ordinary reads.
+	// fetchesToSkip is how many more fetches must use ordinary reads instead of file ranges.
 	fetchesToSkip int
 }
 
@@ -46,8 +46,9 @@ func (v *fileVerifier) allowFileReads(parts []fetchPart) {
 	}
 }
 
-// verify checks the files of a complete response, including those that were read ahead. If it returns false, some
-// partitions have lost their batches and have to be read again, which reports any damage.
+// verify checks the file ranges of a complete response, including those that were read ahead. It discards the batches
+// of each partition that has a damaged range, and then returns false. The caller must read those partitions again,
+// which makes the engine report the damage.
 func (v *fileVerifier) verify(g *responseBuilder) (intact bool) {
 	v.expiry, intact = time.Now().Add(verificationLifetime), true
 	for i := range g.parts {
@@ -74,7 +75,7 @@ func (g *responseBuilder) discardBatches(p *fetchPart) {
 	p.atEnd, p.gapReads = false, 0
 }
 
-// copyVerified reads a body from its file, and checks it.
+// copyVerified reads a batch body from its file into memory, and verifies its checksum.
 func copyVerified(p *record.Piece) ([]byte, error) {
 	body := make([]byte, p.InFile)
 	for done := 0; done < len(body); {

@@ -176,7 +176,7 @@ func TestVerifiedSendfile_ACopyIsVerifiedAndContinuesTheBody(t *testing.T) {
 		}
 		w := fetchWriter{
 			s: new(Server), response: new(responseBuilder), verifier: new(fileVerifier),
-			frame: []record.Piece{body, body}, fileSent: 3,
+			frame: []record.Piece{body, body}, fileBytesSent: 3,
 		}
 		err := w.copyFiles()
 		got := string(w.frame[0].Data) + string(w.frame[1].Data)

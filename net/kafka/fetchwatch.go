@@ -24,15 +24,18 @@ func (o logOffsets) bounds() engine.ReadBounds {
 	return engine.ReadBounds{Oldest: uint64(o.logStart + 1), Stable: uint64(o.lastStable), End: uint64(o.highWatermark)}
 }
 
-// watch waits in the engine for any change of a partition's offsets. While it is armed, they are still current.
+// watch is a read that waits in the engine until any of a partition's log offsets changes. While the watch is armed,
+// the logOffsets that it holds are still current.
 type watch struct {
 	read engine.Read
 	wake chan struct{}
-	// These are as of when it was armed.
-	from        uint64
-	uncommitted bool
+	// These fields hold the consumer's position, its isolation level and the partition's offsets from when the watch
+	// was armed.
+	fromSequence uint64
+	uncommitted  bool
 	logOffsets
 
+	// armed is set while the read waits in the engine. refused is set if the engine failed the last read.
 	armed, refused atomic.Bool
 }
 
@@ -43,28 +46,29 @@ func (w *watch) ReadDone(r *engine.Read) {
 	signal(w.wake)
 }
 
-// coversRead reports whether w, which may be nil, is armed and will signal by the time r has something to read.
+// coversRead reports whether w is armed and will fire no later than when r has something to read. w may be nil.
 func (w *watch) coversRead(r *engine.Read) bool {
-	return w != nil && w.armed.Load() && w.from <= r.From && w.uncommitted == r.Uncommitted
+	return w != nil && w.armed.Load() && w.fromSequence <= r.From && w.uncommitted == r.Uncommitted
 }
 
 // watchSet has the watches of one connection. They outlast requests, so an idle partition costs the engine nothing
 // however often the consumer asks about it.
 type watchSet struct {
 	byPartition map[partitionKey]*watch
-	// wake is signaled when any of them ends.
+	// wake is signaled when any of the watches fires, times out or is refused.
 	wake chan struct{}
 }
 
 // armedAt returns the armed watch at exactly p's position, or nil.
 func (s *watchSet) armedAt(p *fetchPart) *watch {
-	if w := s.byPartition[p.key()]; w.coversRead(&p.read) && w.from == p.read.From {
+	if w := s.byPartition[p.key()]; w.coversRead(&p.read) && w.fromSequence == p.read.From {
 		return w
 	}
 	return nil
 }
 
-// arm makes sure that p has a watch. It returns false, once, after the engine has refused one.
+// arm makes sure that p has an armed watch. If the engine refused the previous watch, arm only returns false, and the
+// next call tries again.
 func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	if p.watch == nil {
 		p.watch = s.byPartition[p.key()]
@@ -79,9 +83,10 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	case w.refused.Swap(false):
 		return false
 	}
-	w.from, w.uncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.out)
+	w.fromSequence, w.uncommitted, w.logOffsets = p.read.From, p.read.Uncommitted, offsetsIn(p.result)
 	w.read = engine.Read{
-		Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, Wait: watchTimeout, Watch: new(w.bounds()),
+		Topic: p.read.Topic, Partition: p.read.Partition, From: w.fromSequence, Wait: watchTimeout,
+		Watch:       new(w.bounds()),
 		Uncommitted: w.uncommitted, Follower: p.read.Follower, Sink: w,
 	}
 	w.armed.Store(true)
@@ -89,8 +94,8 @@ func (s *watchSet) arm(c *conn, p *fetchPart) bool {
 	return true
 }
 
-// armIdle leaves a watch on the partitions of a response that had nothing to read. A consumer with a backlog elsewhere
-// never waits, and each of its requests would otherwise read them all.
+// armIdle sets a watch on each partition of a response that had nothing to read. A consumer with a backlog in another
+// partition never waits, so it would otherwise get no watches, and each of its requests would read all idle partitions.
 func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
 	for i := range parts {
 		if p := &parts[i]; p.isIdle() {
@@ -100,7 +105,8 @@ func (s *watchSet) armIdle(c *conn, parts []fetchPart) {
 	c.flushIngress()
 }
 
-// prune forgets the watches that have ended, if there are far more than the consumer has partitions.
+// prune drops the watches that are not armed, if the set has more than twice as many watches as the consumer has
+// partitions.
 func (s *watchSet) prune(partitions int) {
 	if len(s.byPartition) > 2*partitions {
 		maps.DeleteFunc(s.byPartition, func(_ partitionKey, w *watch) bool { return !w.armed.Load() })

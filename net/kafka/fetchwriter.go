@@ -19,22 +19,24 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// borrowTimeout is how long a response may be written from the engine's memory. The rest is copied, so that a stalled
-// consumer takes no memory from publishers.
+// borrowTimeout is how long a response may be written directly from the engine's memory. Whatever is still unsent then
+// is copied, so that a stalled consumer does not hold memory that publishers need.
 const borrowTimeout = time.Second
 
 // fetchWriter sends one Fetch response.
 type fetchWriter struct {
 	s        *Server
-	nc       net.Conn
+	netConn  net.Conn
 	response *responseBuilder
 	frame    []record.Piece // what is left to send
-	// fileSent is how much of frame[0] has been sent, if that is in a file.
-	fileSent int
+	// fileBytesSent is how many bytes of frame[0] have been sent, if that piece is in a file.
+	fileBytesSent int
 	// verifier is nil if the consumer has to verify what is sent from files.
 	verifier *fileVerifier
 }
 
+// write sends the response. If the consumer is slow, it stops using files and the engine's memory, and sends the rest
+// from copies.
 func (w *fetchWriter) write() error {
 	began := time.Now()
 	if w.verifier != nil && slices.ContainsFunc(w.frame, inFile) {
@@ -55,7 +57,8 @@ func (w *fetchWriter) write() error {
 	return w.writeUntil(began.Add(transferTimeout))
 }
 
-// copyFiles replaces the bodies that are still in files with verified copies. The response's budget covers them.
+// copyFiles replaces the bodies that are still in files with verified copies. The response's memory reservation already
+// includes them.
 func (w *fetchWriter) copyFiles() error {
 	w.verifier.fetchesToSkip = slowConsumerFetches
 	defer w.s.counters.sendfileFallbacks.Add(1)
@@ -67,7 +70,7 @@ func (w *fetchWriter) copyFiles() error {
 		if err != nil {
 			return err
 		}
-		w.frame[i], w.fileSent = record.Piece{Data: body[w.fileSent:]}, 0
+		w.frame[i], w.fileBytesSent = record.Piece{Data: body[w.fileBytesSent:]}, 0
 	}
 	for i := range w.response.parts {
 		if b := w.response.parts[i].batches; b != nil {
@@ -98,16 +101,16 @@ func (w *fetchWriter) copyBorrowed() {
 }
 
 func (w *fetchWriter) writeUntil(deadline time.Time) error {
-	_ = w.nc.SetWriteDeadline(deadline) // a closed connection fails the write
+	_ = w.netConn.SetWriteDeadline(deadline) // a closed connection fails the write
 	if !slices.ContainsFunc(w.frame, inFile) {
 		return w.writeMemory(len(w.frame))
 	}
-	socket, err := w.nc.(*net.TCPConn).SyscallConn()
+	socket, err := w.netConn.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		return err
 	}
-	cork(socket, 1) // or each header would be a packet
-	defer cork(socket, 0)
+	setTCPCork(socket, 1) // otherwise each batch header would be sent as its own packet
+	defer setTCPCork(socket, 0)
 	for len(w.frame) > 0 && err == nil {
 		switch i := slices.IndexFunc(w.frame, inFile); {
 		case i < 0:
@@ -123,17 +126,18 @@ func (w *fetchWriter) writeUntil(deadline time.Time) error {
 
 func inFile(p record.Piece) bool { return p.InFile > 0 }
 
-func cork(socket syscall.RawConn, on int) {
+func setTCPCork(socket syscall.RawConn, on int) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
 }
 
-// writeMemory sends the next pieces with vectored writes.
+// writeMemory sends the given number of pieces from the start of the frame, with vectored writes. They must all be in
+// memory.
 func (w *fetchWriter) writeMemory(pieces int) error {
 	buffers := make(net.Buffers, pieces)
 	for i := range buffers {
 		buffers[i] = w.frame[i].Data
 	}
-	_, err := tlsio.WriteTo(w.nc, &buffers)
+	_, err := tlsio.WriteTo(w.netConn, &buffers)
 	if err == nil {
 		buffers = nil // WriteTo leaves the pieces if all are empty
 	}
@@ -150,7 +154,7 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	var n int
 	var err error
 	if err := socket.Write(func(fd uintptr) bool {
-		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileSent)), p.InFile-w.fileSent)
+		n, err = unix.Sendfile(int(fd), p.FD, new(p.Offset+int64(w.fileBytesSent)), p.InFile-w.fileBytesSent)
 		return !errors.Is(err, unix.EAGAIN)
 	}); err != nil {
 		return err
@@ -158,9 +162,9 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	switch {
 	case n > 0:
 		w.s.counters.sendfileBytes.Add(uint64(n))
-		w.fileSent += n
-		if w.fileSent == p.InFile {
-			w.frame, w.fileSent = w.frame[1:], 0
+		w.fileBytesSent += n
+		if w.fileBytesSent == p.InFile {
+			w.frame, w.fileBytesSent = w.frame[1:], 0
 		}
 		return nil
 	case errors.Is(err, unix.EINTR):
@@ -168,9 +172,9 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	case errors.Is(err, unix.EPIPE), errors.Is(err, unix.ECONNRESET):
 		return err
 	case sendfileRefused(err):
-		w.s.sendfile.Store(false)
+		w.s.sendfileEnabled.Store(false)
 		if w.verifier != nil {
-			return err // the rest is copied
+			return err // the caller copies the rest of the response
 		}
 	}
 	return w.logFileError(cmp.Or(err, io.ErrUnexpectedEOF))
@@ -184,6 +188,6 @@ func sendfileRefused(err error) bool {
 // logFileError logs and returns an error that concerns a file.
 func (w *fetchWriter) logFileError(err error) error {
 	w.s.warn(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
-		slog.String("remote", w.nc.RemoteAddr().String()), slog.Any("error", err))
+		slog.String("remote", w.netConn.RemoteAddr().String()), slog.Any("error", err))
 	return err
 }

@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// followerWaitSlice is how often a waiting Fetch checks that its follower still serves.
-	followerWaitSlice = 250 * time.Millisecond
-	// catchUpWait is how long a follower waits to reach a consumer's offset. It exceeds the heartbeat interval, by which
-	// a follower without consumers may trail the leader.
+	// followerCheckInterval is how often a Fetch that waits on a follower checks that the follower may still serve
+	// consumers.
+	followerCheckInterval = 250 * time.Millisecond
+	// catchUpWait is how long a follower waits for its log to reach a consumer's offset. It is longer than the
+	// heartbeat interval, which is how far a follower without consumers may lag behind the leader.
 	catchUpWait = 300 * time.Millisecond
 )
 
-// followerFetch is the part of a Fetch that differs on a node that does not lead.
+// followerFetch holds the state and logic that a Fetch needs on a node that does not lead.
 //
-// Such a node cannot know that an offset is out of range or a topic unknown, and a consumer that was told so would
-// give up its position. It sends the consumer to the leader instead.
+// A follower cannot be sure that an offset is out of range or a topic unknown, and those errors make a consumer give up
+// its position. So the follower redirects the consumer to the leader instead.
 type followerFetch struct {
-	// active is set if the node does not lead, and both it and the consumer have a rack. sameRack says that these are
-	// equal, and serving that the node is also fit to read for the consumer.
+	// active is set if the node does not lead, and both the node and the consumer have a rack. sameRack is set if, in
+	// addition, the racks are equal. serving is set if, in addition, the node is in a state to serve consumers.
 	active, sameRack, serving bool
 }
 
-// begin starts every Fetch. If this node serves it as a follower, c.View.Engine becomes the follower's.
+// begin is called at the start of every Fetch. If this node serves the Fetch as a follower, begin sets c.View.Engine to
+// the follower's engine.
 func (f *followerFetch) begin(c *conn, req *kmsg.FetchRequest) {
 	racks := c.s.racks
 	f.active = !c.View.Writable && racks.isRackAwareFetch(req)
@@ -51,8 +53,9 @@ func (f *followerFetch) resolveTopic(c *conn, name string) (*coord.Topic, int16)
 	return c.Topic(name)
 }
 
-// limitWait returns how much of the time left the Fetch may wait before it calls limitWait again. That is 0 once the
-// follower no longer serves, so that the consumer's next request is sent to the leader.
+// limitWait returns how long the Fetch may wait, at most left, before it must call limitWait again. It returns 0 once
+// the follower no longer serves consumers, so that the Fetch ends and the consumer's next one is redirected to the
+// leader.
 func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 	if !f.serving {
 		return left
@@ -62,11 +65,12 @@ func (f *followerFetch) limitWait(c *conn, left time.Duration) time.Duration {
 		return 0
 	}
 	c.s.racks.noteConsumer()
-	c.s.watchdog.extend(&c.watchdogDeadline, followerWaitSlice)
-	return min(left, followerWaitSlice)
+	c.s.watchdog.extend(&c.watchdogDeadline, followerCheckInterval)
+	return min(left, followerCheckInterval)
 }
 
-// finish ends every Fetch. It sends the consumer to the leader for the partitions that this follower could not read.
+// finish is called at the end of a Fetch. On a follower, it redirects the consumer to the leader for the partitions
+// that could not be read.
 func (f *followerFetch) finish(c *conn) {
 	if !f.active {
 		return
@@ -85,13 +89,13 @@ func (f *followerFetch) finish(c *conn) {
 	}
 }
 
-// catchUp waits briefly for the offsets that the follower has not reached. Where they arrive it withdraws the error,
-// and the consumer asks again.
+// catchUp waits up to catchUpWait for the partitions in which the consumer is ahead of this follower. If a partition
+// reaches the consumer's offset in time, catchUp clears its error, so the consumer fetches from this follower again.
 func (f *followerFetch) catchUp(c *conn) {
 	var ahead []*fetchPart
 	for i := range c.fetcher.parts {
 		p := &c.fetcher.parts[i]
-		if r := &p.read; p.out.ErrorCode != 0 && r.Code == 0 && p.firstSequence > r.Extent.End+1 {
+		if r := &p.read; p.result.ErrorCode != 0 && r.Code == 0 && p.firstSequence > r.Extent.End+1 {
 			r.From, r.MaxBytes, r.Wait, r.Uncommitted = p.firstSequence-1, 1, catchUpWait, true
 			ahead = append(ahead, p)
 		}
@@ -100,14 +104,15 @@ func (f *followerFetch) catchUp(c *conn) {
 	for _, p := range ahead {
 		p.read.Release()
 		if p.read.Code == 0 && p.firstSequence <= p.read.Extent.End+1 {
-			p.out.ErrorCode = 0
-			p.reportExtent()
+			p.result.ErrorCode = 0
+			p.setResultOffsets()
 		}
 	}
 }
 
-// redirectToLeader names the leader as the replica to read from. An error would not do: after one, franz-go and older
-// Java clients ask the same follower again. The error is added only if the consumer needs new metadata as well.
+// redirectToLeader names the leader as the partition's preferred read replica. An error code alone would not work,
+// because franz-go and older Java clients then ask the same follower again. NOT_LEADER_OR_FOLLOWER is added only if the
+// consumer also needs new metadata.
 func (f *followerFetch) redirectToLeader(c *conn, out *kmsg.FetchResponseTopicPartition) {
 	out.ErrorCode, out.HighWatermark, out.LastStableOffset, out.LogStartOffset = 0, -1, -1, -1
 	leader := int32(c.View.Leader)
@@ -116,9 +121,9 @@ func (f *followerFetch) redirectToLeader(c *conn, out *kmsg.FetchResponseTopicPa
 		out.ErrorCode = api.ErrNotLeaderOrFollower
 	}
 	if leader < 0 {
-		leader = c.s.racks.lastLeader.Load() // it may be this node that is cut off
+		leader = c.s.racks.lastLeader.Load() // this node may be cut off from a leader that still works
 	}
-	if known && leader >= 0 && leader != c.s.racks.self {
+	if known && leader >= 0 && leader != c.s.racks.nodeID {
 		out.PreferredReadReplica = role.brokerID(leader)
 		c.s.counters.sentToLeader.Add(1)
 	}

@@ -15,11 +15,12 @@ import (
 )
 
 // Clients send Metadata and administrative requests to any broker, and retry at the same one. A follower therefore
-// passes them to the leader, which serves them with the caller's rights, and relays the response. It answers from its
-// own copy only if that fails, and then calls no topic unknown.
+// forwards them to the leader, which serves them with the caller's rights, and relays the response. Only if that fails
+// does the follower respond from its own copy of the metadata, and it then reports no topic as unknown.
 //
-// A forwarded request is the digest of the caller's token, the caller's address as a Kafka string, and the request
-// without its size. The response is Kafka's with its size, or empty if the request exceeds a limit.
+// A forwarded request is called an envelope. It consists of the digest of the caller's token, the caller's address as a
+// Kafka string, and the Kafka request without its size. The response is the Kafka response with its size, or empty if
+// the request exceeds a limit.
 
 // loginPrefix replaces the digest for a caller without a static token. The caller's access.Identity follows as
 // length-prefixed JSON. An older leader sees an unknown digest, and declines.
@@ -30,9 +31,10 @@ type forwardMode uint8
 
 const (
 	notForwarded forwardMode = iota
-	// forwardedRead may be repeated. That includes Metadata that creates topics.
+	// forwardedRead is a request that is safe to forward more than once. That includes a Metadata request that creates
+	// topics.
 	forwardedRead
-	// forwardedChange reaches a leader at most once.
+	// forwardedChange is a request that must reach a leader at most once.
 	forwardedChange
 )
 
@@ -43,7 +45,7 @@ var forwardModes = map[kmsg.Key]forwardMode{
 	kmsg.AlterConfigs: forwardedChange, kmsg.IncrementalAlterConfigs: forwardedChange,
 }
 
-// These close a connection, which sends the client to another broker.
+// These errors close the client's connection, which makes the client try another broker.
 var (
 	errOutcomeUnknown = errors.New("the leader did not respond to a forwarded change")
 	errDataIncomplete = errors.New("this node's data is incomplete")
@@ -74,7 +76,7 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 				return nil, false, errOutcomeUnknown
 			}
 		}
-		// An election is worth waiting for only if this node can take part in it.
+		// Wait for an election only if this node is connected to a majority, and so can take part in it.
 		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPollInterval) == nil
 		c.Refresh()
 		if !waited {
@@ -87,8 +89,9 @@ func (c *conn) forwardToLeader(h requestHeader, kind forwardMode, frame []byte) 
 	return nil, false, nil
 }
 
-// forwardOnce forwards a request once. A read ends with waitCtx, or as soon as the node no longer leads. A change gives
-// a former leader a moment to report the outcome, which it cannot if its disk hangs.
+// forwardOnce makes one attempt to forward a request to the leader. A read is cancelled when waitCtx ends or the leader
+// changes. A change waits formerLeaderWait longer after a change of leader, so that the former leader can report the
+// outcome. That wait is limited because a leader with a hung disk never responds.
 func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []byte) ([]byte, error) {
 	leader, grace := c.View.Leader, time.Duration(0)
 	if kind == forwardedChange {
@@ -108,9 +111,9 @@ func (c *conn) forwardOnce(waitCtx context.Context, kind forwardMode, request []
 	return c.s.opts.Cluster.Forward(ctx, leader, request)
 }
 
-// ServeForwarded serves a request that another node's Cluster.Forward has sent. It reports false, and does nothing,
-// if this node does not lead, does not know the caller or cannot read the request. Every node takes a rackReport,
-// and the probe and the announcement of a join.
+// ServeForwarded serves a request that another node has sent with Cluster.Forward. Any node accepts a rack report, a
+// join probe and a join announcement. Other requests are Kafka requests for the leader. For those, ServeForwarded does
+// nothing and returns false if this node does not lead, does not know the caller, or cannot decode the request.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
 	if report, ok := bytes.CutPrefix(request, []byte(rackReportPrefix)); ok {
 		return nil, s.racks.receive(report, time.Now())
@@ -170,7 +173,7 @@ func (s *Server) serveEnvelope(ctx context.Context, request []byte) (response []
 
 func appendIdentity(dst []byte, id access.Identity) []byte {
 	if id.Login.Kind != access.KindToken {
-		text, _ := json.Marshal(id) // it has only text, numbers and a time within a year
+		text, _ := json.Marshal(id) // cannot fail: id has only text, numbers and a time within a year
 		return append(be.AppendUint32(append(dst, loginPrefix...), uint32(len(text))), text...)
 	}
 	return append(be.AppendUint16(append(dst, id.Digest[:]...), uint16(len(id.Addr))), id.Addr...)
@@ -196,6 +199,7 @@ const (
 	// the 5 s that command-line clients wait for Metadata.
 	leaderWait         = 4 * time.Second
 	leaderPollInterval = 20 * time.Millisecond
-	// formerLeaderWait is how long a forwarded change outlasts the term of the node that has it.
+	// formerLeaderWait is how long a follower still waits for the response to a forwarded change after the leader has
+	// changed.
 	formerLeaderWait = 500 * time.Millisecond
 )

@@ -202,7 +202,7 @@ func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {
 		for range tc.samples {
 			c.s.lags.sample(tc.peers)
 		}
-		if p := c.placement(); len(p.brokers) != tc.brokers || len(p.inSync) != tc.inSync {
+		if p := c.snapshotBrokers(); len(p.brokers) != tc.brokers || len(p.inSync) != tc.inSync {
 			t.Errorf("%s: %+v", name, p)
 		}
 	}

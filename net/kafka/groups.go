@@ -8,13 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Groups describes the Kafka groups that q's Topic and Group select, sorted by name. e is this node's engine, whether or not it leads.
+// Groups describes the Kafka groups that match q.Topic and q.Group, sorted by name. e is this node's engine, whether or
+// not the node leads.
 func (s *Server) Groups(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
 	return s.groups.Stats(ctx, e, q)
 }
 
-// CorruptGroups returns the sorted names of the groups whose stored offsets, and whose stored members or configs,
-// cannot be decoded. It does not block. Only the leader knows of any.
+// CorruptGroups returns two sorted lists of group names: the groups with a stored offset that cannot be decoded, and
+// the groups with such a member or config. It does not block. On a follower both lists are empty.
 func (s *Server) CorruptGroups() (offsets, members []string) {
 	found := s.groups.Corruption()
 	return found.Offsets, found.Members

@@ -16,7 +16,7 @@ import (
 
 // This file has the broker's side of the tagged field that package importwire defines.
 
-// importTag returns the value of that field among tags.
+// importTag returns the value of the tagged field importwire.Tag, if tags has it.
 func importTag(tags *kmsg.Tags) (value []byte, found bool) {
 	return importwire.FindTag(tags, importwire.Tag)
 }
@@ -30,12 +30,13 @@ func importEnabled(c *api.Call) error {
 	return level.Require(feature.Import)
 }
 
-// importsSparse reports whether the feature level allows imported batches to have holes.
-func importsSparse(c *api.Call) bool {
+// allowsSparseImports reports whether the feature level allows imported batches to have holes.
+func allowsSparseImports(c *api.Call) bool {
 	return c.View.Registry != nil && feature.Level(c.View.Registry.FeatureLevel()) >= feature.SparseBatches.Level
 }
 
-// requestedImport returns the setting that the tags of a new topic ask for.
+// requestedImport returns the import setting that the tagged fields of a topic in CreateTopics ask for. It is zero for
+// an ordinary topic.
 func requestedImport(c *api.Call, tags *kmsg.Tags) (metadata.Import, refusal) {
 	value, found := importTag(tags)
 	if !found {
@@ -68,12 +69,13 @@ func describeImport(
 		}
 	}
 	out.UnknownTags.Set(importwire.Tag, status.Append(nil))
-	if importsSparse(c) {
+	if allowsSparseImports(c) {
 		out.UnknownTags.Set(importwire.SparseTag, nil)
 	}
 }
 
-// describeNativeGroups adds those of a topic's native groups that the caller may see. Kafka's requests list none.
+// describeNativeGroups adds a tagged field with the names of the topic's native consumer groups that the caller may
+// see. No standard Kafka request lists native groups.
 func describeNativeGroups(c *api.Call, out *kmsg.DescribeConfigsResponseResource) {
 	if out.ErrorCode != 0 || out.ResourceType != kmsg.ConfigResourceTypeTopic {
 		return

@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// A Fetch with one of these session epochs names all its partitions, and closes the session whose id it has.
+// The session epochs of a full Fetch, which lists all its partitions. Both close the session that the request names, if
+// any. openingEpoch also opens a new session.
 const (
 	openingEpoch     = 0
 	sessionlessEpoch = -1
@@ -21,31 +22,34 @@ func isFullFetch(req *kmsg.FetchRequest) bool {
 	return req.SessionEpoch == openingEpoch || req.SessionEpoch == sessionlessEpoch
 }
 
-// incrementalFetch is the part of a Fetch that differs in a session. It leaves the partitions with an armed watch out
-// of the plan, and those without a change out of the response.
+// incrementalFetch holds the state and logic that a Fetch needs in a fetch session. Partitions with an armed watch are
+// not read, and partitions without a change are left out of the response.
 type incrementalFetch struct {
-	// session is nil unless the current request has one. planned is parallel to the fetcher's outcomes.
+	// session is nil unless the current request has one. planned[i] is the partition whose result is the fetcher's
+	// outcomes[i].
 	session *cachedSession
 	planned []*sessionPartition
-	// id and nextEpoch continue the connection's latest session. conditions are those of its latest Fetch.
+	// id and nextEpoch are the session id and epoch that the connection's next request has if it continues the latest
+	// session. conditions are those of the latest Fetch in that session.
 	id, nextEpoch int32
 	conditions    fetchConditions
 }
 
-// fetchConditions is what the outcome for a partition depends on, apart from its position and its log. After any
-// change, all partitions of a session are checked again.
+// fetchConditions holds everything that a partition's result depends on, apart from the consumer's position and the
+// partition's log. If any of it changes between requests, all partitions of the session are checked again.
 type fetchConditions struct {
 	view           engine.View
 	login          *access.Session
-	accessReloaded <-chan struct{} // each reload makes a new one
+	accessReloaded <-chan struct{} // identifies the access rules: each reload makes a new channel
 	follower       followerFetch
 	isolation      int8
 }
 
-// begin starts every Fetch. It opens, continues or closes a session, or returns the error code for the request.
+// begin is called at the start of every Fetch. It opens, continues or closes a session, or returns the error code for
+// the request.
 func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 	cache, before := &c.s.fetchSessions, f.conditions
-	caller := sessionCaller{user: c.Session.User(), topicIDs: req.Version >= fetchByTopicIDSince, now: time.Now()}
+	caller := sessionCaller{user: c.Session.User(), usesTopicIDs: req.Version >= fetchByTopicIDSince, now: time.Now()}
 	continues := !isFullFetch(req) && req.SessionID == f.id && req.SessionEpoch == f.nextEpoch
 	if !continues {
 		f.abandon(cache)
@@ -63,7 +67,8 @@ func (f *incrementalFetch) begin(c *conn, req *kmsg.FetchRequest) (code int16) {
 		view: c.View, login: c.Session, accessReloaded: c.s.opts.Access.Reloaded(),
 		follower: c.fetcher.follower, isolation: req.IsolationLevel,
 	}
-	// Watches signal one connection, and any other Fetch on it may have moved them.
+	// The session's watches are valid only if the previous Fetch on this connection was in the same session. A watch
+	// signals only its own connection, and another Fetch there may have armed it at a different position.
 	if !continues || f.conditions != before || !mayWait(req) || len(referralTargets(c, req.Rack, caller.now)) > 0 {
 		f.session.dropWatches()
 	}
@@ -103,7 +108,9 @@ func continueSession(cache *sessionCache, caller sessionCaller, req *kmsg.FetchR
 	return s, 0
 }
 
-// chargedPartitions returns partitions, or more than any session may have if a topic's name would not fit in a slot.
+// chargedPartitions returns the number of partitions to charge the session cache for, which is normally partitions. If
+// a topic name is too long for a cache slot, it returns a number above maxSessionPartitions, so that the cache refuses
+// the session.
 func chargedPartitions(req *kmsg.FetchRequest, partitions int) int {
 	for _, t := range req.Topics {
 		if len(t.Topic) > api.MaxTopicLen {
@@ -113,7 +120,8 @@ func chargedPartitions(req *kmsg.FetchRequest, partitions int) int {
 	return partitions
 }
 
-// abandon gives up the connection's claim to its latest session, which another connection may still continue.
+// abandon forgets the connection's latest session, and allows the cache to evict it. Until then, another connection may
+// still continue the session.
 func (f *incrementalFetch) abandon(cache *sessionCache) {
 	if f.id != 0 {
 		cache.abandon(f.id, f.nextEpoch)
@@ -121,7 +129,8 @@ func (f *incrementalFetch) abandon(cache *sessionCache) {
 	}
 }
 
-// planDue adds the session's partitions that may have changed to the plan, at first and after each wait.
+// planDue adds the session's partitions that may have changed to the partitions that the Fetch reads. It is called at
+// the start of the Fetch and after each wait.
 func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 	if f.session == nil {
 		return
@@ -139,26 +148,27 @@ func (f *incrementalFetch) planDue(c *conn, req *kmsg.FetchRequest) {
 	f.planned = append(f.planned, due...)
 }
 
-// resolveTopic finds a topic of the session, or returns the error code. An unknown id closes the session: a client that
-// tracks topics by name might never remove the id, and its error would keep every later request from waiting.
+// resolveTopic finds a topic of the session, or returns the error code. An unknown topic id closes the session. A
+// client that tracks topics by name might never remove that id from the session, and its error would make every later
+// request respond without waiting.
 func (f *incrementalFetch) resolveTopic(c *conn, req *kmsg.FetchRequest, ref topicRef) (*coord.Topic, int16) {
 	t, code := c.resolveFetchTopic(req.Version, ref)
-	if code != 0 && f.session.topicIDs && !isFullFetch(req) && c.s.topicDirectory.name(&c.Call, ref.id) == "" {
+	if code != 0 && f.session.usesTopicIDs && !isFullFetch(req) && c.s.topicDirectory.name(&c.Call, ref.id) == "" {
 		c.s.fetchSessions.close(f.session.user, f.session.id)
 	}
 	return t, code
 }
 
-// finish lays out the response of a session, and gives the session back.
+// finish fills resp with the session's partitions that have something to report, and releases the session to the cache.
 func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 	if f.session == nil {
 		return
 	}
 	parts := c.fetcher.parts
-	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.planned)) // never moves, so parts can point into it
+	included := make([]kmsg.FetchResponseTopicPartition, 0, len(f.planned)) // never grows: parts point into it
 	for i, p := range f.planned {
-		out, part := c.fetcher.outcomes[i], &fetchPart{} // a partition that was refused or referred has no part
-		if len(parts) > 0 && parts[0].out == out {
+		out, part := c.fetcher.outcomes[i], &fetchPart{} // a refused or redirected partition has no fetchPart
+		if len(parts) > 0 && parts[0].result == out {
 			part, parts = &parts[0], parts[1:]
 		}
 		if part.isIdle() {
@@ -166,7 +176,7 @@ func (f *incrementalFetch) finish(c *conn, resp *kmsg.FetchResponse) {
 		}
 		if f.session.recordOutcome(p, out, part.hasRecords()) {
 			included = append(included, *out)
-			part.out = &included[len(included)-1]
+			part.result = &included[len(included)-1]
 			t := ensureLastTopic(resp, p.topic)
 			t.Partitions = included[len(included)-len(t.Partitions)-1:]
 		}

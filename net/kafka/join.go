@@ -14,20 +14,23 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// A follower that is cut off responds from its own copy of the metadata. If that lacked its replica group's join, it
-// would list only the local partitions. So a leader commits a join only when every node has it in its joinFile.
+// A follower that is cut off serves Metadata from its own copy. If that copy did not show yet that the replica group
+// has joined a Kafka cluster, the follower would list only the local partitions of a spread topic. So a leader commits
+// a join only after every node has recorded it in its joinFile.
 
 const (
 	// joinPrefix begins a forwarded request that is a membersVersion in JSON.
 	joinPrefix = "mortarmq kafka join\n"
-	// joinProbe is a forwarded request that only shows that the node has a Kafka listener. 0.5.0 declines it.
+	// joinProbe is a forwarded request that only tests whether a node has a Kafka listener. Version 0.5.0 declines it.
 	joinProbe        = "mortarmq kafka probe\n"
 	joinNeedsAllText = "joining a Kafka cluster needs every node, with its Kafka listener"
-	// joinWait is how long a leader waits for the nodes. It is below the controller's timeout.
-	joinWait = 3 * time.Second
+	// joinTimeout is how long a leader waits for the other nodes to confirm a probe or an announcement. It is below the
+	// controller's timeout.
+	joinTimeout = 3 * time.Second
 )
 
-// announceJoin returns nil if the leader may store the members c. It does nothing unless they make its group join.
+// announceJoin has every node record the join durably, if the member list c makes this replica group join a Kafka
+// cluster. Otherwise it does nothing. If it returns nil, the leader may commit c.
 func (s *Server) announceJoin(ctx context.Context, v *engine.View, c kafkahome.Cluster) error {
 	if s.opts.Cluster == nil || api.Membership(v) != nil {
 		return nil
@@ -69,7 +72,7 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 			return fmt.Sprintf("%s; start node %d", joinNeedsAllText, p.ID)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinWait)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for _, p := range peers {
 		if _, err := s.opts.Cluster.Forward(ctx, p.ID, request); err != nil {
@@ -79,7 +82,7 @@ func (s *Server) sendToPeers(ctx context.Context, request []byte) (problem strin
 	return ""
 }
 
-// receiveJoin takes a leader's announcement, and reports whether it is durable.
+// receiveJoin records the join that a leader has announced, and reports whether the record is durable.
 func (s *Server) receiveJoin(text []byte) bool {
 	var m membersVersion
 	return json.Unmarshal(text, &m) == nil && m.Cluster != 0 && s.recordJoin(m)
@@ -94,12 +97,13 @@ func (s *Server) recordJoin(m membersVersion) bool {
 	return err == nil
 }
 
-// refreshRole returns the broker's view, and keeps the role current. A node that was restored or refilled has missed
-// the announcement, and gets its record here. So does one whose file is damaged.
+// refreshRole updates the cached role and returns the broker's view. It also writes the joinFile if the replica group
+// is a member and the file is missing or damaged. A node that was restored or refilled has missed the announcement, and
+// so has no file.
 func (s *Server) refreshRole() engine.View {
 	v := s.opts.Broker.View()
 	s.role.observe(&v)
-	if state := api.Membership(&v); state != nil && !s.role.join.intact() {
+	if state := api.Membership(&v); state != nil && !s.role.join.isIntact() {
 		s.recordJoin(versionOf(&state.Cluster))
 	}
 	return v

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkahome"
 )
 
-// membersVersion names one version of the members of one Kafka cluster.
+// membersVersion identifies one version of a Kafka cluster's list of member replica groups.
 type membersVersion struct {
 	Cluster uint64 `json:"cluster"`
 	Version uint64 `json:"version"`
@@ -26,9 +26,9 @@ func (m membersVersion) atLeast(o membersVersion) bool {
 	return m.Cluster != 0 && m.Cluster == o.Cluster && m.Version >= o.Version
 }
 
-// joinFile records that a node's replica group has joined a Kafka cluster, or is about to. It is a separate file,
-// because it is needed while the node's data is closed or lagging. A node without it trusts its own metadata. Any
-// goroutine may call its methods.
+// joinFile records that a node's replica group has joined a Kafka cluster, or is about to. The record is in a file of
+// its own, because it is needed while the node's data is closed or lagging. A node without the file trusts its own
+// metadata. Any goroutine may call its methods.
 type joinFile struct {
 	// dir is empty if the record is only in memory.
 	dir     string
@@ -53,12 +53,13 @@ func (f *joinFile) open(dir string) {
 	f.version.Store(&m)
 }
 
-func (f *joinFile) intact() bool {
+// isIntact reports whether a join is recorded and the record could be read.
+func (f *joinFile) isIntact() bool {
 	m := f.version.Load()
 	return m != nil && m.Cluster != 0
 }
 
-// store returns when the record is durable.
+// store records version m, unless the record is already at least as new. It returns once the record is durable.
 func (f *joinFile) store(m membersVersion) error {
 	f.writeMu.Lock()
 	defer f.writeMu.Unlock()

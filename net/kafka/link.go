@@ -18,8 +18,8 @@ var ErrNotLeading = homelink.ErrNotLeading
 
 var errGroupsUnavailable = fmt.Errorf("the offsets of Kafka groups are unavailable now: %w", protocol.CodeBackpressure)
 
-// ServeLink serves a KAFKA_LINK request, which the client port has allowed the session to make. Any error but
-// ErrNotLeading is for the client.
+// ServeLink serves a KAFKA_LINK request. The client port has already checked that the session may make it. The caller
+// passes every error except ErrNotLeading on to the client.
 func (s *Server) ServeLink(ctx context.Context, session *access.Session, m protocol.KafkaLink) ([]byte, error) {
 	r := linkRequest{ctx: ctx, s: s, session: session, view: s.opts.Broker.View()}
 	if !r.view.Writable {
@@ -143,8 +143,9 @@ func (r *linkRequest) requireHome() error {
 	return routeConflict("this replica group is not the home of a Kafka cluster")
 }
 
-// recordRestore records where the partitions end, unless this copy has done so before. A copy takes no messages until
-// the routes name it, which the controller arranges only afterward.
+// recordRestore stores where the partitions of a restored replica group end, unless it has done so since the restore,
+// and returns the stored ends. No message can have been added since the backup: a restored copy accepts none until the
+// routes name it, and the controller changes the routes only after this request.
 func (r *linkRequest) recordRestore(kafkahome.None) (kafkahome.Restore, error) {
 	extents, err := homelink.Measure(r.ctx, r.view.Engine)
 	if err != nil {
@@ -187,12 +188,14 @@ func (r *linkRequest) rewindOffsets(req kafkahome.Rewind) (kafkahome.Rewound, er
 	return kafkahome.Rewound{Offsets: moved}, nil
 }
 
-// Membership describes the replica group's part in a Kafka cluster of several.
+// Membership describes a replica group's membership in a Kafka cluster of several replica groups.
 type Membership struct {
-	// Self is its name, and Members are the names of all, the home first. Both are empty if it is not a member.
+	// Self is this replica group's name. Members has the names of all members, the home first. Both are empty if the
+	// replica group is not a member.
 	Self    string
 	Members []string
-	// Silent names the members that this node does not hear from. Only a leader listens to them.
+	// Silent has the names of the members from which this node has no recent report. It is empty on a follower, because
+	// only leaders receive reports.
 	Silent []string
 }
 

@@ -20,20 +20,22 @@ import (
 const (
 	// auditTransport names the listener in the audit log.
 	auditTransport = "kafka"
-	// tlsHello begins a TLS connection. As the first byte of a size it would exceed maxProduceBytes.
-	tlsHello = 0x16
+	// tlsFirstByte is the first byte of a TLS connection. No plain Kafka request begins with it, because its size would
+	// then exceed maxProduceBytes.
+	tlsFirstByte = 0x16
 )
 
 var errLoginFailed = errors.New("login failed")
 
+// loginStep is how far a connection has got with logging in.
 type loginStep uint8
 
 const (
-	anonymous        loginStep = iota // SASL may still replace the session of a certificate
-	awaitingToken                     // in SaslAuthenticate
-	awaitingRawToken                  // without a Kafka header, after version 0 of SaslHandshake
+	beforeSASL       loginStep = iota // no SASL yet; the client may have a session from its certificate
+	awaitingToken                     // waiting for a SaslAuthenticate request
+	awaitingRawToken                  // waiting for a SASL message without a Kafka header (SaslHandshake version 0)
 	loggedIn
-	rejected
+	loginRejected
 )
 
 type loginState struct {
@@ -44,13 +46,13 @@ type loginState struct {
 	needsRenewal bool
 	// certificateNames has the names of the client certificate.
 	certificateNames []string
-	// session is conn.Session for other goroutines.
+	// session is a copy of conn.Session that other goroutines may read.
 	session atomic.Pointer[access.Session]
 }
 
 func (c *conn) mustLogIn() bool { return c.s.opts.Access.Required() && c.login.session.Load() == nil }
 
-// startTLS runs the TLS handshake if the port and the client use TLS, and sets c.in.
+// startTLS runs the TLS handshake if the port and the client use TLS, and sets c.reader.
 func (c *conn) startTLS() error {
 	var source io.Reader = &c.socket
 	if o := &c.s.opts; o.TLS != nil {
@@ -59,7 +61,7 @@ func (c *conn) startTLS() error {
 		if err != nil {
 			return err
 		}
-		if first == tlsHello {
+		if first == tlsFirstByte {
 			gated := c.s.handshakes.Begin(c.tcp, c.login.deadline, func(waiting bool) {
 				c.s.unauthenticated.SetWaiting(connSlot{c}, waiting)
 			})
@@ -72,8 +74,9 @@ func (c *conn) startTLS() error {
 				return err
 			}
 			secure.ReadThrough(source)
-			c.nc, source = secure, secure
-			// At once, because such a client may stay idle beyond the login deadline.
+			c.netConn, source = secure, secure
+			// Log in with the certificate now, not at the first request. Such a client may stay idle beyond the login
+			// deadline.
 			c.login.certificateNames = access.CertificateNames(secure.ConnectionState())
 			if session := o.Access.CertificateSession(c.login.certificateNames, c.auditOrigin()); session != nil {
 				c.setSession(session)
@@ -83,7 +86,7 @@ func (c *conn) startTLS() error {
 			return errLoginFailed
 		}
 	}
-	c.in = bufio.NewReaderSize(source, smallRequestBytes)
+	c.reader = bufio.NewReaderSize(source, smallRequestBytes)
 	return nil
 }
 
@@ -99,7 +102,7 @@ func (c *conn) admitRequest(h requestHeader, r route) error {
 	case c.Session != nil && c.Session.Expired() && key != kmsg.SASLHandshake && key != kmsg.SASLAuthenticate:
 		c.login.needsRenewal = true
 		return errLoginFailed
-	case r.beforeLogin:
+	case r.allowedBeforeLogin:
 		return nil
 	case c.Session == nil && !c.logInWithoutSASL():
 		return badRequest("%s came before login; use SASL PLAIN with a token as the password", key.Name())
@@ -142,11 +145,12 @@ func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest) kmsg.Response {
 	c.login.exchange = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
 	switch {
 	case c.mayRenewLogin() && c.login.exchange != nil && req.Version > 0:
-		// The deadline frees the records of a client that is waiting for its issuer, before their locks expire.
+		// The renewal has a deadline. A share consumer that is stuck waiting for its token issuer is then disconnected,
+		// which frees its records before their locks expire.
 		c.login.step, c.login.needsRenewal, c.login.deadline = awaitingToken, true, time.Now().Add(c.s.opts.LoginTimeout)
-	case c.login.step != anonymous:
-		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, rejected
-	case c.login.exchange == nil: // the client may try another
+	case c.login.step != beforeSASL:
+		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, loginRejected
+	case c.login.exchange == nil: // the client may try another mechanism
 		resp.ErrorCode = api.ErrUnsupportedSaslMechanism
 	default:
 		c.Session, c.login.certificateNames, c.login.step = nil, nil, awaitingToken // SASL overrides a certificate
@@ -162,13 +166,13 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 	resp := kmsg.NewPtrSASLAuthenticateResponse()
 	if c.login.step != awaitingToken {
 		resp.ErrorCode, resp.ErrorMessage = api.ErrIllegalSaslState, new("send SaslHandshake first, and log in only once")
-		c.login.step = rejected
+		c.login.step = loginRejected
 		return resp
 	}
 	var err error
 	switch resp.SASLAuthBytes, err = c.saslStep(req.SASLAuthBytes); {
 	case errors.Is(err, access.ErrKeysPending), errors.Is(err, errStaleBearer):
-		c.cancel(api.ErrLoginLapsed) // Java retries after a lost connection, but after no error code
+		c.cancel(api.ErrLoginLapsed) // the Java client retries after a lost connection, but not after an error code
 		return nil
 	case err != nil:
 		resp.ErrorCode, resp.ErrorMessage = api.ErrSaslAuthenticationFailed, new("authentication failed: "+err.Error())
@@ -179,14 +183,15 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 	return resp
 }
 
-// saslStep passes a message to the exchange, and logs the connection in or rejects it if that ends.
+// saslStep passes the client's message to the SASL exchange, and returns the response. If the exchange ends, it logs
+// the connection in or marks the login as rejected.
 func (c *conn) saslStep(message []byte) ([]byte, error) {
 	response, session, err := c.login.exchange(message)
 	if session != nil && c.Session != nil {
 		session, err = c.Session, c.Session.Renew(session)
 	}
 	if err != nil {
-		c.login.step = rejected
+		c.login.step = loginRejected
 		c.s.counters.authFailures.Add(1)
 		_ = ctxtime.Sleep(c.Context, failedLoginDelay)
 		return nil, err
@@ -198,7 +203,8 @@ func (c *conn) saslStep(message []byte) ([]byte, error) {
 	return response, nil
 }
 
-// readRawToken continues a login after version 0 of SaslHandshake, which has no response for a failure.
+// readRawToken reads and answers one SASL message after version 0 of SaslHandshake. That version cannot report a failed
+// login, so a failure closes the connection.
 func (c *conn) readRawToken(size int) error {
 	if size < 0 || size > maxLoginBytes {
 		return badRequest("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
@@ -209,7 +215,7 @@ func (c *conn) readRawToken(size int) error {
 	}
 	defer held.release()
 	message := make([]byte, size)
-	if _, err := io.ReadFull(c.in, message); err != nil {
+	if _, err := io.ReadFull(c.reader, message); err != nil {
 		return err
 	}
 	response, err := c.saslStep(message)

@@ -2,7 +2,8 @@ package kafka
 
 import "github.com/mortarmq/mortarmq/internal/loopwatch"
 
-// Loops lists the locks that all groups of a kind share, so that their progress can be watched.
+// Loops lists the group and share coordinators for the watcher of stalled loops. They have no loop, so the watcher
+// checks that their shared locks are released.
 func (s *Server) Loops() []loopwatch.Loop {
 	loops := []loopwatch.Loop{{Name: "Kafka group coordinator", Pulse: &s.groups.Pulse, Frame: "groups.(*"}}
 	if s.opts.Queues == nil {

@@ -10,23 +10,25 @@ import (
 
 // Memory budgets of the whole listener, in bytes.
 const (
-	// Requests up to smallRequestBytes are charged once they have arrived, and to their own budget. Connections that stall in the middle of a
-	// large request therefore cannot hold them up.
+	// Requests of up to smallRequestBytes have their own budget, and are charged only once they have fully arrived.
+	// Connections that stall in the middle of a large request therefore cannot hold them up.
 	smallRequestBytes = 16 << 10
 	smallBudget       = 32 << 20
 	produceBudget     = 256 << 20
-	// lightBudget is for the first lightConnectionBytes of each connection's Produce requests. When it is exhausted,
-	// requests use the other budgets.
+	// lightBudget is for the Produce requests of connections that have at most lightConnectionBytes in progress, so
+	// that they do not wait behind busy producers. When it is exhausted, requests use the other budgets.
 	lightBudget          = 32 << 20
 	lightConnectionBytes = 64 << 10
-	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up those of ordinary size.
+	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up
+	// requests of ordinary size.
 	hugeRequestBytes = 2 << 20
 	hugeBudget       = 2 * maxProduceBytes
-	// Larger requests other than Produce are charged decodedSizeFactor times their size, because kmsg's structs are
-	// that much larger than their encoding at worst.
+	// decodedBudget is for requests above smallRequestBytes other than Produce. Each is charged decodedSizeFactor times
+	// its size, because kmsg's structs can be that much larger than their encoding.
 	decodedBudget     = 256 << 20
 	decodedSizeFactor = 64
-	// loginBudget is for larger requests before login. When it is exhausted, they are refused.
+	// loginBudget is for requests above smallRequestBytes that arrive before login. When it is exhausted, they are
+	// refused.
 	loginBudget = 32 << 20
 	fetchBudget = 256 << 20
 	// readAheadBudget is separate, so that speculative reads take no memory from actual requests.
@@ -41,11 +43,11 @@ type memoryBudgets struct {
 	borrowedReads atomic.Int32
 }
 
-func newMemory() *memoryBudgets {
+func newMemoryBudgets() *memoryBudgets {
 	return &memoryBudgets{
 		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
 		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
-		readAhead: semaphore.NewWeighted(readAheadBudget), inflateTokens: make(chan struct{}, inflateSlots),
+		readAhead: semaphore.NewWeighted(readAheadBudget), inflateTokens: make(chan struct{}, maxConcurrentInflates),
 		light: semaphore.NewWeighted(lightBudget),
 	}
 }
@@ -71,9 +73,9 @@ func (c *reservation) release() {
 	}
 }
 
-// inflateBuffers holds the scratch memory for decompression, which grows to the size of a batch. It starts large
-// because Java's frames do not state their size. The zstd decoder then takes its fast path, and the LZ4 decoder avoids
-// a copy, only with a whole block to spare.
+// inflateBuffers pools the scratch buffers for decompression, each of which grows to the size of a batch. They start
+// large because the frames that the Java client sends do not state their decompressed size. For such frames, the zstd
+// decoder takes its fast path, and the LZ4 decoder avoids a copy, only if the buffer has space for a whole block more.
 var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<20)) }}
 
 // bufferPools[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.

@@ -15,8 +15,10 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// Every node answers or forwards the requests in this file. The leader is the controller, and leads every partition and group.
+// Every node serves or forwards the requests in this file. To Kafka clients, the cluster's leader is the controller,
+// the leader of every partition and the coordinator of every group.
 
+// endpoints returns the nodes with the addresses that this connection's client is told to use.
 func (c *conn) endpoints() []endpoint {
 	nodes, listener := c.s.nodes(), c.s.listener
 	if c.external {
@@ -36,8 +38,8 @@ func (c *conn) endpoints() []endpoint {
 	return nodes
 }
 
-// leader returns the leader's endpoint, whose id is -1 if there is no leader.
-func (c *conn) leader() endpoint {
+// leaderEndpoint returns the leader's endpoint, whose id is -1 if there is no leader.
+func (c *conn) leaderEndpoint() endpoint {
 	nodes := c.endpoints()
 	for _, n := range nodes {
 		if c.View.Leader >= 0 && (len(nodes) == 1 || int(n.id) == c.View.Leader) {
@@ -47,7 +49,7 @@ func (c *conn) leader() endpoint {
 	return endpoint{id: -1, port: -1}
 }
 
-// originID is the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
+// originID returns the cluster id that Kafka clients see; see api.Origin.
 func (c *conn) originID() [16]byte {
 	return api.Origin(&c.View)
 }
@@ -72,7 +74,7 @@ func (c *conn) visibleTopics() []*coord.Topic {
 	})
 }
 
-// visibleName returns the name of the visible topic that has an id, or "".
+// visibleName returns the name of the topic with a Kafka topic id, or "" if there is none that the caller may see.
 func (c *conn) visibleName(id [16]byte) string {
 	if t := c.visibleTopic(c.s.topicDirectory.name(&c.Call, id)); t != nil {
 		return t.Name
@@ -88,7 +90,7 @@ func (c *conn) visibleTopic(name string) *coord.Topic {
 	return nil
 }
 
-// namesByUUID returns the names of the visible topics.
+// namesByUUID returns the names of the topics that the caller may see, by Kafka topic id.
 func (c *conn) namesByUUID() map[[16]byte]string {
 	names := map[[16]byte]string{}
 	for _, t := range c.visibleTopics() {
@@ -103,8 +105,8 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		return nil
 	}
 	resp := kmsg.NewPtrMetadataResponse()
-	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
-	where := c.placement()
+	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leaderEndpoint().id
+	where := c.snapshotBrokers()
 	if api.Secondary(&c.View) {
 		newFallbackMetadata(&c.Call, where.layout).metadata(req, resp)
 		return resp
@@ -137,8 +139,10 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	return resp
 }
 
-// describeRequestedTopics describes the topics that a request lists, and creates them if both sides allow it.
-func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest, where placement) (topics []kmsg.MetadataResponseTopic) {
+// describeRequestedTopics describes the topics that a Metadata request lists. It creates the missing ones if both the
+// request and Options.AutoCreate allow that.
+func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest,
+	where brokerSnapshot) (topics []kmsg.MetadataResponseTopic) {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
@@ -162,6 +166,7 @@ func (c *conn) describeRequestedTopics(req *kmsg.MetadataRequest, where placemen
 	return topics
 }
 
+// codeIfLeading returns code if this node leads and holds its lease, and otherwise the other code.
 func (c *conn) codeIfLeading(code, otherwise int16) int16 {
 	if c.View.Writable {
 		return code
@@ -169,7 +174,8 @@ func (c *conn) codeIfLeading(code, otherwise int16) int16 {
 	return otherwise
 }
 
-func (c *conn) describeTopicByName(ctx context.Context, name string, create bool, where placement) kmsg.MetadataResponseTopic {
+func (c *conn) describeTopicByName(ctx context.Context, name string, create bool,
+	where brokerSnapshot) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic = &name
 	t, code := c.Topic(name)
@@ -190,7 +196,7 @@ func (c *conn) describeTopicByName(ctx context.Context, name string, create bool
 	return c.describeTopic(t, where)
 }
 
-func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataResponseTopic {
+func (c *conn) describeTopic(t *coord.Topic, where brokerSnapshot) kmsg.MetadataResponseTopic {
 	if t.Route != nil {
 		return describeSpread(&c.View, t, &where.layout)
 	}
@@ -201,7 +207,7 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 		out.ErrorCode = api.ErrLeaderNotAvailable
 		return out
 	}
-	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
+	p := kmsg.MetadataResponseTopicPartition{Leader: c.leaderEndpoint().id, LeaderEpoch: int32(c.View.Epoch)}
 	p.Replicas, p.ISR, p.OfflineReplicas = where.replicas, where.inSync, where.offline
 	if p.Leader < 0 {
 		p.ErrorCode, p.LeaderEpoch = api.ErrLeaderNotAvailable, noEpoch
@@ -217,7 +223,8 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 // The key types of FindCoordinator.
 const groupCoordinator, transactionCoordinator = 0, 1
 
-// findCoordinator needs no grant: it names the leader whatever the group, and the group's own requests are checked.
+// findCoordinator serves FindCoordinator. It needs no grant, because it names the leader for any key and so reveals
+// nothing. Grants are checked in the requests to the coordinator.
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 	if len(req.CoordinatorKeys) > maxRequestTopics {
 		return nil
@@ -239,12 +246,12 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 func (c *conn) coordinatorFor(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 	role, known := c.s.role.currentRole(&c.View)
-	switch n := c.leader(); {
+	switch n := c.leaderEndpoint(); {
 	case kind == transactionCoordinator && c.TransactionsEnabled() != nil:
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
 	case kind != groupCoordinator && kind != transactionCoordinator:
 		out.ErrorCode = api.ErrInvalidRequest
-	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only while its home is silent
+	case n.id < 0, !known, role.isSecondary(): // a secondary gets here only if it cannot reach its home
 		out.ErrorCode = api.ErrCoordinatorNotAvailable
 	default:
 		out.NodeID, out.Host, out.Port = n.id, n.host, n.port
@@ -265,8 +272,8 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = clusterOperations(c.Session)
 	}
-	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
-	where := c.placement()
+	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leaderEndpoint().id
+	where := c.snapshotBrokers()
 	if api.Secondary(&c.View) {
 		resp.ControllerID, resp.Brokers = where.layout.Controller(), clusterBrokers(where.layout.Brokers)
 		return resp
@@ -280,8 +287,8 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	return resp
 }
 
-// describeLogDirs reports the data directory under a fixed name. Only the leader lists partitions, so that tools which add up the nodes'
-// responses get the size of one copy.
+// describeLogDirs reports the data directory under a fixed name. Only the leader lists partitions, so that tools which
+// add up the nodes' responses get the size of one copy.
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	dir := kmsg.NewDescribeLogDirsResponseDir()
 	dir.Dir = "data_dir"

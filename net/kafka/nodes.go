@@ -15,8 +15,8 @@ import (
 type Cluster interface {
 	// Peers returns the state of every node but this one.
 	Peers() []Peer
-	// Forward has a node's Server.ServeForwarded serve a request, at most once. After an error other than
-	// ErrCannotForward and ErrDeclined, the request may have been served.
+	// Forward sends a request to another node, whose Server.ServeForwarded serves it at most once. After an error other
+	// than ErrCannotForward and ErrDeclined, the request may have been served.
 	Forward(ctx context.Context, node int, request []byte) (response []byte, err error)
 }
 
@@ -35,7 +35,8 @@ type Peer struct {
 }
 
 const (
-	// A connected node that is not current stays among the brokers for maxLagSamples times lagSampleInterval.
+	// A connected node that lags behind the leader stays in the broker list for maxLagSamples samples, which are taken
+	// every lagSampleInterval.
 	lagSampleInterval = time.Second
 	maxLagSamples     = 30
 )
@@ -44,7 +45,7 @@ const (
 // A briefly lagging node must stay in the broker list: a former leader lags while it reopens its data, and librdkafka's
 // transactions can hang if their coordinator leaves the list while it is still connected.
 type lagTracker struct {
-	// samples has, for each connected node, the consecutive samples in which it was not current.
+	// samples has, by node id, the number of consecutive samples in which a connected node was lagging.
 	samples atomic.Pointer[map[int]int]
 }
 
@@ -58,13 +59,13 @@ func (w *lagTracker) sample(peers []Peer) {
 	next := map[int]int{}
 	for _, p := range peers {
 		if p.Connected && !p.Current {
-			next[p.ID] = w.count(p.ID) + 1
+			next[p.ID] = w.lagSamples(p.ID) + 1
 		}
 	}
 	w.samples.Store(&next)
 }
 
-func (w *lagTracker) count(node int) int {
+func (w *lagTracker) lagSamples(node int) int {
 	if samples := w.samples.Load(); samples != nil {
 		return (*samples)[node]
 	}
@@ -74,8 +75,9 @@ func (w *lagTracker) count(node int) int {
 // unavailableNodes returns the ids of the nodes that are offline, and of those that only lag. The leader is in neither
 // list.
 //
-// Followers report themselves current only a moment after an election, which is just when clients ask. A client that
-// learned of no other broker could not outlive the leader, so all connected nodes count while too few are current.
+// Clients ask for metadata right after an election, when the followers have not yet reported that they are current.
+// A client that was told of no broker but the leader would be stranded if that leader failed. So while fewer than a
+// majority of the nodes are current, all connected nodes are treated as current.
 func (s *Server) unavailableNodes(leader int) (offline, lagging []int32) {
 	if s.opts.Cluster == nil {
 		return nil, nil
@@ -87,7 +89,7 @@ func (s *Server) unavailableNodes(leader int) (offline, lagging []int32) {
 		case p.ID == leader, p.Connected && p.Current:
 		case !p.Connected:
 			offline = append(offline, int32(p.ID))
-		case s.lags.count(p.ID) > maxLagSamples:
+		case s.lags.lagSamples(p.ID) > maxLagSamples:
 			recovering = append(recovering, int32(p.ID))
 		default:
 			lagging = append(lagging, int32(p.ID))
@@ -99,25 +101,27 @@ func (s *Server) unavailableNodes(leader int) (offline, lagging []int32) {
 	return append(offline, recovering...), lagging
 }
 
-// placement is a snapshot of the brokers and replicas. A response uses only one, so that it is consistent.
-type placement struct {
+// brokerSnapshot is the state of the brokers and replicas at one moment. Each response is built from a single snapshot,
+// so that it is consistent.
+type brokerSnapshot struct {
 	brokers                   []endpoint
 	replicas, inSync, offline []int32
 	// layout has the other replica groups of the Kafka cluster, if there are any.
 	layout homelink.Layout
 }
 
-func (c *conn) placement() placement {
+func (c *conn) snapshotBrokers() brokerSnapshot {
 	layout := c.s.link.Layout(c.Context, &c.View, c.external)
 	offline, lagging := c.s.unavailableNodes(c.View.Leader)
-	p := placement{offline: offline, layout: layout}
+	p := brokerSnapshot{offline: offline, layout: layout}
 	for _, n := range c.endpoints() {
 		p.replicas = append(p.replicas, n.id)
 		online := !slices.Contains(p.offline, n.id)
 		if online && !slices.Contains(lagging, n.id) {
 			p.inSync = append(p.inSync, n.id)
 		}
-		// A node without a leader may be the one that is cut off, and must not keep its clients from the others.
+		// A node that knows no leader lists all brokers. It may be the one that is cut off, and its clients may still
+		// reach the others.
 		if online || c.View.Leader < 0 {
 			p.brokers = append(p.brokers, n)
 		}

@@ -14,8 +14,8 @@ const (
 	needsAdminText    = "this needs an admin grant for all topics"
 )
 
-// unsupportedRoutes has the requests for things that MortarMQ lacks or changes in another way. They are advertised so
-// that tools show the reason. The responses reveal nothing, so they need no grant.
+// unsupportedRoutes serves the requests for features that MortarMQ lacks or configures in another way. They are
+// advertised so that tools show the reason for the refusal. The responses reveal nothing, so they need no grant.
 var unsupportedRoutes = []api.Route{
 	api.Handle(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 		return kmsg.NewPtrListPartitionReassignmentsResponse() // every node has every partition
@@ -32,11 +32,12 @@ func alwaysRefuse(key kmsg.Key, maxVersion, code int16, reason string) api.Route
 		if resp := api.Reject(req, code, reason); resp != nil {
 			return resp
 		}
-		return req.ResponseKind() // it asked for nothing
+		return req.ResponseKind() // the request has no entries to refuse
 	}}
 }
 
-// refusePasswordChanges has one result for each user, however many changes name it.
+// refusePasswordChanges refuses an AlterUserScramCredentials request. The response has one result for each user,
+// however many changes name that user.
 func refusePasswordChanges(_ *api.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) kmsg.Response {
 	if len(req.Deletions)+len(req.Upsertions) > maxAdminEntries {
 		return nil
@@ -59,7 +60,8 @@ func refusePasswordChanges(_ *api.Call, req *kmsg.AlterUserSCRAMCredentialsReque
 	return resp
 }
 
-// refuseUnlessClusterAdmin returns nil if the caller may manage the cluster, and otherwise the response.
+// refuseUnlessClusterAdmin returns nil if the caller may manage the cluster. Otherwise it returns a response that
+// refuses the request.
 func refuseUnlessClusterAdmin(c *api.Call, req kmsg.Request) kmsg.Response {
 	if c.May(access.Need{Action: access.ManageCluster}) {
 		return nil
@@ -67,5 +69,5 @@ func refuseUnlessClusterAdmin(c *api.Call, req kmsg.Request) kmsg.Response {
 	if resp := api.Reject(req, api.ErrClusterAuthorizationFailed, needsAdminText); resp != nil {
 		return resp
 	}
-	return req.ResponseKind() // it asked for nothing
+	return req.ResponseKind() // the request has no entries to refuse
 }

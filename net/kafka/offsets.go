@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// The timestamps of ListOffsets that are not times.
+// The special values of the timestamp in a ListOffsets request.
 const (
 	latestOffset   = -1
 	earliestOffset = -2
@@ -32,12 +32,12 @@ const localFlushTimeout = 3 * time.Second
 
 // partitionExtent is the range of a partition's committed sequences.
 type partitionExtent struct {
-	topic        *coord.Topic
-	partition    uint16
-	oldest, last uint64
-	flushed      uint64 // the last sequence that this node has flushed, stable or not
-	code         int16
-	// readCommitted limits last to the last stable sequence.
+	topic                        *coord.Topic
+	partition                    uint16
+	oldestSequence, lastSequence uint64
+	flushedSequence              uint64 // the last sequence that this node has flushed, stable or not
+	code                         int16
+	// readCommitted limits lastSequence to the last stable sequence.
 	readCommitted bool
 }
 
@@ -50,7 +50,8 @@ func (c *conn) readAndWait(r *engine.Read) {
 	c.awaitReads(&g)
 }
 
-// probeEnds asks the shards where partitions end, and waits for them.
+// probeEnds asks the shards where partitions end, and waits for the results. A probe is an append without a batch,
+// which stores nothing and only reports the partition's last sequences.
 func (c *conn) probeEnds(probes []engine.Append) {
 	var g readGroup
 	g.Add(len(probes))
@@ -62,9 +63,9 @@ func (c *conn) probeEnds(probes []engine.Append) {
 	g.Wait()
 }
 
-// measureExtents fills in the extents that have no error yet. It asks the shards as well as the delivery loops, because
-// a leader may acknowledge a round that its followers have stored before its own disk has, and readers get the round
-// only then.
+// measureExtents fills in the extents that have no error yet. It asks the shards as well as the delivery loops. A
+// leader may acknowledge a round once its followers have stored it, but its delivery loops get the round only after its
+// own disk has stored it too.
 func (c *conn) measureExtents(extents []partitionExtent) {
 	var probes []engine.Append
 	var probed []*partitionExtent
@@ -79,8 +80,8 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 	for i, e := range probed {
 		switch acknowledged := probes[i].Committed; {
 		case !e.readCommitted:
-			e.last = max(e.last, acknowledged)
-		case e.code == 0 && e.flushed < acknowledged: // only the loop can tell whether those records are stable
+			e.lastSequence = max(e.lastSequence, acknowledged)
+		case e.code == 0 && e.flushedSequence < acknowledged: // only the delivery loop knows if they are stable
 			r := engine.Read{
 				Topic: e.topic, Partition: e.partition, From: acknowledged, MaxBytes: 1, Uncommitted: true,
 				Wait: max(time.Until(deadline), 0),
@@ -88,7 +89,7 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 			c.readAndWait(&r)
 			r.Release()
 			c.readExtent(e)
-			if e.code == 0 && e.flushed < acknowledged {
+			if e.code == 0 && e.flushedSequence < acknowledged {
 				e.code = api.ErrNotLeaderOrFollower // clients retry it
 			}
 		}
@@ -103,7 +104,8 @@ func (c *conn) measureExtents(extents []partitionExtent) {
 func (c *conn) readExtent(e *partitionExtent) {
 	r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.readCommitted}
 	c.readAndWait(&r)
-	e.oldest, e.last, e.flushed, e.code = r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
+	e.oldestSequence, e.lastSequence, e.flushedSequence, e.code =
+		r.Result.Oldest, r.Result.Last, r.Extent.End, readErrorCode(r.Code)
 }
 
 func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
@@ -151,19 +153,20 @@ func (c *conn) findOffset(ctx context.Context, e *partitionExtent, timestamp int
 	case e.code != 0:
 		return record.Match{}, e.code
 	case timestamp == latestOffset:
-		return record.Match{Sequence: e.last + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.Match{Sequence: e.lastSequence + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	case timestamp == earliestOffset:
-		return record.Match{Sequence: e.oldest, TimeMs: -1, Epoch: c.View.Epoch}, 0
+		return record.Match{Sequence: e.oldestSequence, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	}
 	found, code := c.findTime(ctx, e, timestamp)
-	if found.Sequence > e.last && e.readCommitted {
+	if found.Sequence > e.lastSequence && e.readCommitted {
 		return record.Match{}, code
 	}
 	return found, code
 }
 
-// offsetForLeaderEpoch tells consumers that nothing they have read was truncated, which holds because only committed
-// records are read. The exception is a consumer that comes from the original of a restored secondary.
+// offsetForLeaderEpoch serves OffsetForLeaderEpoch, with which consumers detect truncation. Consumers read only
+// committed records, so every epoch is reported to end at the partition's current end. The exception is an epoch from
+// before a secondary was restored from a backup. It ends where the restored partition ended.
 func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
 	var extents []partitionExtent
 	for _, asked := range req.Topics {
@@ -181,7 +184,7 @@ func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.
 		for _, p := range asked.Partitions {
 			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].code, LeaderEpoch: -1, EndOffset: -1}
 			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.LeaderEpoch() {
-				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].last)
+				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].lastSequence)
 				if e := &extents[0]; uint32(p.LeaderEpoch) < c.EpochBase() {
 					part.EndOffset = api.Membership(&c.View).Restore.End(e.topic.Route.ID, int(e.partition))
 				}

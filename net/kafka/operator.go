@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
-// Administer serves a request for a user of another port, with that user's grants. It takes what resetting and deleting
-// a group need: ListOffsets, OffsetCommit, OffsetDelete and DeleteGroups. A follower responds with Kafka's error codes.
+// Administer serves a Kafka request for a user who is logged in on another port, with that user's grants. It accepts
+// only the requests that are needed to reset or delete a group: ListOffsets, OffsetCommit, OffsetDelete and
+// DeleteGroups. On a follower, the response has the error codes that a Kafka client would get.
 func (s *Server) Administer(ctx context.Context, session *access.Session, req kmsg.Request) (kmsg.Response, error) {
 	key := kmsg.Key(req.Key())
 	switch key {

@@ -24,10 +24,10 @@ type Broker interface{ View() engine.View }
 // Node is a broker as Kafka clients see it.
 type Node struct {
 	ID int
-	// Addr is the host:port that clients are told to connect to. For a standalone broker it may be empty, which means the address at which
-	// the client reached it.
+	// Addr is the host:port that clients are told to connect to. A standalone broker may leave it empty. Each client is
+	// then told the address at which it reached the broker.
 	Addr string
-	// ExternalAddr is Addr for the clients of Options.ExternalAddr.
+	// ExternalAddr is the host:port that is advertised to the clients that connect through Options.ExternalAddr.
 	ExternalAddr string
 }
 
@@ -44,28 +44,30 @@ type Options struct {
 	Nodes []Node
 	// Cluster is nil for a standalone broker.
 	Cluster Cluster
-	// DataDir is where a cluster node records that its replica group is in a Kafka cluster of several. If it is empty,
-	// the record ends with the Server.
+	// DataDir is the directory in which a cluster node records that its replica group has joined a Kafka cluster of
+	// several replica groups. If it is empty, the record is kept only in memory.
 	DataDir string
-	// Rack is the zone of this node, or empty. Its id in Nodes is NodeID.
+	// Rack is the zone of this node, or empty. NodeID is this node's id in Nodes.
 	Rack   string
 	NodeID int
-	// ExpediteCommits, if set, is called when a follower has consumers and so wants to learn of commits at once, for the
-	// time given. It must not block.
+	// ExpediteCommits, if set, is called when a follower reports that it has consumers. For the duration d, the leader
+	// should then tell that follower of each commit at once. It must not block.
 	ExpediteCommits func(follower int, d time.Duration)
-	// DialMember connects to another replica group of the Kafka cluster, with the link's token. LinkAccess describes
-	// that token and the logins to the controller. Without them, this replica group cannot be a secondary.
+	// DialMember connects to another replica group of the Kafka cluster, with the link's token. LinkAccess returns a
+	// description of that token and of this broker's logins, which the controller asks for. Without both, this replica
+	// group cannot be a secondary.
 	DialMember func(context.Context, kafkahome.Member) (kafkahome.Conn, error)
 	LinkAccess func() kafkahome.Access
-	// PlainTopicUsers, if set, describes the native connections that have used a topic without following routes.
+	// PlainTopicUsers, if set, lists the native connections that have used a topic as a plain topic, without following
+	// routes.
 	PlainTopicUsers func(id uint16, name string) []string
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
 	TLSOptional bool
 	// AutoCreate lets a Metadata request create the topics that it names.
 	AutoCreate bool
-	// Sendfile sends cached backlogs from their files, except over TLS. Only consumers that verify CRCs then
-	// notice damage that a file suffers after the broker has verified it.
+	// Sendfile sends backlogs that are in the page cache directly from their segment files, except over TLS. If a file
+	// is damaged after the broker has verified it, only consumers that check CRCs notice.
 	Sendfile bool
 	// VerifiedSendfile is like Sendfile, but the broker verifies the files for each response. Sendfile overrides it.
 	VerifiedSendfile bool
@@ -75,9 +77,10 @@ type Options struct {
 	Queues workqueue.Queues
 	// DefaultLease is the lease of a work queue that sets none. The default is 30 s.
 	DefaultLease time.Duration
-	// LoginTimeout is the time for the TLS and SASL handshakes, apart from waits for Handshakes. The default is 5 s.
+	// LoginTimeout bounds the TLS and SASL handshakes of a connection. Time spent waiting for a turn at Handshakes does
+	// not count. The default is 5 s.
 	LoginTimeout time.Duration
-	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
+	// Handshakes limits how many TLS handshakes use the CPU at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
@@ -85,22 +88,26 @@ type Options struct {
 
 // Limits, in bytes where they are sizes. docs/reference/limits.md lists them.
 const (
-	// maxProduceBytes is Kafka's own default, up to which stock clients fill a request.
+	// maxProduceBytes bounds a Produce request. It is Kafka's default limit, and standard clients fill requests up to
+	// it.
 	maxProduceBytes = 100 << 20
 	maxRequestBytes = 1 << 20
-	// maxLoginBytes bounds a request before login. The longest token fits.
+	// maxLoginBytes bounds a request before login. It is large enough for the longest token.
 	maxLoginBytes = 68 << 10
-	// These bound the entries of one request, and with them its response. maxAdminEntries is for changes of topics.
+	// These bound the number of entries in one request, and so the size of its response. maxAdminEntries applies to the
+	// requests that make changes, such as CreateTopics.
 	maxProduceBatches     = 1 << 14
 	maxRequestTopics      = 1 << 16
 	maxDescribedResources = 1 << 13
 	maxAdminEntries       = 1024
-	// maxPipelined is how many Produce requests a connection may have in progress before it is no longer read.
-	maxPipelined = 64
+	// maxPipelinedRequests is how many Produce requests a connection may have in progress. At the limit, the listener
+	// stops reading from the connection.
+	maxPipelinedRequests = 64
 
-	// maxInflatedBytes bounds the decompressed records of one request, and inflateSlots the batches being decompressed at once.
-	maxInflatedBytes = 128 << 20
-	inflateSlots     = 8
+	// maxInflatedBytes bounds the decompressed size of one request's records. maxConcurrentInflates bounds the batches
+	// that the listener decompresses at once.
+	maxInflatedBytes      = 128 << 20
+	maxConcurrentInflates = 8
 
 	// maxFetchBytes bounds the records of one Fetch response, apart from an oversized first batch.
 	maxFetchBytes = 16 << 20
@@ -108,13 +115,14 @@ const (
 
 	defaultMaxConnections = 1024
 
-	// idleTimeout is longer than any rebalance that clients wait for by default.
+	// idleTimeout is how long a connection may stay open without a request. It is longer than any rebalance that
+	// clients wait for by default.
 	idleTimeout = 10 * time.Minute
 	// transferTimeout is the time to receive the rest of a request, or to send a response.
 	transferTimeout = 30 * time.Second
 	// workTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second
-	// failedLoginDelay precedes the response to a wrong token.
+	// failedLoginDelay is how long the listener waits before it responds to a failed login.
 	failedLoginDelay = 100 * time.Millisecond
 )
 

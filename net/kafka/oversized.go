@@ -2,8 +2,9 @@ package kafka
 
 // oversizedBatches remembers, by partition, a batch that was read but did not fit in the response.
 //
-// A batch above the consumer's limit is sent only at the start of a response, so one partition advances at a time.
-// Without this, each request would read the next batch of all the others and drop it again.
+// A batch above the consumer's size limit is sent only as the first batch of a response, so only one partition with
+// such batches advances per request. Without this record, each request would read the next batch of every other such
+// partition, only to drop it again.
 type oversizedBatches map[partitionKey]oversizedBatch
 
 // oversizedBatch records that the batch at a sequence is larger than exceededBytes.
@@ -20,7 +21,8 @@ func (o oversizedBatches) record(p *fetchPart, limit int) {
 	o[p.key()] = oversizedBatch{p.read.From, limit}
 }
 
-// lookUp returns the size that the batch at p's position is known to exceed. It drops an entry for another position.
+// lookUp returns the size that the batch at p's position is known to exceed, if there is an entry for it. It deletes
+// the partition's entry if that is for another position.
 func (o oversizedBatches) lookUp(p *fetchPart) (exceededBytes int, noted bool) {
 	batch, noted := o[p.key()]
 	if noted && batch.sequence != p.read.From {

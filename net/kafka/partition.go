@@ -10,7 +10,8 @@ import (
 // noEpoch is the leader epoch of a request that names none.
 const noEpoch = -1
 
-// partitionKey names a partition across deletions of topics.
+// partitionKey identifies a partition. It includes the topic's incarnation, so a later topic with the same id has
+// different keys.
 type partitionKey struct {
 	incarnation      uint64
 	topic, partition uint16
@@ -38,7 +39,7 @@ func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch
 	switch {
 	case code != 0:
 		return code
-	case t.Route != nil && !c.Holds(t, partition): // even beyond the route, of which the client may know a longer one
+	case t.Route != nil && !c.Holds(t, partition): // even if the route lacks the partition: the client's may be newer
 		return api.ErrNotLeaderOrFollower
 	case t.Route == nil && (partition < 0 || partition >= int32(t.Partitions)):
 		return api.ErrUnknownTopicOrPartition

@@ -7,22 +7,25 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// pipeline holds a connection's Produce requests until their responses are written, in order. The reading goroutine pushes them. Both it
-// and a writer goroutine, started by the first request, write responses.
+// pipeline holds a connection's Produce requests until their responses are written, in order. The reading goroutine
+// pushes the requests. Responses are written by the reading goroutine, or by a writer goroutine that the first request
+// starts.
 type pipeline struct {
 	// slots has a token for each request, and inFlight counts them.
 	slots    chan struct{}
 	inFlight sync.WaitGroup
-	// reservedBytes is the memory that they are charged for.
+	// reservedBytes is the total memory that the unfinished requests have reserved.
 	reservedBytes atomic.Int64
-	// hadRefusal is set once a batch has been refused, before any later batch of its partition is appended.
+	// hadRefusal is set once any batch on the connection has been refused. It is set before a later batch of the same
+	// partition is appended; see ApproveSkip.
 	hadRefusal atomic.Bool
-	// runningInline is set while the reading goroutine runs the engine. It writes responses next, so the writer need
-	// not be woken.
+	// runningInline is set while the reading goroutine runs the engine inline. That goroutine writes the finished
+	// responses afterwards, so the writer goroutine need not be woken.
 	runningInline atomic.Bool
 	wake, stop    chan struct{}
 
-	// writeMu is held while responses are popped and written. It guards timedOut, after which none is written.
+	// writeMu is held while requests are popped and their responses written. It guards timedOut, which is set once
+	// timeOutPipeline has responded to the requests. No response is written after that.
 	writeMu  sync.Mutex
 	timedOut bool
 
@@ -34,7 +37,7 @@ type pipeline struct {
 func (c *conn) acquirePipelineSlot() {
 	p := &c.pipeline
 	if p.slots == nil {
-		p.slots, p.wake, p.stop = make(chan struct{}, maxPipelined), make(chan struct{}, 1), make(chan struct{})
+		p.slots, p.wake, p.stop = make(chan struct{}, maxPipelinedRequests), make(chan struct{}, 1), make(chan struct{})
 		go c.writeLoop()
 	}
 	if len(p.slots) == cap(p.slots) {
@@ -50,7 +53,7 @@ func (p *pipeline) push(r *pendingProduce) {
 	p.queue.Push(r)
 }
 
-// at returns the request that has i others before it, or nil.
+// at returns the request at index i of the queue, where 0 is the oldest, or nil if there is none.
 func (p *pipeline) at(i int) *pendingProduce {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,15 +97,16 @@ func (c *conn) writeLoop() {
 	}
 }
 
-// writeFinishedResponses writes the responses that are next in order. After a failure it closes the connection and
-// discards them.
+// writeFinishedResponses writes the responses of the finished requests at the front of the pipeline, and removes those
+// requests. If the write fails, it closes the connection and the responses are lost.
 func (c *conn) writeFinishedResponses() {
 	p := &c.pipeline
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	buf, n, hangUp := getBuffer(0), 0, false
 	defer putBuffer(buf)
-	// A request stays queued, where the watchdog sees it, while its response is built. That may read the log.
+	// Building a response may read the log, and so may hang. The request is popped only afterwards, so that the
+	// watchdog still sees it.
 	for r := p.oldest(); r != nil && r.finished.Load(); r = p.pop() {
 		if n++; p.timedOut {
 			continue
@@ -111,7 +115,7 @@ func (c *conn) writeFinishedResponses() {
 		if resp, ok := r.buildResponse(); r.acks != 0 {
 			*buf = appendResponse(*buf, r.requestHeader, resp)
 		} else if !ok {
-			hangUp = true // the only way to tell a producer that reads no responses
+			hangUp = true // with acks=0, closing the connection is the only way to report an error
 		}
 	}
 	if (len(*buf) > 0 && c.write(*buf) != nil) || hangUp {
@@ -123,8 +127,8 @@ func (c *conn) writeFinishedResponses() {
 	}
 }
 
-// timeOutPipeline responds to the submitted requests without waiting for the engine. They stay queued until it has
-// finished them, because it owns their frames and results.
+// timeOutPipeline responds to the submitted Produce requests without waiting for the engine. The requests stay queued
+// until the engine has finished them, because the engine still uses their frames and results.
 func (c *conn) timeOutPipeline() {
 	p := &c.pipeline
 	p.writeMu.Lock()

@@ -26,7 +26,7 @@ import (
 const (
 	flexibleProduceSince = 9
 	acksAll              = -1
-	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
+	// congestionPause is how long a connection waits before it checks a shard's full queue again.
 	congestionPause    = time.Millisecond
 	outOfOrderText     = "the batch is neither the producer's next one nor one of its last five"
 	outcomeUnknownText = "this node stopped leading before the batch was confirmed; it may have been stored"
@@ -42,14 +42,15 @@ type pendingProduce struct {
 	batches         []producedBatch
 	// partitionsToAdd has the partitions that the request adds to its transaction.
 	partitionsToAdd []kafkatxn.Partition
-	// admittedAt is when the request had been read and had passed its quota. Its latency counts from then.
+	// admittedAt is when the request was completely read and had passed the user's quota. Its latency is measured from
+	// then.
 	admittedAt time.Time
 
 	frame    *[]byte
 	reserved reservation
-	// pending counts the batches that the engine has, and one more while they are being submitted.
-	pending  atomic.Int32
-	finished atomic.Bool
+	// pendingBatches counts the batches that the engine has not finished, plus one until all batches are submitted.
+	pendingBatches atomic.Int32
+	finished       atomic.Bool
 	// mustReconnect closes the connection after the response; see ApproveSkip.
 	mustReconnect atomic.Bool
 	// watchdogDeadline starts when the request is submitted. From then on, acks and the names of its partitions do not
@@ -60,29 +61,30 @@ type pendingProduce struct {
 // producedBatch is the part of a request for one partition.
 type producedBatch struct {
 	engine.Append
-	topic     string
-	partition int32
-	records   []byte // in the frame
-	size      int
-	rawLen    int // of the decompressed records
-	count     int
-	// imported is set if the batch has an importwire.Entry, whose encoding, in the frame, is importEntry.
+	topic        string
+	partition    int32
+	records      []byte // in the frame
+	sentBytes    int
+	rawLen       int // the size of the decompressed records
+	messageCount int
+	// imported is set if the batch comes from the importer and so has an importwire.Entry. importEntry is then the
+	// encoded entry, and points into the frame.
 	imported    bool
 	importEntry []byte
-	// appendTime is set if the batch gets LogAppendTime.
-	appendTime bool
+	// usesAppendTime is set if the batch gets LogAppendTime.
+	usesAppendTime bool
 	// caller is set for a transactional batch.
 	caller *kafkatxn.Caller
-	// code and text are set if the batch was refused before it reached the engine.
-	code int16
-	text string
+	// errorCode and errorMessage are set if the batch was refused before it reached the engine.
+	errorCode    int16
+	errorMessage string
 }
 
 func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	r := &pendingProduce{requestHeader: h, c: c}
 	c.acquirePipelineSlot()
 	c.pipeline.push(r)
-	r.pending.Store(1)
+	r.pendingBatches.Store(1)
 	defer r.Appended(nil)
 	r.reserved, err = c.reserveProduce(size)
 	if err != nil {
@@ -90,7 +92,7 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	}
 	r.frame = getBuffer(size)
 	frame := (*r.frame)[:size]
-	if _, err := io.ReadFull(c.in, frame); err != nil {
+	if _, err := io.ReadFull(c.reader, frame); err != nil {
 		return err
 	}
 	if err := r.decode(c.beginRequest(h, frame, h.version >= flexibleProduceSince)); err != nil {
@@ -108,15 +110,16 @@ func (c *conn) readProduce(h requestHeader, size int) (err error) {
 	r.admittedAt = time.Now()
 	r.submit()
 	for i := range r.batches {
-		if r.batches[i].code != 0 {
+		if r.batches[i].errorCode != 0 {
 			c.pipeline.hadRefusal.Store(true)
 		}
 	}
 	return nil
 }
 
-// reserveProduce waits for the memory of a Produce request. Its topics are not known yet, so a connection that has
-// little in progress counts as light, and does not wait behind the others.
+// reserveProduce waits until it can reserve the memory for a Produce request. A connection with at most
+// lightConnectionBytes in progress uses lightBudget, so that it does not wait behind busy connections. The choice is
+// made by connection because the request's topics are not known yet.
 func (c *conn) reserveProduce(size int) (held reservation, err error) {
 	m, inProgress := c.s.memory, &c.pipeline.reservedBytes
 	if inProgress.Load()+int64(size) <= lightConnectionBytes && m.light.TryAcquire(int64(size)) {
@@ -134,8 +137,8 @@ func (c *conn) pauseReading(d time.Duration) error {
 	return ctxtime.Sleep(c.Context, d)
 }
 
-// decode reads the request's body. kmsg is not used because it allocates for array lengths before it has seen the elements, which at this
-// request's size limit would be gigabytes.
+// decode reads the request's body. It does not use kmsg, which allocates an array for the declared length before it has
+// seen the elements. At the size limit of Produce, that could be gigabytes.
 func (r *pendingProduce) decode(body wireReader) error {
 	if r.version >= 3 {
 		r.transactionalID = string(body.string())
@@ -171,23 +174,23 @@ func (r *pendingProduce) submit() {
 	var topic *coord.Topic
 	var code int16
 	var text string
-	var waiting []*producedBatch // from the first whose partition must be added
+	var waiting []*producedBatch // the batches from the first one whose partition is not in the transaction yet
 	for i := range r.batches {
 		b := &r.batches[i]
 		if i == 0 || b.topic != r.batches[i-1].topic {
 			topic, code, text = r.checkTopic(b.topic)
 		}
-		b.code, b.text = c.checkPartition(topic, code, b.partition, noEpoch), text
-		if b.code != 0 {
+		b.errorCode, b.errorMessage = c.checkPartition(topic, code, b.partition, noEpoch), text
+		if b.errorCode != 0 {
 			continue
 		}
-		b.code, b.text = c.prepareAppend(b, topic, &inflatable)
-		if b.code != 0 {
+		b.errorCode, b.errorMessage = c.prepareAppend(b, topic, &inflatable)
+		if b.errorCode != 0 {
 			continue
 		}
 		if b.Transactional {
-			b.code, b.text = r.checkTransactional(b)
-			if b.code != 0 {
+			b.errorCode, b.errorMessage = r.checkTransactional(b)
+			if b.errorCode != 0 {
 				continue
 			}
 		}
@@ -203,7 +206,7 @@ func (r *pendingProduce) submit() {
 	code, text = r.addPartitions(*waiting[0].caller)
 	for _, b := range waiting {
 		if code != 0 && b.Transactional {
-			b.code, b.text = code, text
+			b.errorCode, b.errorMessage = code, text
 		} else {
 			r.enqueueBatch(b)
 		}
@@ -219,12 +222,13 @@ func (r *pendingProduce) enqueueBatch(b *producedBatch) {
 	for !c.ensureIngress().Admits(&b.Append) && c.pauseReading(congestionPause) == nil {
 	}
 	b.Sink = r
-	r.pending.Add(1)
+	r.pendingBatches.Add(1)
 	in := c.ensureIngress()
 	in.Backdate(time.Since(r.admittedAt))
 	in.Append(&b.Append)
-	// Batches that took long to decompress leave sooner, so that their flush overlaps the work on the next ones.
-	c.socket.queuedBytes += max(b.size, b.rawLen/2)
+	// A highly compressed batch counts as half its decompressed size. The queue is then flushed sooner, so that the
+	// disk write overlaps with decompressing the next batches.
+	c.socket.queuedBytes += max(b.sentBytes, b.rawLen/2)
 }
 
 func (r *pendingProduce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -257,14 +261,14 @@ func (c *conn) prepareAppend(b *producedBatch, t *coord.Topic, inflatable *int) 
 	return 0, ""
 }
 
-// convertRecords verifies and converts b.records. The source has already accepted an imported batch, so the topic's
-// configs do not apply to that.
+// convertRecords verifies b.records and converts them to the stored format. The topic's limits on batch size and
+// timestamps do not apply to an imported batch, because the source cluster has already accepted it.
 func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
-	b.size, b.records = len(records), nil
+	b.sentBytes, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" && !b.imported {
-		if limit, err := strconv.Atoi(text); err == nil && b.size > limit && record.OneBatch(records) {
-			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.size, maxMessageBytes, limit)
+		if limit, err := strconv.Atoi(text); err == nil && b.sentBytes > limit && record.OneBatch(records) {
+			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.sentBytes, maxMessageBytes, limit)
 		}
 	}
 	var scratch *[]byte
@@ -281,7 +285,7 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	flagged := feature.Level(c.View.Registry.FeatureLevel()) >= feature.KafkaRecords.Level
 	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
 	var err error
-	if b.imported && importsSparse(&c.Call) {
+	if b.imported && allowsSparseImports(&c.Call) {
 		err = p.AdoptSparse(records, limits, scratch)
 	} else {
 		err = p.Adopt(records, limits, scratch)
@@ -289,9 +293,9 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
-	b.count, b.rawLen = p.Count, p.RawLen
+	b.messageCount, b.rawLen = p.Count, p.RawLen
 	if b.imported {
-		b.Batch, b.appendTime, b.Flags = p.Batch, p.AppendTime, p.Flags(p.AppendTime)
+		b.Batch, b.usesAppendTime, b.Flags = p.Batch, p.AppendTime, p.Flags(p.AppendTime)
 		if feature.Level(c.View.Registry.FeatureLevel()) >= feature.ImportedTimes.Level {
 			b.Flags = p.ImportedFlags(int64(b.Import.TimeMs), scratch)
 		}
@@ -300,9 +304,9 @@ func (c *conn) convertRecords(b *producedBatch, t *coord.Topic, inflatable *int)
 	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
 		return err
 	}
-	b.Batch, b.Transactional, b.appendTime = p.Batch, p.Transactional, usesAppendTime(t)
+	b.Batch, b.Transactional, b.usesAppendTime = p.Batch, p.Transactional, usesAppendTime(t)
 	if flagged {
-		b.Flags = p.Flags(b.appendTime)
+		b.Flags = p.Flags(b.usesAppendTime)
 	}
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit
@@ -319,7 +323,7 @@ func (r *pendingProduce) Appended(a *engine.Append) {
 			r.c.pipeline.hadRefusal.Store(true)
 		}
 	}
-	if r.pending.Add(-1) > 0 {
+	if r.pendingBatches.Add(-1) > 0 {
 		return
 	}
 	// Release the memory now, because the client may be slow to read the response.
@@ -345,38 +349,39 @@ func (r *pendingProduce) buildResponse() (resp *kmsg.ProduceResponse, ok bool) {
 		out := kmsg.NewProduceResponseTopicPartition()
 		out.Partition, out.BaseOffset = b.partition, -1
 		if b.Code == protocol.CodeTxUnknown {
-			b.code, b.text = r.transactionStateError(b)
-		} else if b.code == 0 {
-			b.code, b.text = appendErrorCode(&b.Append), b.Text
+			b.errorCode, b.errorMessage = r.transactionStateError(b)
+		} else if b.errorCode == 0 {
+			b.errorCode, b.errorMessage = appendErrorCode(&b.Append), b.Text
 		}
 		if b.Code == protocol.CodeSeqGap && r.mustReconnect.Load() {
-			b.code, b.text = api.ErrNotEnoughReplicas, resendAfterRestoreText
+			b.errorCode, b.errorMessage = api.ErrNotEnoughReplicas, resendAfterRestoreText
 		}
-		if b.code == 0 && b.Resent {
-			b.code = confirmResend(r.engine, b)
+		if b.errorCode == 0 && b.Resent {
+			b.errorCode = confirmResend(r.engine, b)
 		}
-		if b.code == api.ErrOutOfOrderSequenceNumber && !b.imported {
-			b.text = outOfOrderText
+		if b.errorCode == api.ErrOutOfOrderSequenceNumber && !b.imported {
+			b.errorMessage = outOfOrderText
 		}
-		if b.code == 0 || b.code == api.ErrOutOfOrderSequenceNumber || b.code == api.ErrInvalidProducerEpoch {
+		if b.errorCode == 0 || b.errorCode == api.ErrOutOfOrderSequenceNumber ||
+			b.errorCode == api.ErrInvalidProducerEpoch {
 			out.LogStartOffset = int64(r.engine.FirstSequence(b.Topic, b.Partition)) - 1
 		}
-		out.ErrorCode = b.code
-		if b.code == 0 {
+		out.ErrorCode = b.errorCode
+		if b.errorCode == 0 {
 			out.BaseOffset = int64(b.First) - 1
-			if b.appendTime {
+			if b.usesAppendTime {
 				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
 			}
 			if b.SkippedLost {
 				logResumed(r.c.s.opts.Logger, b)
 			}
-			counters.producedMessages.Add(uint64(b.count))
-			counters.producedBytes.Add(uint64(b.size))
+			counters.producedMessages.Add(uint64(b.messageCount))
+			counters.producedBytes.Add(uint64(b.sentBytes))
 		} else {
 			ok = false
 			counters.refusedBatches.Add(1)
-			if b.text != "" {
-				out.ErrorMessage = &b.text
+			if b.errorMessage != "" {
+				out.ErrorMessage = &b.errorMessage
 			}
 		}
 		addProduceResult(resp, b.topic, out)
@@ -419,7 +424,8 @@ func batchErrorCode(err error) int16 {
 	case errors.Is(err, errFutureTimestamp):
 		return api.ErrInvalidTimestamp
 	case errors.Is(err, batch.ErrCompression):
-		// As from Kafka. Clients would retry CORRUPT_MESSAGE, in vain: the checksum was right.
+		// Kafka returns the same code. Clients would retry CORRUPT_MESSAGE, which cannot help because the checksum was
+		// right.
 		return api.ErrUnknownServerError
 	case errors.Is(err, protocol.CodeBatchTooLarge):
 		return api.ErrMessageTooLarge

@@ -116,7 +116,7 @@ func TestProduce_PipelinedResponsesKeepTheirOrder(t *testing.T) {
 	c.create("t", 1)
 	var frames []byte
 	var requests []*kmsg.ProduceRequest
-	for i := range 3 * maxPipelined {
+	for i := range 3 * maxPipelinedRequests {
 		req := produceRequest([]string{"t", "t", "missing"}[i%3], 0, encode("none", values(fmt.Sprint(i))))
 		req.Version = int16(3 + i%7)
 		frames, requests = append(frames, c.frame(req)...), append(requests, req)
@@ -132,7 +132,7 @@ func TestProduce_PipelinedResponsesKeepTheirOrder(t *testing.T) {
 			t.Fatalf("request %d got offset %d, want %d", i, got, want)
 		}
 	}
-	if got := c.receive(latest).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got != 2*maxPipelined {
+	if got := c.receive(latest).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got != 2*maxPipelinedRequests {
 		t.Errorf("a request behind the publishes saw the end at %d", got)
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// A shard stores a transactional batch only while the transaction has its partition. It knows producers by id and epoch
-// alone, so the transaction coordinator is asked whose they are, and why a batch was refused.
+// A shard stores a transactional batch only if the partition is part of the producer's open transaction. The shard
+// knows a producer only by its id and epoch. So the listener asks the transaction coordinator whether the caller owns
+// that producer, and why the shard has refused a batch.
 
 const (
 	// abortableProduceSince is the first version of Produce that has TRANSACTION_ABORTABLE.
@@ -16,8 +17,10 @@ const (
 	implicitAddSince = 12
 )
 
-// checkTransactional returns 0 if the batch's producer may use and holds the request's transactional id, and the topic
-// is not spread. It appends the partition to r.partitionsToAdd if necessary.
+// checkTransactional checks a transactional batch, and returns 0 if it may go to its shard. The caller needs a grant
+// for the request's transactional id, the batch's producer must be that id's current one, and the topic must not be
+// spread. If the request has to add the partition to the transaction, checkTransactional appends it to
+// r.partitionsToAdd.
 func (r *pendingProduce) checkTransactional(b *producedBatch) (code int16, text string) {
 	c := r.c
 	if b.Topic.Route != nil { // clients abort after this code, and can begin another transaction
@@ -54,7 +57,7 @@ func (b *producedBatch) txnPartition() kafkatxn.Partition {
 }
 
 // addPartitions adds r.partitionsToAdd to the transaction in one step. The connection is not read meanwhile, so no
-// later batch overtakes those that wait.
+// later batch can overtake the batches that wait for this step.
 func (r *pendingProduce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
 	c := r.c
 	c.flushIngress()

@@ -15,8 +15,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
-// A consumer that names its rack reads from a node in that rack (KIP-392). The nodes report their racks to each other,
-// the leader refers the consumer to a follower (referrals.go), and that serves it or sends it back (followerfetch.go).
+// A consumer that names its rack reads from a node in that rack (KIP-392). The nodes report their racks to each other.
+// The leader refers the consumer to a follower (referrals.go). The follower serves the consumer, or sends it back to
+// the leader (followerfetch.go).
 
 const (
 	// rackReportPrefix begins a forwarded request that is a rackReport in JSON. Releases up to 0.4.0 decline it.
@@ -24,33 +25,33 @@ const (
 	// A node looks for changes every rackPollInterval, and repeats an unchanged report every rackReportInterval.
 	rackPollInterval   = 100 * time.Millisecond
 	rackReportInterval = 500 * time.Millisecond
-	// reportLifetime is how long a report's Serves and Consumers hold. Its Rack holds for rackLifetime, because clients
-	// reconnect to a broker whose rack changes.
+	// reportLifetime is how long the Serves and Consumers fields of a report stay valid. The Rack field stays valid for
+	// the longer rackLifetime, because clients reconnect to a broker whose rack changes.
 	reportLifetime = 2 * time.Second
 	rackLifetime   = 10 * time.Second
 	// consumersLinger is how long after its last Fetch a follower still reports that it has consumers.
 	consumersLinger = time.Second
-	// drainTime is how long a follower that stops keeps sending its consumers to the leader.
-	drainTime = 3 * followerWaitSlice
+	// drainTime is how long a follower delays its shutdown in order to redirect its consumers to the leader.
+	drainTime = 3 * followerCheckInterval
 )
 
 // rackReport is the status that a node sends to its peers. Nodes without a rack send none.
 type rackReport struct {
 	Node int32  `json:"node"`
 	Rack string `json:"rack"`
-	// Serves is set if it is a follower that takes consumers, and Consumers if it has some.
+	// Serves is set if the node is a follower that accepts consumers. Consumers is set if it currently has some.
 	Serves    bool `json:"serves"`
 	Consumers bool `json:"consumers"`
 }
 
 type receivedReport struct {
 	rackReport
-	at time.Time
+	receivedAt time.Time
 }
 
 // rackDirectory knows the rack of each node, and which followers take consumers. Any goroutine may call its methods.
 type rackDirectory struct {
-	self            int32
+	nodeID          int32
 	rack            string
 	broker          Broker
 	cluster         Cluster // nil on a standalone broker
@@ -60,18 +61,18 @@ type rackDirectory struct {
 	mu      sync.Mutex
 	reports atomic.Pointer[map[int32]receivedReport]
 
-	// consumersUntil is the time after started until which this follower counts as having consumers.
-	started        time.Time
+	// consumersUntil is the time until which this follower counts as having consumers, in nanoseconds since startedAt.
+	startedAt      time.Time
 	consumersUntil atomic.Int64
 	// lastLeader is the latest leader that this node knew of, or -1.
 	lastLeader atomic.Int32
 	draining   atomic.Bool
 }
 
-func newRacks(o *Options) *rackDirectory {
+func newRackDirectory(o *Options) *rackDirectory {
 	r := &rackDirectory{
-		self: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expediteCommits: o.ExpediteCommits,
-		started: time.Now(),
+		nodeID: int32(o.NodeID), rack: o.Rack, broker: o.Broker, cluster: o.Cluster, expediteCommits: o.ExpediteCommits,
+		startedAt: time.Now(),
 	}
 	r.reports.Store(&map[int32]receivedReport{})
 	r.lastLeader.Store(-1)
@@ -80,24 +81,24 @@ func newRacks(o *Options) *rackDirectory {
 
 // rackOf returns the rack of a node, or nil if it has none.
 func (r *rackDirectory) rackOf(node int32, now time.Time) *string {
-	if node == r.self && r.rack != "" {
+	if node == r.nodeID && r.rack != "" {
 		return new(r.rack)
 	}
-	if report, ok := (*r.reports.Load())[node]; ok && now.Sub(report.at) < rackLifetime {
+	if report, ok := (*r.reports.Load())[node]; ok && now.Sub(report.receivedAt) < rackLifetime {
 		return new(report.Rack)
 	}
 	return nil
 }
 
-// followersIn returns the healthy followers that should serve the consumers of a rack, by ascending id. There are none
-// for this node's own rack.
+// followersIn returns the ids of the healthy followers that should serve the consumers of a rack, in ascending order.
+// It returns nil for this node's own rack, whose consumers this node serves itself.
 func (r *rackDirectory) followersIn(rack string, now time.Time) (nodes []int32) {
 	if rack == r.rack {
 		return nil
 	}
 	for node, report := range *r.reports.Load() {
 		healthy := Peer{ID: int(node), Connected: true, Current: true}
-		if report.Rack == rack && report.Serves && now.Sub(report.at) < reportLifetime &&
+		if report.Rack == rack && report.Serves && now.Sub(report.receivedAt) < reportLifetime &&
 			slices.Contains(r.cluster.Peers(), healthy) {
 			nodes = append(nodes, node)
 		}
@@ -106,7 +107,7 @@ func (r *rackDirectory) followersIn(rack string, now time.Time) (nodes []int32) 
 	return nodes
 }
 
-// isRackAwareFetch reports whether req is a Fetch with a rack, at a cluster node that has one too.
+// isRackAwareFetch reports whether req is a Fetch that names a rack, and this node is a cluster node with a rack.
 func (r *rackDirectory) isRackAwareFetch(req kmsg.Request) bool {
 	fetch, ok := req.(*kmsg.FetchRequest)
 	return ok && fetch.Rack != "" && r.rack != "" && r.cluster != nil
@@ -119,15 +120,15 @@ func (r *rackDirectory) servesConsumers(v *engine.View) bool {
 
 // noteConsumer records that this follower is serving a Fetch.
 func (r *rackDirectory) noteConsumer() {
-	r.consumersUntil.Store(int64(time.Since(r.started) + consumersLinger))
+	r.consumersUntil.Store(int64(time.Since(r.startedAt) + consumersLinger))
 }
 
 func (r *rackDirectory) hasConsumers() bool {
-	return int64(time.Since(r.started)) < r.consumersUntil.Load()
+	return int64(time.Since(r.startedAt)) < r.consumersUntil.Load()
 }
 
-// drain gives the consumers of a follower that is about to stop the time to be sent to the leader. franz-go would not
-// leave a follower that only refuses connections.
+// drain stops this follower from serving consumers before it shuts down. If it has consumers, drain waits drainTime so
+// that they are redirected to the leader. Otherwise franz-go would keep trying to connect to the stopped follower.
 func (r *rackDirectory) drain(ctx context.Context) {
 	r.draining.Store(true)
 	if r.hasConsumers() {
@@ -139,7 +140,7 @@ func (r *rackDirectory) drain(ctx context.Context) {
 func (r *rackDirectory) run(ctx context.Context, nodes []endpoint) {
 	var reporting sync.WaitGroup
 	for _, n := range nodes {
-		if r.rack != "" && n.id != r.self {
+		if r.rack != "" && n.id != r.nodeID {
 			reporting.Go(func() { r.reportTo(ctx, int(n.id)) })
 		}
 	}
@@ -154,12 +155,12 @@ func (r *rackDirectory) reportTo(ctx context.Context, node int) {
 		if v.Leader >= 0 {
 			r.lastLeader.Store(int32(v.Leader))
 		}
-		report := rackReport{Node: r.self, Rack: r.rack, Serves: r.servesConsumers(&v), Consumers: r.hasConsumers()}
+		report := rackReport{Node: r.nodeID, Rack: r.rack, Serves: r.servesConsumers(&v), Consumers: r.hasConsumers()}
 		if report != sent || time.Since(sentAt) >= rackReportInterval {
 			sent, sentAt = report, time.Now()
 			r.send(ctx, node, report)
 		}
-		_ = ctxtime.Sleep(ctx, rackPollInterval) // the loop's condition has the error
+		_ = ctxtime.Sleep(ctx, rackPollInterval) // the loop's condition checks ctx
 	}
 }
 
@@ -170,7 +171,8 @@ func (r *rackDirectory) send(ctx context.Context, node int, report rackReport) {
 	_, _ = r.cluster.Forward(ctx, node, append([]byte(rackReportPrefix), text...)) // the next report replaces a lost one
 }
 
-// receive takes a report in JSON. It returns false unless that is valid and from another node of the cluster.
+// receive stores a rackReport that is encoded in JSON. It returns false if the report is invalid or does not come from
+// another node of the cluster.
 func (r *rackDirectory) receive(text []byte, now time.Time) bool {
 	var report rackReport
 	if r.cluster == nil || json.Unmarshal(text, &report) != nil || report.Rack == "" ||

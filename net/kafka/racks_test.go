@@ -138,7 +138,7 @@ func TestRack_PauseDoublesUntilAFollowerDelivers(t *testing.T) {
 
 func TestRack_ReportsExpireAndNeedAHealthyPeer(t *testing.T) {
 	var expedited []int
-	r := newRacks(&Options{
+	r := newRackDirectory(&Options{
 		Rack: "a", Cluster: &rackCluster{peers: []Peer{{1, true, true}, {2, true, false}}},
 		ExpediteCommits: func(follower int, _ time.Duration) { expedited = append(expedited, follower) },
 	})

@@ -11,8 +11,9 @@ import (
 // readAheadLifetime is how long a connection keeps what it has read ahead.
 const readAheadLifetime = time.Second
 
-// readAhead holds the batches for the Fetch that a consumer with a backlog is expected to send next. A Kafka client asks for more only after it
-// has decoded a response, so the broker and the client would otherwise take turns.
+// readAhead holds the batches for the Fetch that a consumer with a backlog is expected to send next. A Kafka client
+// fetches again only after it has decoded a response. Without reading ahead, the broker would be idle while the client
+// decodes, and the client while the broker reads.
 type readAhead struct {
 	engine      *engine.Engine
 	byPartition map[partitionKey]prefetchedBatches
@@ -28,12 +29,13 @@ type prefetchedBatches struct {
 	uncommitted bool
 }
 
-// respondToFetch writes a response, and meanwhile reads what follows it.
+// respondToFetch writes a Fetch response. While it is being written, respondToFetch reads ahead for the next Fetch if
+// it can predict that request.
 func (c *conn) respondToFetch(h requestHeader, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	sending, next := c.fetcher.responseBuilder, c.fetcher.predictNextReads()
-	out := fetchWriter{s: c.s, nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
+	out := fetchWriter{s: c.s, netConn: c.netConn, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
 	if !c.s.opts.Sendfile {
 		out.verifier = &c.fetcher.verifier
 	}
@@ -65,22 +67,23 @@ func (g *responseBuilder) predictNextReads() (next []fetchPart) {
 		if p.atEnd {
 			continue
 		}
-		// When partitions compete for space, the client decides which is next. An oversized batch is served only if it
-		// comes first.
+		// The next response cannot be predicted if the partitions' limits add up to more than the response's limit,
+		// because the client's order then decides which partitions get space. Nor can it if batches are oversized,
+		// because such a batch is sent only if it comes first.
 		limit := min(p.maxBytes, g.maxBytes)
 		if total += limit; total > g.maxBytes || !p.hasRecords() || p.batches.Len() > limit {
 			return nil
 		}
-		next = append(next, fetchPart{out: new(kmsg.FetchResponseTopicPartition), read: p.read,
+		next = append(next, fetchPart{result: new(kmsg.FetchResponseTopicPartition), read: p.read,
 			firstSequence: p.read.From, bytesLeft: limit})
 	}
 	return next
 }
 
-// readAhead reads the fetcher's parts and keeps the result.
+// readAhead reads the predicted partitions in the fetcher's parts, and moves the batches to c.prefetched.
 func (c *conn) readAhead() {
 	f := &c.fetcher
-	c.readAvailable() // the next request meets any error again
+	c.readAvailable() // errors are ignored: the next Fetch runs into them again
 	a := &c.prefetched
 	if a.byPartition == nil {
 		a.byPartition = map[partitionKey]prefetchedBatches{}
@@ -94,7 +97,8 @@ func (c *conn) readAhead() {
 	a.engine, a.reserved, f.reserved = c.View.Engine, f.reserved, reservation{}
 }
 
-// useReadAhead starts a planned response with the batches that fit it, and discards the others.
+// useReadAhead moves prefetched batches into the response if they begin at the requested offset and fit. It discards
+// all other prefetched batches.
 func (c *conn) useReadAhead() {
 	f, a := &c.fetcher, &c.prefetched
 	defer a.discard()
@@ -108,7 +112,7 @@ func (c *conn) useReadAhead() {
 			expected = append(expected, p)
 		}
 	}
-	// The high watermark may have moved since, and so may the start of the log.
+	// The high watermark and the start of the log may have moved since the batches were read.
 	c.readExtents(expected)
 	for _, p := range expected {
 		run, ok := a.byPartition[p.key()]
@@ -118,7 +122,7 @@ func (c *conn) useReadAhead() {
 		}
 		if size := run.batches.Len(); size <= min(p.bytesLeft, f.maxBytes-f.bytes) && f.resizeReservation(f.bytes+size) {
 			delete(a.byPartition, p.key())
-			p.reportExtent()
+			p.setResultOffsets()
 			p.batches, p.read.From = run.batches, run.next
 			p.atEnd = run.next > p.read.Result.Last
 			f.bytes += size
@@ -136,7 +140,7 @@ func (c *conn) expireReadAhead() {
 		return
 	}
 	c.setReadTimeout(readAheadLifetime)
-	if b, err := c.in.Peek(sizeLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizeLen:])) != kmsg.Fetch {
+	if b, err := c.reader.Peek(sizeLen + minRequestLen); err != nil || kmsg.Key(be.Uint16(b[sizeLen:])) != kmsg.Fetch {
 		c.prefetched.discard()
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// Every node has every partition and one node leads them all, so the requests in this file change nothing. Each
-// succeeds as far as what it asks for is already so.
+// Every node has every partition and one node leads them all, so the requests in this file change nothing. A request is
+// refused unless the cluster is already in the state that it asks for.
 //
 // AlterPartitionReassignments must be advertised: without it, Terraform's provider changes a replication factor by
 // deleting the topic.
@@ -48,13 +48,13 @@ func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest) km
 				r.code = errNoReassignmentInProgress
 			case c.View.Registry.Spread(t.Topic):
 				r = refuse(api.ErrPolicyViolation, "the partitions of a spread topic stay where mortarctl has placed them")
-			case !c.distinctNodes(p.Replicas):
+			case !c.areDistinctNodes(p.Replicas):
 				r = unknownNode
 			case len(p.Replicas) < nodes:
 				r = tooFew
 			}
 			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
+				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.message,
 			})
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -67,7 +67,7 @@ func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest) kmsg.Response {
 		return refused
 	}
 	resp, outcome := kmsg.NewPtrElectLeadersResponse(), refusal{code: errElectionNotNeeded}
-	switch leader, preferred := c.leader().id, c.s.nodes()[0].id; {
+	switch leader, preferred := c.leaderEndpoint().id, c.s.nodes()[0].id; {
 	case leader < 0:
 		outcome = refuse(api.ErrLeaderNotAvailable, "the nodes elect a leader by themselves once a majority is running")
 	case req.ElectionType == preferredElection && leader != preferred:
@@ -88,13 +88,13 @@ func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest) kmsg.Response {
 		out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			r := c.checkPartitionExists(t.Topic, p)
-			if topic, _ := c.Topic(t.Topic); r.code == 0 && p >= int32(topic.Partitions) { // it is a secondary's
+			if topic, _ := c.Topic(t.Topic); r.code == 0 && p >= int32(topic.Partitions) { // held by a secondary
 				r.code = errElectionNotNeeded
 			} else if r.code == 0 {
 				r = outcome
 			}
 			out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{
-				Partition: p, ErrorCode: r.code, ErrorMessage: r.text,
+				Partition: p, ErrorCode: r.code, ErrorMessage: r.message,
 			})
 		}
 		resp.Topics = append(resp.Topics, out)

@@ -6,24 +6,26 @@ import (
 )
 
 const (
-	// A consumer that returns from a follower without records stays with the leader for minReferralPause. That doubles
-	// each time, up to maxReferralPause.
+	// If a consumer returns from a follower without having got records, the leader serves it for minReferralPause
+	// before referring it again. The pause doubles with each such failure, up to maxReferralPause.
 	minReferralPause = time.Second
 	maxReferralPause = 30 * time.Second
 	// maxReferrals bounds the partitions that a connection remembers.
 	maxReferrals = 1 << 16
 )
 
-// referrals sends the consumer of one connection from the leader to a follower in its rack.
+// referrals tracks, for one connection to the leader, the partitions for which the consumer was referred to a follower
+// in its rack.
 //
-// The leader cannot see every reason why a follower is of no use: the client may be unable to reach it, or one
-// partition may be unreadable there. So it remembers each referral, and serves a consumer that comes straight back.
+// The leader cannot see every reason why a referral fails: the client may be unable to reach the follower, or one
+// partition may be unreadable there. So the leader remembers each referral, and serves the consumer itself if it comes
+// back at the same offset.
 type referrals struct{ latest map[partitionKey]referral }
 
 // referral is the history of one partition on one connection.
 type referral struct {
-	// from is the sequence at which the consumer was sent away, or 0 while it is with the leader.
-	from uint64
+	// sequence is the consumer's position when it was referred to a follower, or 0 while it is with the leader.
+	sequence uint64
 	// backoff is how long the leader serves the consumer after a failed referral. It ends at notBefore.
 	backoff   time.Duration
 	notBefore time.Time
@@ -33,7 +35,7 @@ type referral struct {
 // follower without progress, checkBackoff starts a longer backoff.
 func (r *referrals) checkBackoff(key partitionKey, from uint64, now time.Time) bool {
 	last := r.latest[key]
-	if last.from != from {
+	if last.sequence != from {
 		return !now.Before(last.notBefore)
 	}
 	pause := min(max(2*last.backoff, minReferralPause), maxReferralPause)
@@ -47,10 +49,10 @@ func (r *referrals) record(key partitionKey, from uint64) {
 	if r.latest == nil || (!known && len(r.latest) >= maxReferrals) {
 		r.latest = map[partitionKey]referral{}
 	}
-	if last.from != 0 { // the previous attempt got records
+	if last.sequence != 0 { // the consumer made progress after the previous referral
 		last.backoff = 0
 	}
-	r.latest[key] = referral{from: from, backoff: last.backoff}
+	r.latest[key] = referral{sequence: from, backoff: last.backoff}
 }
 
 // referralTargets returns the followers to which this node may send a consumer of a rack.
@@ -61,8 +63,8 @@ func referralTargets(c *conn, rack string, now time.Time) []int32 {
 	return c.s.racks.followersIn(rack, now)
 }
 
-// referToFollowers names a follower in the consumer's rack for the partitions of a planned Fetch that one can serve,
-// and takes them out of the plan. The response is then due at once.
+// referToFollowers names a follower in the consumer's rack as the preferred read replica, for each partition of the
+// Fetch that a follower can serve. Those partitions are not read here, and the response is sent without waiting.
 func (r *referrals) referToFollowers(c *conn, rack string) {
 	f, now := &c.fetcher, time.Now()
 	followers := referralTargets(c, rack, now)
@@ -82,12 +84,12 @@ func (r *referrals) referToFollowers(c *conn, rack string) {
 		read.From = p.firstSequence
 		if read.Code != 0 || p.firstSequence < max(read.Result.Oldest, read.Extent.Dense) ||
 			p.firstSequence > read.Extent.End+1 {
-			continue // a follower would send it back
+			continue // a follower would redirect the consumer back to the leader
 		}
 		r.record(p.key(), p.firstSequence)
-		p.reportExtent()
-		p.out.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
+		p.setResultOffsets()
+		p.result.PreferredReadReplica, f.respondNow = c.BrokerID(followers[int(read.Partition)%len(followers)]), true
 		c.s.counters.sentToFollower.Add(1)
 	}
-	f.parts = slices.DeleteFunc(f.parts, func(p fetchPart) bool { return p.out.PreferredReadReplica >= 0 })
+	f.parts = slices.DeleteFunc(f.parts, func(p fetchPart) bool { return p.result.PreferredReadReplica >= 0 })
 }

@@ -6,9 +6,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A request may name a topic or a partition twice. As in Kafka, the response has each once, where it first appeared.
-// Fetch uses a partition's last entry, and ListOffsets refuses the partition. Produce differs on purpose: it stores and
-// answers every entry, where Kafka reports success and drops all but the last.
+// A request may name a topic or a partition twice. As in Kafka, the response has each one only once, at the position
+// where it first appeared. Fetch uses a partition's last entry, and ListOffsets refuses the partition.
+//
+// Produce differs from Kafka on purpose: it stores and answers every entry. Kafka stores only the last one, but reports
+// success.
 
 // topicRef is how a request names a topic: by name or by id.
 type topicRef struct {
@@ -22,7 +24,7 @@ type firstPositions struct {
 	partitions map[partitionRef]int
 }
 
-// partitionRef is a partition of the topic at some position.
+// partitionRef identifies a partition in a request, by its topic's position in the request and its partition index.
 type partitionRef struct {
 	topic int
 	index int32
@@ -36,7 +38,7 @@ func (p *firstPositions) release() {
 	positionPool.Put(p)
 }
 
-// recordFirstPosition returns the position recorded for key, after recording next if there was none.
+// recordFirstPosition returns the position at which key first appeared. If key is new, it records and returns next.
 func recordFirstPosition[K comparable](seen map[K]int, key K, next int) int {
 	if at, ok := seen[key]; ok {
 		return at
@@ -45,8 +47,9 @@ func recordFirstPosition[K comparable](seen map[K]int, key K, next int) int {
 	return next
 }
 
-// mergeRepeats rewrites topics to have each topic once and each partition's last entry. It returns the partitions that
-// were repeated.
+// mergeRepeats rewrites topics in place, so that each topic and each partition appears only once. A repeated partition
+// gets its last entry. describe returns a topic's name and its list of partitions, and index returns a partition's
+// index. The result is the set of partitions that were repeated.
 func mergeRepeats[T, P any](
 	topics *[]T, describe func(*T) (topicRef, *[]P), index func(*P) int32,
 ) (repeated map[partitionRef]bool) {

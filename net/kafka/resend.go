@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
-// confirmResend returns the error code for a batch that its shard took for a duplicate. Producer state that came from
-// a snapshot does not tell where batches begin, so up to six records are read from the log to find out.
+// confirmResend checks a batch that its shard treated as a duplicate. It returns 0 if the batch matches one of the
+// producer's last five, and otherwise an error code. Producer state that was loaded from a snapshot does not say where
+// batches begin, so confirmResend reads up to six records from the log to find out.
 func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 	spans, left := b.Doubt.Spans, b.Doubt.Batches
 	for _, span := range spans {
@@ -21,7 +22,7 @@ func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 			} else if code != 0 {
 				return code
 			}
-			differs := next == b.First && (stored.first != b.First || stored.last != b.First+uint64(b.count)-1)
+			differs := next == b.First && (stored.first != b.First || stored.last != b.First+uint64(b.messageCount)-1)
 			if left--; differs || left < 0 {
 				return api.ErrOutOfOrderSequenceNumber
 			}
@@ -31,8 +32,8 @@ func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 	return 0
 }
 
-// appendTimeOf returns when a batch was stored.
-// If a duplicate's original cannot be read, a later record's time is used.
+// appendTimeOf returns when a batch was stored, in Unix milliseconds. For a duplicate, that is the time of the
+// original. If the original cannot be read, it is the time of the partition's last record.
 func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
 	if b.Resent {
 		if stored, code := lookUpBatch(e, b.Topic, b.Partition, b.First); code == 0 {

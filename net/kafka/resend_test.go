@@ -91,13 +91,14 @@ func TestConfirmResend_FindsBatchesWithinAJoinedRun(t *testing.T) {
 	resend.Doubt.Spans = slices.Grow(resend.Doubt.Spans, 1)[:1]
 	resend.Doubt.Spans[0].First, resend.Doubt.Spans[0].Last, resend.Doubt.Batches = 1, 20, 5
 	for resend.First = 1; resend.First <= 20; resend.First++ {
-		for resend.count = 1; resend.count <= 21-int(resend.First); resend.count++ {
+		for resend.messageCount = 1; resend.messageCount <= 21-int(resend.First); resend.messageCount++ {
 			want := api.ErrOutOfOrderSequenceNumber
-			if resend.First > 10 && resend.First%2 == 1 && resend.count == 2 {
+			if resend.First > 10 && resend.First%2 == 1 && resend.messageCount == 2 {
 				want = 0
 			}
 			if code := confirmResend(b.engine, &resend); code != want {
-				t.Errorf("%d messages from sequence %d: error %d, want %d", resend.count, resend.First, code, want)
+				t.Errorf("%d messages from sequence %d: error %d, want %d",
+					resend.messageCount, resend.First, code, want)
 			}
 		}
 	}

@@ -9,9 +9,12 @@ import (
 
 const resendAfterRestoreText = "the partition was restored and an earlier batch was refused: reconnect and resend"
 
-// ApproveSkip is called by a shard before it lets a producer skip the batches that a restore has lost. After a refusal
-// on the connection, the gap may include the refused batch, and librdkafka would take this batch's OK as confirming
-// that one too. The connection is closed instead, so that the producer begins again with its oldest batch.
+// ApproveSkip is called by a shard before it accepts a gap in a producer's sequence numbers, which a restore from a
+// backup can cause.
+//
+// It refuses if any batch on this connection was refused earlier. The gap may then include that batch, and librdkafka
+// would take the success of this batch as confirming the refused one too. The connection is closed instead, so that the
+// producer resends from its oldest unconfirmed batch.
 func (r *pendingProduce) ApproveSkip() bool {
 	if !r.c.pipeline.hadRefusal.Load() {
 		return true
@@ -20,8 +23,8 @@ func (r *pendingProduce) ApproveSkip() bool {
 	return false
 }
 
-// logResumed reports a batch whose predecessors a restore has lost. That happens at most once for each producer and
-// partition of the backup, so it needs no rate limit.
+// logResumed logs that a producer continues although a restore has lost its previous batches. That happens at most once
+// for each producer and partition in the backup, so the message needs no rate limit.
 func logResumed(log *slog.Logger, b *producedBatch) {
 	log.Warn("a Kafka producer continues after a restore; what it wrote after the backup is lost",
 		logevent.KafkaProducerResumed.Attr(), "topic", b.topic, "partition", b.partition,

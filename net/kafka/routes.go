@@ -11,14 +11,16 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/transactions"
 )
 
-// route is an api.Route whose handler has the whole connection.
+// route describes how the listener serves one API key. Unlike that of an api.Route, its handler gets the whole
+// connection.
 type route struct {
 	minVersion, maxVersion int16
-	beforeLogin            bool
+	allowedBeforeLogin     bool
 	// unsupported marks the placeholder for a request or version that has no route.
 	unsupported bool
-	// level is the feature level from which the route is advertised. Below it, the handler must write nothing new.
-	level feature.Level
+	// featureLevel is the feature level from which the route is advertised. Clients can still send the request below
+	// that level, so the handler must check the level before it writes a new format.
+	featureLevel feature.Level
 	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
 	serve func(*conn, kmsg.Request) kmsg.Response
 }
@@ -27,7 +29,7 @@ func addRoute[R kmsg.Request](s *Server, minVersion, maxVersion int16, handler f
 	var none R
 	key := kmsg.Key(none.Key())
 	s.routes[int16(key)] = route{
-		minVersion: minVersion, maxVersion: maxVersion, beforeLogin: key == kmsg.SASLHandshake ||
+		minVersion: minVersion, maxVersion: maxVersion, allowedBeforeLogin: key == kmsg.SASLHandshake ||
 			key == kmsg.SASLAuthenticate,
 		serve: func(c *conn, req kmsg.Request) kmsg.Response { return handler(c, req.(R)) },
 	}
@@ -40,7 +42,7 @@ func (s *Server) mountRoutes(routes []api.Route) { s.mountFeatureRoutes(feature.
 func (s *Server) mountFeatureRoutes(f feature.Feature, routes []api.Route) {
 	for _, r := range routes {
 		s.routes[r.Key] = route{
-			minVersion: r.Min, maxVersion: r.Max, level: f.Level,
+			minVersion: r.Min, maxVersion: r.Max, featureLevel: f.Level,
 			serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) },
 		}
 	}
@@ -48,8 +50,9 @@ func (s *Server) mountFeatureRoutes(f feature.Feature, routes []api.Route) {
 
 func (s *Server) addRoutes() {
 	s.routes = map[int16]route{
-		int16(kmsg.ApiVersions): {minVersion: 0, maxVersion: 4, beforeLogin: true},
-		// Versions 0 to 2 carry message formats that are refused. Unless they are advertised, older librdkafka does not compress.
+		int16(kmsg.ApiVersions): {minVersion: 0, maxVersion: 4, allowedBeforeLogin: true},
+		// Produce versions 0 to 2 carry old message formats, which are refused. They are advertised anyway, because
+		// older versions of librdkafka otherwise do not compress.
 		int16(kmsg.Produce): {minVersion: 0, maxVersion: implicitAddSince},
 	}
 	addRoute(s, 0, 1, (*conn).saslHandshake)
@@ -78,7 +81,8 @@ func (s *Server) addRoutes() {
 	s.mountRoutes(unsupportedRoutes)
 }
 
-// routeOf returns the route of a request. It reports false if not even the format of a response is known.
+// routeOf returns the route of a request. For a key or version that is not served, the route is marked unsupported. The
+// second result is false if kmsg does not know the request either, so that no error response can be encoded.
 func (s *Server) routeOf(h requestHeader) (route, bool) {
 	r, served := s.routes[h.key]
 	if served && h.version >= r.minVersion && (h.version <= r.maxVersion || kmsg.Key(h.key) == kmsg.ApiVersions) {
@@ -97,7 +101,7 @@ func (s *Server) apiVersions(h requestHeader) (requestHeader, kmsg.Response) {
 	}
 	level := s.featureLevel()
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
-		if r := s.routes[key]; r.level <= level {
+		if r := s.routes[key]; r.featureLevel <= level {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey: key, MinVersion: r.minVersion, MaxVersion: r.maxVersion,
 			})

@@ -16,11 +16,13 @@ const (
 var (
 	errNoToken  = errors.New("the password must be a MortarMQ token")
 	errNoBearer = errors.New("the OAUTHBEARER message has no bearer token")
-	// errStaleBearer is refused in a way that clients retry, since they will get a new token by themselves.
+	// errStaleBearer closes the connection without an error response. Clients then retry, and get a new token by
+	// themselves.
 	errStaleBearer = errors.New("the OAUTHBEARER token has expired recently")
 )
 
-// saslExchange responds to a client's next SASL message. It ends with a session or an error.
+// saslExchange processes a client's next SASL message and returns the response. The exchange is over once it returns a
+// session or an error.
 type saslExchange func(message []byte) (response []byte, s *access.Session, err error)
 
 // offeredMechanisms returns the SASL mechanisms that can succeed under the current access rules.
@@ -32,7 +34,7 @@ func offeredMechanisms(users *access.Controller) []string {
 	return offered
 }
 
-// beginExchange returns nil for a mechanism that is not offered.
+// beginExchange starts a SASL exchange. It returns nil if the mechanism is not offered.
 func beginExchange(ctx context.Context, users *access.Controller, mechanism string, from access.Origin) saslExchange {
 	if scram := users.BeginSCRAM(mechanism, from); scram != nil {
 		return scram.Step

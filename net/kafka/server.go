@@ -55,9 +55,11 @@ type Server struct {
 	counters       counters
 	// configMu serializes changes of topic configs, which read the current ones first.
 	configMu sync.Mutex
-	lastWarn atomic.Int64
-	// sendfile is set if the options allow it, until the system refuses the call.
-	sendfile atomic.Bool
+	// lastWarnSecond is the Unix time, in seconds, of the latest call of warn.
+	lastWarnSecond atomic.Int64
+	// sendfileEnabled is set if the options allow sendfile. It is cleared if the kernel or the file system refuses the
+	// call.
+	sendfileEnabled atomic.Bool
 }
 
 // Listen opens the port and serves it until Shutdown.
@@ -70,13 +72,14 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
-	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{},
+		maxConns: defaultMaxConnections, memory: newMemoryBudgets()}
 	if err := s.external.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	s.handshakes = o.Handshakes.NewQueue()
-	s.racks = newRacks(&o)
-	s.sendfile.Store(o.Sendfile || o.VerifiedSendfile)
+	s.racks = newRackDirectory(&o)
+	s.sendfileEnabled.Store(o.Sendfile || o.VerifiedSendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
@@ -110,8 +113,8 @@ func (s *Server) SetMaxConnections(n int) {
 	s.maxConns = n
 }
 
-// Shutdown stops reading requests and waits until the publishes in progress have their responses. When ctx ends, it closes the connections
-// regardless.
+// Shutdown stops reading requests and waits until the Produce requests in progress have their responses. If ctx ends
+// first, it closes the connections without waiting further.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.racks.drain(ctx)
 	s.cancel()
@@ -187,7 +190,7 @@ func (s *Server) admitConn(c *conn) bool {
 	return true
 }
 
-// watchTokens closes the connections whose token a reload has removed.
+// watchTokens closes the connections whose login has been revoked, after each reload of the access rules.
 func (s *Server) watchTokens() {
 	for {
 		reloaded := s.opts.Access.Reloaded()
@@ -206,12 +209,12 @@ func (s *Server) watchTokens() {
 
 // warn logs a warning that clients can cause, at most once a second.
 func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
-	if now := time.Now().Unix(); s.lastWarn.Swap(now) != now {
+	if now := time.Now().Unix(); s.lastWarnSecond.Swap(now) != now {
 		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)
 	}
 }
 
-// signal wakes the receiver of a channel with a capacity of one.
+// signal wakes the receiver of a channel with a capacity of one. It never blocks.
 func signal(wake chan struct{}) {
 	select {
 	case wake <- struct{}{}:

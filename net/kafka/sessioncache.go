@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// sessionSlots is the capacity of a listener's fetch sessions. A slot holds one partition, in under 1 KiB, and each
-	// session takes slotsPerSession more.
+	// sessionSlots is the capacity of a listener's session cache. Each partition of a session takes one slot, which
+	// stands for less than 1 KiB of memory. Each session takes another slotsPerSession slots for itself.
 	sessionSlots    = 1 << 17
 	slotsPerSession = 16
-	// maxSessionPartitions is about as many as one request can name.
+	// maxSessionPartitions bounds the partitions of one session. It is about as many as one request can name.
 	maxSessionPartitions = 1 << 15
 	// sessionTimeout is how long an unused session is kept.
 	sessionTimeout = idleTimeout
@@ -23,41 +23,42 @@ const (
 
 // sessionCache holds the fetch sessions of a listener. Any goroutine may use it.
 //
-// Losing a session costs its consumer one full request, so none is stored or replicated.
+// Sessions are neither stored nor replicated, because losing one only costs its consumer one full Fetch request.
 type sessionCache struct {
 	mu          sync.Mutex
 	byID        map[int32]*cachedSession
 	lru         list.List // of *cachedSession, the least recently used first
 	slotsByUser map[string]int
-	// slots is the sum of slotsByUser.
-	slots int
-	stats FetchSessionStats
+	// usedSlots is the sum of slotsByUser.
+	usedSlots int
+	stats     FetchSessionStats
 }
 
 // cachedSession is a fetchSession with its entry in the cache.
 type cachedSession struct {
 	fetchSession
-	id       int32
-	user     string
-	topicIDs bool
+	id           int32
+	user         string
+	usesTopicIDs bool
 
-	// The cache's lock guards the rest.
-	lruElement *list.Element // nil after its removal
+	// The cache's lock guards the fields below.
+	lruElement *list.Element // nil once the session is removed from the cache
 	nextEpoch  int32
 	slots      int
 	usedAt     time.Time
-	// inUse is set during a request. abandoned means that its connection has ended or turned to another session.
+	// inUse is set while a request has taken the session. abandoned is set if the session's connection has ended or has
+	// switched to another session.
 	inUse, abandoned bool
 }
 
 // sessionCaller describes the request that opens or takes a session.
 type sessionCaller struct {
-	user     string
-	topicIDs bool
-	now      time.Time
+	user         string
+	usesTopicIDs bool
+	now          time.Time
 }
 
-// open returns a new session that is already taken, or nil if there is no space for it.
+// open creates a session that is already taken by the calling request. It returns nil if the cache has no space for it.
 func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,12 +66,12 @@ func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 		c.byID, c.slotsByUser = map[int32]*cachedSession{}, map[string]int{}
 	}
 	c.expire(by.now)
-	s := &cachedSession{user: by.user, topicIDs: by.topicIDs, nextEpoch: 1, usedAt: by.now, inUse: true}
+	s := &cachedSession{user: by.user, usesTopicIDs: by.usesTopicIDs, nextEpoch: 1, usedAt: by.now, inUse: true}
 	if !c.reserve(s, partitions) {
 		c.stats.Declined++
 		return nil
 	}
-	// A counter would give out the ids again that consumers still hold from before a restart.
+	// Ids are random. After a restart, a counter would reuse ids that consumers still hold.
 	for s.id == 0 || c.byID[s.id] != nil {
 		s.id = rand.Int32()
 	}
@@ -79,7 +80,8 @@ func (c *sessionCache) open(by sessionCaller, partitions int) *cachedSession {
 	return s
 }
 
-// take returns the session of an incremental request, or the error code. Another user's session counts as not found.
+// take marks the session of an incremental Fetch as in use and returns it, or returns the error code. Another user's
+// session counts as not found.
 func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +92,7 @@ func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, 
 		return nil, api.ErrFetchSessionIDNotFound
 	case s.nextEpoch != epoch || s.inUse:
 		return nil, api.ErrInvalidFetchSessionEpoch
-	case s.topicIDs != by.topicIDs:
+	case s.usesTopicIDs != by.usesTopicIDs:
 		return nil, api.ErrFetchSessionTopicIDError
 	}
 	s.nextEpoch = epochAfter(epoch)
@@ -102,7 +104,8 @@ func (c *sessionCache) take(by sessionCaller, id, epoch int32) (*cachedSession, 
 
 func epochAfter(epoch int32) int32 { return epoch%math.MaxInt32 + 1 }
 
-// grow finds space for the partitions that a taken session has now. If it returns false, the session has ended.
+// grow reserves enough slots for a taken session to hold the given number of partitions. If it returns false, the
+// session has been removed from the cache.
 func (c *sessionCache) grow(s *cachedSession, partitions int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +122,7 @@ func (c *sessionCache) release(s *cachedSession) {
 	s.inUse = false
 }
 
-// close ends a session if it is the user's. A request that has taken it still finishes.
+// close removes a session if it belongs to user. A request that has already taken the session still finishes.
 func (c *sessionCache) close(user string, id int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,7 +131,8 @@ func (c *sessionCache) close(user string, id int32) {
 	}
 }
 
-// abandon offers a session for eviction, unless another connection has continued it beyond nextEpoch.
+// abandon marks a session to be evicted first when space is needed. It does nothing if the session's next epoch is no
+// longer nextEpoch, which means that another connection has continued it.
 func (c *sessionCache) abandon(id, nextEpoch int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -137,14 +141,16 @@ func (c *sessionCache) abandon(id, nextEpoch int32) {
 	}
 }
 
-// reserve gives s the slots for some partitions, and reports whether it could.
+// reserve gives s enough slots for the given number of partitions, and evicts other sessions if necessary. It reports
+// whether it succeeded.
 func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 	more := partitions + slotsPerSession - s.slots
 	if more <= 0 {
 		return true
 	}
 	abandoned := func(other *cachedSession) bool { return other.abandoned }
-	// No user can keep the others out. The loser keeps at least as much, so the two never evict each other in turn.
+	// Sessions of a user with more slots may be evicted, so that no user can fill the cache and keep others out. That
+	// user must be left with at least as many slots as s's user will have, so two users never evict each other in turn.
 	overShare := func(other *cachedSession) bool {
 		return c.slotsByUser[other.user]-other.slots >= c.slotsByUser[s.user]+more
 	}
@@ -152,7 +158,7 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 		return false
 	}
 	s.slots += more
-	c.slots += more
+	c.usedSlots += more
 	c.slotsByUser[s.user] += more
 	return true
 }
@@ -160,14 +166,14 @@ func (c *sessionCache) reserve(s *cachedSession, partitions int) bool {
 // evictUntilFree evicts eligible sessions, the least recently used first, until that many slots are free. It reports
 // whether they are.
 func (c *sessionCache) evictUntilFree(slots int, eligible func(*cachedSession) bool) bool {
-	for next := c.lru.Front(); next != nil && c.slots+slots > sessionSlots; {
+	for next := c.lru.Front(); next != nil && c.usedSlots+slots > sessionSlots; {
 		s := next.Value.(*cachedSession)
 		next = next.Next()
 		if eligible(s) {
 			c.evict(s)
 		}
 	}
-	return c.slots+slots <= sessionSlots
+	return c.usedSlots+slots <= sessionSlots
 }
 
 func (c *sessionCache) expire(now time.Time) {
@@ -189,7 +195,7 @@ func (c *sessionCache) remove(s *cachedSession) {
 	delete(c.byID, s.id)
 	c.lru.Remove(s.lruElement)
 	s.lruElement = nil
-	c.slots -= s.slots
+	c.usedSlots -= s.slots
 	c.slotsByUser[s.user] -= s.slots
 	if c.slotsByUser[s.user] == 0 {
 		delete(c.slotsByUser, s.user)
@@ -202,6 +208,6 @@ func (c *sessionCache) currentStats(now time.Time) FetchSessionStats {
 	defer c.mu.Unlock()
 	c.expire(now)
 	stats := c.stats
-	stats.Open, stats.Slots = int64(len(c.byID)), int64(c.slots)
+	stats.Open, stats.Slots = int64(len(c.byID)), int64(c.usedSlots)
 	return stats
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 
-// startShareGroups adds the requests of share groups, if there are work queues for them.
+// startShareGroups creates the share coordinator. If Options.Queues is set, it also runs the coordinator and adds the
+// routes of share groups.
 func (s *Server) startShareGroups() {
 	s.shares = share.New(s.ctx, share.Options{
 		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.topicDirectory.name,
@@ -22,12 +23,12 @@ func (s *Server) startShareGroups() {
 		})
 		s.mountFeatureRoutes(feature.KafkaGroupTypes, s.shares.Routes())
 		s.routes[int16(kmsg.ShareFetch)] = route{
-			minVersion: 1, maxVersion: 2, level: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
+			minVersion: 1, maxVersion: 2, featureLevel: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
 		}
 	}
 }
 
-// shareFetch charges its response to the same memory budget as Fetch.
+// shareFetch serves ShareFetch. It charges the response to the same memory budget as Fetch.
 func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	c.fetcher.reserved.budget = c.s.memory.fetch
 	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
@@ -39,9 +40,12 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	})
 }
 
-// PrepareTransfer recalls the records with order per key from share consumers. It returns an error while it waits for
-// some, because a change of leader could then reorder a key. It does not block, and must be called repeatedly.
+// PrepareTransfer prepares for a leader transfer by waiting for share consumers to finish their records from work
+// queues with order per key. It returns an error while they still hold some, because a change of leader could then
+// reorder a key's records. It does not block, and must be called repeatedly.
 func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }
 
-// PrepareStop recalls those records permanently, and waits for them until ctx ends. It needs the client port.
+// PrepareStop is like PrepareTransfer, but for a shutdown: delivery does not resume, and it blocks until share
+// consumers hold no such records or ctx ends. The client port must still be running, because share groups acknowledge
+// through it.
 func (s *Server) PrepareStop(ctx context.Context) { s.shares.PrepareStop(ctx) }

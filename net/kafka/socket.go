@@ -10,20 +10,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxQueuedBytes bounds the batches that wait for a connection's next request. A Java producer has five requests of
-// 16 KiB in flight.
+// maxQueuedBytes bounds the batches that a connection queues before it hands them to the engine. It is large enough for
+// the five requests of 16 KiB that a Java producer has in flight.
 const maxQueuedBytes = 128 << 10
 
-// socket is the reading side of a connection, underneath TLS if there is any. It flushes the queued batches only when
-// a read would have to wait, so pipelined Produce requests that have arrived share one write to the disk. They wait in
-// their own frames, which are charged to the budgets for requests.
+// socket is the reading side of a connection, underneath TLS if there is any. It hands the queued batches to the engine
+// only when a read would block, so pipelined Produce requests that have already arrived share one disk write. Queued
+// batches stay in their requests' frames, whose memory is already reserved.
 type socket struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
 	// flush hands the queued batches to the engine and resets queuedBytes.
 	flush       func()
 	queuedBytes int
-	// drained is set if the last read did not fill its buffer. A lone publish then pays for no further read.
+	// drained is set if the last read did not fill its buffer. The next read then flushes at once, without first
+	// checking for more data. That saves a system call for a producer that sends one request at a time.
 	drained bool
 
 	// readOnce reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
@@ -44,7 +45,7 @@ func (s *socket) init(tcp *net.TCPConn, flush func()) {
 
 func (s *socket) Read(p []byte) (n int, err error) {
 	if s.queuedBytes > 0 && !s.drained {
-		n, err = s.readArrived(p)
+		n, err = s.readNonblocking(p)
 	}
 	if n == 0 && err == nil {
 		s.flush()
@@ -54,8 +55,8 @@ func (s *socket) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readArrived is Read without waiting. It returns 0 and no error if there is nothing to read.
-func (s *socket) readArrived(p []byte) (int, error) {
+// readNonblocking is Read without waiting. It returns 0 and no error if there is nothing to read.
+func (s *socket) readNonblocking(p []byte) (int, error) {
 	s.buf = p
 	err := s.raw.Read(s.readOnce)
 	s.buf = nil
@@ -65,7 +66,7 @@ func (s *socket) readArrived(p []byte) (int, error) {
 	return max(s.n, 0), os.NewSyscallError("read", s.err)
 }
 
-// flushIfFull flushes the queued batches unless a request of size bytes may join them.
+// flushIfFull flushes the queued batches if another size bytes would exceed maxQueuedBytes.
 func (s *socket) flushIfFull(size int) {
 	if s.queuedBytes+size > maxQueuedBytes {
 		s.flush()

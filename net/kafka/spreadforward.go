@@ -15,24 +15,27 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// In a Kafka cluster of several replica groups, a request that a follower forwards to its leader travels on from a
-// secondary's leader to the home's, in the same envelope. The home's rules decide the caller's rights.
+// In a Kafka cluster of several replica groups, a secondary's leader passes forwarded requests on to the home's leader.
+// It uses the same envelope as a follower does; see forward.go. The home's access rules decide what the caller may do.
 
 const (
-	// externalPrefix precedes the envelope of a client that must be told external addresses. Only the leaders know those
-	// of other replica groups.
+	// externalPrefix precedes the envelope of a request from a client of the external port, so that the response has
+	// external addresses. The forwarding node cannot fill them in, because only leaders know the addresses of other
+	// replica groups.
 	externalPrefix = "mortarmq kafka external client\n"
-	// disconnectMarker replaces a response that the home has not given, and makes the follower close the client's
-	// connection. Real responses are empty or longer.
+	// disconnectMarker is what a secondary's leader returns to its follower if the home did not respond. It makes the
+	// follower close the client's connection. A real response is either empty or longer than this.
 	disconnectMarker = "\x00"
-	// otherMemberWait is how long a node without a leader waits for each of up to maxMembersAsked replica groups.
+	// A node without a leader forwards Metadata to at most maxMembersAsked other replica groups, and waits
+	// otherMemberWait for each.
 	otherMemberWait = time.Second
 	maxMembersAsked = 2
 )
 
 var errHomeUnavailable = errors.New("the home did not serve a forwarded request")
 
-// forwardedBySecondaries are the reads that a secondary forwards as well, because they concern the home.
+// forwardedBySecondaries lists the requests that only the home can answer. A secondary forwards them, in addition to
+// those in forwardModes.
 var forwardedBySecondaries = map[kmsg.Key]bool{
 	kmsg.FindCoordinator: true, kmsg.ElectLeaders: true, kmsg.AlterPartitionAssignments: true,
 }
@@ -56,10 +59,10 @@ func (s *Server) acceptsForwarded(key kmsg.Key) bool {
 		(betweenMembers && api.Membership(new(s.opts.Broker.View())) != nil)
 }
 
-// encodeEnvelope returns a request as it is forwarded.
+// encodeEnvelope wraps a request's frame in the envelope for forwarding, which adds the caller's identity.
 func (c *conn) encodeEnvelope(frame []byte) []byte {
 	var request []byte
-	if role, known := c.s.role.currentRole(&c.View); c.external && (role.member || !known) {
+	if role, known := c.s.role.currentRole(&c.View); c.external && (role.isMember || !known) {
 		request = append(request, externalPrefix...)
 	}
 	return append(appendIdentity(request, c.Session.Identity()), frame...)
@@ -85,7 +88,7 @@ func (c *conn) relayRequest(h requestHeader, frame []byte) (response []byte, rel
 		}
 	}
 	if s.IsSecondary() && !forwardedBySecondaries[kmsg.Key(h.key)] && kind == forwardedRead {
-		return nil, false, errDataIncomplete // it knows no broker that could serve the client
+		return nil, false, errDataIncomplete // this node knows no broker that could serve the client
 	}
 	return nil, false, nil
 }
@@ -114,13 +117,14 @@ func (c *conn) forwardToHome(kind forwardMode, frame []byte) (response []byte, r
 		c.s.warn(logevent.KafkaForwardFailed, "the home did not serve a Kafka request",
 			slog.String("request", kmsg.NameForKey(c.Key)), slog.String("user", c.Session.User()), slog.Any("error", err))
 		return nil, false, errHomeUnavailable
-	case !c.View.Writable || api.Origin(&c.View) == [16]byte{}: // it has never heard from the home
+	case !c.View.Writable || api.Origin(&c.View) == [16]byte{}: // a zero origin means that the home has never responded
 		return nil, false, errDataIncomplete
 	}
 	return nil, false, nil
 }
 
-// forwardToOtherMembers lets the clients of a replica group that has no leader find the other groups.
+// forwardToOtherMembers forwards a Metadata request to other replica groups when this one has no leader, so that its
+// clients can still find the other groups' brokers.
 func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response []byte, relayed bool) {
 	asked := 0
 	for _, m := range s.Cluster.Members {
@@ -138,8 +142,9 @@ func (c *conn) forwardToOtherMembers(s *kafkahome.State, frame []byte) (response
 	return nil, false
 }
 
-// listSecondariesOffsets completes the home's response to ListOffsets, for a caller that has no Kafka client to ask
-// each partition's leader with. Partitions that no secondary reports on keep their error.
+// listSecondariesOffsets completes the home's ListOffsets response with the offsets of partitions in secondaries, which
+// it asks over the link. Administer needs that, because its caller is not a Kafka client that would ask each
+// partition's leader. A partition keeps its error if its secondary does not respond.
 func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 	s := api.Membership(&c.View)
 	if !s.IsHome() {
@@ -179,7 +184,8 @@ func (c *conn) listSecondariesOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.L
 	}
 }
 
-// readResponse decodes a whole frame into resp, whose version is set.
+// readResponse decodes a response frame, including its size and header, into resp. The caller must have set resp's
+// version. It reports whether the frame is well formed.
 func readResponse(frame []byte, resp kmsg.Response) bool {
 	in := wireReader{rest: frame, flexible: resp.IsFlexible()}
 	_, _ = in.int32(), in.int32() // the size and the correlation id

@@ -16,9 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Producers hash keys over the partitions that they are told of, so no node may report fewer than another one has. The
-// home's leader decides the count. A node that cannot be sure of it reports the topic as LEADER_NOT_AVAILABLE, without
-// partitions, and clients ask again.
+// Producers hash keys over the number of partitions that Metadata lists, so no node may list fewer partitions than
+// another has listed. The home's leader decides the count. A node that cannot be sure of the count reports the topic as
+// LEADER_NOT_AVAILABLE, without partitions, and clients ask again.
 
 // describeNodes implements homelink.Options.Nodes.
 func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []homelink.Node) {
@@ -37,8 +37,9 @@ func (s *Server) describeNodes(v *engine.View, own *kafkahome.Member) (nodes []h
 	return nodes
 }
 
-// addressOf returns an endpoint's address. A standalone broker that advertises none has the host under which it is
-// registered, because a client that asks another replica group has no connection to take the host from.
+// addressOf returns the address to advertise for an endpoint. If a standalone broker has no advertised address, the
+// result is the host from its entry in the member list and the port of l. The local address of the client's connection
+// cannot be used, because the client may be connected to another replica group.
 func addressOf(n endpoint, own *kafkahome.Member, l *net.TCPListener) homelink.Address {
 	if n.host != "" {
 		return homelink.Address{Host: n.host, Port: n.port}
@@ -71,7 +72,7 @@ func newFallbackMetadata(call *api.Call, layout homelink.Layout) *fallbackMetada
 	return &fallbackMetadata{call, api.Membership(&call.View), layout}
 }
 
-// metadata completes a response that has the cluster id.
+// metadata fills in the brokers and topics of a Metadata response. The caller has already set the cluster id.
 func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	resp.ControllerID, resp.Brokers = s.layout.Controller(), s.layout.Brokers
 	routes := s.call.View.Registry.Routes()
@@ -105,7 +106,7 @@ func (s *fallbackMetadata) metadata(req *kmsg.MetadataRequest, resp *kmsg.Metada
 	}
 }
 
-// namesByID returns the spread topics that the caller may know of.
+// namesByID returns the names of the spread topics that the caller may see, by Kafka topic id.
 func (s *fallbackMetadata) namesByID(routes metadata.RouteTable) map[kafkahome.ID]string {
 	names := map[kafkahome.ID]string{}
 	for _, r := range routes {
@@ -116,10 +117,11 @@ func (s *fallbackMetadata) namesByID(routes metadata.RouteTable) map[kafkahome.I
 	return names
 }
 
-// describe describes a topic, whose route r is nil if it has none here.
+// describe returns the metadata of one topic. r is the topic's route, or nil if this replica group has none.
 //
-// A longer route reaches every secondary before the home. So if this one's is as long as the home last said, the home
-// cannot have a longer one. If it is longer, there is no telling which of the two the home has.
+// It lists the partitions only if r has as many as the home last reported. When a topic grows, every secondary gets the
+// new route before the home does, so the home cannot have more partitions than r. If r has more than the home last
+// reported, this node cannot tell whether the home has the old or the new route.
 func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.ErrorCode = &name, api.ErrLeaderNotAvailable
@@ -127,7 +129,7 @@ func (s *fallbackMetadata) describe(name string, r *metadata.Route) kmsg.Metadat
 	case !s.call.MayDescribe(name):
 		out.ErrorCode = api.ErrTopicAuthorizationFailed
 	case r == nil || r.State != protocol.RouteActive:
-	case r.Local != metadata.NoShare && r.Shares[r.Local].ClusterID != s.call.View.ClusterID: // it is from a backup
+	case r.Local != metadata.NoShare && r.Shares[r.Local].ClusterID != s.call.View.ClusterID: // r predates a restore
 	case s.state.Directory.Find(r.ID).Partitions == r.Partitions():
 		out.ErrorCode, out.TopicID = 0, s.state.Directory.Find(r.ID).ID
 		out.Partitions = s.layout.Partitions(&r.TopicRoute)

@@ -7,19 +7,21 @@ import (
 
 // Stats counts what the listener has done since it started.
 type Stats struct {
-	// Connections are open now. Rejected ones came at the connection limit.
+	// Connections is the number of connections that are open now. Rejected counts those that were refused at the
+	// connection limit.
 	Connections, Accepted, Rejected uint64
 	// Requests counts all requests, and BadRequests those that closed their connection.
 	Requests, BadRequests     uint64
 	AuthFailures, TLSFailures uint64
-	// ProducedMessages and ProducedBytes count acknowledged batches, resends included. Sizes are as sent.
+	// ProducedMessages and ProducedBytes count the messages and bytes of acknowledged batches, including resends. Sizes
+	// are those that the producer sent, before decompression.
 	ProducedMessages, ProducedBytes uint64
 	RefusedBatches                  uint64
-	// SendfileBytes are those of FetchedBytes that left by sendfile.
+	// SendfileBytes is the part of FetchedBytes that was sent with sendfile.
 	FetchedBytes, SendfileBytes uint64
 	// SendfileFallbacks counts the times that a response was to be sent from verified files, and was copied instead.
 	SendfileFallbacks uint64
-	// FollowerBytes are those of FetchedBytes that this node sent as a follower.
+	// FollowerBytes is the part of FetchedBytes that this node sent as a follower.
 	FollowerBytes uint64
 	// SentToFollower and SentToLeader count the partitions of Fetch responses that named another node to read from.
 	SentToFollower, SentToLeader uint64
@@ -33,9 +35,10 @@ type Stats struct {
 
 // FetchSessionStats describes the incremental fetch sessions.
 type FetchSessionStats struct {
-	// Open sessions occupy Slots of the cache.
+	// Open is the number of sessions in the cache, and Slots is the number of cache slots that they occupy.
 	Open, Slots int64
-	// Evicted sessions were ended for lack of space, and Declined ones were never opened.
+	// Opened counts the sessions that were created. Evicted counts those that were removed for lack of space, and
+	// Declined those that were not created for lack of space.
 	Opened, Evicted, Declined uint64
 	// Incremental counts the requests that have continued a session.
 	Incremental uint64
@@ -43,11 +46,11 @@ type FetchSessionStats struct {
 
 // ShareStats sums over all share groups.
 type ShareStats struct {
-	// Sessions are open now, and have Held records.
+	// Sessions is the number of open share sessions, and Held is the number of records that they have locked.
 	Sessions, Held int64
 	// These count records.
 	Acquired, Accepted, Released, Rejected, Expired uint64
-	// Refused counts the members and sessions that came at a limit.
+	// Refused counts the members and sessions that were refused because a limit was reached.
 	Refused uint64
 }
 

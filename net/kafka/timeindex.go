@@ -11,9 +11,11 @@ import (
 )
 
 const (
-	// indexedReadBytes is read at once from a range that the time index names. It holds the records of one entry.
+	// indexedReadBytes is the size of one read within a range that the time index has selected. It is large enough for
+	// the records of one index entry.
 	indexedReadBytes = 128 << 10
-	// maxBoundProbes is how many of the index's bounds are tried as a partition's latest timestamp.
+	// maxBoundProbes is how many of the time index's upper bounds findLatest tries as the partition's latest timestamp,
+	// before it scans all ranges that could have a later one.
 	maxBoundProbes = 3
 )
 
@@ -22,49 +24,51 @@ const (
 type timeSearch struct {
 	ctx     context.Context
 	c       *conn
-	e       *partitionExtent
+	extent  *partitionExtent
 	encoder *record.Encoder
 	code    int16
-	// scannedMs is the latest timestamp that the last walk has read, and skippedMs bounds those that it has not.
+	// scannedMs is the latest timestamp that the last call of searchRanges has read. skippedMs is an upper bound on the
+	// timestamps in the ranges that it skipped.
 	scannedMs, skippedMs int64
 }
 
-// findTime returns the first message whose timestamp is at least timeMs, or for maxTimestamp the first with the latest
-// one.
+// findTime returns the first message whose timestamp is at least timeMs. If timeMs is maxTimestamp, it returns the
+// first message that has the partition's latest timestamp.
 func (c *conn) findTime(ctx context.Context, e *partitionExtent, timeMs int64) (found record.Match, code int16) {
-	s := timeSearch{ctx: ctx, c: c, e: e, encoder: encoderPool.Get().(*record.Encoder)}
+	s := timeSearch{ctx: ctx, c: c, extent: e, encoder: encoderPool.Get().(*record.Encoder)}
 	defer encoderPool.Put(s.encoder)
 	s.encoder.AppendTime = usesAppendTime(e.topic)
 	if timeMs == maxTimestamp {
 		found = s.findLatest()
 	} else {
-		found = s.walk(timeMs, timeMs)
+		found = s.searchRanges(timeMs, timeMs)
 	}
 	return found, s.code
 }
 
-// findLatest returns the first message with the latest timestamp. That is the index's highest bound, unless its message
-// has been purged.
+// findLatest returns the first message with the latest timestamp. That timestamp is normally the time index's highest
+// upper bound. If the message with that bound has been purged, findLatest tries the next lower bound.
 func (s *timeSearch) findLatest() record.Match {
-	found := s.walk(math.MaxInt64, math.MaxInt64)
+	found := s.searchRanges(math.MaxInt64, math.MaxInt64)
 	for probes := 0; found.Sequence == 0 && s.code == 0; probes++ {
-		if probes >= maxBoundProbes { // read everything that may be later than what is known to exist
-			s.walk(s.scannedMs, math.MaxInt64)
+		if probes >= maxBoundProbes { // scan every range that may have a later timestamp than the latest seen
+			s.searchRanges(s.scannedMs, math.MaxInt64)
 		}
 		latestMs := max(s.scannedMs, s.skippedMs)
 		if latestMs < 0 { // no message has a timestamp, and Kafka then returns the first
-			return s.walk(math.MinInt64, math.MinInt64)
+			return s.searchRanges(math.MinInt64, math.MinInt64)
 		}
-		found = s.walk(latestMs, latestMs)
+		found = s.searchRanges(latestMs, latestMs)
 	}
 	return found
 }
 
-// walk scans the ranges that may have a timestamp of at least boundMs, until it finds one of at least timeMs.
-func (s *timeSearch) walk(boundMs, timeMs int64) (found record.Match) {
+// searchRanges returns the first message with a timestamp of at least timeMs. It scans only the ranges that, according
+// to the time index, may have a timestamp of at least boundMs.
+func (s *timeSearch) searchRanges(boundMs, timeMs int64) (found record.Match) {
 	s.scannedMs, s.skippedMs = math.MinInt64, math.MinInt64
-	end := max(s.e.last, s.e.flushed) + 1
-	for from := s.e.oldest; from < end && found.Sequence == 0 && s.code == 0; {
+	end := max(s.extent.lastSequence, s.extent.flushedSequence) + 1
+	for from := s.extent.oldestSequence; from < end && found.Sequence == 0 && s.code == 0; {
 		q := engine.TimeLookup{AtLeastMs: boundMs, AppendTime: s.encoder.AppendTime}
 		s.read(&engine.Read{From: from, Times: &q})
 		s.skippedMs = max(s.skippedMs, q.SkippedMs)
@@ -79,7 +83,8 @@ func (s *timeSearch) walk(boundMs, timeMs int64) (found record.Match) {
 	return found
 }
 
-// scan searches the records of one read, and returns the sequence after them.
+// scan reads up to maxBytes from sequence from on, and searches them for a timestamp of at least timeMs. next is the
+// sequence after the records that it read.
 func (s *timeSearch) scan(from uint64, maxBytes int, timeMs int64) (found record.Match, next uint64) {
 	r := engine.Read{From: from, MaxBytes: maxBytes}
 	s.read(&r)
@@ -97,7 +102,7 @@ func (s *timeSearch) read(r *engine.Read) {
 		s.code = api.ErrRequestTimedOut
 		return
 	}
-	r.Topic, r.Partition, r.Wait = s.e.topic, s.e.partition, time.Second
+	r.Topic, r.Partition, r.Wait = s.extent.topic, s.extent.partition, time.Second
 	r.Uncommitted = true // as in Kafka, whose lookups find aborted messages too
 	s.c.readAndWait(r)
 	s.code = readErrorCode(r.Code)

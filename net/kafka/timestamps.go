@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// maxTimeAhead is the topic config that limits how far a producer's timestamps may be ahead of the broker's clock.
-const maxTimeAhead = "message.timestamp.after.max.ms"
+// maxTimeAheadConfig is the topic config that limits how far a producer's timestamps may be ahead of the broker's
+// clock.
+const maxTimeAheadConfig = "message.timestamp.after.max.ms"
 
 var errFutureTimestamp = errors.New("a timestamp is too far in the future")
 
@@ -19,17 +20,18 @@ func usesAppendTime(t *coord.Topic) bool {
 	return t.Settings.Kafka.Get("message.timestamp.type") == "LogAppendTime"
 }
 
-// checkTimeAhead applies maxTimeAhead to a batch's largest timestamp. One message from the future closes the windows of
-// a stream processor, which then drops the following messages as late.
+// checkTimeAhead returns an error if a batch's largest timestamp is further ahead of the clock than the topic's
+// maxTimeAheadConfig allows. The limit exists because one message from the future closes a stream processor's windows,
+// and the processor then drops the following messages as late.
 func checkTimeAhead(t *coord.Topic, latestMs int64, clock *wallclock.Clock) error {
-	text := t.Settings.Kafka.Get(maxTimeAhead)
+	text := t.Settings.Kafka.Get(maxTimeAheadConfig)
 	if text == "" || usesAppendTime(t) {
 		return nil
 	}
 	now := clock.Confirmed().UnixMilli()
 	if limit, err := strconv.ParseInt(text, 10, 64); err == nil && latestMs > now && latestMs-now > limit {
 		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
-			errFutureTimestamp, latestMs-now, maxTimeAhead, limit)
+			errFutureTimestamp, latestMs-now, maxTimeAheadConfig, limit)
 	}
 	return nil
 }

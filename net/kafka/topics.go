@@ -34,8 +34,8 @@ const (
 
 // refusal is the error of one topic in an administrative response. The zero value is success.
 type refusal struct {
-	code int16
-	text *string
+	code    int16
+	message *string
 }
 
 func refuse(code int16, format string, args ...any) refusal {
@@ -58,13 +58,14 @@ func (c *conn) checkManageTopic(name string) refusal {
 	return refusal{}
 }
 
-// declareTopic commits and audits a change of a topic, after which c.View shows it.
+// declareTopic commits and audits a change of a topic, and refreshes c.View so that it shows the change. existed says
+// whether the topic existed before.
 func (c *conn) declareTopic(ctx context.Context, op string, m *protocol.Declare) (existed bool, r refusal) {
 	if ctx.Err() != nil {
 		return false, refusal{code: api.ErrRequestTimedOut}
 	}
 	declare := c.View.Engine.Declare
-	if op == updateOp { // the home's share has a spread topic's settings, and the controller copies them
+	if op == updateOp { // a spread topic's settings are changed in the home's placement; the controller copies them
 		declare = c.View.Engine.DeclareInShare
 	}
 	result, err := declare(ctx, m)
@@ -94,7 +95,7 @@ func (c *conn) reportFailedChange(change access.Change, err error) (r refusal) {
 		change.Unconfirmed = refused.Code.Name()
 		c.Session.Changed(change)
 	}
-	switch r.text = &refused.Message; refused.Code { //nolint:exhaustive // the rest are temporary
+	switch r.message = &refused.Message; refused.Code { //nolint:exhaustive // the rest are temporary
 	case protocol.CodeTopicExistsMismatch:
 		r.code = api.ErrTopicAlreadyExists
 	case protocol.CodeUnknownTopic:
@@ -137,7 +138,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 		if !twice[out.Topic] {
 			t, r = c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
 		}
-		out.ErrorCode, out.ErrorMessage = r.code, r.text
+		out.ErrorCode, out.ErrorMessage = r.code, r.message
 		if r.code == 0 {
 			out.NumPartitions, out.ReplicationFactor = int32(t.Partitions), int16(len(c.s.nodes()))
 			if t.ID != 0 {
@@ -201,8 +202,8 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	return cmp.Or(created, t), refusal{}
 }
 
-// partitionCount validates the requested layout, and returns its number of partitions. A valid replica assignment is
-// otherwise ignored, because every node stores every partition.
+// partitionCount validates a new topic's partition count, replication factor and replica assignment, and returns the
+// number of partitions. A valid replica assignment has no other effect, because every node stores every partition.
 func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
 	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
 	if n == -1 {
@@ -222,15 +223,15 @@ func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, ref
 			return 0, refuse(errInvalidReplicaAssignment, "assign each of the partitions 0 to %d once", n-1)
 		}
 		seen[a.Partition] = true
-		if !c.distinctNodes(a.Replicas) || len(a.Replicas) != len(assigned[0].Replicas) {
+		if !c.areDistinctNodes(a.Replicas) || len(a.Replicas) != len(assigned[0].Replicas) {
 			return 0, refuse(errInvalidReplicaAssignment, "partition %d needs distinct broker ids, as many as the others", a.Partition)
 		}
 	}
 	return uint16(n), refusal{}
 }
 
-// distinctNodes reports whether ids names one or more nodes, each once.
-func (c *conn) distinctNodes(ids []int32) bool {
+// areDistinctNodes reports whether ids is a non-empty list of this cluster's node ids without repetitions.
+func (c *conn) areDistinctNodes(ids []int32) bool {
 	named := 0
 	for _, n := range c.s.nodes() {
 		if slices.Contains(ids, n.id) {
@@ -266,7 +267,8 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 		id   [16]byte
 	}
 	byUUID := sync.OnceValue(c.namesByUUID)
-	// A topic that the request has by name and by id has the same target twice.
+	// A topic id is resolved to its name, so that a request with both a topic's name and its id counts as naming the
+	// topic twice.
 	targetOf := func(t kmsg.DeleteTopicsRequestTopic) target {
 		if t.Topic != nil {
 			return target{*t.Topic, t.TopicID}
@@ -298,7 +300,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 				out.TopicID = c.topicUUID(topic)
 			}
 		}
-		out.ErrorCode, out.ErrorMessage = r.code, r.text
+		out.ErrorCode, out.ErrorMessage = r.code, r.message
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp

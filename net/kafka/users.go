@@ -16,7 +16,7 @@ const (
 	userEntity = "user"
 )
 
-// scramMechanisms has Kafka's numbers.
+// scramMechanisms maps the name of a SCRAM mechanism to its number in the Kafka protocol.
 var scramMechanisms = map[string]int8{access.SCRAMSHA256: 1, access.SCRAMSHA512: 2}
 
 func (c *conn) describeClientQuotas(req *kmsg.DescribeClientQuotasRequest) kmsg.Response {
@@ -51,7 +51,8 @@ func quotasOf(u *access.User) (values []kmsg.DescribeClientQuotasResponseEntryVa
 	return values
 }
 
-// selectsUser applies a filter to a user's quotas. There are none for client ids or addresses, and no defaults.
+// selectsUser reports whether the filter of a DescribeClientQuotas request matches a user. This broker has no quotas
+// for client ids or addresses and no default quotas, so a filter for those matches nobody.
 func selectsUser(req *kmsg.DescribeClientQuotasRequest, name string) bool {
 	for _, f := range req.Components {
 		exact := f.MatchType == kmsg.QuotasMatchTypeExact && f.Match != nil && *f.Match == name

@@ -8,15 +8,18 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// When a leader's term ends, the engine refuses the requests that it holds. With a hung disk it cannot, and the thread
-// that hangs may be a connection's own goroutine. The watchdog ends such requests from outside, whatever they wait for.
-// It keeps watching after the term, because a later request can wait for memory or a lock that a hung one holds.
+// When a leader's term ends, the engine normally fails the requests that it holds. With a hung disk it cannot, and the
+// goroutine that hangs may be a connection's own. The watchdog ends such requests from its own goroutine, whatever they
+// are waiting for. It keeps running after the term, because a later request may wait for memory or a lock that a hung
+// request holds.
 
 const (
 	watchdogTick = 250 * time.Millisecond
-	// leaderTicks gives the engine at least 500 ms after the end of a term to refuse a request.
+	// leaderTicks is the deadline of a request that arrived while this node led. It gives the engine at least 500 ms
+	// after the end of the term to fail the request itself.
 	leaderTicks = 3
-	// followerTicks is for requests that arrive outside a term. It outlasts api.Call.AwaitLeader.
+	// followerTicks is the deadline of a request that arrived while this node did not lead. It is longer than the wait
+	// of api.Call.AwaitLeader.
 	followerTicks = 16
 	// probeTicks is how long a read waits on a leader before the watchdog tests the disk.
 	probeTicks = 3
@@ -26,14 +29,17 @@ const (
 // was paused does not find its requests overdue.
 type watchdog struct {
 	ticks atomic.Int64
-	// abandoned are the connections that stay open until the next tick, for their last responses.
+	// abandoned lists the connections that were abandoned at the last tick. They stay open until the next tick, so that
+	// their last responses can be written.
 	abandoned []*conn
 }
 
-// tickDeadline is the tick at which a request is overdue, or 0 while it does not wait for the broker.
+// tickDeadline is the watchdog tick at which a request becomes overdue. It is 0 while the request is not waiting for
+// the broker.
 type tickDeadline struct{ atomic.Int64 }
 
-// start begins the wait of a request. leads says whether the request found this node leading.
+// start sets the deadline of a request that begins to wait. leads says whether this node was the leader when the
+// request arrived.
 func (w *watchdog) start(due *tickDeadline, leads bool) {
 	if leads {
 		due.Store(w.ticks.Load() + leaderTicks)
@@ -42,7 +48,8 @@ func (w *watchdog) start(due *tickDeadline, leads bool) {
 	}
 }
 
-// extend restarts the wait of a request that may take the time given outside a term.
+// extend moves a request's deadline so that the request may take another d, plus followerTicks, on a node that does not
+// lead.
 func (w *watchdog) extend(due *tickDeadline, d time.Duration) {
 	due.Store(w.ticks.Load() + followerTicks + int64(d/watchdogTick))
 }
@@ -55,13 +62,15 @@ func (d *tickDeadline) reached(now int64) bool {
 	return at != 0 && at <= now
 }
 
-// readAge is 0 unless a connection waits for the engine to read, and then one more than the ticks since it began.
+// readAge measures how long a connection has been waiting for a read. It is 0 if no read is in progress, and otherwise
+// one more than the number of watchdog ticks since the read began.
 type readAge struct{ atomic.Int64 }
 
 func (a *readAge) start() { a.Store(1) }
 func (a *readAge) stop()  { a.Store(0) }
 
-// tick returns how many ticks the current read has seen.
+// tick counts one watchdog tick. It returns how many ticks have passed since the current read began, or 0 if there is
+// none.
 func (a *readAge) tick() int64 {
 	if age := a.Load(); age > 0 && a.CompareAndSwap(age, age+1) {
 		return age
@@ -75,8 +84,8 @@ func (s *Server) runWatchdog() {
 	}
 }
 
-// tickWatchdog abandons the connections that have an overdue request. Their Produce requests time out, and a handler
-// that heeds its context still responds.
+// tickWatchdog abandons the connections that have an overdue request. It cancels their context, and responds to their
+// Produce requests with REQUEST_TIMED_OUT. A handler that returns when its context ends can still send its response.
 func (s *Server) tickWatchdog() {
 	w := &s.watchdog
 	for _, c := range w.abandoned {
@@ -98,8 +107,8 @@ func (s *Server) tickWatchdog() {
 	})
 }
 
-// probeIfReadsHang writes to the journal, once for a read that takes long. Only a write that hangs ends a term, and an
-// idle leader makes none.
+// probeIfReadsHang makes the leader write to the journal when a read has been waiting for probeTicks. A leader detects
+// a hung disk and steps down only if a write hangs, and an idle leader writes nothing.
 func (s *Server) probeIfReadsHang() {
 	probe := false
 	s.eachConn(func(c *conn) { probe = c.readAge.tick() == probeTicks || probe })
@@ -112,7 +121,7 @@ func (s *Server) probeIfReadsHang() {
 // connection keeps its memory and its slot until the engine has finished those requests.
 func (c *conn) closeAbandoned() {
 	if c.fetcher.usedFiles.Load() {
-		_ = c.tcp.CloseWrite() // closing waits for a sendfile that hangs
+		_ = c.tcp.CloseWrite() // Close alone would wait for a hung sendfile
 	}
 	c.closeWithReset()
 	c.s.warn(logevent.KafkaRequestAbandoned, "Kafka connection closed: a request is stuck, and this node does not lead",

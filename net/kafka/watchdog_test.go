@@ -28,7 +28,7 @@ func (b *testBroker) awaitWatched(requests int) {
 			if c.watchdogDeadline.started() {
 				n++
 			}
-			for i := range maxPipelined {
+			for i := range maxPipelinedRequests {
 				if r := c.pipeline.at(i); r != nil && r.watchdogDeadline.started() {
 					n++
 				}
@@ -40,7 +40,7 @@ func (b *testBroker) awaitWatched(requests int) {
 
 func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
-		for range inflateSlots {
+		for range maxConcurrentInflates {
 			b.kafka.memory.inflateTokens <- struct{}{}
 		}
 		release := sync.OnceFunc(func() { <-b.kafka.memory.inflateTokens })

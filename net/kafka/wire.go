@@ -98,14 +98,15 @@ func (c *wireReader) findTag(wanted int64) (value []byte, found bool) {
 
 // requestHeader is the header of a request.
 type requestHeader struct {
-	key, version int16
-	correlation  int32
+	key, version  int16
+	correlationID int32
 }
 
 func appendResponse(dst []byte, h requestHeader, resp kmsg.Response) []byte {
 	start := len(dst)
-	dst = be.AppendUint32(be.AppendUint32(dst, 0), uint32(h.correlation))
-	// A client has to read the response to ApiVersions before it knows what the broker supports.
+	dst = be.AppendUint32(be.AppendUint32(dst, 0), uint32(h.correlationID))
+	// The ApiVersions response never has a flexible header, because a client has to read it before it knows which
+	// versions the broker supports.
 	resp.SetVersion(h.version)
 	if resp.IsFlexible() && kmsg.Key(h.key) != kmsg.ApiVersions {
 		dst = append(dst, 0) // no tagged fields
