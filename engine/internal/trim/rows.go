@@ -19,7 +19,7 @@ const (
 	keyLen = 2 + 2 + 8
 )
 
-var be = binary.BigEndian
+var bigEndian = binary.BigEndian
 
 // Key identifies a partition. The incarnation distinguishes topics that have had the same id.
 type Key struct {
@@ -29,8 +29,8 @@ type Key struct {
 
 // Bytes returns the key of the partition's rows.
 func (k Key) Bytes() []byte {
-	b := be.AppendUint16(make([]byte, 0, keyLen), k.Topic)
-	return be.AppendUint64(be.AppendUint16(b, k.Partition), k.Incarnation)
+	b := bigEndian.AppendUint16(make([]byte, 0, keyLen), k.Topic)
+	return bigEndian.AppendUint64(bigEndian.AppendUint16(b, k.Partition), k.Incarnation)
 }
 
 // ParseKey is the reverse of Key.Bytes. A malformed key gives the zero value, which names no topic.
@@ -39,7 +39,7 @@ func ParseKey(key string) Key {
 		return Key{}
 	}
 	b := []byte(key)
-	return Key{be.Uint16(b), be.Uint16(b[2:]), be.Uint64(b[4:])}
+	return Key{bigEndian.Uint16(b), bigEndian.Uint16(b[2:]), bigEndian.Uint64(b[4:])}
 }
 
 // Load reads a partition's state from the tables. trim is its first sequence according to the metadata.
@@ -62,7 +62,7 @@ func (r Receipt) Put(c *ledger.Changes, k Key) {
 
 func encodeRow(fields ...wal.Sequence) (value []byte) {
 	for _, f := range fields {
-		value = be.AppendUint64(value, uint64(f))
+		value = bigEndian.AppendUint64(value, uint64(f))
 	}
 	return value
 }
@@ -71,7 +71,7 @@ func encodeRow(fields ...wal.Sequence) (value []byte) {
 func decodeRow(t *ledger.Table, key []byte, fields ...*wal.Sequence) {
 	if value, _ := t.Get(key); len(value) >= 8*len(fields) {
 		for i, f := range fields {
-			*f = wal.Sequence(be.Uint64(value[8*i:]))
+			*f = wal.Sequence(bigEndian.Uint64(value[8*i:]))
 		}
 	}
 }

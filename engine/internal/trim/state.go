@@ -46,7 +46,8 @@ import "github.com/mortarmq/mortarmq/wal"
 
 // Plan marks a partition's latest trim as conditional. It is a row in journal 0, committed before that trim.
 type Plan struct {
-	// From and To are State.Trim before and after the latest move. They are equal if that move did not raise it.
+	// From and To are the values of State.Trim before and after the latest Move. They are equal if that Move did not
+	// raise State.Trim.
 	From, To wal.Sequence
 	// Unconditional is the latest trim that was committed without a plan.
 	Unconditional wal.Sequence
@@ -54,12 +55,13 @@ type Plan struct {
 	Start wal.Sequence
 }
 
-// Receipt shows how far a node holds the parcels of a partition. It is a row in the partition's own journal, committed
-// after those parcels.
+// Receipt records up to which sequence a node holds the parcels of a partition. It is a row in the partition's own
+// journal, and is committed after those parcels.
 type Receipt struct {
 	// Released is the sequence before which the segments may be deleted.
 	Released wal.Sequence
-	// Prepared, unless 0, is a trim whose parcels are complete. That trim may never be committed.
+	// Prepared, unless 0, is the target sequence of a trim whose parcels are all committed. The trim itself may never
+	// be committed.
 	Prepared wal.Sequence
 	// Lost, unless 0, is the sequence before which messages were lost together with their parcels.
 	Lost wal.Sequence
@@ -78,8 +80,8 @@ func (s State) HasPlan() bool { return s.From != 0 }
 
 // unconditionalTrim returns the latest trim that was committed without a plan.
 func (s State) unconditionalTrim() wal.Sequence {
-	// The plan accounts for the trims up to From, and for To. Trim is below From if a catch-up has brought the plan
-	// ahead of the metadata.
+	// The plan already covers every trim up to From, and the trim to To. Any other trim was committed later, without a
+	// plan. Trim is below From if a catch-up has delivered the plan before the metadata.
 	if s.Trim <= s.From || s.Trim == s.To {
 		return s.Unconditional
 	}
@@ -94,16 +96,18 @@ func (s State) UnconditionalFirst() wal.Sequence { return max(s.unconditionalTri
 // its own receipt has released them.
 func (s State) LocalFirst() wal.Sequence { return max(s.UnconditionalFirst(), s.Released) }
 
-// planCommitted reports whether the planned trim has reached the metadata (step 3), and no leader has abandoned it.
-func (s State) planCommitted() bool { return s.Trim == s.To && s.To != s.From }
+// plannedTrimCommitted reports whether the planned trim has reached the metadata (step 3), and no leader has abandoned
+// it.
+func (s State) plannedTrimCommitted() bool { return s.Trim == s.To && s.To != s.From }
 
 // LeaderFirst returns the sequence before which a leader may delete segments. Unlike LocalFirst, it includes a
 // committed trim that lacks only step 4.
 //
-// A leader that a majority has elected holds everything that was committed, including the parcels. A node without peers
-// needs step 1 as proof. Without that, the result can be less than Trim, and it serves the segments that it has kept.
+// elected says that a majority has elected this leader, which therefore holds everything that was committed, including
+// the parcels. A node without peers knows that it has the parcels only if it has the receipt of step 1. If it lacks
+// that receipt, the result can be less than Trim, and the node serves the segments that it has kept.
 func (s State) LeaderFirst(elected bool) wal.Sequence {
-	if s.Prepared == s.Trim || (elected && s.planCommitted()) {
+	if s.Prepared == s.Trim || (elected && s.plannedTrimCommitted()) {
 		return max(s.LocalFirst(), s.Trim)
 	}
 	return s.LocalFirst()
@@ -111,7 +115,7 @@ func (s State) LeaderFirst(elected bool) wal.Sequence {
 
 // LacksParcels reports whether a leader has the latest trim without its parcels, and has yet to abandon that trim.
 func (s State) LacksParcels(elected bool) bool {
-	return s.planCommitted() && s.LeaderFirst(elected) < s.Trim
+	return s.plannedTrimCommitted() && s.LeaderFirst(elected) < s.Trim
 }
 
 // IsSettled reports whether the rows and the metadata need no further commit. Otherwise, committing an empty Move
@@ -119,7 +123,7 @@ func (s State) LacksParcels(elected bool) bool {
 func (s State) IsSettled(elected bool) bool {
 	first := s.LeaderFirst(elected)
 	return s.Prepared == 0 && first == s.LocalFirst() && first <= s.Trim &&
-		(s.To == s.From || (s.planCommitted() && first == s.Trim))
+		(s.To == s.From || (s.plannedTrimCommitted() && first == s.Trim))
 }
 
 // Move is a request to raise the beginning of a partition. A field that is not above its current value has no effect.
@@ -141,7 +145,8 @@ func (s State) CommitSteps(m Move, elected bool) (steps [4]State) {
 	needsReceipt := first > max(oldFirst, plan.Start)
 
 	s.Prepared, s.Lost = 0, max(s.Lost, m.Lost)
-	// Step 1 overwrites Prepared, so it also completes an earlier trim that lacks step 4.
+	// Step 1 overwrites Prepared. If an earlier trim still lacks its step 4, step 1 must therefore also release the
+	// segments of that trim.
 	if oldFirst > s.LocalFirst() {
 		s.Released = oldFirst
 	}
