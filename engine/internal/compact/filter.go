@@ -4,75 +4,81 @@ import "slices"
 
 const (
 	fingerprintBytes = 5
-	// maxFilteredMessages bounds the filters of a journal at 64 MiB.
+	// maxFilteredMessages is how many messages of one journal may have a fingerprint. It limits the memory of the
+	// journal's filters to 64 MiB.
 	maxFilteredMessages = 64 << 20 / fingerprintBytes
-	// searchCost is about how many probes of a keyTable take as long as one search of a filter.
-	searchCost = 8
+	// probesPerFilterSearch is the approximate cost of one binary search of a keyFilter, measured in keyTable probes.
+	probesPerFilterSearch = 8
 )
 
-// filter has the sorted fingerprints of a parcel's keys, so that a pass need not read a parcel that it cannot change.
-// It exists only in memory. A false match costs a read and removes nothing.
-type filter struct {
-	high []uint32
-	low  []uint8
+// keyFilter holds the sorted fingerprints of a parcel's keys. A pass uses it to avoid reading a parcel that has none of
+// the keys being compacted. It exists only in memory. A false match costs a read, but removes no message.
+type keyFilter struct {
+	// Each 40-bit fingerprint is split into its upper 32 bits and its lower 8 bits.
+	highBits []uint32
+	lowBits  []uint8
 }
 
-func (f *filter) at(i int) uint64 { return uint64(f.high[i])<<8 | uint64(f.low[i]) }
+func (f *keyFilter) fingerprintAt(i int) uint64 {
+	return uint64(f.highBits[i])<<8 | uint64(f.lowBits[i])
+}
 
-func (f *filter) has(fingerprint uint64) bool {
-	i, _ := slices.BinarySearch(f.high, uint32(fingerprint>>8))
-	for i < len(f.high) && f.at(i) < fingerprint {
+func (f *keyFilter) has(fingerprint uint64) bool {
+	i, _ := slices.BinarySearch(f.highBits, uint32(fingerprint>>8))
+	for i < len(f.highBits) && f.fingerprintAt(i) < fingerprint {
 		i++
 	}
-	return i < len(f.high) && f.at(i) == fingerprint
+	return i < len(f.highBits) && f.fingerprintAt(i) == fingerprint
 }
 
-// overlaps reports whether the parcel may have a key of t. probes bounds the work that this took.
-func (f *filter) overlaps(t *keyTable) (_ bool, probes int) {
-	if probes = len(t.entries) * searchCost; probes < len(f.high) {
+// overlaps reports whether the parcel may have one of the keys in t. probes is an upper estimate of the work done, in
+// keyTable probes.
+func (f *keyFilter) overlaps(t *keyTable) (_ bool, probes int) {
+	if probes = len(t.entries) * probesPerFilterSearch; probes < len(f.highBits) {
 		return slices.ContainsFunc(t.entries, func(e keyEntry) bool { return f.has(e.key.fingerprint()) }), probes
 	}
-	for i := range f.high {
-		if t.hasFingerprint(f.at(i)) {
+	for i := range f.highBits {
+		if t.hasFingerprint(f.fingerprintAt(i)) {
 			return true, i + 1
 		}
 	}
-	return false, len(f.high)
+	return false, len(f.highBits)
 }
 
-// filterCache builds the filters of parcels until it reaches its memory limit. Nothing is evicted, because passes visit
-// parcels in cycles.
+// filterCache builds the filters of parcels until it reaches its memory limit. It evicts nothing: every pass visits all
+// parcels in the same order, so eviction would not raise the hit rate.
 type filterCache struct {
-	// freeMessages is how many more messages may get a fingerprint.
-	freeMessages int
-	sorted       []uint64 // reused
+	// freeFingerprints is how many more fingerprints fit in the memory limit.
+	freeFingerprints int
+	fingerprints     []uint64 // scratch space for build
 }
 
-// build gives a parcel its filter, if it has none and that fits. Malformed records get none, and fail their next pass.
-func (fs *filterCache) build(pc *parcel, records []byte, d *decoder) {
-	if pc.filter != nil || pc.messages > fs.freeMessages {
+// build creates the filter of a parcel, unless the parcel has one or the memory limit would be exceeded. If the records
+// are malformed, the parcel gets no filter, and the next pass that reads it reports the error.
+func (fs *filterCache) build(pc *parcel, records []byte, d *recordDecoder) {
+	if pc.filter != nil || pc.messages > fs.freeFingerprints {
 		return
 	}
-	fs.sorted = fs.sorted[:0]
-	err := d.forEachInRecords(records, func(m *message) {
+	fs.fingerprints = fs.fingerprints[:0]
+	err := d.forEachMessageInRecords(records, func(m *message) {
 		if m.Key != nil {
 			key := digestOf(m.Key)
-			fs.sorted = append(fs.sorted, key.fingerprint())
+			fs.fingerprints = append(fs.fingerprints, key.fingerprint())
 		}
 	})
 	if err != nil {
 		return
 	}
-	slices.Sort(fs.sorted)
-	f := &filter{make([]uint32, len(fs.sorted)), make([]uint8, len(fs.sorted))}
-	for i, fingerprint := range fs.sorted {
-		f.high[i], f.low[i] = uint32(fingerprint>>8), uint8(fingerprint)
+	slices.Sort(fs.fingerprints)
+	f := &keyFilter{make([]uint32, len(fs.fingerprints)), make([]uint8, len(fs.fingerprints))}
+	for i, fingerprint := range fs.fingerprints {
+		f.highBits[i], f.lowBits[i] = uint32(fingerprint>>8), uint8(fingerprint)
 	}
-	pc.filter, fs.freeMessages = f, fs.freeMessages-pc.messages
+	pc.filter, fs.freeFingerprints = f, fs.freeFingerprints-pc.messages
 }
 
 func (fs *filterCache) release(pc *parcel) {
 	if pc.filter != nil {
-		pc.filter, fs.freeMessages = nil, fs.freeMessages+pc.messages
+		pc.filter, fs.freeFingerprints = nil, fs.freeFingerprints+pc.messages
 	}
 }

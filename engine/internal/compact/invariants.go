@@ -7,8 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// assertSurvivorsCommitted stops the node unless the pass's trim would delete only messages that are superseded or
-// copied. It reads the committed rows, which are all that another leader would find, and not the pass's own counts.
+// assertSurvivorsCommitted stops the node if the pass's trim would delete a message that is neither superseded nor
+// copied to a parcel. It counts the copies in the committed rows and not in the pass's memory, because a new leader
+// would have only the rows.
 func (ps *pass) assertSurvivorsCommitted() {
 	p := ps.part
 	if ps.first > max(p.log.First, 1) {
@@ -19,8 +20,8 @@ func (ps *pass) assertSurvivorsCommitted() {
 	for _, pc := range p.parcels[p.searchParcels(ps.first):] {
 		key := pc.rowKey()
 		value, _ := ps.store.cfg.Ledger.Table(parcelTable).Get(key)
-		// The trim brings only the parcels that end before it into use.
-		if row, ok := decodeParcel(key, value); ok && row.owner == p.owner && row.last < ps.end {
+		// Readers will use only the parcels that end before the trim point.
+		if row, ok := decodeParcel(key, value); ok && row.partitionKey == p.partitionKey && row.last < ps.end {
 			committed += row.messages
 		}
 	}
@@ -31,7 +32,7 @@ func (ps *pass) assertSurvivorsCommitted() {
 }
 
 // countBefore returns the number of survivors before end.
-func (s *survivors) countBefore(end wal.Sequence) (n int) {
+func (s *survivorSet) countBefore(end wal.Sequence) (n int) {
 	positions := int(max(end, s.first) - s.first)
 	for i := 0; i < len(s.alive) && 64*i < positions; i++ {
 		beyondEnd := max(64*(i+1)-positions, 0)
@@ -41,17 +42,19 @@ func (s *survivors) countBefore(end wal.Sequence) (n int) {
 }
 
 // assertUnusedBefore stops the node if trimming the journal's partition of Topic to first would delete a parcel that
-// readers need. It reads the committed rows, whereas first comes from the parcels in memory.
+// readers need. The caller computes first from the parcels in memory, so this check uses the committed rows as an
+// independent source.
 func (s *Store) assertUnusedBefore(first wal.Sequence) {
-	if first <= s.log.First || len(s.unmarkedLost) > 0 { // nothing is deleted, or some rows name records that are lost
+	if first <= s.parcelLog.First || len(s.unmarkedLostParcels) > 0 {
+		// Either the trim deletes nothing, or some rows refer to lost records and would fail the check wrongly.
 		return
 	}
 	for row := range Rows(s.cfg.Ledger) {
 		if row.At >= first {
 			continue
 		}
-		for _, p := range s.parts {
-			if p.owner == (owner{row.Topic, row.Partition, row.Incarnation}) &&
+		for _, p := range s.partitions {
+			if p.partitionKey == (partitionKey{row.Topic, row.Partition, row.Incarnation}) &&
 				p.log.Start <= row.Last && row.Last < p.log.First {
 				invariant.Fail("compact.trim_spares_replacements", "stream", p.log.Stream, "record", row.At,
 					"first", first)

@@ -12,7 +12,7 @@ func TestInvariants_APassThatWouldLoseMessagesStopsTheNode(t *testing.T) {
 		breakState func(r *rig, ps *pass)
 	}{
 		"the start was not scanned": {"compact.pass_covers_trim", func(_ *rig, ps *pass) { ps.first++ }},
-		"survivors are skipped":     {"compact.survivors_committed", func(_ *rig, ps *pass) { ps.next += 70 }},
+		"survivors are skipped":     {"compact.survivors_committed", func(_ *rig, ps *pass) { ps.nextSeq += 70 }},
 		"a row is deleted": {"compact.survivors_committed", func(r *rig, _ *pass) {
 			r.store.writeParcel(nil, nil, r.part.parcels[:1], false, func(error) {})
 		}},

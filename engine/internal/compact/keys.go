@@ -10,40 +10,41 @@ import (
 )
 
 const (
-	// maxKeys bounds the key table of a pass at 64 MiB, and maxRange its bitmap at 16 MiB.
-	maxKeys  = 3 << 19
-	maxRange = 1 << 27
+	// maxKeys limits the key table of a pass to 64 MiB. maxSequencesPerPass limits its bitmap of survivors to 16 MiB.
+	maxKeys             = 3 << 19
+	maxSequencesPerPass = 1 << 27
 )
 
-// digest is the hash of a key. It is cryptographic because a collision would delete a message.
-type digest [16]byte
+// keyDigest is the hash of a message key. It is cryptographic because a collision would delete a message.
+type keyDigest [16]byte
 
-func digestOf(key []byte) digest {
+func digestOf(key []byte) keyDigest {
 	sum := sha256.Sum256(key)
-	return digest(sum[:len(digest{})])
+	return keyDigest(sum[:len(keyDigest{})])
 }
 
 // fingerprint returns the first 40 bits.
-func (d *digest) fingerprint() uint64 { return be.Uint64(d[:]) >> indexBits }
+func (d *keyDigest) fingerprint() uint64 { return bigEndian.Uint64(d[:]) >> entryIndexBits }
 
 // keyEntry is a key and the position of one of its messages.
 type keyEntry struct {
-	key      digest
+	key      keyDigest
 	position uint32
 }
 
-// A slot of a keyTable is 0, or a fingerprint followed by the number of an entry, counted from 1.
+// A slot of a keyTable is 0 if it is free. Otherwise its upper 40 bits are a key's fingerprint, and its lower 24 bits
+// are the index of the key's entry plus 1.
 const (
-	indexBits = 24
-	indexMask = 1<<indexBits - 1
+	entryIndexBits = 24
+	entryIndexMask = 1<<entryIndexBits - 1
 )
 
-// keyTable is a hash table of entries, with linear probing. Unlike a map it can be searched by fingerprint, and keeps
-// the order of insertion, so that a simulation is repeatable.
+// keyTable is a hash table of keyEntry values, with linear probing. Unlike a Go map, it can be searched by fingerprint.
+// It also keeps the order of insertion, which makes simulations repeatable.
 type keyTable struct {
 	entries []keyEntry
 	slots   []uint64 // at most half are used
-	// salt keeps a producer from choosing keys that cluster.
+	// salt randomizes the slot of each key, so that a producer cannot choose keys that collide.
 	salt uint64
 }
 
@@ -63,7 +64,7 @@ func (t *keyTable) resize(n int) {
 	for i := range t.entries {
 		key := &t.entries[i].key
 		slot, _ := t.find(key)
-		*slot = key.fingerprint()<<indexBits | uint64(i+1)
+		*slot = key.fingerprint()<<entryIndexBits | uint64(i+1)
 	}
 }
 
@@ -79,12 +80,12 @@ func (t *keyTable) nextSlot(i int) int {
 	return i + 1
 }
 
-// find returns the entry of a key, or else the free slot for it.
-func (t *keyTable) find(key *digest) (*uint64, *keyEntry) {
+// find returns the entry of a key. If the key is not in the table, it returns the free slot for the key instead.
+func (t *keyTable) find(key *keyDigest) (*uint64, *keyEntry) {
 	f := key.fingerprint()
 	i := t.homeSlot(f)
 	for ; t.slots[i] != 0; i = t.nextSlot(i) {
-		if e := &t.entries[t.slots[i]&indexMask-1]; t.slots[i]>>indexBits == f && e.key == *key {
+		if e := &t.entries[t.slots[i]&entryIndexMask-1]; t.slots[i]>>entryIndexBits == f && e.key == *key {
 			return nil, e
 		}
 	}
@@ -94,7 +95,7 @@ func (t *keyTable) find(key *digest) (*uint64, *keyEntry) {
 // insert fills the slot that find has returned.
 func (t *keyTable) insert(slot *uint64, e keyEntry) {
 	t.entries = append(t.entries, e)
-	if *slot = e.key.fingerprint()<<indexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
+	if *slot = e.key.fingerprint()<<entryIndexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
 		t.resize(2 * len(t.entries))
 	}
 }
@@ -102,7 +103,7 @@ func (t *keyTable) insert(slot *uint64, e keyEntry) {
 // hasFingerprint reports whether a key of the table has the fingerprint.
 func (t *keyTable) hasFingerprint(fingerprint uint64) bool {
 	for i := t.homeSlot(fingerprint); t.slots[i] != 0; i = t.nextSlot(i) {
-		if t.slots[i]>>indexBits == fingerprint {
+		if t.slots[i]>>entryIndexBits == fingerprint {
 			return true
 		}
 	}
@@ -122,7 +123,7 @@ func (b *bitmap) set(i uint32) {
 func (b bitmap) unset(i uint32)    { b[i/64] &^= 1 << (i % 64) }
 func (b bitmap) has(i uint32) bool { return int(i/64) < len(b) && b[i/64]&(1<<(i%64)) != 0 }
 
-// next returns the first member from i up to end, or end.
+// next returns the lowest set position that is at least i and below end. It returns end if there is none.
 func (b bitmap) next(i, end int) int {
 	for ; i < end && i/64 < len(b); i += 64 - i%64 {
 		if rest := b[i/64] >> (i % 64); rest != 0 {
@@ -132,58 +133,60 @@ func (b bitmap) next(i, end int) int {
 	return end
 }
 
-// survivors finds the messages of a range that no later one of that range replaces. Positions count from first.
-type survivors struct {
-	first  wal.Sequence
-	newest keyTable
-	alive  bitmap
-	// closedAt, unless 0, is where the table stopped taking new keys. The bitmap is valid only before it.
-	closedAt wal.Sequence
+// survivorSet tracks which messages of a range of sequences survive, meaning that no later message of the range has the
+// same key. A message's position is its sequence minus first.
+type survivorSet struct {
+	first       wal.Sequence
+	newestByKey keyTable
+	alive       bitmap
+	// keysFrozenAt, unless 0, is the sequence from which newestByKey has accepted no new keys. Later messages still
+	// supersede the keys that it has, but the alive bitmap is valid only before this sequence.
+	keysFrozenAt wal.Sequence
 }
 
-func newSurvivors(first wal.Sequence, keys int) *survivors {
-	s := &survivors{first: first}
-	s.newest.reset(keys)
+func newSurvivorSet(first wal.Sequence, keys int) *survivorSet {
+	s := &survivorSet{first: first}
+	s.newestByKey.reset(keys)
 	return s
 }
 
-// add takes the range's next message. One with a null key always survives.
-func (s *survivors) add(seq wal.Sequence, key []byte) {
+// add records the next message of the range. A message with a null key always survives.
+func (s *survivorSet) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
 	s.alive.set(i)
 	if key != nil {
-		s.update(keyEntry{digestOf(key), i})
+		s.markNewest(keyEntry{digestOf(key), i})
 	}
 }
 
-// update makes a message the newest of its key.
-func (s *survivors) update(e keyEntry) {
-	if slot, older := s.newest.find(&e.key); older != nil {
+// markNewest records e as the newest message of its key. The previous message of that key no longer survives.
+func (s *survivorSet) markNewest(e keyEntry) {
+	if slot, older := s.newestByKey.find(&e.key); older != nil {
 		s.alive.unset(older.position)
 		older.position = e.position
-	} else if s.closedAt == 0 {
-		s.newest.insert(slot, e)
+	} else if s.keysFrozenAt == 0 {
+		s.newestByKey.insert(slot, e)
 	}
 }
 
-// replacement returns the newest message with the key, or 0 if the table has none.
-func (s *survivors) replacement(key []byte) wal.Sequence {
-	if key == nil || len(s.newest.entries) == 0 {
+// newestSequenceOf returns the sequence of the newest message with the key, or 0 if the table has none.
+func (s *survivorSet) newestSequenceOf(key []byte) wal.Sequence {
+	if key == nil || len(s.newestByKey.entries) == 0 {
 		return 0
 	}
 	d := digestOf(key)
-	if _, e := s.newest.find(&d); e != nil {
+	if _, e := s.newestByKey.find(&d); e != nil {
 		return s.first + wal.Sequence(e.position)
 	}
 	return 0
 }
 
-func (s *survivors) has(seq wal.Sequence) bool {
+func (s *survivorSet) has(seq wal.Sequence) bool {
 	return seq >= s.first && s.alive.has(uint32(seq-s.first))
 }
 
-// next returns the first survivor from seq up to end, or end.
-func (s *survivors) next(seq, end wal.Sequence) wal.Sequence {
+// next returns the first survivor that is at or after seq and before end. It returns end if there is none.
+func (s *survivorSet) next(seq, end wal.Sequence) wal.Sequence {
 	if seq = max(seq, s.first); seq >= end {
 		return end
 	}

@@ -10,44 +10,45 @@ import (
 )
 
 const (
-	// splitCost is the most that a message adds when it becomes a batch of its own.
-	splitCost = 128
-	// maxWeight bounds the work of rewriting a parcel, and keeps the result far below wal.MaxValueLen. Only a parcel
-	// with a single message may be heavier.
-	maxWeight = 2 << 20
-	// minCompressed is the smallest run of survivors that is compressed again below feature level 6.
-	minCompressed = 512
+	// splitOverheadBytes is the most that a message grows when it is stored as a batch of its own.
+	splitOverheadBytes = 128
+	// maxUnpackedBytes limits the unpacked size of a parcel; see unpackedSize. This bounds the work of rewriting the
+	// parcel, and keeps the result far below wal.MaxValueLen. Only a parcel with a single message may exceed it.
+	maxUnpackedBytes = 2 << 20
+	// minCompressedBytes is the size below which a new batch of survivors is left uncompressed. It applies only below
+	// feature level 6, where sparse batches are not allowed.
+	minCompressedBytes = 512
 )
 
 // unpackedSize returns the size in bytes of a record if all its messages were stored singly and uncompressed.
 func unpackedSize(rec *wal.Record) int {
 	h := logread.Describe(rec)
-	return h.RawLen + h.Count*splitCost
+	return h.RawLen + h.Count*splitOverheadBytes
 }
 
-// message is a message of a record, which it borrows.
+// message is one decoded message. Its key and value point into the record or into the decoder's buffer.
 type message struct {
 	batch.Message
 	seq       wal.Sequence
 	tombstone bool
 }
 
-// decoder reads the messages of one record after another.
-type decoder struct {
-	header   batch.Header
-	body     []byte
-	inflated []byte
-	message  message
+// recordDecoder decodes the messages of stored records, one record at a time, and reuses its buffers.
+type recordDecoder struct {
+	header        batch.Header
+	body          []byte
+	decompressBuf []byte
+	message       message
 }
 
 // openRecord parses and decompresses a record for forEachMessage. An error matches wal.ErrCorrupt.
-func (d *decoder) openRecord(rec *wal.Record) (err error) {
+func (d *recordDecoder) openRecord(rec *wal.Record) (err error) {
 	if rec.Flags&wal.FlagBatch == 0 {
 		return nil
 	}
 	d.header, err = batch.ParseHeader(rec.Value)
 	if err == nil {
-		d.body, err = batch.Inflate(rec.Value, &d.inflated)
+		d.body, err = batch.Inflate(rec.Value, &d.decompressBuf)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
@@ -56,7 +57,7 @@ func (d *decoder) openRecord(rec *wal.Record) (err error) {
 }
 
 // forEachMessage visits the messages of the record that was opened last.
-func (d *decoder) forEachMessage(rec *wal.Record, visit func(*message)) error {
+func (d *recordDecoder) forEachMessage(rec *wal.Record, visit func(*message)) error {
 	m := &d.message
 	if rec.Flags&wal.FlagBatch == 0 {
 		if *m = (message{Message: batch.Message{Value: rec.Value}, seq: rec.Sequence}); len(rec.Key) > 0 {
@@ -78,8 +79,8 @@ func (d *decoder) forEachMessage(rec *wal.Record, visit func(*message)) error {
 	return nil
 }
 
-// forEachInRecords visits the messages of encoded records.
-func (d *decoder) forEachInRecords(records []byte, visit func(*message)) (err error) {
+// forEachMessageInRecords visits the messages of encoded records.
+func (d *recordDecoder) forEachMessageInRecords(records []byte, visit func(*message)) (err error) {
 	var rec wal.Record
 	for it := wal.Records(records); err == nil && it.Next(&rec); {
 		if err = d.openRecord(&rec); err == nil {
@@ -89,28 +90,31 @@ func (d *decoder) forEachInRecords(records []byte, visit func(*message)) (err er
 	return err
 }
 
-// packer collects survivors in drafts. A batch that loses nothing is copied as it is. The survivors of another
-// become a batch with the original's timestamp, epoch and producer.
-type packer struct {
-	decoder
-	// sparse lets that batch have holes. Otherwise each hole begins a new one.
-	sparse bool
-	// parcelBytes ends a draft, as does maxWeight. If it is 0, there is only one draft.
-	parcelBytes int
-	// tombstonesSinceMs is what a draft with a tombstone gets as parcel.tombstonesSinceMs.
+// survivorPacker packs surviving messages into parcel drafts. If all messages of a batch survive, it normally copies
+// the batch unchanged. Otherwise it builds new batches of the survivors, with the original's timestamp, epoch and
+// producer.
+type survivorPacker struct {
+	recordDecoder
+	// allowSparse lets a new batch have holes where messages were removed. Otherwise each hole starts another batch.
+	allowSparse bool
+	// maxParcelBytes is the size limit of a draft. A record that would exceed it, or maxUnpackedBytes, starts a new
+	// draft. If it is 0, neither limit applies and all records go into one draft.
+	maxParcelBytes int
+	// tombstonesSinceMs is copied to parcel.tombstonesSinceMs of each draft that receives a tombstone.
 	tombstonesSinceMs uint64
-	drafts            []*draft // the last one is open
+	drafts            []*parcelDraft // records are appended to the last one
 
-	kept []bool // by sequence of the current record
-	// run has the survivors for the next batch, which begins at runFirst.
-	run          batch.Builder
-	runFirst     wal.Sequence
-	runTombstone bool
-	value        []byte
+	// kept says which messages of the current record survive. It is indexed from the record's first sequence.
+	kept []bool
+	// openBatch collects the survivors for the next new batch, whose first sequence is openBatchFirst.
+	openBatch             batch.Builder
+	openBatchFirst        wal.Sequence
+	openBatchHasTombstone bool
+	encodeBuf             []byte
 }
 
 // addSurvivors packs the messages of rec for which keep is true.
-func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
+func (k *survivorPacker) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
 	if err := k.openRecord(rec); err != nil {
 		return err
 	}
@@ -124,7 +128,9 @@ func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
 	switch {
 	case err != nil || !slices.Contains(k.kept, true):
 		return err
-	case len(k.kept) == 1 || (intact && k.kept[0] && unpackedSize(rec) <= maxWeight): // no parcel may begin with a hole
+	case len(k.kept) == 1 || (intact && k.kept[0] && unpackedSize(rec) <= maxUnpackedBytes):
+		// The record can be copied unchanged. A batch that begins with a hole cannot, because a parcel must begin with
+		// a message.
 		k.appendRecord(rec, tombstone)
 		return nil
 	}
@@ -132,66 +138,71 @@ func (k *packer) addSurvivors(rec *wal.Record, keep func(*message) bool) error {
 		if !k.kept[m.seq-rec.Sequence] {
 			return
 		}
-		if !k.continuesRun(m) || !k.run.AddAt(&m.Message, int(m.seq-k.runFirst)) {
-			k.endRun(rec)
-			k.runFirst = m.seq
-			if !k.run.Add(&m.Message) {
+		if !k.fitsOpenBatch(m) || !k.openBatch.AddAt(&m.Message, int(m.seq-k.openBatchFirst)) {
+			k.finishBatch(rec)
+			k.openBatchFirst = m.seq
+			if !k.openBatch.Add(&m.Message) {
 				panic("compact: a part of a batch does not fit a batch")
 			}
 		}
-		k.runTombstone = k.runTombstone || m.tombstone
+		k.openBatchHasTombstone = k.openBatchHasTombstone || m.tombstone
 	})
-	k.endRun(rec)
+	k.finishBatch(rec)
 	return err
 }
 
-// continuesRun reports whether m may share a batch with the survivors before it.
-func (k *packer) continuesRun(m *message) bool {
-	n := k.run.Count()
-	adjacent := m.seq == k.runFirst+wal.Sequence(n)
-	return n > 0 && (adjacent || k.sparse) && k.run.Len()+m.Size+(n+1)*splitCost <= maxWeight
+// fitsOpenBatch reports whether m may share a batch with the survivors before it.
+func (k *survivorPacker) fitsOpenBatch(m *message) bool {
+	n := k.openBatch.Count()
+	adjacent := m.seq == k.openBatchFirst+wal.Sequence(n)
+	return n > 0 && (adjacent || k.allowSparse) && k.openBatch.Len()+m.Size+(n+1)*splitOverheadBytes <= maxUnpackedBytes
 }
 
-// runCodec returns the compression for the run.
-func (k *packer) runCodec() batch.Codec {
+// openBatchCodec returns the compression to use for the open batch.
+func (k *survivorPacker) openBatchCodec() batch.Codec {
 	switch {
-	case k.sparse:
-	case k.run.Len() < minCompressed:
+	case k.allowSparse:
+	case k.openBatch.Len() < minCompressedBytes:
 		return batch.None
-	case !k.header.Codec.Valid(): // gzip and LZ4 cost too much for many short runs; every Kafka client has Snappy
+	case !k.header.Codec.Valid():
+		// The original uses gzip or LZ4, which are too slow for many small batches. Every Kafka client can read Snappy.
 		return batch.Snappy
 	}
 	return k.header.Codec
 }
 
-// endRun makes a record of the run, which comes from source.
-func (k *packer) endRun(source *wal.Record) {
-	if k.run.Count() == 0 {
+// finishBatch turns the open batch into a record and appends that to a draft. source is the record that its messages
+// came from.
+func (k *survivorPacker) finishBatch(source *wal.Record) {
+	if k.openBatch.Count() == 0 {
 		return
 	}
-	k.value = k.run.Finish(k.value[:0], k.runCodec())
-	rec := logread.PartOf(source, k.runFirst, k.value)
-	k.appendRecord(&rec, k.runTombstone)
-	k.run.Reset()
-	k.runTombstone = false
+	k.encodeBuf = k.openBatch.Finish(k.encodeBuf[:0], k.openBatchCodec())
+	rec := logread.PartOf(source, k.openBatchFirst, k.encodeBuf)
+	k.appendRecord(&rec, k.openBatchHasTombstone)
+	k.openBatch.Reset()
+	k.openBatchHasTombstone = false
 }
 
-func (k *packer) appendRecord(rec *wal.Record, tombstone bool) {
-	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), unpackedSize(rec)
-	if n := len(k.drafts); n == 0 || (k.parcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, weight, k.parcelBytes)) {
-		k.drafts = append(k.drafts, &draft{parcel: parcel{first: rec.Sequence}})
+func (k *survivorPacker) appendRecord(rec *wal.Record, tombstone bool) {
+	size, unpacked := wal.RecordSize(len(rec.Key), len(rec.Value)), unpackedSize(rec)
+	if n := len(k.drafts); n == 0 ||
+		(k.maxParcelBytes > 0 && !k.drafts[n-1].hasSpaceFor(size, unpacked, k.maxParcelBytes)) {
+		k.drafts = append(k.drafts, &parcelDraft{parcel: parcel{first: rec.Sequence}})
 	}
 	d := k.drafts[len(k.drafts)-1]
 	d.records = slices.Grow(d.records, size)[:d.bytes+size]
 	wal.PutRecord(d.records[d.bytes:], rec)
 	d.last, d.newestMs = rec.Last(), rec.TimestampMs
-	d.messages, d.bytes, d.weight = d.messages+logread.Describe(rec).Count, d.bytes+size, d.weight+weight
+	d.messages, d.bytes, d.unpackedBytes =
+		d.messages+logread.Describe(rec).Count, d.bytes+size, d.unpackedBytes+unpacked
 	if tombstone {
 		d.tombstonesSinceMs = k.tombstonesSinceMs
 	}
 }
 
-// hasSpaceFor reports whether the parcel has space for more.
-func (pc *parcel) hasSpaceFor(bytes, weight, parcelBytes int) bool {
-	return pc.bytes+bytes <= parcelBytes && pc.weight+weight <= maxWeight
+// hasSpaceFor reports whether the parcel stays within parcelBytes and maxUnpackedBytes if it grows by the given stored
+// and unpacked sizes.
+func (pc *parcel) hasSpaceFor(bytes, unpackedBytes, parcelBytes int) bool {
+	return pc.bytes+bytes <= parcelBytes && pc.unpackedBytes+unpackedBytes <= maxUnpackedBytes
 }

@@ -15,8 +15,9 @@ func TestParcel_FrozenRow(t *testing.T) {
 	const value = "0000000000000003" + "0000000000000005" + "00000006" + "00000007" + "00000008" +
 		"0000000000000009" + "000000000000000a" + "000000000000000b" + "000000000000000c"
 	want := parcel{
-		owner: owner{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, weight: 8, newestMs: 9, tombstonesSinceMs: 10,
-		offset: 11, recordSeq: 12,
+		partitionKey: partitionKey{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, unpackedBytes: 8, newestMs: 9,
+		tombstonesSinceMs: 10,
+		byteOffset:        11, recordSeq: 12,
 	}
 	if k, v := hex.EncodeToString(want.rowKey()), hex.EncodeToString(want.rowValue()); k != key || v != value {
 		t.Errorf("key %s, value %s", k, v)
@@ -24,7 +25,7 @@ func TestParcel_FrozenRow(t *testing.T) {
 	if got, ok := decodeParcel(want.rowKey(), want.rowValue()); !ok || *got != want {
 		t.Errorf("decoded %+v", got)
 	}
-	for n := range valueLen {
+	for n := range rowValueLen {
 		if _, ok := decodeParcel(want.rowKey(), want.rowValue()[:n]); ok {
 			t.Errorf("decoded a value of %d bytes", n)
 		}
@@ -32,7 +33,7 @@ func TestParcel_FrozenRow(t *testing.T) {
 }
 
 // repack packs what keep selects of some records, and checks and returns the sequences of the result.
-func repack(t *testing.T, k *packer, records []byte, keep func(*message) bool) (sequences []uint64) {
+func repack(t *testing.T, k *survivorPacker, records []byte, keep func(*message) bool) (sequences []uint64) {
 	t.Helper()
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
@@ -68,15 +69,15 @@ func TestPacker_WhatRemainsOfAParcelFitsOneRecord(t *testing.T) {
 	record := make([]byte, wal.RecordSize(0, len(rec.Value)))
 	wal.PutRecord(record, &rec)
 
-	first := packer{parcelBytes: defaultLimits.parcelBytes}
+	first := survivorPacker{maxParcelBytes: defaultLimits.parcelBytes}
 	all := repack(t, &first, record, func(*message) bool { return true })
 	if len(all) != b.Count() || !slices.IsSorted(all) || len(first.drafts) < 2 {
 		t.Fatalf("%d of %d messages in %d parcels", len(all), b.Count(), len(first.drafts))
 	}
 	for _, d := range first.drafts {
-		var second packer
+		var second survivorPacker
 		odd := repack(t, &second, d.records, func(m *message) bool { return m.seq%2 == 1 })
-		if len(odd) < d.messages/2 || len(odd) > (d.messages+1)/2 || second.drafts[0].bytes > maxWeight {
+		if len(odd) < d.messages/2 || len(odd) > (d.messages+1)/2 || second.drafts[0].bytes > maxUnpackedBytes {
 			t.Errorf("%d of %d messages remain, in %d bytes", len(odd), d.messages, second.drafts[0].bytes)
 		}
 	}

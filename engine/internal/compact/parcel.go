@@ -21,116 +21,126 @@ import (
 // Topic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
 const Topic = port.CompactedTopic
 
-// table has a row for each parcel:
+// parcelTable has a row for each parcel:
 //
 //	key    topic u16 | partition u16 | first u64
 //	value  incarnation u64 | last u64 | messages u32 | bytes u32 | weight u32
 //	       | newest_ms u64 | tombstones_ms u64 | offset u64 | times | sequence in Topic u64
 //
-// times is a wal.TimeBound. Rows that were written below feature level 6 lack it.
+// weight is parcel.unpackedBytes. times is a wal.TimeBound, which rows that were written below feature level 6 lack.
 const (
-	parcelTable   ledger.TableID = 7
-	keyLen                       = 2 + 2 + 8
-	valueLen                     = 8 + 8 + 3*4 + 4*8
-	timedValueLen                = valueLen + wal.TimeBoundLen
+	parcelTable          ledger.TableID = 7
+	rowKeyLen                           = 2 + 2 + 8
+	rowValueLen                         = 8 + 8 + 3*4 + 4*8
+	rowValueLenWithTimes                = rowValueLen + wal.TimeBoundLen
 )
 
-var be = binary.BigEndian
+var bigEndian = binary.BigEndian
 
-// owner identifies a partition. The incarnation distinguishes topics that have had the same id.
-type owner struct {
+// partitionKey identifies a partition. The incarnation distinguishes topics that have had the same id.
+type partitionKey struct {
 	topic, partition uint16
 	incarnation      uint64
 }
 
-// parcel describes the survivors of a range of a partition. first and last are survivors.
+// parcel describes one stored block of a partition's survivors. first and last are the sequences of its first and last
+// message.
 type parcel struct {
-	owner
+	partitionKey
 	first, last     wal.Sequence
 	messages, bytes int
-	// weight bounds what the records can grow to when batches lose messages; see unpackedSize. It is 0 if they are
-	// lost.
-	weight   int
-	newestMs uint64
-	// tombstonesSinceMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
+	// unpackedBytes is the most that the records can grow to when a pass splits their batches; see unpackedSize. The
+	// value 0 marks a lost parcel.
+	unpackedBytes int
+	newestMs      uint64
+	// tombstonesSinceMs is the Unix time from which the retention of the parcel's tombstones is counted: about when the
+	// older messages of their keys were removed. It is 0 if the parcel has no tombstones.
 	tombstonesSinceMs uint64
-	// recordSeq is its record in Topic, and offset how many bytes of parcels were written there before it.
-	recordSeq wal.Sequence
-	offset    uint64
-	// times bounds the timestamps of its messages. Unless storesTimes is set, it is known only in memory, if at all.
+	// recordSeq is the sequence of the parcel's record in Topic. byteOffset is the total size of the parcels that were
+	// written to that partition of Topic before this one.
+	recordSeq  wal.Sequence
+	byteOffset uint64
+	// times bounds the timestamps of the parcel's messages. rowHasTimes says that the row stores it. Otherwise times is
+	// unknown, or known only in memory.
 	times       wal.TimeBound
-	storesTimes bool
+	rowHasTimes bool
 
 	// The other fields are not in the row.
-	filter *filter
-	// verifiedFor identifies the quarantine, by its Config.SuspectBefore, for which the parcel was last verified.
-	// damaged is set if its last read found corruption, and dropped once it is out of use.
-	verifiedFor      wal.Sequence
-	damaged, dropped bool
+	filter *keyFilter
+	// verifiedForQuarantine is the value that Config.SuspectBefore had when the parcel was last verified, so that each
+	// quarantine verifies it only once. damaged is set if the last read of the parcel found corruption. dropped is set
+	// once the parcel is no longer in use.
+	verifiedForQuarantine wal.Sequence
+	damaged, dropped      bool
 }
 
-// isLost reports whether the parcel's record was lost with a journal. Another record may have its sequence by now.
-func (pc *parcel) isLost() bool { return pc.weight == 0 }
+// isLost reports whether the parcel's record was lost with a journal. In that case recordSeq may have been reused for
+// another record.
+func (pc *parcel) isLost() bool { return pc.unpackedBytes == 0 }
 
-// countBetween estimates how many of the parcel's messages lie from one sequence up to another.
+// countBetween estimates how many of the parcel's messages have a sequence in [from, to).
 func (pc *parcel) countBetween(from, to wal.Sequence) uint64 {
 	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
 		return 0
 	}
-	high, low := bits.Mul64(uint64(pc.messages), uint64(to-from)) // a parcel may span the gaps of an import
+	// The product needs 128 bits, because a parcel of an imported topic can span a huge range of unused sequences.
+	high, low := bits.Mul64(uint64(pc.messages), uint64(to-from))
 	n, _ := bits.Div64(high, low, uint64(pc.last+1-pc.first))
 	return max(n, 1)
 }
 
 func (pc *parcel) rowKey() []byte {
-	b := be.AppendUint16(make([]byte, 0, keyLen), pc.topic)
-	return be.AppendUint64(be.AppendUint16(b, pc.partition), uint64(pc.first))
+	b := bigEndian.AppendUint16(make([]byte, 0, rowKeyLen), pc.topic)
+	return bigEndian.AppendUint64(bigEndian.AppendUint16(b, pc.partition), uint64(pc.first))
 }
 
 func (pc *parcel) rowValue() []byte {
-	b := be.AppendUint64(be.AppendUint64(make([]byte, 0, timedValueLen), pc.incarnation), uint64(pc.last))
-	for _, n := range [...]int{pc.messages, pc.bytes, pc.weight} {
-		b = be.AppendUint32(b, uint32(n))
+	b := bigEndian.AppendUint64(bigEndian.AppendUint64(make([]byte, 0, rowValueLenWithTimes), pc.incarnation),
+		uint64(pc.last))
+	for _, n := range [...]int{pc.messages, pc.bytes, pc.unpackedBytes} {
+		b = bigEndian.AppendUint32(b, uint32(n))
 	}
-	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesSinceMs, pc.offset} {
-		b = be.AppendUint64(b, n)
+	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesSinceMs, pc.byteOffset} {
+		b = bigEndian.AppendUint64(b, n)
 	}
-	if pc.storesTimes {
+	if pc.rowHasTimes {
 		b = pc.times.Append(b)
 	}
-	return be.AppendUint64(b, uint64(pc.recordSeq))
+	return bigEndian.AppendUint64(b, uint64(pc.recordSeq))
 }
 
 func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
-	if len(k) != keyLen || (len(v) != valueLen && len(v) != timedValueLen) {
+	if len(k) != rowKeyLen || (len(v) != rowValueLen && len(v) != rowValueLenWithTimes) {
 		return nil, false
 	}
 	pc = &parcel{
-		owner: owner{be.Uint16(k), be.Uint16(k[2:]), be.Uint64(v)},
-		first: wal.Sequence(be.Uint64(k[4:])), last: wal.Sequence(be.Uint64(v[8:])),
-		messages: int(be.Uint32(v[16:])), bytes: int(be.Uint32(v[20:])), weight: int(be.Uint32(v[24:])),
-		newestMs: be.Uint64(v[28:]), tombstonesSinceMs: be.Uint64(v[36:]),
-		offset: be.Uint64(v[44:]), recordSeq: wal.Sequence(be.Uint64(v[len(v)-8:])),
+		partitionKey: partitionKey{bigEndian.Uint16(k), bigEndian.Uint16(k[2:]), bigEndian.Uint64(v)},
+		first:        wal.Sequence(bigEndian.Uint64(k[4:])), last: wal.Sequence(bigEndian.Uint64(v[8:])),
+		messages: int(bigEndian.Uint32(v[16:])), bytes: int(bigEndian.Uint32(v[20:])),
+		unpackedBytes: int(bigEndian.Uint32(v[24:])), newestMs: bigEndian.Uint64(v[28:]),
+		tombstonesSinceMs: bigEndian.Uint64(v[36:]),
+		byteOffset:        bigEndian.Uint64(v[44:]), recordSeq: wal.Sequence(bigEndian.Uint64(v[len(v)-8:])),
 	}
-	if len(v) == timedValueLen {
-		pc.times, pc.storesTimes = wal.DecodeTimeBound(v[52:]), true
+	if len(v) == rowValueLenWithTimes {
+		pc.times, pc.rowHasTimes = wal.DecodeTimeBound(v[52:]), true
 	}
 	return pc, 0 < pc.first && pc.first <= pc.last && pc.recordSeq > 0
 }
 
-// draft is a parcel that has not been written.
-type draft struct {
+// parcelDraft is a parcel that has not been written yet, together with its encoded records.
+type parcelDraft struct {
 	parcel
 	records []byte
 }
 
-// join appends the records of a later draft.
-func (d *draft) join(later *draft) {
+// appendDraft appends the records of a later draft.
+func (d *parcelDraft) appendDraft(later *parcelDraft) {
 	if d.messages == 0 {
 		d.first = later.first
 	}
 	d.last, d.newestMs = later.last, later.newestMs
 	d.tombstonesSinceMs = max(d.tombstonesSinceMs, later.tombstonesSinceMs)
-	d.messages, d.bytes, d.weight = d.messages+later.messages, d.bytes+later.bytes, d.weight+later.weight
+	d.messages, d.bytes, d.unpackedBytes =
+		d.messages+later.messages, d.bytes+later.bytes, d.unpackedBytes+later.unpackedBytes
 	d.records = append(d.records, later.records...)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Groups tells compaction how far the consumer groups of a partition have come.
+// Groups tells compaction how far the consumer groups have consumed a partition.
 type Groups interface {
 	// Unfinished returns the oldest message that a group has not finished, and that group. It returns a sequence after
 	// the partition's end and 0 if there is none.
@@ -17,36 +17,41 @@ type Groups interface {
 
 // Partition is the compacted part of a partition. It implements logread.Survivors.
 type Partition struct {
-	owner
+	partitionKey
 	store  *Store
 	log    *logread.Partition
 	groups Groups
-	// parcels are in order. Those at or after log.First are not in use: their trim is not committed, and may never be.
+	// parcels are sorted by sequence. Readers do not use those at or after log.First, because the trim that would
+	// replace their segments is not committed, and may never be.
 	parcels       []*parcel
 	removedBefore wal.Sequence
 
-	// pass is queued or running, or waits for its trim.
+	// pass is the current compaction pass, or nil. It is queued, running, or waiting for its trim to commit.
 	pass       *pass
 	dropQueued bool // DropBeforeStart has queued a task
 	backlog
-	passes, discarded uint64
+	completedPasses, discardedMessages uint64
 }
 
 // parcelsInUse returns the parcels before the first sequence of the segments. Readers see only those.
 func (p *Partition) parcelsInUse() []*parcel { return p.parcels[:p.searchParcels(p.log.First)] }
 
-// retainedParcels returns the parcels in use that reach the log start.
-func (p *Partition) retainedParcels() []*parcel { return p.parcelsInUse()[p.countBeforeStart():] }
+// retainedParcels returns the parcels in use, except those that end before the log start.
+func (p *Partition) retainedParcels() []*parcel {
+	return p.parcelsInUse()[p.countParcelsBeforeStart():]
+}
 
-// countBeforeStart counts the parcels in use that end before the log start.
-func (p *Partition) countBeforeStart() int { return p.searchParcels(min(p.log.Start, p.log.First)) }
+// countParcelsBeforeStart counts the parcels in use that end before the log start.
+func (p *Partition) countParcelsBeforeStart() int {
+	return p.searchParcels(min(p.log.Start, p.log.First))
+}
 
-// searchParcels returns the index of the first parcel that reaches seq.
+// searchParcels returns the index of the first parcel that ends at or after seq.
 func (p *Partition) searchParcels(seq wal.Sequence) int {
 	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
 }
 
-// parcelFrom returns the first parcel in use that reaches seq, or nil.
+// parcelFrom returns the first parcel in use that ends at or after seq, or nil.
 func (p *Partition) parcelFrom(seq wal.Sequence) *parcel {
 	if i := p.searchParcels(seq); i < len(p.parcelsInUse()) {
 		return p.parcels[i]
@@ -71,7 +76,8 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 	return p.log.First
 }
 
-// CorrectTimeLookup corrects the result of a lookup by time, which a trim may have overtaken.
+// CorrectTimeLookup returns the sequence at which to start reading for the Unix time ms. found is the result of an
+// earlier lookup of that time. It may be out of date, because a trim can commit during the lookup.
 func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequence {
 	switch pc := p.parcelSince(ms); {
 	case pc == nil:
@@ -86,14 +92,17 @@ func (p *Partition) CorrectTimeLookup(ms uint64, found wal.Sequence) wal.Sequenc
 // Removed returns the sequence before which retention or a purge has removed everything since this node began to lead.
 func (p *Partition) Removed() wal.Sequence { return p.removedBefore }
 
-// TrimCommitted reports a committed trim. Call it before the partition's first sequence moves.
+// TrimCommitted tells the partition that a trim to first has been committed. Call it before the first sequence of the
+// logread.Partition is raised.
 func (p *Partition) TrimCommitted(first wal.Sequence) {
 	switch ps := p.pass; {
 	case first <= p.log.First:
 	case ps != nil && ps.stage == stageProposed && ps.end == first:
-		p.passes++
+		p.completedPasses++
 		dropped := uint64(first-ps.first) - ps.copiedMessages
-		p.discarded += dropped - min(dropped, ps.gapSequences) // a plan may have ended the range before some gaps
+		// Gaps are not discarded messages. gapSequences can exceed dropped if a spacePlan shortened the range after the
+		// scan.
+		p.discardedMessages += dropped - min(dropped, ps.gapSequences)
 		p.recordPass(ps.rangeBytes, first <= p.log.Last)
 		p.unfilteredBytes, p.lastPassAt = 0, p.store.cfg.Now()
 		for _, pc := range p.parcels {
@@ -106,15 +115,16 @@ func (p *Partition) TrimCommitted(first wal.Sequence) {
 	}
 }
 
-// Clear drops all parcels and abandons the pass. Store.Sweep must succeed before the partition is trimmed, because any
-// trim brings the parcels before it into use. No pass may start in between.
+// Clear drops all parcels and abandons the pass. The caller must then wait for Store.Sweep to succeed before it trims
+// the partition, because a trim makes readers use every parcel before it whose row still exists. No pass may start
+// between Clear and that trim.
 func (p *Partition) Clear() {
 	p.abandonPass()
 	p.dropParcels(0, len(p.parcels))
 	p.removedBefore = p.log.First
 }
 
-// Trimming reports whether the trim of a pass is being committed. Clear has to wait for that.
+// Trimming reports whether the trim of a pass is being committed. Clear must not be called while it is true.
 func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == stageProposed }
 
 // abandonPass ends the pass, if there is one, and drops the parcels that no trim has brought into use. Only Clear may
@@ -122,7 +132,8 @@ func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == st
 func (p *Partition) abandonPass() {
 	if ps := p.pass; ps != nil {
 		ps.stage, p.pass = stageEnded, nil
-		if ps.parcelInFlight != nil { // writes commit in order, so its row will be there to delete
+		if ps.parcelInFlight != nil {
+			// Writes commit in order, so the parcel's row will exist by the time its deletion commits.
 			p.store.discardParcel(ps.parcelInFlight)
 		}
 	}
@@ -156,27 +167,29 @@ func (p *Partition) replaceParcels(old []*parcel, pc *parcel) {
 
 // DropBeforeStart queues a task that drops the parcels before the log start, if there are any.
 func (p *Partition) DropBeforeStart() {
-	if p.dropQueued || p.countBeforeStart() == 0 {
+	if p.dropQueued || p.countParcelsBeforeStart() == 0 {
 		return
 	}
 	p.dropQueued = true
 	p.store.enqueueTask(func() {
 		p.dropQueued = false
-		p.dropParcels(0, p.countBeforeStart())
-		p.store.Sweep(func(error) { p.store.endTask() }) // Reclaim tries again after a failure
+		p.dropParcels(0, p.countParcelsBeforeStart())
+		// If the sweep fails, the next call of Reclaim retries it.
+		p.store.Sweep(func(error) { p.store.endTask() })
 	})
 }
 
-// ExpiredBefore returns the sequence after the newest parcel that exceeds the limits of e, or 0. Without e.KeepDelayed
-// it does not wait for groups.
+// ExpiredBefore returns the sequence after the newest parcel that exceeds the age or size limit of e, or 0 if none
+// does. If e.KeepDelayed is set, a parcel expires only after every consumer group has finished it.
 func (p *Partition) ExpiredBefore(e *wal.Expiry) wal.Sequence {
-	if n := p.countExpired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.countBeforeStart() {
+	if n := p.countExpired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.countParcelsBeforeStart() {
 		return p.parcels[n-1].last + 1
 	}
 	return 0
 }
 
-// SurvivorsBefore counts the survivors from the log start up to seq. Within a parcel it estimates.
+// SurvivorsBefore counts the survivors from the log start up to seq. The count is an estimate if either bound lies
+// inside a parcel.
 func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
 	for _, pc := range p.retainedParcels() {
 		n += pc.countBetween(p.log.Start, seq)
@@ -184,14 +197,15 @@ func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
 	return n
 }
 
-// countExpired counts the parcels that exceed the limits.
+// countExpired returns how many of the oldest parcels can be removed. They end before the log start, are older than
+// beforeMs, or are not needed to keep the given number of bytes (0 means no size limit).
 func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bool) (n int) {
 	needed := p.log.First
 	if waitsForGroups {
 		needed, _ = p.groups.Unfinished()
 	}
 	total := p.committedBytes + p.Stats().SurvivorBytes
-	n = p.countBeforeStart()
+	n = p.countParcelsBeforeStart()
 	for _, pc := range p.retainedParcels() {
 		total -= uint64(pc.bytes)
 		if pc.last >= needed || (pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes))) {
@@ -202,11 +216,13 @@ func (p *Partition) countExpired(beforeMs uint64, bytes int64, waitsForGroups bo
 	return n
 }
 
-// Stats are the numbers of one partition, or their sum.
+// Stats are the compaction statistics of one partition, or the sum over several.
 type Stats struct {
-	// Survivors and SurvivorBytes measure the parcels. UncompactedBytes estimates the rest of the partition.
+	// Survivors and SurvivorBytes are the number of messages and bytes in parcels. UncompactedBytes estimates the size
+	// of the messages that are still in segments.
 	Survivors, SurvivorBytes, UncompactedBytes uint64
-	// Passes and Discarded, a number of messages, count since this node began to lead.
+	// Passes counts the completed passes, and Discarded the messages that compaction has removed. Both count from when
+	// this node became leader.
 	Passes, Discarded uint64
 }
 
@@ -219,9 +235,9 @@ func (s *Stats) Add(t Stats) {
 	s.Discarded += t.Discarded
 }
 
-// Stats returns the partition's numbers.
+// Stats returns the partition's compaction statistics.
 func (p *Partition) Stats() Stats {
-	s := Stats{UncompactedBytes: p.uncompactedBytes(), Passes: p.passes, Discarded: p.discarded}
+	s := Stats{UncompactedBytes: p.uncompactedBytes(), Passes: p.completedPasses, Discarded: p.discardedMessages}
 	for _, pc := range p.retainedParcels() {
 		s.Survivors += pc.countBetween(p.log.Start, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)

@@ -11,21 +11,22 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// stage is how far a pass has come.
-type stage uint8
+// passStage is how far a pass has progressed.
+type passStage uint8
 
 const (
-	stageRunning  stage = iota
-	stageCopied         // its parcels are committed
-	stageProposed       // its trim is being committed
-	stageEnded          // it has finished or was abandoned
+	stageRunning  passStage = iota
+	stageCopied             // its parcels are committed
+	stageProposed           // its trim is being committed
+	stageEnded              // it has finished or was abandoned
 )
 
 // maxReplacedPerWrite is the most parcels that one write replaces.
 const maxReplacedPerWrite = 1024
 
-// A write counts twice against the free space until the next checkpoint. A pass that frees space waits for that: it
-// retries up to maxWriteRetries refused writes, each after writeRetryDelay.
+// Until the next checkpoint, written data takes disk space twice: in the journal and in a segment. On a nearly full
+// disk a write can therefore be refused temporarily. A pass that frees space retries such writes after writeRetryDelay,
+// up to maxWriteRetries times in all.
 const (
 	maxWriteRetries = 50
 	writeRetryDelay = 200 * time.Millisecond
@@ -37,49 +38,49 @@ const (
 //  2. It rewrites those parcels without the superseded messages. That is safe at once: the newer ones are committed.
 //  3. It copies the survivors to new parcels.
 //
-// Readers use the new parcels once the trim that follows is committed. A tombstone survives its first pass, whose step
-// 2 removes the older messages of its key.
+// Readers use the new parcels once the trim that follows the pass is committed. A tombstone is always kept by the first
+// pass that sees it. Step 2 of that pass removes the older messages of its key.
 type pass struct {
 	part     *Partition
 	store    *Store
 	onCopied func()
-	stage    stage
+	stage    passStage
 	// stopRequested ends a running pass at its next step.
 	stopRequested bool
 	// onWriteDone, if set, is called when the write in flight has ended.
 	onWriteDone func()
-	// parcelInFlight is the parcel of the write in flight.
+	// parcelInFlight is the parcel that is being written, or nil.
 	parcelInFlight *parcel
 
 	first, end wal.Sequence
 	// rangeBytes is the size of the range, and copiedMessages the number of its survivors.
 	rangeBytes, copiedMessages uint64
-	gapSequences               uint64 // how many of the scanned sequences belong to gap records or are holes in batches
-	survivors                  *survivors
-	packer                     packer
-	candidates                 []candidate
+	gapSequences               uint64 // scanned sequences without a message: in gap records, or holes in batches
+	survivors                  *survivorSet
+	packer                     survivorPacker
+	candidates                 []rewriteCandidate
 	// spill is nil while the range's keys fit in memory.
-	spill *spill
-	// planned is set if disk space is short, so the pass writes only what its spacePlan has counted. freesSpace is set
-	// if that is less than its trim frees.
-	planned, freesSpace bool
-	writeRetries        int
+	spill *keySpill
+	// hasSpacePlan is set if disk space is short. The pass then writes only what its spacePlan has budgeted. freesSpace
+	// is set if the planned writes are smaller than the space that the pass's trim will free.
+	hasSpacePlan, freesSpace bool
+	writeRetries             int
 
-	// next is the next sequence to read. unchargedRecords are the loaded records that have not been charged to the rate
-	// limit yet. Skipped records are charged too.
-	next             wal.Sequence
+	// nextSeq is the next sequence to read. unchargedRecords are the loaded records whose bytes have not been charged
+	// to the rate limit yet. The pass charges every loaded record that it passes, even one that it skips.
+	nextSeq          wal.Sequence
 	unchargedRecords []byte
 
-	// In step 2, merged collects the remaining messages of mergeSources, which are consecutive parcels. mergeChanged is
-	// set if it differs from them, and so has to be written.
-	merged       draft
+	// In step 2, mergedDraft collects the remaining messages of mergeSources, which are consecutive parcels.
+	// mergeChanged is set if the draft differs from those parcels, and so has to be written.
+	mergedDraft  parcelDraft
 	mergeSources []*parcel
 	mergeChanged bool
 }
 
-// guarded returns the callback for an asynchronous operation. It calls then, unless the operation has failed, the pass
-// was stopped or abandoned, or the topic was deleted. In those cases it finishes the pass.
-func (ps *pass) guarded(then func()) func(error) {
+// continueOrFinish returns the callback for an asynchronous operation of the pass. The callback finishes the pass if
+// the operation has failed, the pass was stopped or abandoned, or the topic was deleted. Otherwise it calls `then`.
+func (ps *pass) continueOrFinish(then func()) func(error) {
 	return func(err error) {
 		if err != nil || ps.stopRequested || ps.stage == stageEnded || ps.part.log.Dropped() {
 			ps.finish(err)
@@ -89,15 +90,17 @@ func (ps *pass) guarded(then func()) func(error) {
 	}
 }
 
-// continueLater continues in a later turn.
-func (ps *pass) continueLater(then func()) { ps.store.continueLater(func() { ps.guarded(then)(nil) }) }
+// continueLater calls `then` in a later turn of the delivery loop, unless the pass has to finish by that time.
+func (ps *pass) continueLater(then func()) {
+	ps.store.continueLater(func() { ps.continueOrFinish(then)(nil) })
+}
 
-// finish releases the pass's memory and ends its task. A pass that has copied its range then waits for its trim; any
-// other is over.
+// finish releases the pass's memory and ends its task in the store. If the pass has copied its range, it stays the
+// partition's current pass until its trim is committed. Otherwise it ends here.
 func (ps *pass) finish(err error) {
 	ps.closeIterator()
-	ps.survivors, ps.packer, ps.merged = nil, packer{}, draft{}
-	ps.candidates, ps.spill, ps.store.scratchFrom = nil, nil, 0
+	ps.survivors, ps.packer, ps.mergedDraft = nil, survivorPacker{}, parcelDraft{}
+	ps.candidates, ps.spill, ps.store.firstScratchSeq = nil, nil, 0
 	switch p := ps.part; ps.stage {
 	case stageCopied:
 		ps.onCopied()
@@ -111,27 +114,28 @@ func (ps *pass) finish(err error) {
 // begin starts the pass as a task of the store. It first deletes the rows of dropped parcels, because new parcels may
 // get the same row keys.
 func (ps *pass) begin() {
-	ps.store.passIterator = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
-	ps.packer.sparse = ps.part.policy.Sparse
-	ps.store.Sweep(ps.guarded(ps.sampleBacklog))
+	ps.store.passIterator = ps.store.reader.Iterator(ps.part.log, logread.Options{Pin: true, Sparse: true})
+	ps.packer.allowSparse = ps.part.policy.Sparse
+	ps.store.Sweep(ps.continueOrFinish(ps.sampleBacklog))
 }
 
 // sampleBacklog reads the age and the size of the oldest uncompacted messages.
 func (ps *pass) sampleBacklog() {
 	p := ps.part
-	ps.first, ps.next = p.firstUncompacted(), p.firstUncompacted()
-	if p.uncompactedMessages() > 0 && p.sampledAt != ps.first {
+	ps.first, ps.nextSeq = p.firstUncompacted(), p.firstUncompacted()
+	if p.uncompactedMessages() > 0 && p.sampledSeq != ps.first {
 		var hit logread.Hit
 		if !ps.store.passIterator.Peek(ps.first, &hit) {
 			ps.loadNext(ps.sampleBacklog)
 			return
 		}
 		first, size := hit.Record.Sequence, len(hit.Data)
-		p.sampledAt, p.oldestMs = ps.first, hit.Record.TimestampMs
+		p.sampledSeq, p.oldestMs = ps.first, hit.Record.TimestampMs
 		for hit.Advance() {
 		}
-		// Gap records would make it 0, and then no pass would be due by size.
-		p.messageBytes = max(uint64(size)/uint64(hit.Record.Last()+1-first), 1)
+		// A gap record covers many sequences in few bytes, so the average could round to 0. No pass would ever be due
+		// by size then.
+		p.avgMessageBytes = max(uint64(size)/uint64(hit.Record.Last()+1-first), 1)
 	}
 	ps.findSurvivors()
 }
@@ -145,22 +149,24 @@ func (ps *pass) findSurvivors() {
 	}
 	end := p.passLimit()
 	p.blockedByDelay = false
-	if !p.rangeDue(p.passLimit()) { // only tombstones are due
+	if !p.rangeDue(p.passLimit()) {
+		// The pass is due only because tombstones have expired, so it compacts an empty range.
 		end = ps.first
 	}
 	startScan(ps, end)
 }
 
-// readParcel passes the records of a parcel to then, which must not keep them.
+// readParcel reads a parcel and calls `then` with its records. The records are valid only during that call.
 func (ps *pass) readParcel(pc *parcel, then func(records []byte)) {
-	ps.store.readWhole(pc, func(records []byte, err error) {
-		ps.store.chargeBytes(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
-		ps.guarded(func() { then(records) })(err)
+	ps.store.readParcelRecords(pc, func(records []byte, err error) {
+		ps.store.chargeBytes(max(pc.unpackedBytes-pc.messages*splitOverheadBytes-pc.bytes, 0))
+		ps.continueOrFinish(func() { then(records) })(err)
 	})
 }
 
-// forEachAffected reads the affected parcels from index i on. visit calls next to continue.
-func (ps *pass) forEachAffected(i int, visit func(c *candidate, records []byte, next func()), then func()) {
+// forEachAffected reads each affected parcel from candidate i on, and passes it to visit, which must call next to
+// continue. After the last one it calls `then`.
+func (ps *pass) forEachAffected(i int, visit func(c *rewriteCandidate, records []byte, next func()), then func()) {
 	for i < len(ps.candidates) && !ps.candidates[i].affected {
 		i++
 	}
@@ -173,11 +179,12 @@ func (ps *pass) forEachAffected(i int, visit func(c *candidate, records []byte, 
 	})
 }
 
-// rewriteFrom is step 2, for the parcels from index i on.
-func (ps *pass) rewriteFrom(i int) {
+// rewriteParcelsFrom is step 2, for the parcels from index i on.
+func (ps *pass) rewriteParcelsFrom(i int) {
 	for ; i < len(ps.candidates) && !ps.mayChange(i); i++ {
-		if len(ps.mergeSources) > 0 { // they have to be consecutive
-			ps.flushMerged(func() { ps.rewriteFrom(i) })
+		if len(ps.mergeSources) > 0 {
+			// Only consecutive parcels can be merged, so skipping a parcel ends the merge.
+			ps.flushMerged(func() { ps.rewriteParcelsFrom(i) })
 			return
 		}
 	}
@@ -187,44 +194,47 @@ func (ps *pass) rewriteFrom(i int) {
 	}
 	c := ps.candidates[i]
 	ps.readParcel(c.parcel, func(records []byte) {
-		remaining, err := ps.filterParcel(c.parcel, records, ps.replacedIn(c))
-		ps.guarded(func() {
-			ps.mergeParcel(c.parcel, remaining, func() { ps.continueLater(func() { ps.rewriteFrom(i + 1) }) })
+		remaining, err := ps.filterParcel(c.parcel, records, ps.supersededTest(c))
+		ps.continueOrFinish(func() {
+			ps.mergeParcel(c.parcel, remaining, func() { ps.continueLater(func() { ps.rewriteParcelsFrom(i + 1) }) })
 		})(err)
 	})
 }
 
-// mayChange reports whether the parcel at index i may lose messages or join a neighbor.
+// mayChange reports whether candidate i may lose messages or be merged with a neighbor.
 func (ps *pass) mayChange(i int) bool {
 	switch c := ps.candidates[i]; {
-	case c.affected || ps.planned:
+	case c.affected || ps.hasSpacePlan:
 		return c.affected
 	case ps.part.hasExpiredTombstones(c.parcel):
 		return true
 	default:
-		return ps.end > ps.first && ((ps.merged.messages > 0 && ps.canMerge(&ps.merged.parcel, c.parcel)) ||
+		return ps.end > ps.first && ((ps.mergedDraft.messages > 0 && ps.canMerge(&ps.mergedDraft.parcel, c.parcel)) ||
 			(i+1 < len(ps.candidates) && ps.canMerge(c.parcel, ps.candidates[i+1].parcel)))
 	}
 }
 
-// replacedIn returns a function that reports, for each message of a parcel in turn, whether the range has its key.
-func (ps *pass) replacedIn(c candidate) func(*message) bool {
+// supersededTest returns a function that reports whether a message of c is superseded by a message in the pass's range.
+// The function must be called once for each message of c, in order.
+func (ps *pass) supersededTest(c rewriteCandidate) func(*message) bool {
 	if ps.spill == nil {
-		return func(m *message) bool { return c.affected && ps.survivors.replacement(m.Key) != 0 }
+		return func(m *message) bool { return c.affected && ps.survivors.newestSequenceOf(m.Key) != 0 }
 	}
 	return func(*message) bool {
-		c.position++
-		return c.affected && ps.spill.replaced.has(c.position-1)
+		c.spillPosition++
+		return c.affected && ps.spill.superseded.has(c.spillPosition-1)
 	}
 }
 
 // filterParcel returns a draft of a parcel without its superseded messages, its expired tombstones and whatever
 // precedes the log start.
-func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message) bool) (*draft, error) {
+func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message) bool) (*parcelDraft, error) {
 	p, k := ps.part, &ps.packer
-	k.parcelBytes, k.tombstonesSinceMs, k.drafts = 0, pc.tombstonesSinceMs, nil
+	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = 0, pc.tombstonesSinceMs, nil
 	expired := p.hasExpiredTombstones(pc)
-	if expired { // a tombstone stays only if it is the partition's last message, so readers see no gap at the end
+	if expired {
+		// An expired tombstone is kept only if it is the partition's last message, so that readers see no gap at the
+		// end. Its retention time then starts again.
 		k.tombstonesSinceMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
@@ -237,20 +247,22 @@ func (ps *pass) filterParcel(pc *parcel, records []byte, replaced func(*message)
 		}
 	}
 	if len(k.drafts) == 0 {
-		return new(draft), nil
+		return new(parcelDraft), nil
 	}
 	if k.drafts[0].messages == pc.messages {
-		ps.store.filters.build(pc, records, &k.decoder)
+		ps.store.filters.build(pc, records, &k.recordDecoder)
 	}
 	return k.drafts[0], nil
 }
 
-// mergeParcel adds the remaining messages of a parcel to the merged draft. If they cannot share a write, it flushes
-// that draft first.
-func (ps *pass) mergeParcel(pc *parcel, remaining *draft, then func()) {
-	m := &ps.merged
+// mergeParcel adds the remaining messages of a parcel to mergedDraft. If the two cannot be committed in one write, it
+// first flushes mergedDraft.
+func (ps *pass) mergeParcel(pc *parcel, remaining *parcelDraft, then func()) {
+	m := &ps.mergedDraft
 	joins := ps.canMerge(&m.parcel, &remaining.parcel)
-	if m.messages == 0 || remaining.messages == 0 { // a deletion shares a write, but is no reason to rewrite a parcel
+	if m.messages == 0 || remaining.messages == 0 {
+		// One side is empty and only needs its rows deleted. Combine the two only if both have changed, so that a
+		// deletion never causes an unchanged parcel to be rewritten.
 		joins = ps.mergeChanged && remaining.messages < pc.messages
 	}
 	if len(ps.mergeSources) > 0 && (!joins || len(ps.mergeSources) == maxReplacedPerWrite) {
@@ -263,14 +275,14 @@ func (ps *pass) mergeParcel(pc *parcel, remaining *draft, then func()) {
 	ps.mergeChanged = len(ps.mergeSources) > 0 || remaining.messages < pc.messages
 	ps.mergeSources = append(ps.mergeSources, pc)
 	if remaining.messages > 0 {
-		m.join(remaining)
+		m.appendDraft(remaining)
 	}
-	ps.part.discarded += uint64(pc.messages - remaining.messages)
+	ps.part.discardedMessages += uint64(pc.messages - remaining.messages)
 	then()
 }
 
 func (ps *pass) canMerge(a, b *parcel) bool {
-	return a.hasSpaceFor(b.bytes, b.weight, ps.store.limits.parcelBytes) && ps.similarTombstoneAge(a, b)
+	return a.hasSpaceFor(b.bytes, b.unpackedBytes, ps.store.limits.parcelBytes) && ps.similarTombstoneAge(a, b)
 }
 
 // similarTombstoneAge reports whether merging two parcels delays the expiry of their tombstones by at most an eighth of
@@ -284,8 +296,8 @@ func (ps *pass) similarTombstoneAge(a, b *parcel) bool {
 
 // flushMerged writes the merged draft in place of its sources, unless nothing has changed.
 func (ps *pass) flushMerged(then func()) {
-	d, sources, changed := ps.merged, ps.mergeSources, ps.mergeChanged
-	ps.merged, ps.mergeSources, ps.mergeChanged = (draft{}), nil, false
+	d, sources, changed := ps.mergedDraft, ps.mergeSources, ps.mergeChanged
+	ps.mergedDraft, ps.mergeSources, ps.mergeChanged = (parcelDraft{}), nil, false
 	if changed {
 		ps.writeDraft(&d, sources, then)
 	} else {
@@ -293,12 +305,12 @@ func (ps *pass) flushMerged(then func()) {
 	}
 }
 
-// writeDraft commits a draft, which may be empty, in place of some parcels.
-func (ps *pass) writeDraft(d *draft, old []*parcel, then func()) {
+// writeDraft commits a draft and deletes the parcels in old, in one write. An empty draft only deletes them.
+func (ps *pass) writeDraft(d *parcelDraft, old []*parcel, then func()) {
 	var pc *parcel
 	if d.messages > 0 {
 		pc = new(d.parcel)
-		pc.owner = ps.part.owner
+		pc.partitionKey = ps.part.partitionKey
 	}
 	ps.parcelInFlight = pc
 	ps.store.writeParcel(pc, d.records, old, ps.freesSpace, func(err error) {
@@ -309,32 +321,33 @@ func (ps *pass) writeDraft(d *draft, old []*parcel, then func()) {
 		if err == nil && ps.stage != stageEnded {
 			ps.part.replaceParcels(old, pc)
 			if pc != nil {
-				ps.store.filters.build(pc, d.records, &ps.packer.decoder)
+				ps.store.filters.build(pc, d.records, &ps.packer.recordDecoder)
 			}
 		}
 		if ps.freesSpace && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.writeRetries < maxWriteRetries {
 			ps.writeRetries++
-			ps.store.continueAfter(writeRetryDelay, func() { ps.guarded(func() { ps.writeDraft(d, old, then) })(nil) })
+			ps.store.continueAfter(writeRetryDelay,
+				func() { ps.continueOrFinish(func() { ps.writeDraft(d, old, then) })(nil) })
 			return
 		}
-		ps.guarded(then)(err)
+		ps.continueOrFinish(then)(err)
 	})
 }
 
 // copySurvivors is step 3: it reads the range again and writes its survivors to new parcels.
 func (ps *pass) copySurvivors() {
 	k := &ps.packer
-	k.parcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
+	k.maxParcelBytes, k.tombstonesSinceMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
 	ps.closeIterator()
-	ps.next = ps.survivors.next(ps.first, ps.end)
+	ps.nextSeq = ps.survivors.next(ps.first, ps.end)
 	if mutant.Is("trim-before-copy") {
-		ps.next = ps.end
+		ps.nextSeq = ps.end
 	}
 	keep := func(m *message) bool {
 		return ps.survivors.has(m.seq) && (!m.tombstone || !mutant.Is("tombstone-dropped-early"))
 	}
 	ps.walkRange(func(rec *wal.Record, _ bool) error {
-		ps.next = ps.survivors.next(rec.Last()+1, ps.end)
+		ps.nextSeq = ps.survivors.next(rec.Last()+1, ps.end)
 		return k.addSurvivors(rec, keep)
 	}, func() {
 		ps.writeDrafts(0, func() {
@@ -365,27 +378,27 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	}
 }
 
-// walkRange visits the record at next, which visit advances, until next reaches end. It writes the buffers that fill
-// up.
+// walkRange calls visit for the record at ps.nextSeq until that reaches ps.end, and then calls `then`. visit must
+// advance ps.nextSeq or lower ps.end. Between records, walkRange writes out full drafts and full spill buffers.
 func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then func()) {
 	again := func() { ps.walkRange(visit, then) }
 	var rec wal.Record
 	var hit logread.Hit
-	for work := 0; ps.next < ps.end; {
+	for work := 0; ps.nextSeq < ps.end; {
 		switch {
 		case len(ps.packer.drafts) > 1:
 			ps.writeDrafts(1, again)
 			return
 		case ps.spill != nil && ps.spill.needsFlush:
-			ps.spill.flushFull(again)
+			ps.spill.flushFullBuffers(again)
 			return
-		case work >= turnBytes:
+		case work >= maxBytesPerTurn:
 			ps.continueLater(again)
 			return
-		case !ps.store.passIterator.Holds(ps.next):
+		case !ps.store.passIterator.Holds(ps.nextSeq):
 			ps.unchargedRecords = nil
 		}
-		kind, _ := ps.store.passIterator.Seek(ps.next, &hit)
+		kind, _ := ps.store.passIterator.Seek(ps.nextSeq, &hit)
 		switch {
 		case kind == logread.Pending:
 			ps.loadNext(again)
@@ -398,7 +411,7 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 		}
 		size := wal.PeekRecord(ps.unchargedRecords, &rec)
 		ps.unchargedRecords = ps.unchargedRecords[size:]
-		if rec.Last() >= ps.next {
+		if rec.Last() >= ps.nextSeq {
 			if err := visit(&rec, kind == logread.Aborted); err != nil {
 				ps.finish(err)
 				return
@@ -414,18 +427,19 @@ func (ps *pass) walkRange(visit func(rec *wal.Record, aborted bool) error, then 
 
 var errMissingMessages = errors.New("messages are missing from the partition's segments")
 
-// loadNext loads what the iterator needs to continue at next. Only reads of records wait for the rate limit.
+// loadNext reads the records or the aborted transaction ranges that the iterator needs at ps.nextSeq, and then calls
+// `then`. Only a read of records waits for the rate limit.
 func (ps *pass) loadNext(then func()) {
-	done := func(_ *wal.Chunk, err error) { ps.guarded(then)(err) }
+	done := func(_ *wal.Chunk, err error) { ps.continueOrFinish(then)(err) }
 	read := func(done func(*wal.Chunk, error)) {
-		ps.store.passIterator.Load(wal.ReadRequest{From: ps.next, MaxBytes: turnBytes}, func(o logread.Outcome) {
+		ps.store.passIterator.Load(wal.ReadRequest{From: ps.nextSeq, MaxBytes: maxBytesPerTurn}, func(o logread.Outcome) {
 			if o.Err == nil && o.Next > o.From {
 				o.Err = errMissingMessages
 			}
 			done(o.Chunk, readError(ps.part.log, &o))
 		})
 	}
-	if ps.store.passIterator.Undecided(ps.next) {
+	if ps.store.passIterator.Undecided(ps.nextSeq) {
 		read(done)
 	} else {
 		ps.store.retryRead(read, done)

@@ -12,8 +12,9 @@ import (
 )
 
 // scaledLimits has memory for a thousandth of the usual keys.
-var scaledLimits = limits{
-	parcelBytes: 8 << 10, parcels: 1 << 18, keys: maxKeys / 1000, buckets: 16, filtered: maxFilteredMessages / 1000,
+var scaledLimits = sizeLimits{
+	parcelBytes: 8 << 10, maxParcels: 1 << 18, maxKeys: maxKeys / 1000, spillBuckets: 16,
+	maxFingerprints: maxFilteredMessages / 1000,
 }
 
 func ascending(i int) int { return i }
@@ -25,7 +26,7 @@ func TestPass_WorkIsLinear(t *testing.T) {
 			return r.compact()
 		},
 		"new keys in many passes": func(r *rig, keys int) (work int) {
-			r.store.filters.freeMessages = keys
+			r.store.filters.freeFingerprints = keys
 			for from := 0; from < keys; from += 500 {
 				r.publish(500, func(i int) int { return from + i })
 				work += r.compact()
@@ -82,7 +83,7 @@ func TestPass_OneMessageCostsAFewParcels(t *testing.T) {
 
 func TestPass_ParcelsWithoutFiltersAreRereadSlowly(t *testing.T) {
 	l := scaledLimits
-	l.filtered = 0
+	l.maxFingerprints = 0
 	r := newRig(t, l)
 	r.publish(10_000, ascending)
 	r.compact()
@@ -93,8 +94,9 @@ func TestPass_ParcelsWithoutFiltersAreRereadSlowly(t *testing.T) {
 		r.check()
 		r.settle()
 	}
-	if rate := float64(r.read-before) / (r.now - began).Seconds(); rate > 1.1*rereadRate || r.part.passes < 3 {
-		t.Errorf("%d passes have read %.0f bytes a second", r.part.passes, rate)
+	if rate := float64(r.read-before) / (r.now - began).Seconds(); rate > 1.1*rereadBytesPerSecond ||
+		r.part.completedPasses < 3 {
+		t.Errorf("%d passes have read %.0f bytes a second", r.part.completedPasses, rate)
 	}
 }
 
@@ -116,8 +118,8 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 						r.tidy()
 					}
 				}
-				if errors.Is(r.part.err, wal.ErrCorrupt) {
-					t.Fatal(r.part.err)
+				if errors.Is(r.part.lastErr, wal.ErrCorrupt) {
+					t.Fatal(r.part.lastErr)
 				}
 				r.verify()
 				if r.space.Room < -1 {
@@ -128,8 +130,8 @@ func TestPass_KeepsTheStateThroughCrashesAndFullDisks(t *testing.T) {
 			r.compact()
 			r.verify()
 			r.part.Clear()
-			if r.store.filters.freeMessages != tinyLimits.filtered {
-				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeMessages)
+			if r.store.filters.freeFingerprints != tinyLimits.maxFingerprints {
+				t.Errorf("without parcels, %d filter entries are free", r.store.filters.freeFingerprints)
 			}
 			spills += r.spills
 		})
@@ -160,7 +162,7 @@ func TestPass_OnAFullDisk(t *testing.T) {
 			}
 			r.verify()
 			if r.part.uncompactedMessages() > c.left {
-				t.Errorf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.err)
+				t.Errorf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.lastErr)
 			}
 		})
 	}

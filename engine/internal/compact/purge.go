@@ -1,9 +1,11 @@
 package compact
 
-// Purge abandons the pass and deletes all parcels. Unlike with Clear, they stay in use until the deletion of their rows
-// is committed. then is called once, possibly before it returns. No pass may start or be trimming meanwhile.
+// Purge abandons the pass and deletes all parcels. Unlike Clear, it leaves the parcels readable until the deletion of
+// their rows is committed. It calls `then` once, possibly before it returns. Until that call, no pass may start or
+// commit its trim.
 func (p *Partition) Purge(then func(error)) {
-	if ps := p.pass; ps != nil && ps.parcelInFlight != nil { // that write may replace parcels in use
+	if ps := p.pass; ps != nil && ps.parcelInFlight != nil {
+		// The write in flight may replace parcels that are in use, so wait until it has ended.
 		ps.stopRequested, ps.onWriteDone = true, func() { p.Purge(then) }
 		return
 	}
@@ -26,7 +28,8 @@ func (p *Partition) purgeOldest(then func(error)) {
 	batch := p.parcels[:min(len(p.parcels), maxDeletesPerWrite)]
 	end := batch[len(batch)-1].last + 1
 	for _, pc := range batch {
-		pc.dropped = !pc.isLost() // keeps the mover from writing its row again
+		// This keeps a parcelMover from writing the parcel's row again.
+		pc.dropped = !pc.isLost()
 	}
 	p.store.writeParcel(nil, nil, batch, false, func(err error) {
 		if err != nil {
@@ -36,7 +39,9 @@ func (p *Partition) purgeOldest(then func(error)) {
 			then(err)
 			return
 		}
-		p.dropParcels(0, p.searchParcels(end)) // the sweep also deletes a row that was marked as lost meanwhile
+		// Another write may have put a row back meanwhile, to mark its parcel as lost. Dropping the parcels makes the
+		// next sweep delete such a row too.
+		p.dropParcels(0, p.searchParcels(end))
 		p.removedBefore = max(p.removedBefore, end)
 		p.Purge(then)
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A task retries a read that lacks memory after readRetryDelay, at most maxReadTries times.
+// If a task's read fails for lack of memory, it is repeated after readRetryDelay, up to maxReadTries tries in all.
 const (
 	readRetryDelay = 20 * time.Millisecond
 	maxReadTries   = 500
@@ -28,7 +28,7 @@ func (p *Partition) Read(req *wal.ReadRequest) {
 		return
 	}
 	p.store.readParcel(pc, func(c *wal.Chunk, err error) {
-		if p.parcelFor(req) != pc { // it was replaced or removed
+		if p.parcelFor(req) != pc { // the parcel was replaced or removed during the read
 			p.Read(req)
 			return
 		}
@@ -50,7 +50,8 @@ func (p *Partition) parcelFor(req *wal.ReadRequest) *parcel {
 	return p.parcelFrom(req.From)
 }
 
-// requestedRecords returns the records that req asks for. c has the parcel's record, and is borrowed.
+// requestedRecords returns those records of the parcel that req asks for. c must begin with the parcel's record. The
+// caller keeps its reference to c, and must release the result.
 func requestedRecords(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
 	from := req.From
 	if req.ByTime {
@@ -74,7 +75,7 @@ func (pc *parcel) location() logread.Parcel {
 	return logread.Parcel{Topic: Topic, At: pc.recordSeq, First: pc.first, Last: pc.last}
 }
 
-// matchesChunk reports whether the first record of c has the size and the first message that the row names.
+// matchesChunk reports whether the first record of c is this parcel, judging by its size and its first sequence.
 func (pc *parcel) matchesChunk(c *wal.Chunk) bool {
 	var rec wal.Record
 	wal.PeekRecord(c.Bytes(), &rec)
@@ -85,8 +86,8 @@ func (pc *parcel) matchesChunk(c *wal.Chunk) bool {
 	return err == nil && rec.Sequence == pc.first
 }
 
-// readParcel passes a chunk that begins with the parcel's record to then, possibly before it returns. The chunk is
-// valid only during that call.
+// readParcel reads a parcel, and calls `then` with a chunk that begins with the parcel's record. It may call `then`
+// before it returns. The chunk is valid only during that call.
 func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 	place := pc.location()
 	done := func(c *wal.Chunk, err error) {
@@ -102,20 +103,20 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 		done(nil, place.Damaged())
 		return
 	}
-	s.reads.Get(s.log, place.At, 1, func(o logread.Outcome) {
+	s.reader.Get(s.parcelLog, place.At, 1, func(o logread.Outcome) {
 		switch {
 		case o.Err == nil && o.Next == place.At:
-			done(o.Head(s.log), nil)
-		case pc.recordSeq != place.At: // it was moved
+			done(o.Head(s.parcelLog), nil)
+		case pc.recordSeq != place.At: // a parcelMover has moved the parcel during the read
 			s.readParcel(pc, then)
 		default:
-			done(nil, cmp.Or(readError(s.log, &o), place.Damaged()))
+			done(nil, cmp.Or(readError(s.parcelLog, &o), place.Damaged()))
 		}
 	})
 }
 
-// readError returns the error of a read. The records are still needed, so it reports corruption if a trim has removed
-// them.
+// readError returns the error of a read. Compaction reads only records that must still exist, so readError reports
+// corruption if a trim has removed them.
 func readError(p *logread.Partition, o *logread.Outcome) error {
 	if errors.Is(o.Err, logread.ErrNotReadable) && o.From < o.Oldest {
 		return fmt.Errorf("%v begins at record %d, after %d: %w", p.Stream, o.Oldest, o.From, wal.ErrCorrupt)
@@ -137,8 +138,9 @@ func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wa
 	s.continueLater(func() { read(done) })
 }
 
-// readWhole passes all records of a parcel to a task's then, which must not keep them.
-func (s *Store) readWhole(pc *parcel, then func(records []byte, err error)) {
+// readParcelRecords reads all records of a parcel for the running task, within the rate limit, and calls `then` with
+// them. The records are valid only during that call.
+func (s *Store) readParcelRecords(pc *parcel, then func(records []byte, err error)) {
 	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
 		s.chargeBytes(pc.bytes)
 		if err == nil {

@@ -9,25 +9,29 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxMovedPerTask is the most parcels that one task moves or verifies, so that passes get their turn.
+// maxMovedPerTask is the most parcels that one parcelMover moves or verifies. The limit keeps it from delaying the
+// passes that are queued after it.
 const maxMovedPerTask = 4096
 
-// Reclaim returns the sequence to which the journal's partition of Topic may be trimmed: the oldest record that a row
-// or a pass refers to. It also starts moving the oldest parcels to the end, if most of what follows them is garbage, if
-// that frees space on a full disk, or if their files are quarantined.
+// Reclaim returns the sequence to which the journal's partition of Topic may be trimmed. That is the oldest record that
+// a row or the running pass still refers to.
+//
+// It also starts a parcelMover, so that a later call can trim further, in three cases: more than half of the bytes from
+// the oldest parcel on are garbage; the disk is full and there is any garbage; or the oldest records are quarantined.
 func (s *Store) Reclaim() wal.Beginning {
 	s.Sweep(func(error) {}) // the next call retries a failure
-	found := wal.Beginning{Partition: s.log.Stream.Partition, First: cmp.Or(s.scratchFrom, s.log.Last+1)}
-	for _, pc := range s.garbage {
+	found := wal.Beginning{Partition: s.parcelLog.Stream.Partition,
+		First: cmp.Or(s.firstScratchSeq, s.parcelLog.Last+1)}
+	for _, pc := range s.pendingDeletes {
 		found.First = min(found.First, pc.recordSeq)
 	}
-	oldest, live := s.offset, uint64(0)
+	oldest, live := s.appendedBytes, uint64(0)
 	for pc := range s.storedParcels() {
-		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.offset), live+uint64(pc.bytes)
+		found.First, oldest, live = min(found.First, pc.recordSeq), min(oldest, pc.byteOffset), live+uint64(pc.bytes)
 	}
-	span, suspectBefore := s.offset-oldest, s.cfg.SuspectBefore(s.log.Stream.Topic)
-	if !s.moving && (span > 2*live || (span > live && s.currentBudget().Room < 0) || found.First < suspectBefore) {
-		s.moving = true
+	span, suspectBefore := s.appendedBytes-oldest, s.cfg.SuspectBefore(s.parcelLog.Stream.Topic)
+	if !s.moverQueued && (span > 2*live || (span > live && s.currentBudget().Room < 0) || found.First < suspectBefore) {
+		s.moverQueued = true
 		s.enqueueTask((&parcelMover{store: s, suspectBefore: suspectBefore}).begin)
 	}
 	s.assertUnusedBefore(found.First)
@@ -37,7 +41,7 @@ func (s *Store) Reclaim() wal.Beginning {
 // storedParcels yields the parcels that have a record.
 func (s *Store) storedParcels() iter.Seq[*parcel] {
 	return func(yield func(*parcel) bool) {
-		for _, p := range s.parts {
+		for _, p := range s.partitions {
 			for _, pc := range p.parcels {
 				if !pc.isLost() && !yield(pc) {
 					return
@@ -47,17 +51,20 @@ func (s *Store) storedParcels() iter.Seq[*parcel] {
 	}
 }
 
-// parcelMover is the task that appends the oldest parcels again. A damaged parcel keeps its file, and so all later
-// ones, until its topic is purged or deleted. The quarantined parcels after it are only verified, to name all damaged
-// topics.
+// parcelMover is the task that copies the oldest parcels to the end of the journal's partition of Topic, so that their
+// old files can be trimmed.
+//
+// A damaged parcel cannot be copied. Its file and all later files stay until its topic is purged or deleted, so the
+// mover stops copying there. It still verifies the remaining quarantined parcels, so that every damaged topic is
+// reported.
 type parcelMover struct {
 	store         *Store
 	suspectBefore wal.Sequence
 	// parcels are still to be visited, oldest first. The first movesLeft of them are to be moved.
-	parcels    []*parcel
-	movesLeft  int
-	freesSpace bool
-	reads      int
+	parcels     []*parcel
+	movesLeft   int
+	freesSpace  bool
+	parcelsRead int
 }
 
 func (m *parcelMover) begin() {
@@ -68,12 +75,12 @@ func (m *parcelMover) begin() {
 	space, wanted := s.currentBudget(), m.countWorthMoving()
 	var written, bestGain int64
 	for i, pc := range m.parcels[:min(len(m.parcels), maxMovedPerTask)] {
-		end := s.offset
+		end := s.appendedBytes
 		if i+1 < len(m.parcels) {
-			end = m.parcels[i+1].offset
+			end = m.parcels[i+1].byteOffset
 		}
-		written += int64(pc.bytes) + writeOverhead
-		freed := int64(end-m.parcels[0].offset) / s.segmentBytes * s.segmentBytes
+		written += int64(pc.bytes) + writeOverheadBytes
+		freed := int64(end-m.parcels[0].byteOffset) / s.segmentBytes * s.segmentBytes
 		if space.allows(written, freed) && (i < wanted || (space.Room < 0 && freed-written > bestGain)) {
 			m.movesLeft, m.freesSpace, bestGain = i+1, written < freed, freed-written
 		}
@@ -81,8 +88,8 @@ func (m *parcelMover) begin() {
 	m.visitNext()
 }
 
-// countWorthMoving counts the oldest parcels that are quarantined, or followed by more garbage than half the size of
-// all parcels.
+// countWorthMoving returns how many of the oldest parcels should be moved. A parcel should be moved if it is
+// quarantined, or if the garbage after it exceeds half the total size of the live parcels.
 func (m *parcelMover) countWorthMoving() int {
 	var live uint64
 	for _, pc := range m.parcels {
@@ -90,7 +97,7 @@ func (m *parcelMover) countWorthMoving() int {
 	}
 	after := live
 	for n, pc := range m.parcels {
-		if pc.recordSeq >= m.suspectBefore && m.store.offset-pc.offset <= after+live/2 {
+		if pc.recordSeq >= m.suspectBefore && m.store.appendedBytes-pc.byteOffset <= after+live/2 {
 			return n
 		}
 		after -= uint64(pc.bytes)
@@ -98,31 +105,32 @@ func (m *parcelMover) countWorthMoving() int {
 	return len(m.parcels)
 }
 
-// visitNext visits a parcel, or ends the task. Reclaim tries again after a failure.
+// visitNext moves or verifies the next parcel, or ends the task if none is left. After a failure, a later call of
+// Reclaim starts a new task.
 func (m *parcelMover) visitNext() {
-	for len(m.parcels) > 0 && m.reads < maxMovedPerTask {
+	for len(m.parcels) > 0 && m.parcelsRead < maxMovedPerTask {
 		pc, move := m.parcels[0], m.movesLeft > 0
 		m.parcels, m.movesLeft = m.parcels[1:], m.movesLeft-1
-		if !pc.dropped && (move || (pc.recordSeq < m.suspectBefore && pc.verifiedFor != m.suspectBefore)) {
-			m.visit(pc, move)
+		if !pc.dropped && (move || (pc.recordSeq < m.suspectBefore && pc.verifiedForQuarantine != m.suspectBefore)) {
+			m.verifyOrMove(pc, move)
 			return
 		}
 	}
-	m.store.moving = false
+	m.store.moverQueued = false
 	m.store.endTask()
 }
 
-func (m *parcelMover) visit(pc *parcel, move bool) {
+func (m *parcelMover) verifyOrMove(pc *parcel, move bool) {
 	done := func(err error) {
 		if err != nil {
 			m.movesLeft = 0
 		}
 		m.visitNext()
 	}
-	m.reads++
-	m.store.readWhole(pc, func(records []byte, err error) {
+	m.parcelsRead++
+	m.store.readParcelRecords(pc, func(records []byte, err error) {
 		if err == nil || pc.damaged {
-			pc.verifiedFor = m.suspectBefore
+			pc.verifiedForQuarantine = m.suspectBefore
 		} else {
 			m.parcels = nil
 		}

@@ -24,7 +24,7 @@ const (
 // rig runs a Store with one partition on a journal in memory and a simulated clock.
 type rig struct {
 	t      *testing.T
-	limits limits
+	limits sizeLimits
 	store  *Store
 	part   *Partition
 	book   *ledger.Book
@@ -42,7 +42,7 @@ type rig struct {
 	want map[string]string
 }
 
-func newRig(t *testing.T, l limits) *rig {
+func newRig(t *testing.T, l sizeLimits) *rig {
 	r := &rig{t: t, limits: l, book: ledger.NewBook(nil, nil), now: time.Hour, want: map[string]string{}}
 	r.setRoom(port.AmpleSpace, 0)
 	for i := range r.logs {
@@ -63,7 +63,7 @@ func (r *rig) restart() {
 		Ledger: r, Read: r.serve, Now: func() time.Duration { return r.now },
 		Space: func() port.Space { return r.space }, SuspectBefore: func(uint16) wal.Sequence { return 0 },
 	})
-	r.store.limits, r.store.filters.freeMessages, r.posted = r.limits, r.limits.filtered, nil
+	r.store.limits, r.store.filters.freeFingerprints, r.posted = r.limits, r.limits.maxFingerprints, nil
 	r.store.UseTopic(&port.Topic{ID: rigStore}, &r.logs[rigStore])
 	r.part = r.store.Add(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
 	if err := r.store.Load(); err != nil {
@@ -101,7 +101,7 @@ func (r *rig) Propose(w *port.Write) *port.Refusal {
 		for i := range w.Messages {
 			m := &w.Messages[i]
 			r.append(rigStore, &m.Record)
-			be.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(m.Record.Sequence))
+			bigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(m.Record.Sequence))
 		}
 		if err := r.book.Apply(w.Changes.Bytes(), 0, new(ledger.Effects)); err != nil {
 			r.t.Fatal(err)
@@ -189,7 +189,7 @@ func (r *rig) compact() (work int) {
 	for checks := 0; r.part.uncompactedMessages() > 0; checks++ {
 		r.now += 10 * time.Second
 		if checks == 1000 {
-			r.t.Fatalf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.err)
+			r.t.Fatalf("%d messages remain: %v", r.part.uncompactedMessages(), r.part.lastErr)
 		}
 		r.check()
 		r.settle()

@@ -10,10 +10,11 @@ import (
 type Row struct {
 	Topic, Partition uint16
 	Incarnation      uint64
-	// First and Last bound its messages. The parcel is in use once the partition starts after Last.
+	// First and Last are the sequences of the parcel's first and last message. Readers use the parcel once the
+	// partition's segments are trimmed beyond Last.
 	First, Last     wal.Sequence
 	Messages, Bytes int
-	// At is its record in the journal's partition of Topic.
+	// At is the sequence of the parcel's record in the journal's partition of Topic.
 	At wal.Sequence
 }
 

@@ -8,88 +8,94 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// turnProbes is how many fingerprints a pass compares before other events have their turn.
-const turnProbes = 32 << 10
+// maxProbesPerTurn is how many fingerprints a pass compares before it lets the delivery loop handle other events.
+const maxProbesPerTurn = 32 << 10
 
-// candidate is a parcel that was in use when the pass began.
-type candidate struct {
+// rewriteCandidate is a parcel that was in use when the pass began, and that step 2 may have to rewrite.
+type rewriteCandidate struct {
 	*parcel
 	// affected is set if the range may supersede some of its messages.
 	affected bool
-	// position is that of its first message in the spill.
-	position uint32
+	// spillPosition is the index of the parcel's first message among all parcel messages in the spill.
+	spillPosition uint32
 }
 
 // rangeScan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
 type rangeScan struct {
-	ps *pass
-	// limit is the furthest end that groups and transactions allow.
-	limit wal.Sequence
-	// weight bounds what copying the range writes. A range that spills ends at spillWeight, so that the pass fits into
-	// freeSpace, the disk space that it may use without a plan.
-	weight, spillWeight, freeSpace int64
-	// segmentEnds has the sequences at which the range's size reaches another multiple of a segment.
+	pass *pass
+	// endLimit is the furthest end of the range that consumer groups and open transactions allow.
+	endLimit wal.Sequence
+	// unpackedBytes is the unpacked size of the records scanned so far, and so the most that copying them can write.
+	// freeBytes is the disk space that the pass may use without a spacePlan. A range that spills ends when
+	// unpackedBytes reaches spillLimitBytes, so that the whole pass fits in freeBytes.
+	unpackedBytes, spillLimitBytes, freeBytes int64
+	// segmentEnds estimates where the range's segments end. It has each sequence at which the size of the range reaches
+	// another multiple of the segment size.
 	segmentEnds []wal.Sequence
 	// tableFull is set if the scan has paused because the key table is full.
 	tableFull bool
-	// bypassTable is set if no filter is left to compare. Keys then go straight to the spill, which saves a cache miss
-	// each.
+	// bypassTable is set once every candidate is known to be affected, so that the key table is no longer needed to
+	// test their filters. Keys then go straight to the spill, which saves one cache miss for each key.
 	bypassTable bool
 }
 
 func startScan(ps *pass, limit wal.Sequence) {
 	s := ps.store
-	sc := &rangeScan{ps: ps, limit: limit, freeSpace: s.currentBudget().Room / 2}
+	sc := &rangeScan{pass: ps, endLimit: limit, freeBytes: s.currentBudget().Room / 2}
 	sequences := int(sc.furthestEnd(ps.first) - ps.first)
-	ps.survivors = newSurvivors(ps.first, min(sequences, s.limits.keys+min(s.limits.keys, batch.MaxCount)))
-	sc.spillWeight = max(sc.freeSpace, 0)
+	ps.survivors = newSurvivorSet(ps.first, min(sequences, s.limits.maxKeys+min(s.limits.maxKeys, batch.MaxCount)))
+	sc.spillLimitBytes = max(sc.freeBytes, 0)
 	for _, pc := range ps.part.parcelsInUse() {
-		ps.candidates = append(ps.candidates, candidate{parcel: pc})
-		sc.spillWeight -= int64(pc.weight)
+		ps.candidates = append(ps.candidates, rewriteCandidate{parcel: pc})
+		sc.spillLimitBytes -= int64(pc.unpackedBytes)
 		if pc.damaged {
-			sc.spillWeight = 0 // every attempt would leave scratch records, which cannot be trimmed now
+			// Do not spill. The damaged parcel keeps Topic from being trimmed, so the scratch records of every attempt
+			// would pile up.
+			sc.spillLimitBytes = 0
 		}
 	}
-	sc.spillWeight = min(sc.spillWeight, int64(s.freeRows())*int64(s.limits.parcelBytes)/2)
+	sc.spillLimitBytes = min(sc.spillLimitBytes, int64(s.freeRows())*int64(s.limits.parcelBytes)/2)
 	sc.fillKeyTable()
 }
 
 // furthestEnd returns the end of the longest range whose first message is at first.
 func (sc *rangeScan) furthestEnd(first wal.Sequence) wal.Sequence {
-	return min(sc.limit, first+maxRange)
+	return min(sc.endLimit, first+maxSequencesPerPass)
 }
 
-// fillKeyTable fills the key table.
+// fillKeyTable scans records until the range ends or the key table is full, and then continues with markAffected.
 func (sc *rangeScan) fillKeyTable() {
-	sc.ps.end, sc.tableFull = sc.furthestEnd(sc.ps.survivors.first), false
-	sc.ps.walkRange(sc.visitRecord, func() { sc.markAffected(0) })
+	sc.pass.end, sc.tableFull = sc.furthestEnd(sc.pass.survivors.first), false
+	sc.pass.walkRange(sc.visitRecord, func() { sc.markAffected(0) })
 }
 
 func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
-	ps, p := sc.ps, sc.ps.part
+	ps, p := sc.pass, sc.pass.part
 	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !aborted {
 		p.blockedByDelay = true
 	}
-	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.canTakeRecord() {
-		ps.end = ps.next
+	if p.blockedByDelay || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.admitRecord() {
+		ps.end = ps.nextSeq
 		return nil
 	}
 	if rec.IsGap() {
 		sc.skipGap(rec)
 	}
-	ps.next, ps.rangeBytes = rec.Last()+1, ps.rangeBytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
+	ps.nextSeq, ps.rangeBytes = rec.Last()+1, ps.rangeBytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
 	for int64(len(sc.segmentEnds)+1)*ps.store.segmentBytes <= int64(ps.rangeBytes) {
-		sc.segmentEnds = append(sc.segmentEnds, ps.next)
+		sc.segmentEnds = append(sc.segmentEnds, ps.nextSeq)
 	}
-	// A copy that was redriven for one group, which has finished it, must not replace what the others read.
+	// Aborted records are dropped. So is a dead letter that was redriven for one consumer group: that group has
+	// finished it, and it must not supersede the message that other readers see for its key.
 	if aborted || len(logread.OnlyGroup(rec)) > 0 {
 		return nil
 	}
 	if err := ps.packer.openRecord(rec); err != nil {
 		return err
 	}
-	sc.weight += int64(unpackedSize(rec))
-	if rec.IsSparse() { // all its sequences in the range are holes, until their messages turn up
+	sc.unpackedBytes += int64(unpackedSize(rec))
+	if rec.IsSparse() {
+		// Count all of the batch's sequences in the range as holes. The loop below subtracts one for each message.
 		ps.gapSequences += uint64(rec.Last() + 1 - max(rec.Sequence, ps.first))
 	}
 	return ps.packer.forEachMessage(rec, func(m *message) {
@@ -104,37 +110,42 @@ func (sc *rangeScan) visitRecord(rec *wal.Record, aborted bool) error {
 	})
 }
 
-// skipGap accounts for a gap record. Those before the range's first message need no positions, so they do not count
-// against maxRange: one pass drops a gap of any length.
+// skipGap counts the sequences of a gap record. A gap before the range's first message needs no bitmap positions, so it
+// does not count against maxSequencesPerPass. One pass can therefore drop a gap of any length.
 func (sc *rangeScan) skipGap(rec *wal.Record) {
-	ps, next := sc.ps, rec.Last()+1
-	ps.gapSequences += uint64(next - ps.next)
-	if ps.next == ps.survivors.first {
+	ps, next := sc.pass, rec.Last()+1
+	ps.gapSequences += uint64(next - ps.nextSeq)
+	if ps.nextSeq == ps.survivors.first {
 		ps.survivors.first, ps.end = next, sc.furthestEnd(next)
 	}
 }
 
-// canTakeRecord reports whether memory and disk space allow the walk another record.
-func (sc *rangeScan) canTakeRecord() bool {
-	ps, found := sc.ps, sc.ps.survivors
+// admitRecord reports whether there is enough memory and disk space to scan another record. If the key table is full,
+// it also decides how the scan goes on: it freezes the table's keys, sets tableFull to request a spill, or lets the
+// range end here.
+func (sc *rangeScan) admitRecord() bool {
+	ps, found := sc.pass, sc.pass.survivors
 	switch {
-	case ps.spill != nil && sc.weight >= sc.spillWeight:
+	case ps.spill != nil && sc.unpackedBytes >= sc.spillLimitBytes:
 		return false
-	case len(found.newest.entries) < ps.store.limits.keys || found.closedAt != 0:
+	case len(found.newestByKey.entries) < ps.store.limits.maxKeys || found.keysFrozenAt != 0:
 		return true
-	case sc.weight > sc.freeSpace: // every message that a later one replaces is one less to copy
-		found.closedAt = ps.next
+	case sc.unpackedBytes > sc.freeBytes:
+		// Disk space is short. Keep scanning without adding keys, because each message that turns out to be superseded
+		// is one less to copy.
+		found.keysFrozenAt = ps.nextSeq
 		return true
 	}
-	sc.tableFull = sc.weight < sc.spillWeight
+	sc.tableFull = sc.unpackedBytes < sc.spillLimitBytes
 	return false
 }
 
-// markAffected compares the key table with the filters of the parcels from index i on.
+// markAffected marks the candidates from index i on that may have a key of the key table. It then starts the next part
+// of the pass: spilling, planning for a full disk, or step 2.
 func (sc *rangeScan) markAffected(i int) {
-	ps, keys := sc.ps, &sc.ps.survivors.newest
+	ps, keys := sc.pass, &sc.pass.survivors.newestByKey
 	for work := 0; i < len(ps.candidates) && len(keys.entries) > 0; i++ {
-		if work >= turnProbes {
+		if work >= maxProbesPerTurn {
 			ps.continueLater(func() { sc.markAffected(i) })
 			return
 		}
@@ -147,46 +158,48 @@ func (sc *rangeScan) markAffected(i int) {
 		}
 	}
 	if sc.tableFull && ps.spill == nil {
-		ps.spill = newSpill(ps.store, ps.survivors, ps.guarded)
+		ps.spill = newKeySpill(ps.store, ps.survivors, ps.continueOrFinish)
 	}
 	switch {
 	case sc.tableFull:
-		sc.bypassTable = !slices.ContainsFunc(ps.candidates, func(c candidate) bool { return !c.affected })
-		ps.spill.addTable(0, sc.fillKeyTable)
+		sc.bypassTable = !slices.ContainsFunc(ps.candidates, func(c rewriteCandidate) bool { return !c.affected })
+		ps.spill.drainKeyTable(0, sc.fillKeyTable)
 	case ps.spill != nil:
-		ps.spill.addTable(0, sc.joinSpill)
+		ps.spill.drainKeyTable(0, sc.matchSpilledKeys)
 	case ps.end > ps.first && !sc.fitsOnDisk():
 		startSpacePlan(ps, sc.segmentEnds)
 	default:
-		ps.rewriteFrom(0)
+		ps.rewriteParcelsFrom(0)
 	}
 }
 
 // fitsOnDisk reports whether the disk has ample space for the most that the pass can write.
 func (sc *rangeScan) fitsOnDisk() bool {
-	weight := sc.weight
-	for _, c := range sc.ps.candidates {
+	unpackedBytes := sc.unpackedBytes
+	for _, c := range sc.pass.candidates {
 		if c.affected {
-			weight += int64(c.weight)
+			unpackedBytes += int64(c.unpackedBytes)
 		}
 	}
-	return weight <= min(sc.freeSpace, sc.ps.store.currentBudget().Room/2)
+	return unpackedBytes <= min(sc.freeBytes, sc.pass.store.currentBudget().Room/2)
 }
 
-// joinSpill adds the affected parcels to the spill, and resolves it.
-func (sc *rangeScan) joinSpill() {
-	ps, sp := sc.ps, sc.ps.spill
+// matchSpilledKeys adds the keys of the affected parcels to the spill, finds the superseded messages, and starts step
+// 2.
+func (sc *rangeScan) matchSpilledKeys() {
+	ps, sp := sc.pass, sc.pass.spill
 	resolved := func() {
 		for i := range ps.candidates {
 			c := &ps.candidates[i]
-			end := int(c.position) + c.messages
-			c.affected = c.affected && sp.replaced.next(int(c.position), end) < end
+			end := int(c.spillPosition) + c.messages
+			c.affected = c.affected && sp.superseded.next(int(c.spillPosition), end) < end
 		}
-		ps.rewriteFrom(0)
+		ps.rewriteParcelsFrom(0)
 	}
-	ps.forEachAffected(0, func(c *candidate, records []byte, next func()) {
-		c.position = sp.parcelMessages
-		ps.store.filters.build(c.parcel, records, &ps.packer.decoder)
-		ps.guarded(func() { sp.flushFull(next) })(ps.packer.forEachInRecords(records, sp.addFromParcel))
-	}, func() { sp.resolve(0, resolved) })
+	ps.forEachAffected(0, func(c *rewriteCandidate, records []byte, next func()) {
+		c.spillPosition = sp.parcelMessages
+		ps.store.filters.build(c.parcel, records, &ps.packer.recordDecoder)
+		ps.continueOrFinish(func() { sp.flushFullBuffers(next) })(
+			ps.packer.forEachMessageInRecords(records, sp.addFromParcel))
+	}, func() { sp.matchBuckets(0, resolved) })
 }

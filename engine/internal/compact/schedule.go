@@ -10,34 +10,37 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// These delays are measured in checks; see Policy.Interval.
+// These delays are counted in calls of Partition.Check, which are Policy.Interval apart.
 const (
 	// A partition counts as lagging when a pass has been due for this many checks.
 	checksUntilLagging = 60
-	// A failed pass is retried after checksAfterFailure checks, or after checksAfterFull if the journal had too many
-	// parcels.
-	checksAfterFailure = 3
-	checksAfterFull    = 60
+	// A failed pass is retried after checksAfterFailure checks, or after checksAfterParcelLimit if the journal had too
+	// many parcels.
+	checksAfterFailure     = 3
+	checksAfterParcelLimit = 60
 )
 
 const (
-	// rereadRate bounds, in bytes per second, the reading of parcels without filters by passes that are due only by
-	// age.
-	rereadRate = 1 << 20
-	// On a full disk, a segment divided by fullDiskDivisor is enough for a pass.
-	fullDiskDivisor = 16
+	// rereadBytesPerSecond limits how often a pass may start only because its messages are old. Every pass reads all
+	// parcels that have no filter, and such passes may read them at this average rate.
+	rereadBytesPerSecond = 1 << 20
+	// On a full disk, a pass is due once the partition's segments hold more than 1/fullDiskSegmentDivisor of the
+	// segment size.
+	fullDiskSegmentDivisor = 16
 )
 
 // Policy is a topic's settings at the time of a check. Times are in Unix milliseconds.
 type Policy struct {
 	NowMs uint64
-	// Messages that were stored after HorizonMs stay as they are. One stored before OverdueMs makes a pass due.
+	// Messages that were stored after HorizonMs are too new to be compacted. An uncompacted message that was stored
+	// before OverdueMs makes a pass due.
 	HorizonMs, OverdueMs uint64
-	// Strict says that OverdueMs is the topic's own setting, so that missing it is reported.
+	// Strict is set if OverdueMs comes from the topic's own setting and not from a default. Only then are overdue
+	// messages reported as a stall.
 	Strict bool
-	// Tombstones that have been alone since before TombstonesMs are dropped.
+	// A tombstone is dropped if the older messages of its key were removed before TombstonesMs.
 	TombstonesMs uint64
-	// SegmentBytes is the least that makes a pass due by size.
+	// SegmentBytes is the size of a segment. A pass is due by size only if it can compact more bytes than that.
 	SegmentBytes uint64
 	// Interval is the time between two checks.
 	Interval time.Duration
@@ -45,37 +48,42 @@ type Policy struct {
 	Sparse bool
 }
 
-// nextCheckMs is a time that has not come yet, unless a check is late.
+// nextCheckMs returns the expected Unix time of the next check. Unless that check is late, this time is in the future.
 func (p *Policy) nextCheckMs() uint64 { return p.NowMs + uint64(p.Interval.Milliseconds()) }
 
 // backlog tracks the size and age of a partition's uncompacted messages, which decide when a pass is due.
 type backlog struct {
 	policy Policy
-	// committedBytes counts the bytes that are known to be there, and newestMs is when the last of them arrived.
+	// committedBytes is the size of the uncompacted records that were committed while this node was leader. newestMs is
+	// the Unix time at which the last of them was committed.
 	committedBytes, newestMs uint64
-	// sampledAt is the sequence at which oldestMs and messageBytes, the average size, were sampled. They estimate the
-	// backlog from before this node became leader.
-	sampledAt              wal.Sequence
-	oldestMs, messageBytes uint64
-	// endedMidSegment is set if the last pass has left messages, and with them a segment that is partly compacted.
+	// sampledSeq is the sequence at which the oldest uncompacted records were last sampled. oldestMs is the timestamp
+	// found there, and avgMessageBytes the average size of a message. The sample is used to estimate the backlog that
+	// existed before this node became leader.
+	sampledSeq                wal.Sequence
+	oldestMs, avgMessageBytes uint64
+	// endedMidSegment is set if the last pass stopped before the end of the partition, which leaves a segment partly
+	// compacted.
 	endedMidSegment bool
-	// compactedSegmentBytes estimates the compacted part of that segment.
+	// compactedSegmentBytes estimates how many bytes of that segment are already compacted.
 	compactedSegmentBytes uint64
-	// unfilteredBytes is the size of the parcels that the last pass, at lastPassAt, has left without a filter.
+	// unfilteredBytes is the size of the parcels that had no filter after the last pass. lastPassAt is the monotonic
+	// time at which that pass completed.
 	unfilteredBytes uint64
 	lastPassAt      time.Duration
-	// The last pass that failed for lack of space had scanned up to noSpaceEnd, and could write noSpaceBudget bytes.
-	noSpaceEnd    wal.Sequence
-	noSpaceBudget int64
+	// These fields describe the last pass that failed for lack of disk space. noSpaceEnd is where its scan ended, and
+	// noSpaceBudgetBytes is how much it was allowed to write.
+	noSpaceEnd         wal.Sequence
+	noSpaceBudgetBytes int64
 
-	// dueLast is the last message when the partition was found due, at dueMs. It is 0 unless it has been due ever
-	// since.
-	dueLast wal.Sequence
-	dueMs   uint64
+	// lastSeqWhenDue is the partition's last sequence at dueSinceMs, the time at which compaction became due. It is
+	// reset when compaction is no longer due or has passed that sequence. Stall uses both to detect lag.
+	lastSeqWhenDue wal.Sequence
+	dueSinceMs     uint64
 	// blockedByDelay is set if the last pass ended at a delayed message that is not due.
 	blockedByDelay bool
-	// err is why the last pass failed. checksToSkip counts the checks until the next one.
-	err          error
+	// lastErr is why the last pass failed, or nil. checksToSkip is how many checks must go by before the next attempt.
+	lastErr      error
 	checksToSkip int
 }
 
@@ -102,17 +110,18 @@ func (p *Partition) uncompactedBytes() uint64 {
 	if p.uncompactedMessages() == 0 {
 		return 0
 	}
-	return max(p.committedBytes, p.uncompactedMessages()*p.messageBytes)
+	return max(p.committedBytes, p.uncompactedMessages()*p.avgMessageBytes)
 }
 
-// passLimit returns the first message that a pass may not reach because of a group or a transaction.
+// passLimit returns the first sequence that a pass must not compact, because a consumer group has not finished it or an
+// open transaction may include it.
 func (p *Partition) passLimit() wal.Sequence {
 	unfinished, _ := p.groups.Unfinished()
 	return min(unfinished, p.log.Stable()+1)
 }
 
-// dueBySize reports whether enough of the messages before end are old enough to compact, to justify reading all
-// parcels.
+// dueBySize reports whether the messages before end that are old enough to compact take more space than the existing
+// parcels, and more than one segment. That much is worth a pass, which may have to read every parcel.
 func (p *Partition) dueBySize(end wal.Sequence) bool {
 	if end <= p.firstUncompacted() || p.oldestMs > p.policy.HorizonMs {
 		return false
@@ -124,8 +133,8 @@ func (p *Partition) dueBySize(end wal.Sequence) bool {
 	return uint64(share*float64(p.uncompactedBytes())) > max(p.Stats().SurvivorBytes, p.policy.SegmentBytes)
 }
 
-// dueWhenIdle reports whether the partition has gone quiet after a pass. One more, to its very end, frees its last
-// segment.
+// dueWhenIdle reports whether the last pass left a segment partly compacted and the partition has since become idle.
+// One more pass, up to the end of the partition, lets that last segment be deleted.
 func (p *Partition) dueWhenIdle(end wal.Sequence) bool {
 	return p.endedMidSegment && end > p.log.Last && p.newestMs <= p.policy.HorizonMs &&
 		p.Stats().SurvivorBytes <= 2*(p.uncompactedBytes()+p.policy.SegmentBytes)
@@ -137,19 +146,20 @@ func (p *Partition) rangeDue(end wal.Sequence) bool {
 		(p.dueBySize(end) || p.dueWhenIdle(end) || (p.dueByAge() && p.worthRereading(end)) || p.dueByFullDisk(end))
 }
 
-// worthRereading reports whether the messages before end, or the time since the last pass, justify reading the parcels
-// that have no filter.
+// worthRereading reports whether a pass up to end justifies reading all parcels that have no filter. It does if the
+// range is large enough compared with those parcels, or if enough time has passed since the last pass.
 func (p *Partition) worthRereading(end wal.Sequence) bool {
 	waited := (p.store.cfg.Now() - p.lastPassAt).Seconds()
-	return p.unfilteredBytes <= 2*uint64(end-p.firstUncompacted())*p.messageBytes+uint64(waited*rereadRate)
+	return p.unfilteredBytes <= 2*uint64(end-p.firstUncompacted())*p.avgMessageBytes+uint64(waited*rereadBytesPerSecond)
 }
 
 // dueByFullDisk reports whether the disk is full, and a pass up to end may help.
 func (p *Partition) dueByFullDisk(end wal.Sequence) bool {
 	space := p.store.currentBudget()
-	return space.Room < 0 && p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskDivisor &&
+	return space.Room < 0 &&
+		p.uncompactedBytes()+p.compactedSegmentBytes > p.policy.SegmentBytes/fullDiskSegmentDivisor &&
 		max(p.oldestMs, p.newestMs) <= p.policy.HorizonMs &&
-		(end != p.noSpaceEnd || space.maxWrite() > 2*p.noSpaceBudget)
+		(end != p.noSpaceEnd || space.maxWriteBytes() > 2*p.noSpaceBudgetBytes)
 }
 
 func (p *Partition) dueByAge() bool {
@@ -168,7 +178,7 @@ func (p *Partition) passDue() bool {
 		(end >= p.firstUncompacted() && slices.ContainsFunc(p.parcelsInUse(), p.hasExpiredTombstones))
 }
 
-// Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller continues with
+// Check queues a pass if one may be due. If the pass copies a range, it calls ready, and the caller must then call
 // BeginTrim. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
 	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), defaultSegmentBytes)
@@ -181,11 +191,11 @@ func (p *Partition) Check(policy Policy, ready func()) {
 		p.checksToSkip--
 		return
 	}
-	if (p.uncompactedMessages() > 0 && p.sampledAt != p.firstUncompacted()) || p.passDue() {
+	if (p.uncompactedMessages() > 0 && p.sampledSeq != p.firstUncompacted()) || p.passDue() {
 		p.pass = &pass{part: p, store: p.store, onCopied: ready}
 		p.store.enqueueTask(p.pass.begin)
 	} else {
-		p.err = nil
+		p.lastErr = nil
 	}
 }
 
@@ -197,7 +207,7 @@ func (p *Partition) Stop() {
 	} else {
 		p.abandonPass()
 	}
-	p.dueLast, p.err = 0, nil
+	p.lastSeqWhenDue, p.lastErr = 0, nil
 }
 
 // BeginTrim returns the sequence to which the pass lets the partition be trimmed, or 0 if the pass was abandoned.
@@ -210,16 +220,17 @@ func (p *Partition) BeginTrim() wal.Sequence {
 	return p.pass.end
 }
 
-// EndPass ends the pass with an outcome, and drops the parcels that no trim has brought into use.
+// EndPass ends the pass and records err, which is nil after a success. It drops any parcels of the pass that no
+// committed trim has brought into use.
 func (p *Partition) EndPass(err error) {
 	p.abandonPass()
 	p.recordOutcome(err)
 }
 
 func (p *Partition) recordOutcome(err error) {
-	switch p.err = err; {
+	switch p.lastErr = err; {
 	case errors.Is(err, ErrFull):
-		p.checksToSkip = checksAfterFull
+		p.checksToSkip = checksAfterParcelLimit
 	case err != nil:
 		p.checksToSkip = checksAfterFailure
 	}
@@ -245,7 +256,8 @@ type Stall struct {
 	Err   error  // with the cause Failed
 }
 
-// Damage returns the zero value unless a parcel was found to be damaged or lost. That also matters after Stop.
+// Damage returns a Stall that describes the first parcel known to be damaged or lost, or the zero value if there is
+// none. Unlike Stall, it also applies after compaction has been turned off.
 func (p *Partition) Damage() Stall {
 	for _, pc := range p.retainedParcels() {
 		if pc.damaged {
@@ -256,28 +268,29 @@ func (p *Partition) Damage() Stall {
 	return Stall{}
 }
 
-// Stall returns the zero value if compaction keeps up. It has to be called at every check.
+// Stall returns why compaction is lagging or has failed, or the zero value if it keeps up. It also tracks how long a
+// pass has been due, so it must be called at every check.
 func (p *Partition) Stall() Stall {
 	policy := &p.policy
 	due := p.dueBySize(p.log.Last+1) || (policy.Strict && p.dueByAge())
-	if !due || p.firstUncompacted() > p.dueLast {
-		p.dueLast, p.dueMs = 0, policy.NowMs
+	if !due || p.firstUncompacted() > p.lastSeqWhenDue {
+		p.lastSeqWhenDue, p.dueSinceMs = 0, policy.NowMs
 	}
-	if due && p.dueLast == 0 {
-		p.dueLast = p.log.Last
+	if due && p.lastSeqWhenDue == 0 {
+		p.lastSeqWhenDue = p.log.Last
 	}
 	switch unfinished, group := p.groups.Unfinished(); {
-	case p.err != nil:
-		return Stall{Cause: Failed, Err: p.err}
+	case p.lastErr != nil:
+		return Stall{Cause: Failed, Err: p.lastErr}
 	case p.oldestMs > policy.nextCheckMs() && p.uncompactedBytes() > policy.SegmentBytes:
 		return Stall{Cause: Clock}
-	case !due || p.dueMs+checksUntilLagging*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
+	case !due || p.dueSinceMs+checksUntilLagging*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
 		return Stall{}
-	case p.log.Stable() < p.dueLast:
+	case p.log.Stable() < p.lastSeqWhenDue:
 		return Stall{Cause: Transaction}
 	case p.blockedByDelay:
 		return Stall{Cause: Delay}
-	case unfinished <= p.dueLast:
+	case unfinished <= p.lastSeqWhenDue:
 		return Stall{Cause: Group, Group: group}
 	}
 	return Stall{Cause: Slow}

@@ -16,29 +16,33 @@ import (
 )
 
 const (
-	// turnBytes is how much a task examines before other events have their turn. One batch may exceed it.
-	turnBytes = 256 << 10
-	// bytesPerSecond bounds what the tasks of all journals on a device read or decompress.
-	bytesPerSecond = 64 << 20
+	// maxBytesPerTurn is how much a task examines before it lets the delivery loop handle other events. A single batch
+	// may exceed it.
+	maxBytesPerTurn = 256 << 10
+	// readBytesPerSecond limits what the tasks of all journals on one device together read or decompress.
+	readBytesPerSecond = 64 << 20
 	// maxDeletesPerWrite is the most rows that one write deletes.
 	maxDeletesPerWrite = 4096
 	// defaultSegmentBytes stands in for Policy.SegmentBytes until the first check.
 	defaultSegmentBytes = 64 << 20
 )
 
-// limits are the sizes that shape passes and parcels.
-type limits struct{ parcelBytes, parcels, keys, buckets, filtered int }
+// sizeLimits holds the target size of a parcel, and the most parcels per journal, keys in a key table, buckets in a
+// spill and fingerprints in all filters.
+type sizeLimits struct{ parcelBytes, maxParcels, maxKeys, spillBuckets, maxFingerprints int }
 
 var (
-	defaultLimits = limits{
-		parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys, buckets: maxBuckets, filtered: maxFilteredMessages,
+	defaultLimits = sizeLimits{
+		parcelBytes: 256 << 10, maxParcels: 1 << 18, maxKeys: maxKeys, spillBuckets: maxBuckets,
+		maxFingerprints: maxFilteredMessages,
 	}
 	// tinyLimits lets a test reach every path with a few hundred messages.
-	tinyLimits = limits{parcelBytes: 2 << 10, parcels: 1 << 10, keys: 64, buckets: 2, filtered: 80}
+	tinyLimits = sizeLimits{parcelBytes: 2 << 10, maxParcels: 1 << 10, maxKeys: 64, spillBuckets: 2,
+		maxFingerprints: 80}
 )
 
 // ErrFull reports that a journal has as many parcels as it may.
-var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.parcels)
+var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", defaultLimits.maxParcels)
 
 // Ledger gives access to the tables of a journal and to its delivery loop.
 type Ledger interface {
@@ -53,12 +57,13 @@ type Config struct {
 	Ledger Ledger
 	// Read is wal.Store.Read.
 	Read func(*wal.ReadRequest)
-	// Space and SuspectBefore are those of port.Disks.
+	// Space returns the journal's free disk space. SuspectBefore returns the sequence before which its partition of a
+	// hidden topic is quarantined, or 0. See port.Disks for both.
 	Space         func() port.Space
 	SuspectBefore func(topic uint16) wal.Sequence
-	// Budget returns the device's budget for compaction.
+	// Budget returns the I/O rate limiter that compaction shares among the journals of a device.
 	Budget func() *throttle.Budget
-	// Now returns the monotonic time of the turn.
+	// Now returns the monotonic time of the delivery loop's current turn.
 	Now func() time.Duration
 	// StoresTimes reports whether rows may have the format of feature.TimeIndex. nil means false.
 	StoresTimes func() bool
@@ -66,37 +71,42 @@ type Config struct {
 	Tiny bool
 }
 
-// Store has the parcels of one journal. Its tasks run one after the other, each with one read or write in flight.
+// Store holds the parcels of one journal and runs its background tasks, such as passes. Tasks run one at a time, and a
+// task has at most one read or write in flight.
 type Store struct {
 	cfg          Config
-	reads        *logread.Store
-	limits       limits
-	parts        []*Partition
+	reader       *logread.Store
+	limits       sizeLimits
+	partitions   []*Partition
 	filters      filterCache
 	segmentBytes int64
 
-	// log is the journal's partition of Topic, nil until that exists. offset counts the bytes written to it.
-	log         *logread.Partition
-	incarnation uint64
-	offset      uint64
-	// scratchFrom, unless 0, is the oldest record that the running pass may read back.
-	scratchFrom wal.Sequence
-	// unmarkedLost has the lost parcels whose rows do not record the loss yet, sorted by recordSeq.
-	unmarkedLost []*parcel
-	// reserveUsed counts the bytes of recent writes that may have used the disk's reserve, the last one at
-	// reserveUsedAt.
-	reserveUsed   int64
-	reserveUsedAt time.Duration
+	// parcelLog is the journal's partition of Topic, or nil until that topic exists. appendedBytes counts the bytes of
+	// all parcels written to it.
+	parcelLog            *logread.Partition
+	parcelLogIncarnation uint64
+	appendedBytes        uint64
+	// firstScratchSeq, unless 0, is the oldest record of parcelLog that the spill of the running pass may still read
+	// back.
+	firstScratchSeq wal.Sequence
+	// unmarkedLostParcels has the lost parcels whose rows do not record the loss yet, sorted by recordSeq.
+	unmarkedLostParcels []*parcel
+	// reserveUsedBytes counts the bytes of recent writes that may have used the disk's reserve. reserveUsedAt is the
+	// monotonic time of the last such write.
+	reserveUsedBytes int64
+	reserveUsedAt    time.Duration
 
-	// garbage has the dropped parcels whose rows are still to be deleted. sweepWaiters wait for that.
-	garbage      []*parcel
-	sweepWaiters []func(error)
+	// pendingDeletes has the dropped parcels whose rows are still to be deleted. sweepWaiters are the callbacks of the
+	// Sweep calls that wait for those deletions.
+	pendingDeletes []*parcel
+	sweepWaiters   []func(error)
 
-	tasks  container.Deque[func()] // the first one is running
-	moving bool                    // one of them is a parcelMover
-	// resume continues the running task at resumeAt.
-	resume   func()
-	resumeAt time.Duration
+	tasks       container.Deque[func()] // the first one is running
+	moverQueued bool                    // tasks includes a parcelMover
+	// resumeTask, if set, is the next step of the running task. Tick calls it once the monotonic time resumeAt has
+	// come.
+	resumeTask func()
+	resumeAt   time.Duration
 	// passIterator is the iterator of the running pass.
 	passIterator logread.Iterator
 }
@@ -108,30 +118,31 @@ func NewStore(cfg Config) *Store {
 		l = tinyLimits
 	}
 	return &Store{
-		cfg: cfg, reads: logread.NewStore(cfg.Read, cfg.Ledger.Do),
-		limits: l, filters: filterCache{freeMessages: l.filtered}, segmentBytes: defaultSegmentBytes,
+		cfg: cfg, reader: logread.NewStore(cfg.Read, cfg.Ledger.Do),
+		limits: l, filters: filterCache{freeFingerprints: l.maxFingerprints}, segmentBytes: defaultSegmentBytes,
 	}
 }
 
 // UseTopic sets the journal's partition of Topic. Call it before Load and the first Check.
 func (s *Store) UseTopic(t *port.Topic, log *logread.Partition) {
-	s.log, s.incarnation, log.Nested = log, t.Incarnation, true
+	s.parcelLog, s.parcelLogIncarnation, log.Nested = log, t.Incarnation, true
 }
 
-// Add makes a partition a compacted one.
+// Add registers a partition for compaction, and directs its reads before the first segment to its parcels.
 func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, groups Groups) *Partition {
-	p := &Partition{owner: owner{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
-	s.parts, log.Survivors = append(s.parts, p), p
+	p := &Partition{partitionKey: partitionKey{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
+	s.partitions, log.Survivors = append(s.partitions, p), p
 	return p
 }
 
 var errMalformedRows = errors.New("the ledger has malformed rows of compacted messages")
 
-// Load gives the partitions their parcels when the node begins to lead. All of them have been added.
+// Load reads the partitions' parcels from the ledger when the node becomes leader. Call it after Add has been called
+// for every compacted partition.
 func (s *Store) Load() error {
-	parts := make(map[owner]*Partition, len(s.parts))
-	for _, p := range s.parts {
-		parts[p.owner] = p
+	parts := make(map[partitionKey]*Partition, len(s.partitions))
+	for _, p := range s.partitions {
+		parts[p.partitionKey] = p
 	}
 	var newest wal.Sequence
 	for key, value := range s.cfg.Ledger.Table(parcelTable).All() {
@@ -139,34 +150,36 @@ func (s *Store) Load() error {
 		if !ok {
 			return errMalformedRows
 		}
-		if s.log == nil { // the metadata lags behind this journal, so no trim has brought the parcel into use
+		if s.parcelLog == nil {
+			// The metadata does not have Topic yet, so it cannot have a trim that brings this parcel into use either.
 			s.discardParcel(pc)
 			continue
 		}
-		s.offset, newest = max(s.offset, pc.offset+uint64(pc.bytes)), max(newest, pc.recordSeq)
-		if pc.recordSeq > s.log.Last && !pc.isLost() {
-			pc.weight, s.unmarkedLost = 0, append(s.unmarkedLost, pc)
+		s.appendedBytes, newest = max(s.appendedBytes, pc.byteOffset+uint64(pc.bytes)), max(newest, pc.recordSeq)
+		if pc.recordSeq > s.parcelLog.Last && !pc.isLost() {
+			pc.unpackedBytes, s.unmarkedLostParcels = 0, append(s.unmarkedLostParcels, pc)
 		}
 		pc.damaged = pc.isLost()
-		if p := parts[pc.owner]; p != nil {
+		if p := parts[pc.partitionKey]; p != nil {
 			p.parcels = append(p.parcels, pc)
 		} else {
 			s.discardParcel(pc) // its topic was deleted
 		}
 	}
-	for _, p := range s.parts {
+	for _, p := range s.partitions {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.first, b.first) })
 	}
-	slices.SortFunc(s.unmarkedLost, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
-	if newest > 0 && newest < s.log.Last { // garbage, whose size no row records
-		s.offset += uint64(s.log.Last-newest) * uint64(s.limits.parcelBytes/2)
+	slices.SortFunc(s.unmarkedLostParcels, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
+	if newest > 0 && newest < s.parcelLog.Last {
+		// The records after the newest parcel are garbage. No row gives their size, so estimate it.
+		s.appendedBytes += uint64(s.parcelLog.Last-newest) * uint64(s.limits.parcelBytes/2)
 	}
 	return nil
 }
 
 // ForgetDeleted drops the partitions of deleted topics. Call it before adding a topic that may have reused an id.
 func (s *Store) ForgetDeleted() {
-	s.parts = slices.DeleteFunc(s.parts, func(p *Partition) bool {
+	s.partitions = slices.DeleteFunc(s.partitions, func(p *Partition) bool {
 		if p.log.Dropped() {
 			p.Clear()
 		}
@@ -176,21 +189,21 @@ func (s *Store) ForgetDeleted() {
 
 // Close releases all memory.
 func (s *Store) Close() {
-	s.resume = nil
+	s.resumeTask = nil
 	s.passIterator.Close()
 }
 
 // Tick continues the running task if it is due.
 func (s *Store) Tick() {
-	if f := s.resume; f != nil && s.cfg.Now() >= s.resumeAt {
-		s.resume = nil
+	if f := s.resumeTask; f != nil && s.cfg.Now() >= s.resumeAt {
+		s.resumeTask = nil
 		f()
 	}
 }
 
 // Next returns when Tick is due, or 0.
 func (s *Store) Next() time.Duration {
-	if s.resume == nil {
+	if s.resumeTask == nil {
 		return 0
 	}
 	return max(s.resumeAt, 1)
@@ -198,11 +211,11 @@ func (s *Store) Next() time.Duration {
 
 // chargeBytes charges the bytes that the running task has examined to the rate limit, which may delay its next step.
 func (s *Store) chargeBytes(bytes int) {
-	s.resumeAt = max(s.resumeAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), bytesPerSecond))
+	s.resumeAt = max(s.resumeAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), readBytesPerSecond))
 }
 
 // continueLater continues the running task with f in a later turn, when the rate limit allows.
-func (s *Store) continueLater(f func()) { s.resume = f }
+func (s *Store) continueLater(f func()) { s.resumeTask = f }
 
 // continueAfter continues the running task with f after a pause, or later if the rate limit requires.
 func (s *Store) continueAfter(pause time.Duration, f func()) {
@@ -224,9 +237,10 @@ func (s *Store) endTask() {
 	}
 }
 
-func (s *Store) freeRows() int { return s.limits.parcels - s.cfg.Ledger.Table(parcelTable).Len() }
+func (s *Store) freeRows() int { return s.limits.maxParcels - s.cfg.Ledger.Table(parcelTable).Len() }
 
-// writeParcel deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
+// writeParcel commits one write that deletes the rows of old and, unless pc is nil, stores pc with its records. The
+// caller must not modify records until `then` is called. reclaims lets the write use the disk's reserve.
 func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
 	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
 	for _, gone := range old {
@@ -236,34 +250,37 @@ func (s *Store) writeParcel(pc *parcel, records []byte, old []*parcel, reclaims 
 		port.WriteThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
-	pc.times, pc.storesTimes = timesOf(records), s.cfg.StoresTimes != nil && s.cfg.StoresTimes()
+	pc.times, pc.rowHasTimes = timeBoundOf(records), s.cfg.StoresTimes != nil && s.cfg.StoresTimes()
 	row := *pc
-	row.offset = s.offset
+	row.byteOffset = s.appendedBytes
 	w.Changes.Put(parcelTable, pc.rowKey(), row.rowValue())
 	s.appendRecord(w, pc, &wal.Record{Value: records}, then)
 }
 
-// appendRecord commits w together with the record of pc, whose sequence replaces the last 8 bytes of the changes.
+// appendRecord commits w together with rec, the record of pc. The sequence that rec is assigned overwrites the last 8
+// bytes of w.Changes, which is how a row learns where its record is.
 func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
 	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
-		Topic: s.log.Stream.Topic, Partition: s.log.Stream.Partition, Incarnation: s.incarnation,
+		Topic: s.parcelLog.Stream.Topic, Partition: s.parcelLog.Stream.Partition, Incarnation: s.parcelLogIncarnation,
 		Record: *rec, SequenceAt: sequenceAt,
 	}}
-	// A lost parcel is marked no later than its sequence is reused. Until then, restoring the files brings it back.
-	marked := min(len(s.unmarkedLost), maxReplacedPerWrite)
-	for _, lost := range s.unmarkedLost[:marked] {
+	// This record may reuse the sequence of a lost parcel, so the same write marks the oldest lost parcels as lost in
+	// their rows. They are not marked earlier, because restoring the files can still bring them back until then.
+	marked := min(len(s.unmarkedLostParcels), maxReplacedPerWrite)
+	for _, lost := range s.unmarkedLostParcels[:marked] {
 		if !lost.dropped {
 			w.Changes.Put(parcelTable, lost.rowKey(), lost.rowValue())
 		}
 	}
 	port.WriteThen(s.cfg.Ledger.Propose, w, func(err error) {
 		if err == nil {
-			pc.recordSeq, pc.offset = wal.Sequence(be.Uint64(w.Changes.Bytes()[sequenceAt:])), s.offset
-			s.offset, s.unmarkedLost = s.offset+uint64(pc.bytes), s.unmarkedLost[marked:]
+			pc.recordSeq, pc.byteOffset =
+				wal.Sequence(bigEndian.Uint64(w.Changes.Bytes()[sequenceAt:])), s.appendedBytes
+			s.appendedBytes, s.unmarkedLostParcels = s.appendedBytes+uint64(pc.bytes), s.unmarkedLostParcels[marked:]
 		}
 		if err == nil && w.Reclaims {
-			s.reserveUsed, s.reserveUsedAt = s.reserveUsed+int64(pc.bytes), s.cfg.Now()
+			s.reserveUsedBytes, s.reserveUsedAt = s.reserveUsedBytes+int64(pc.bytes), s.cfg.Now()
 		}
 		then(err)
 	})
@@ -278,10 +295,10 @@ func (s *Store) retireParcel(pc *parcel) {
 // discardParcel retires a parcel whose row is still to be deleted.
 func (s *Store) discardParcel(pc *parcel) {
 	s.retireParcel(pc)
-	s.garbage = append(s.garbage, pc)
+	s.pendingDeletes = append(s.pendingDeletes, pc)
 }
 
-// Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. then is called once, possibly
+// Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. `then` is called once, possibly
 // before it returns.
 func (s *Store) Sweep(then func(error)) {
 	s.sweepWaiters = append(s.sweepWaiters, then)
@@ -291,10 +308,10 @@ func (s *Store) Sweep(then func(error)) {
 }
 
 func (s *Store) sweepNext(err error) {
-	if n := min(len(s.garbage), maxDeletesPerWrite); n > 0 && err == nil {
-		s.writeParcel(nil, nil, s.garbage[:n], false, func(err error) {
+	if n := min(len(s.pendingDeletes), maxDeletesPerWrite); n > 0 && err == nil {
+		s.writeParcel(nil, nil, s.pendingDeletes[:n], false, func(err error) {
 			if err == nil {
-				s.garbage = slices.Delete(s.garbage, 0, n)
+				s.pendingDeletes = slices.Delete(s.pendingDeletes, 0, n)
 			}
 			s.sweepNext(err)
 		})

@@ -2,8 +2,8 @@ package compact
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// timesOf returns the bound on the timestamps of a parcel's records.
-func timesOf(records []byte) (times wal.TimeBound) {
+// timeBoundOf returns the bound on the timestamps of a parcel's records.
+func timeBoundOf(records []byte) (times wal.TimeBound) {
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
 		times.Add(&rec)
@@ -11,15 +11,15 @@ func timesOf(records []byte) (times wal.TimeBound) {
 	return times
 }
 
-// lookUpTime serves a wal.TimeLookup that begins before the end of the parcels. It reads at most one parcel, and only
-// if its row has no times.
+// lookUpTime serves a wal.TimeLookup that begins before the end of the parcels. It normally uses the time bounds in
+// memory. If it reaches a parcel whose bound is unknown, it reads that one parcel and stops there.
 func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 	q := req.Times
 	q.Begin(req.From)
 	req.Chunk, req.File, req.Oldest, req.Err = nil, nil, 0, nil
 	for _, pc := range p.parcelsInUse()[p.searchParcels(req.From):] {
 		if !pc.times.Known() {
-			p.learnTimes(pc, req)
+			p.loadTimeBound(pc, req)
 			return
 		}
 		if !q.Skip(pc.times, pc.last+1) {
@@ -29,14 +29,16 @@ func (p *Partition) lookUpTime(req *wal.ReadRequest) {
 	req.Done(req)
 }
 
-// learnTimes reads the times of pc, and ends the lookup with that parcel.
-func (p *Partition) learnTimes(pc *parcel, req *wal.ReadRequest) {
+// loadTimeBound reads pc to compute its time bound, applies the bound to the lookup, and completes the request.
+func (p *Partition) loadTimeBound(pc *parcel, req *wal.ReadRequest) {
 	p.store.readParcel(pc, func(c *wal.Chunk, err error) {
 		if err == nil {
 			c, err = pc.location().Unpack(c, pc.first)
 		}
-		if err == nil { // otherwise the caller's scan gets the error, unless the parcel was replaced
-			pc.times = timesOf(c.Bytes())
+		if err == nil {
+			// An error is not reported here. The caller goes on to read the parcel and gets the error then, unless the
+			// parcel has been replaced.
+			pc.times = timeBoundOf(c.Bytes())
 		}
 		req.Times.Skip(pc.times, pc.last+1)
 		req.Done(req)
