@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Bounds of an Expander's cache. The newest batch is kept whatever its size.
+// These constants limit the cache of an Expander. The newest batch is kept whatever its size.
 const (
 	maxExpandedBytes   = 16 << 20
 	maxExpandedBatches = 1024
@@ -32,27 +32,28 @@ type Expander struct {
 	cache         map[batchKey]*expandedBatch
 	evictionOrder container.Deque[*expandedBatch]
 	lastUsed      *expandedBatch
-	spare         *expandedBatch
+	reusableBatch *expandedBatch
 	cachedBytes   int
-	workBytes     int
+	expandedBytes int
 }
 
 // TakeWork returns how many bytes were decompressed or indexed since the last call, so that the caller can bound its
 // turn.
 func (x *Expander) TakeWork() (bytes int) {
-	bytes, x.workBytes = x.workBytes, 0
+	bytes, x.expandedBytes = x.expandedBytes, 0
 	return bytes
 }
 
 type batchKey struct {
 	part  *Partition
 	first wal.Sequence
-	// last and checksum tell a batch from another one that compaction or splitting has made of the same messages.
+	// Compaction and the splitting of sparse batches can produce different batches with the same first sequence. last
+	// and checksum distinguish them.
 	last     wal.Sequence
 	checksum uint32
 }
 
-func keyOf(p *Partition, rec *wal.Record) batchKey {
+func batchKeyOf(p *Partition, rec *wal.Record) batchKey {
 	key := batchKey{part: p, first: rec.Sequence, last: rec.Last()}
 	if len(rec.Value) >= batch.HeaderLen {
 		key.checksum = binary.BigEndian.Uint32(rec.Value[batch.HeaderLen-4:]) // the header's last field
@@ -63,7 +64,7 @@ func keyOf(p *Partition, rec *wal.Record) batchKey {
 type expandedBatch struct {
 	key     batchKey
 	header  batch.Header
-	offsets []uint32                   // of the messages in the body
+	offsets []uint32                   // where each message begins in the body
 	body    *bytebufferpool.ByteBuffer // nil if the batch is not compressed
 }
 
@@ -105,7 +106,7 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 }
 
 func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error) {
-	key := keyOf(p, rec)
+	key := batchKeyOf(p, rec)
 	if x.lastUsed == nil || x.lastUsed.key != key {
 		x.lastUsed = x.cache[key]
 	}
@@ -115,8 +116,8 @@ func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error)
 	for x.cachedBytes > maxExpandedBytes || x.evictionOrder.Len() >= maxExpandedBatches {
 		x.evict()
 	}
-	e := x.spare
-	x.spare = nil
+	e := x.reusableBatch
+	x.reusableBatch = nil
 	if e == nil {
 		e = new(expandedBatch)
 	}
@@ -129,7 +130,7 @@ func (x *Expander) expand(p *Partition, rec *wal.Record) (*expandedBatch, error)
 	e.key, x.cache[key], x.lastUsed = key, e, e
 	x.evictionOrder.Push(e)
 	x.cachedBytes += e.size()
-	x.workBytes += e.header.RawLen
+	x.expandedBytes += e.header.RawLen
 	return e, nil
 }
 
@@ -141,7 +142,7 @@ func (x *Expander) evict() {
 		bodyPool.Put(e.body)
 	}
 	*e = expandedBatch{offsets: e.offsets[:0]}
-	x.spare = e
+	x.reusableBatch = e
 }
 
 func (e *expandedBatch) load(value []byte) (err error) {
@@ -187,7 +188,8 @@ func Describe(rec *wal.Record) batch.Header {
 	return h
 }
 
-// OnlyGroup returns the group that a record was redriven for, or nothing if it is for all.
+// OnlyGroup returns the name of the consumer group for which a record was redriven. The result is empty if the record
+// is meant for all groups.
 func OnlyGroup(rec *wal.Record) []byte {
 	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
 		return nil

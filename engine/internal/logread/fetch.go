@@ -12,19 +12,20 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Limits of a Fetcher. Requests beyond the first two are refused with 0x4001; those beyond maxFetchReads wait.
+// These constants limit a Fetcher. A request beyond maxFetches or maxFetchesPerPartition is refused with
+// protocol.CodeBackpressure. A request beyond maxConcurrentReads waits.
 const (
-	maxFetches          = 1 << 16
-	maxPartitionFetches = 1024
-	maxFetchReads       = 32
-	// fetchRetryDelay is how long a fetch waits for a read slot, for memory or for its connection to drain. After
-	// fetchGrace beyond its deadline it ends without records.
-	fetchRetryDelay = time.Millisecond
-	fetchGrace      = time.Second
+	maxFetches             = 1 << 16
+	maxFetchesPerPartition = 1024
+	maxConcurrentReads     = 32
+	// fetchRetryDelay is how long a fetch waits before it tries again to get a read slot, memory or space on its
+	// connection. If it is still retrying fetchGracePeriod after its deadline, it ends without records.
+	fetchRetryDelay  = time.Millisecond
+	fetchGracePeriod = time.Second
 )
 
-// Sink receives the outcome of a FETCH: at most one Send or SendFile, and then Finish, or else Fail. Values must be
-// comparable, and are equal for the fetches of one connection.
+// Sink receives the outcome of a FETCH. A successful fetch calls Send or SendFile at most once, and then Finish. A
+// failed fetch calls only Fail. Sink values must be comparable, and the fetches of one connection must have equal ones.
 type Sink interface {
 	// Send passes records, which stay valid until owner is released.
 	Send(from wal.StreamID, records []byte, owner interface{ Release() })
@@ -41,7 +42,8 @@ type Sink interface {
 	ReadsUncommitted() bool
 }
 
-// fileVerifier is a Sink that may verify its file ranges. That slows it down as copying does, so no FileBudget applies.
+// fileVerifier is a Sink that may verify the file ranges that it sends. Verifying slows the sender down as much as
+// copying would, so such a sink is exempt from the FileBudget.
 type fileVerifier interface{ VerifiesFiles() bool }
 
 // Result is the outcome of a FETCH. Its Last is the last sequence that the reader's isolation level allows.
@@ -52,7 +54,7 @@ type Result struct {
 
 // Extent describes a partition regardless of the reader's isolation level.
 type Extent struct {
-	// Dense is the sequence from which records are stored as they were published.
+	// Dense is the first sequence in the segments. From there on, compaction has removed no messages.
 	Dense uint64
 	// Stable is the last sequence before the oldest open transaction, and End the last one that is stored.
 	Stable, End uint64
@@ -61,36 +63,36 @@ type Extent struct {
 // Fetcher serves FETCH requests: reads without a group, with long polling. It writes nothing to any log.
 type Fetcher struct {
 	Store *Store
-	// Refusal returns the response to a read that has failed.
+	// Refusal converts the error of a failed read to the code and text for the client.
 	Refusal func(error) (protocol.ErrorCode, string)
-	// MaxReads bounds the reads in progress; 0 means maxFetchReads.
+	// MaxReads bounds the reads in progress; 0 means maxConcurrentReads.
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
-	// Delivered, if set, is called with the range of sequences that each response covers, unless it begins at or
-	// before Partition.LastGap.
+	// Delivered, if set, is called with the range of sequences that each response covers. It is not called for a range
+	// that begins at or before Partition.LastGap, because that range may have sequences without a message.
 	Delivered func(topic, partition uint16, first wal.Sequence, countSent uint32)
 
-	openCount int
-	timers    container.Heap[*fetch] // every open fetch that has no read in progress
-	reading   []*fetch
-	now       time.Duration
-	wallMs    uint64
+	openCount      int
+	timers         container.Heap[*fetch] // every open fetch that has no read in progress
+	fetchesReading []*fetch
+	now            time.Duration
+	wallMs         uint64
 }
 
 type fetch struct {
-	view
-	sink          Sink
-	req           uint64
-	requestedFrom wal.Sequence // the position as requested; 0 for a time
-	it            Iterator
-	read          wal.ReadRequest // MaxBytes and the position, whether or not the store is asked
-	file          *wal.FileRange  // a result that waits for the budget
-	knownBounds   *Bounds         // nil unless it is a watch
-	deadline      time.Duration
-	wakeAt        time.Duration
-	heapPosition  int
-	noFile        bool // a file range has turned out to hold records that must not be sent
+	fetchView
+	sink               Sink
+	requestID          uint64
+	requestedFrom      wal.Sequence // the sequence that was requested, or 0 for a fetch by time
+	iter               Iterator
+	readRequest        wal.ReadRequest // the current position and size limit, also for reads from memory
+	pendingFile        *wal.FileRange  // a file range that waits for the FileBudget before it is sent
+	knownBounds        *Bounds         // the bounds that a Watcher knows; nil for an ordinary fetch
+	deadline           time.Duration
+	wakeAt             time.Duration
+	heapPosition       int
+	fileRangesDisabled bool // set once a file range was rejected; the fetch then reads into memory
 
 	timeResult *wal.TimeLookup // nil unless it is a lookup in the time index
 }
@@ -101,11 +103,12 @@ func (f *fetch) Moved(place int)      { f.heapPosition = place }
 // Open returns the number of fetches in progress.
 func (x *Fetcher) Open() int { return x.openCount }
 
-// Start takes a request for p. It is served by the next Step, or waits for records until deadline.
+// Start accepts a FETCH request for p. The next Step serves it if records are available. Otherwise it waits for records
+// until deadline.
 func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	refusal := ""
 	switch {
-	case x.openCount >= maxFetches || len(p.fetches) >= maxPartitionFetches:
+	case x.openCount >= maxFetches || len(p.fetches) >= maxFetchesPerPartition:
 		refusal = "too many FETCH requests are waiting; retry later"
 	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.sink == sink }):
 		refusal = "this connection already has a FETCH for the partition; wait for its response"
@@ -114,27 +117,27 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	v := view{part: p, uncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
+	v := fetchView{part: p, readsUncommitted: sink.ReadsUncommitted(), allowGaps: m.Gaps}
 	_, sparse := sink.(SparseSink)
-	opts := Options{Sparse: sparse, untilHole: !m.Gaps}
-	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, it: x.Store.Iterator(p, opts)}
-	f.read.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
+	opts := Options{Sparse: sparse, stopAtHole: !m.Gaps}
+	f := &fetch{fetchView: v, sink: sink, requestID: req, deadline: deadline, iter: x.Store.Iterator(p, opts)}
+	f.readRequest.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	switch m.Start {
 	case protocol.FetchFromSequence:
-		f.read.From = wal.Sequence(m.Position)
+		f.readRequest.From = wal.Sequence(m.Position)
 	case protocol.FetchFromTime:
-		f.read.ByTime, f.read.TimeMs = true, m.Position
+		f.readRequest.ByTime, f.readRequest.TimeMs = true, m.Position
 	case protocol.FetchFromEnd:
-		f.read.From = f.end() + 1
+		f.readRequest.From = f.lastReadable() + 1
 	}
 	if w, ok := sink.(Watcher); ok {
 		f.knownBounds = w.Watches()
 	}
 	if v, ok := sink.(fileVerifier); ok {
-		f.read.Verifiable = v.VerifiesFiles()
+		f.readRequest.Verifiable = v.VerifiesFiles()
 	}
 	f.beginTimeLookup()
-	f.requestedFrom = f.read.From
+	f.requestedFrom = f.readRequest.From
 	x.openCount++
 	p.fetches = append(p.fetches, f)
 	x.timers.Push(f)
@@ -143,7 +146,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 // Committed wakes the fetches that wait for new records of p, and the watches whose bounds have changed.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
-		if f.heapPosition > 0 && f.wakeAt > 0 && f.file == nil && f.isReady() {
+		if f.heapPosition > 0 && f.wakeAt > 0 && f.pendingFile == nil && f.isReady() {
 			f.wakeAt = 0
 			x.timers.Fix(f.heapPosition - 1)
 		}
@@ -171,76 +174,77 @@ func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
 	for len(x.timers) > 0 {
 		x.fail(x.timers.Pop(), code, text)
 	}
-	for _, f := range x.reading {
+	for _, f := range x.fetchesReading {
 		x.fail(f, code, text)
 	}
-	x.reading = nil
+	x.fetchesReading = nil
 }
 
 func (x *Fetcher) serve(f *fetch) {
-	p, r := f.part, &f.read
+	p, r := f.part, &f.readRequest
 	if p.dropped {
 		x.fail(f, protocol.CodeUnknownTopic, "the topic was deleted")
 		return
 	}
-	if f.file != nil {
+	if f.pendingFile != nil {
 		x.sendFile(f)
 		return
 	}
-	end := f.end()
+	end := f.lastReadable()
 	r.From = p.NextStored(r.From)
 	if r.From > end {
 		r.ByTime = false
 	}
 	switch {
 	case !f.isReady() && x.now < f.deadline:
-		x.sleep(f, f.deadline)
+		x.sleepUntil(f, f.deadline)
 	case r.From > end:
 		x.finish(f, r.From)
 	case f.knownBounds != nil:
-		x.noteDelivered(f, end+1) // the watcher reads them in a later turn, which is not timed
+		// The watcher will read these messages in a later turn, so report them as delivered now.
+		x.noteDelivered(f, end+1)
 		x.finish(f, r.From)
 	case f.sink.Congested():
-		x.retry(f)
-	case !r.ByTime && r.Times == nil && f.it.fillFromTail(r.From, r.MaxBytes):
+		x.retryLater(f)
+	case !r.ByTime && r.Times == nil && f.iter.fillFromTail(r.From, r.MaxBytes):
 		x.respond(f)
-	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
-		x.retry(f)
+	case len(x.fetchesReading) >= cmp.Or(x.MaxReads, maxConcurrentReads):
+		x.retryLater(f)
 	default:
-		r.AllowFile = !r.ByTime && !f.noFile && f.sink.SendsFiles()
+		r.AllowFile = !r.ByTime && !f.fileRangesDisabled && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
-		f.it.loadRecords(*r, x.trackRead(f))
+		f.iter.loadRecords(*r, x.trackRead(f))
 	}
 }
 
-func (x *Fetcher) sleep(f *fetch, until time.Duration) {
-	f.it.Close()
+func (x *Fetcher) sleepUntil(f *fetch, until time.Duration) {
+	f.iter.Close()
 	f.wakeAt = until
 	x.timers.Push(f)
 }
 
-func (x *Fetcher) retry(f *fetch) {
+func (x *Fetcher) retryLater(f *fetch) {
 	switch {
-	case x.now < f.deadline+fetchGrace:
-		x.sleep(f, x.now+fetchRetryDelay)
-	case f.read.ByTime, f.read.Times != nil: // there is no sequence to report
+	case x.now < f.deadline+fetchGracePeriod:
+		x.sleepUntil(f, x.now+fetchRetryDelay)
+	case f.readRequest.ByTime, f.readRequest.Times != nil: // there is no sequence to report
 		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
 	default:
-		x.finish(f, f.read.From)
+		x.finish(f, f.readRequest.From)
 	}
 }
 
-// trackRead counts f as reading, and returns the callback of its read.
+// trackRead adds f to the fetches with a read in flight, and returns the callback for that read.
 func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
-	x.reading = append(x.reading, f)
+	x.fetchesReading = append(x.fetchesReading, f)
 	return func(o Outcome) {
-		x.reading = slices.DeleteFunc(x.reading, func(other *fetch) bool { return other == f })
+		x.fetchesReading = slices.DeleteFunc(x.fetchesReading, func(other *fetch) bool { return other == f })
 		switch {
 		case !o.Ranges:
 			x.now, x.wallMs = x.Store.Clock()
 			x.onLoaded(f, &o)
 		case o.startMoved || f.part.dropped:
-			x.sleep(f, 0)
+			x.sleepUntil(f, 0)
 		case o.Err != nil:
 			x.readFailed(f, o.Err)
 		default:
@@ -251,13 +255,13 @@ func (x *Fetcher) trackRead(f *fetch) func(Outcome) {
 
 // onLoaded continues a fetch whose records have been read.
 func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
-	switch p, r, file := f.part, &f.read, o.File; {
+	switch p, r, file := f.part, &f.readRequest, o.File; {
 	case o.startMoved, file != nil && (!f.allVisible(file.First, file.Last) || f.straddlesTrim(file.First)):
-		f.noFile = f.noFile || file != nil
+		f.fileRangesDisabled = f.fileRangesDisabled || file != nil
 		x.serve(f)
-	case o.empty:
+	case o.noRecords:
 		r.From = p.nextInSegments(o)
-		x.retry(f)
+		x.retryLater(f)
 	case o.Err != nil:
 		x.readFailed(f, o.Err)
 	case r.Times != nil:
@@ -265,76 +269,77 @@ func (x *Fetcher) onLoaded(f *fetch, o *Outcome) {
 		x.finish(f, r.From)
 	case file != nil:
 		file.Retain()
-		f.file = file
+		f.pendingFile = file
 		if r.Verifiable {
 			x.sendFile(f)
 		} else if wait := x.Store.Budget.Spend(x.now, file.Length); wait > 0 {
-			x.sleep(f, x.now+wait)
+			x.sleepUntil(f, x.now+wait)
 		} else {
 			x.sendFile(f)
 		}
 	case !r.ByTime:
 		r.From = o.Next
 		x.respond(f)
-	case o.Chunk == nil: // a time after everything in the segments
-		r.ByTime, r.From = false, min(max(p.FirstSince(r.TimeMs), p.First), f.end()+1)
+	case o.Chunk == nil: // the requested time is after everything in the segments
+		r.ByTime, r.From = false, min(max(p.FirstSince(r.TimeMs), p.First), f.lastReadable()+1)
 		x.serve(f)
-	case !o.fromParcel && o.Chunk.First < p.First: // a time before the start
+	case !o.fromParcel && o.Chunk.First < p.First: // the requested time is before the partition's start
 		r.ByTime, r.From = false, p.First
 		x.serve(f)
 	default:
-		r.From = min(o.Next, f.end()+1)
+		r.From = min(o.Next, f.lastReadable()+1)
 		x.respond(f)
 	}
 }
 
 func (x *Fetcher) readFailed(f *fetch, err error) {
 	if errors.Is(err, wal.ErrNoMemory) {
-		x.retry(f)
+		x.retryLater(f)
 		return
 	}
 	code, text := x.Refusal(err)
 	x.fail(f, code, text)
 }
 
-// straddlesTrim reports whether a record that begins at first has messages that were asked for and are deleted. A batch
-// is sent whole, so the reader has to learn the new start first.
+// straddlesTrim reports whether the record that begins at first includes requested messages that a trim has removed. A
+// batch can only be sent whole. The fetch therefore returns no records, only the new start, and the reader asks again
+// from there.
 func (f *fetch) straddlesTrim(first wal.Sequence) bool {
-	return first < f.read.From && f.requestedFrom < f.read.From
+	return first < f.readRequest.From && f.requestedFrom < f.readRequest.From
 }
 
-// respond sends what f may see of the records that its iterator holds.
+// respond sends the records in f's iterator that the reader is allowed to see, and finishes the fetch.
 func (x *Fetcher) respond(f *fetch) {
-	b, from := &f.it.buf, f.read.From
+	b, from := &f.iter.buf, f.readRequest.From
 	records, first, next := b.data, b.first, b.last+1
 	if b.chunk != nil {
-		first = b.chunk.First // the buffer also covers the gap before a survivor
+		first = b.chunk.First // b.first may lie in a compacted gap before the first record
 	}
 	switch {
 	case f.straddlesTrim(first):
 		records, next = nil, from
 	case !f.visibilityKnown(from):
-		f.it.loadRanges(from, x.trackRead(f))
+		f.iter.loadAbortedRanges(from, x.trackRead(f))
 		return
 	case from < f.part.First || !f.allVisible(first, b.last) || b.mayHaveControl(f.part):
-		s := f.selectVisible(records, from, f.read.MaxBytes)
-		records, next, f.read.From = s.records, s.next, s.first
-		if s.copy != nil {
+		s := f.selectVisible(records, from, f.readRequest.MaxBytes)
+		records, next, f.readRequest.From = s.records, s.next, s.first
+		if s.pooledCopy != nil {
 			b.release()
-			b.ref = s.copy
+			b.memoryRef = s.pooledCopy
 		}
 	}
 	if len(records) > 0 {
 		x.countSent(len(records))
-		f.sink.Send(f.part.Stream, records, b.ref)
-		*b = buffer{} // the sink has taken over the reference
+		f.sink.Send(f.part.Stream, records, b.memoryRef)
+		*b = recordBuffer{} // the sink has taken over the reference
 	}
 	x.finish(f, next)
 }
 
 func (x *Fetcher) sendFile(f *fetch) {
-	file, next := f.file, f.file.Last+1
-	f.file, f.read.From = nil, max(f.read.From, file.First)
+	file, next := f.pendingFile, f.pendingFile.Last+1
+	f.pendingFile, f.readRequest.From = nil, max(f.readRequest.From, file.First)
 	x.countSent(int(file.Length))
 	f.sink.SendFile(f.part.Stream, file)
 	x.finish(f, next)
@@ -347,7 +352,7 @@ func (x *Fetcher) countSent(sent int) {
 }
 
 func (x *Fetcher) noteDelivered(f *fetch, next wal.Sequence) {
-	if p, from := f.part, f.read.From; x.Delivered != nil && next > from && from > p.LastGap {
+	if p, from := f.part, f.readRequest.From; x.Delivered != nil && next > from && from > p.LastGap {
 		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
 	}
 }
@@ -357,10 +362,10 @@ func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	p := f.part
 	x.noteDelivered(f, next)
 	bounds := f.bounds()
-	f.sink.Finish(f.req, Result{
+	f.sink.Finish(f.requestID, Result{
 		protocol.FetchResult{
-			Start: uint64(f.read.From), Next: uint64(next), Oldest: bounds.Oldest,
-			Last: uint64(f.end()), NowMs: x.wallMs,
+			Start: uint64(f.readRequest.From), Next: uint64(next), Oldest: bounds.Oldest,
+			Last: uint64(f.lastReadable()), NowMs: x.wallMs,
 		},
 		Extent{Dense: uint64(p.First), Stable: bounds.Stable, End: bounds.End},
 	})
@@ -368,13 +373,13 @@ func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 
 func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 	x.close(f)
-	f.sink.Fail(f.req, code, text)
+	f.sink.Fail(f.requestID, code, text)
 }
 
 func (x *Fetcher) close(f *fetch) {
-	f.it.Close()
-	if f.file != nil {
-		f.file.Release()
+	f.iter.Close()
+	if f.pendingFile != nil {
+		f.pendingFile.Release()
 	}
 	x.openCount--
 	i := slices.Index(f.part.fetches, f)

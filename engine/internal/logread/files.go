@@ -5,30 +5,31 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Files is a read position in file ranges that have heads: the current one and the one that was read ahead. The zero
-// value has none.
+// Files is a read position in records that are sent directly from segment files. It holds the current file range and
+// the one that was read ahead. Both must have their record heads; see wal.FileRange.Heads. The zero value is empty.
 type Files struct {
-	current, ahead *wal.FileRange
-	headIndex      int // in current.Heads()
+	current, readAhead *wal.FileRange
+	headIndex          int // in current.Heads()
 }
 
 // Empty reports whether there is no range.
 func (f *Files) Empty() bool { return f.current == nil }
 
-// add retains a range that follows the current one, if there is one.
+// add retains r. It becomes the current range if there is none, and otherwise replaces the range that was read ahead.
 func (f *Files) add(r *wal.FileRange) {
 	r.Retain()
 	if f.current == nil {
 		f.current = r
 		return
 	}
-	if f.ahead != nil {
-		f.ahead.Release()
+	if f.readAhead != nil {
+		f.readAhead.Release()
 	}
-	f.ahead = r
+	f.readAhead = r
 }
 
-// Find returns the range that holds seq, and its heads from that of seq on, or nil. It releases what lies before seq.
+// Find returns the range that holds seq, and the heads of its records, starting with the record that holds seq. It
+// returns nil if no range holds seq. It releases the ranges that end before seq.
 func (f *Files) Find(seq wal.Sequence) (*wal.FileRange, []wal.RecordHead) {
 	for f.current != nil && f.current.Last < seq {
 		f.pop()
@@ -51,7 +52,7 @@ func (f *Files) Drop() {
 
 func (f *Files) pop() {
 	f.current.Release()
-	*f = Files{current: f.ahead}
+	*f = Files{current: f.readAhead}
 }
 
 // DescribeHead is Describe for a record that is still in its file.

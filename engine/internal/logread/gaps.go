@@ -2,8 +2,9 @@ package logread
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Storage is dense, but reads may have gaps: aborted transactions and imports leave whole records that are hidden, and
-// compaction keeps only some of the messages before Partition.First.
+// Segments have a record for every sequence, but a reader can still meet gaps. Aborted transactions and imports leave
+// whole records that are hidden from readers. Before Partition.First, only the messages that compaction has kept
+// remain.
 
 // NextStored returns the lowest sequence from seq on that the partition may have.
 func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
@@ -34,8 +35,9 @@ func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
 	return max(o.From, o.Oldest)
 }
 
-// Gap returns the Removed or Compacted gap at seq and its end, if that is known without a read, and otherwise Record.
-// A removed record may still be in memory or in a segment. Delayed messages may remain within a Removed gap.
+// Gap reports whether seq lies in a gap that is known without a read. If so, it returns Removed or Compacted and the
+// sequence after the gap. Otherwise it returns Record and seq. A message that is reported as removed may still be in
+// memory or in a segment. Delayed messages may remain later in a Removed gap.
 func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
 	if p.Survivors == nil {
 		if seq < p.Trimmed && p.NextDelayed(seq) > seq {
@@ -74,7 +76,8 @@ func (p *Partition) WhyMissing(seq wal.Sequence) Kind {
 // Oldest returns the lowest sequence that can be read.
 func (p *Partition) Oldest() wal.Sequence { return p.NextStored(1) }
 
-// logStart returns the sequence before which a reader has missed messages. What compaction removes is not missed.
+// logStart returns the start of the log as it is reported to readers. A reader that is positioned before it has lost
+// messages to retention or a purge. Compaction does not count as such a loss.
 func (p *Partition) logStart() wal.Sequence {
 	if p.Survivors != nil {
 		return max(p.Earliest, 1)
@@ -82,8 +85,8 @@ func (p *Partition) logStart() wal.Sequence {
 	return p.Oldest()
 }
 
-// GapAhead reports whether a read from seq to the end may meet a gap. Compaction can make one at any time. It does
-// not know of gap records, which any imported topic may have.
+// GapAhead reports whether a read from seq to the end may meet a gap. It is always true for a compacted partition,
+// where a gap can appear at any time. It does not take gap records into account, which any imported topic may have.
 func (p *Partition) GapAhead(seq wal.Sequence) bool {
 	return seq < p.First || p.Survivors != nil || p.mayHide(seq, p.Last)
 }
@@ -93,42 +96,43 @@ func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
 	return rec.Sequence == seq && !p.hides(rec)
 }
 
-// view is what one FETCH may see of a partition.
-type view struct {
+// fetchView decides which records of a partition one FETCH may see.
+type fetchView struct {
 	part *Partition
-	// uncommitted includes open and aborted transactions. allowGaps allows missing sequences within a response.
-	uncommitted, allowGaps bool
+	// readsUncommitted makes open and aborted transactions visible. allowGaps allows missing sequences within a
+	// response.
+	readsUncommitted, allowGaps bool
 }
 
-// end returns the last sequence that may be read.
-func (v view) end() wal.Sequence {
-	if v.uncommitted {
+// lastReadable returns the last sequence that may be read.
+func (v fetchView) lastReadable() wal.Sequence {
+	if v.readsUncommitted {
 		return v.part.Last
 	}
 	return v.part.Stable()
 }
 
 // allVisible reports whether stored records from first to last can be sent without looking at them.
-func (v view) allVisible(first, last wal.Sequence) bool {
-	if v.uncommitted {
-		return last <= v.end() && !v.part.mayHaveControl(first, last)
+func (v fetchView) allVisible(first, last wal.Sequence) bool {
+	if v.readsUncommitted {
+		return last <= v.lastReadable() && !v.part.mayHaveControl(first, last)
 	}
-	return last <= v.end() && !v.part.mayHide(first, last)
+	return last <= v.lastReadable() && !v.part.mayHide(first, last)
 }
 
-func (v view) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || (!v.uncommitted && v.part.hides(rec))
+func (v fetchView) hides(rec *wal.Record) bool {
+	return rec.Flags&wal.FlagControl != 0 || (!v.readsUncommitted && v.part.hides(rec))
 }
 
-func (v view) visibilityKnown(seq wal.Sequence) bool {
-	return v.uncommitted || v.part.visibilityKnown(seq)
+func (v fetchView) visibilityKnown(seq wal.Sequence) bool {
+	return v.readsUncommitted || v.part.visibilityKnown(seq)
 }
 
-// selection is the visible records that a FETCH returns from one buffer.
-type selection struct {
+// visibleRecords holds the records that a FETCH returns from one buffer.
+type visibleRecords struct {
 	records []byte
-	// copy, if set, owns the records. Otherwise they alias the input.
-	copy *pooledRecords
+	// pooledCopy, if set, owns the memory of records. Otherwise records points into the input of selectVisible.
+	pooledCopy *pooledRecords
 	// first is the first visible sequence, and next the one after everything that was examined. They are equal if there
 	// are no records.
 	first, next wal.Sequence
@@ -136,10 +140,10 @@ type selection struct {
 
 // selectVisible returns the visible records of data: at most limit bytes, unless the first one is larger. The first
 // record of data must end at or after from. Records are copied only if a hidden one lies between them.
-func (v view) selectVisible(data []byte, from wal.Sequence, limit int) selection {
-	s := selection{first: from, next: from}
+func (v fetchView) selectVisible(data []byte, from wal.Sequence, limit int) visibleRecords {
+	s := visibleRecords{first: from, next: from}
 	var rec wal.Record
-	for end, adjacent := v.end(), false; len(data) > 0; {
+	for end, adjacent := v.lastReadable(), false; len(data) > 0; {
 		size := wal.PeekRecord(data, &rec)
 		hidden := v.hides(&rec)
 		gap := hidden || rec.Sequence != s.next
@@ -151,15 +155,15 @@ func (v view) selectVisible(data []byte, from wal.Sequence, limit int) selection
 		case hidden:
 		case len(s.records) == 0:
 			s.records, s.first = data[:size], max(from, rec.Sequence)
-		case adjacent && s.copy == nil:
+		case adjacent && s.pooledCopy == nil:
 			s.records = s.records[:len(s.records)+size]
 		default:
-			if s.copy == nil {
-				s.copy = (*pooledRecords)(gatherBuffers.Get())
-				s.copy.B = append(s.copy.B, s.records...)
+			if s.pooledCopy == nil {
+				s.pooledCopy = (*pooledRecords)(recordCopyPool.Get())
+				s.pooledCopy.B = append(s.pooledCopy.B, s.records...)
 			}
-			s.copy.B = append(s.copy.B, data[:size]...)
-			s.records = s.copy.B
+			s.pooledCopy.B = append(s.pooledCopy.B, data[:size]...)
+			s.records = s.pooledCopy.B
 		}
 		data, adjacent, s.next = data[size:], !hidden, rec.Last()+1
 	}

@@ -2,8 +2,8 @@ package logread
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// Transactions says what Kafka transactions hold back or hide in one partition. A transaction's batches are whole
-// records, so every answer holds for all messages of a record.
+// Transactions describes the open and aborted Kafka transactions of one partition. A record belongs to at most one
+// transaction, so each result holds for all messages of a record.
 type Transactions interface {
 	// FirstOpen returns the lowest sequence that an open transaction may have, or 0 if none is open.
 	FirstOpen() wal.Sequence
@@ -13,14 +13,14 @@ type Transactions interface {
 	AnyAborted(first, last wal.Sequence) bool
 	// Loaded reports whether Aborted is valid for seq. Some aborted ranges may be on disk, in control records.
 	Loaded(seq wal.Sequence) bool
-	// Load makes Loaded true for seq, and calls then in a later turn. wal.ErrNoMemory is temporary.
+	// Load makes Loaded true for seq, and calls `then` in a later turn. wal.ErrNoMemory is temporary.
 	Load(seq wal.Sequence, then func(error))
 	// AnyControl reports whether a control record may lie from first to last.
 	AnyControl(first, last wal.Sequence) bool
 }
 
-// visibilityKnown reports whether hides is valid for the record that holds seq. If not, its aborted ranges have to be
-// read.
+// visibilityKnown reports whether it is known if the record that holds seq was aborted. If it is not known, the ranges
+// of aborted transactions around seq must first be read from disk.
 func (p *Partition) visibilityKnown(seq wal.Sequence) bool {
 	return p.Transactions == nil || seq < p.First || p.Transactions.Loaded(seq)
 }
@@ -38,10 +38,10 @@ func (p *Partition) Stable() wal.Sequence {
 // hides reports whether a record, or the head of one, belongs to an aborted transaction or is a control record. It is
 // also true if that is not known, so a reader checks visibilityKnown before it skips the record.
 func (p *Partition) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || (p.Transactions != nil && p.aborted(rec))
+	return rec.Flags&wal.FlagControl != 0 || (p.Transactions != nil && p.mayBeAborted(rec))
 }
 
-func (p *Partition) aborted(rec *wal.Record) bool {
+func (p *Partition) mayBeAborted(rec *wal.Record) bool {
 	last := rec.Last() // a purge may have removed the first messages of a batch
 	return !p.visibilityKnown(last) || p.Transactions.Aborted(rec.ProducerID, last)
 }

@@ -13,9 +13,10 @@ type Kind uint8
 const (
 	// Record is a visible message. The Hit has its record.
 	Record Kind = iota
-	// Pending means that the record or its aborted ranges are not in memory. Load reads what is missing.
+	// Pending means that a read is needed: either the record or the ranges of aborted transactions around it are not in
+	// memory. Load reads what is missing.
 	Pending
-	// End follows the last message.
+	// End means that the sequence is after the last message.
 	End
 	// Removed is a gap that retention or a purge has left.
 	Removed
@@ -29,33 +30,38 @@ const (
 
 // Options configure an Iterator. By default it returns what is in the log, including the survivors of compaction.
 type Options struct {
-	// OnlyDelayed returns delayed records instead, including those that have outlived their segments.
+	// OnlyDelayed makes the iterator return only delayed records, including those that were copied to the timer store
+	// before their segments were removed.
 	OnlyDelayed bool
 	// Pin retains the round that the iterator is in, so that Hits stay valid across turns for as long as Holds is true.
 	Pin bool
-	// Sparse returns sparse batches as they are stored. A Record may then have no message at the sequence asked for.
+	// Sparse makes the iterator return sparse batches as they are stored. The record in a Hit may then have a hole at
+	// the requested sequence.
 	Sparse bool
 
-	// untilHole says that the reader has no use for what follows a hole in a sparse batch.
-	untilHole bool
+	// stopAtHole ends the splitting of a sparse batch at its first hole, because the reader cannot use the messages
+	// after a gap.
+	stopAtHole bool
 }
 
 // Iterator reads a partition, wherever its records are. It never blocks: after Pending, the caller calls Load and
 // seeks again in the callback.
 //
-// The position is the caller's, and may jump. Every call checks it against the partition as it is then, so records
-// that were read before a trim are not returned after it. The caller also bounds it, usually by Partition.Stable.
+// The caller keeps the position and passes it to each call, so it may jump. Every call checks the position against the
+// partition's current bounds, so records that were read before a trim are not returned after it. The caller must also
+// decide where to stop, usually at Partition.Stable.
 //
 // An Iterator holds at most one chunk and one read. It must be closed, and must not be copied once it is used.
 type Iterator struct {
 	part    *Partition
 	store   *Store
 	opts    Options
-	tail    tailPosition
-	buf     buffer
+	tailPos tailPosition
+	buf     recordBuffer
 	pending *pendingRead
-	// awaitingRanges is the latest sequence that was Pending for its aborted ranges.
-	awaitingRanges wal.Sequence
+	// awaitingAbortedRangesAt is the latest sequence for which Next returned Pending because the ranges of aborted
+	// transactions were not loaded.
+	awaitingAbortedRangesAt wal.Sequence
 }
 
 // Iterator returns an iterator over p.
@@ -76,8 +82,8 @@ func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence)
 	return it.Next(seq, hit)
 }
 
-// Next is a faster Seek among the records of hit, for a seq that was just looked up or returned. It returns End after
-// the last of them.
+// Next is a faster form of Seek that looks only at the records in hit. seq must be the sequence that was just looked
+// up, or the one that the previous call returned. Next returns End after the last record in hit.
 func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
 	switch p, rec := it.part, &hit.Record; {
 	case rec.Last() < seq && !hit.Advance():
@@ -87,7 +93,7 @@ func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence)
 	case it.opts.OnlyDelayed && rec.DelayMs == 0:
 		return Undelayed, rec.Last() + 1
 	case !p.visibilityKnown(seq):
-		it.awaitingRanges = seq
+		it.awaitingAbortedRangesAt = seq
 		return Pending, seq
 	case p.hides(rec):
 		return Aborted, rec.Last() + 1
@@ -111,20 +117,21 @@ func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
 	case !p.servesFromTail(seq):
 		return false
 	case it.opts.Pin:
-		it.buf.pin(p.runOf(&it.tail, seq))
+		it.buf.retainRun(p.seekRun(&it.tailPos, seq))
 	default:
-		p.findInTail(&it.tail, seq, hit)
+		p.findInTail(&it.tailPos, seq, hit)
 		return true
 	}
 	it.buf.find(seq, hit)
 	return true
 }
 
-// gatherBelow is the size below which records from several rounds are copied together, not used in place.
-const gatherBelow = 16 << 10
+// minInPlaceBytes is the least that a fetch sends directly from the memory of one round. If a round has less, the
+// records of several rounds are copied into one buffer.
+const minInPlaceBytes = 16 << 10
 
-// fillFromTail fills the buffer with one record or at most limit bytes from seq on, and reports whether the tail has
-// them.
+// fillFromTail fills the buffer with the records from seq on, and reports whether the tail has them. It takes at most
+// limit bytes, but always at least one record.
 func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 	p := it.part
 	it.buf.release()
@@ -132,19 +139,19 @@ func (it *Iterator) fillFromTail(seq wal.Sequence, limit int) bool {
 		return false
 	}
 	var hit Hit
-	p.findInTail(&it.tail, seq, &hit)
+	p.findInTail(&it.tailPos, seq, &hit)
 	first := hit.Record.Sequence
 	records, next := hit.takeRecords(max(limit, hit.Size))
-	if len(records) >= gatherBelow {
-		it.buf.pin(&run{owner: hit.Owner, data: records, first: first, last: next - 1})
+	if len(records) >= minInPlaceBytes {
+		it.buf.retainRun(&recordRun{owner: hit.Owner, data: records, first: first, last: next - 1})
 		return true
 	}
-	buf := gatherBuffers.Get()
+	buf := recordCopyPool.Get()
 	for buf.B = append(buf.B, records...); len(records) > 0 && next <= p.Last; buf.B = append(buf.B, records...) {
-		p.findInTail(&it.tail, next, &hit)
+		p.findInTail(&it.tailPos, next, &hit)
 		records, next = hit.takeRecords(limit - len(buf.B))
 	}
-	it.buf.run, it.buf.ref = run{data: buf.B, first: first, last: next - 1}, (*pooledRecords)(buf)
+	it.buf.recordRun, it.buf.memoryRef = recordRun{data: buf.B, first: first, last: next - 1}, (*pooledRecords)(buf)
 	return true
 }
 
@@ -154,19 +161,20 @@ func (it *Iterator) Holds(seq wal.Sequence) bool {
 	return it.buf.has(seq) && (seq >= it.part.First || it.buf.fromParcel)
 }
 
-// Undecided reports whether seq is Pending for its aborted ranges, rather than for its record.
+// Undecided reports whether Seek returned Pending for seq because the ranges of aborted transactions are not loaded,
+// and not because the record is missing.
 func (it *Iterator) Undecided(seq wal.Sequence) bool {
-	return seq == it.awaitingRanges && !it.part.visibilityKnown(seq)
+	return seq == it.awaitingAbortedRangesAt && !it.part.visibilityKnown(seq)
 }
 
 // Loading reports whether a read is in flight.
 func (it *Iterator) Loading() bool { return it.pending != nil }
 
-// Load reads the records or aborted ranges that are missing at req.From, and calls then in a later turn. After an error
-// it may be called again.
+// Load reads the records or aborted ranges that are missing at req.From, and calls `then` in a later turn. After an
+// error it may be called again.
 func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 	if it.Undecided(req.From) {
-		it.loadRanges(req.From, then)
+		it.loadAbortedRanges(req.From, then)
 	} else {
 		it.loadRecords(req, then)
 	}
@@ -184,17 +192,20 @@ func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	}))
 }
 
-// loadRanges reads the aborted ranges around seq. Without an error, they are known during the call of then.
-func (it *Iterator) loadRanges(seq wal.Sequence, then func(Outcome)) {
-	p, r := it.part, &pendingRead{firstAtStart: it.part.First}
+// loadAbortedRanges reads the ranges of aborted transactions around seq, and calls `then`. If the read succeeds, the
+// ranges stay in memory at least until `then` returns.
+func (it *Iterator) loadAbortedRanges(seq wal.Sequence, then func(Outcome)) {
+	p, r := it.part, &pendingRead{firstWhenStarted: it.part.First}
 	it.setPending(r)
 	p.Transactions.Load(seq, func(err error) {
-		if p.visibilityKnown(seq) { // also if a trim has overtaken the read
+		if p.visibilityKnown(seq) {
+			// An error does not matter if the ranges are no longer needed, as when a trim has removed seq during the
+			// read.
 			err = nil
 		}
 		if it.pending == r {
 			it.pending = nil
-			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, startMoved: p.First != r.firstAtStart})
+			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, startMoved: p.First != r.firstWhenStarted})
 		}
 	})
 }
@@ -210,6 +221,6 @@ func (it *Iterator) setPending(r *pendingRead) {
 func (it *Iterator) Close() {
 	it.buf.release()
 	if it.pending != nil {
-		it.pending.then, it.pending = nil, nil
+		it.pending.onDone, it.pending = nil, nil
 	}
 }

@@ -10,7 +10,7 @@ import (
 // original records. A parcel holds either messages that compaction has kept or delayed messages, and never aborted
 // ones.
 
-// Survivors is the messages that compaction has kept.
+// Survivors gives access to the messages that compaction has kept.
 type Survivors interface {
 	// Next returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
 	Next(seq wal.Sequence) wal.Sequence
@@ -20,13 +20,14 @@ type Survivors interface {
 	Read(*wal.ReadRequest)
 }
 
-// Delayed is the delayed messages that were copied so that they outlive their segments.
+// Delayed gives access to the delayed messages that were copied to parcels so that they outlive their segments.
 type Delayed interface {
-	// ParcelFrom returns the first parcel that reaches seq, whether or not its trim is committed.
+	// ParcelFrom returns the first parcel that ends at or after seq, whether or not its trim is committed.
 	ParcelFrom(seq wal.Sequence) (Parcel, bool)
 }
 
-// Parcel locates the messages that are kept from First to Last: they are in record At of Topic.
+// Parcel is the location of a parcel. The kept messages with sequences from First to Last are stored in the record with
+// sequence At of the hidden topic Topic.
 type Parcel struct {
 	Topic           string
 	At, First, Last wal.Sequence
@@ -46,8 +47,8 @@ func (pc Parcel) Damaged() error {
 	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.At, pc.Topic, wal.ErrCorrupt)
 }
 
-// nextDelayedParcel returns the first parcel in use with a delayed message from seq on. Those at or after First are not
-// in use: their trim is not committed, and may never be.
+// nextDelayedParcel returns the first parcel of delayed messages that ends at or after seq. It ignores parcels that
+// begin at or after p.First, because their trim is not committed, and may never be.
 func (p *Partition) nextDelayedParcel(seq wal.Sequence) (Parcel, bool) {
 	if seq >= p.First || p.Delayed == nil {
 		return Parcel{}, false
@@ -65,8 +66,9 @@ func (p *Partition) InFiles(seq wal.Sequence) bool {
 	return seq >= p.First && !copied
 }
 
-// unpack returns the records of a successful read that includes delayed messages.
-func (r *pendingRead) unpack() (*wal.Chunk, error) {
+// unpackDelayed returns the records of a successful read that was allowed to use the parcels of delayed messages. If
+// the read was of such a parcel, it returns the records inside the parcel.
+func (r *pendingRead) unpackDelayed() (*wal.Chunk, error) {
 	at, chunk, direct := r.req.From, r.req.Chunk, r.parcel == Parcel{}
 	found := chunk != nil && chunk.First <= at
 	switch now, inParcel := r.part.nextDelayedParcel(r.from); {
@@ -76,7 +78,9 @@ func (r *pendingRead) unpack() (*wal.Chunk, error) {
 		return r.parcel.Unpack(chunk, r.from)
 	case r.parcel == now && (chunk != nil || at < r.req.Oldest):
 		return nil, now.Damaged()
-	default: // trimmed or moved during the read, or not written to a segment yet
+	default:
+		// The records were trimmed or moved during the read, or are not in a segment yet. This error makes the reader
+		// try again.
 		return nil, wal.ErrNoMemory
 	}
 }

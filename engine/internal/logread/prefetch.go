@@ -7,55 +7,62 @@ import (
 )
 
 const (
-	// RetryReadBytes is the size of the read for a single message, and of all reads above Store.PrefetchLimit.
+	// RetryReadBytes is the size of a read that fetches one message for redelivery. All reads are this small while the
+	// prefetched bytes exceed Store.PrefetchLimit.
 	RetryReadBytes = 64 << 10
-	// maxKeptBytes bounds what one Prefetcher keeps. All together keep at most a quarter of Store.PrefetchLimit.
+	// maxKeptBytes limits what one Prefetcher retains through Keep. All Prefetchers together retain at most a quarter
+	// of Store.PrefetchLimit in this way.
 	maxKeptBytes = 8 << 20
 )
 
 // Receiver is the user of a Prefetcher.
 type Receiver interface {
-	// TakesFiles reports whether the fresh messages from seq on may be read as a file range.
+	// TakesFiles reports whether the messages from seq on may be read as a file range for their first delivery.
 	TakesFiles(seq wal.Sequence) bool
-	// Loaded is called after every read. The messages from o.From up to o.Next have been removed.
+	// Loaded is called after every read. If o.Next is greater than o.From, the messages in between have been removed.
+	// retry says that the read was for a redelivery.
 	Loaded(o Outcome, retry bool)
 }
 
-// Prefetcher is an Iterator for delivery, which reads fresh messages in order and goes back for retries. It reads one
-// chunk or file range ahead, and gives retries a buffer of their own. It includes both kinds of parcel.
+// Prefetcher is an Iterator for delivery to consumer groups. It reads fresh messages, those not delivered before, in
+// order, and stays one chunk or file range ahead. Retries go back to earlier messages, so they have a buffer of their
+// own. It also reads the parcels of both compacted and delayed messages.
 type Prefetcher struct {
-	it Iterator // its buffer has the fresh messages
-	// Files replaces it.buf and ahead for messages that are sent from files.
-	Files        Files
-	ahead, retry buffer
-	kept         []buffer // see Keep
-	keptBytes    int64
-	// emptyAt is the sequence at which reading ahead last found nothing. It is not tried there again.
-	emptyAt wal.Sequence
+	iter Iterator // its buffer has the fresh messages
+	// Files takes the place of the buffers iter.buf and aheadBuf for messages that are sent from files.
+	Files              Files
+	aheadBuf, retryBuf recordBuffer
+	keptBufs           []recordBuffer // see Keep
+	keptBytes          int64
+	// emptyReadAheadAt is the sequence at which reading ahead last found nothing. The Prefetcher does not read ahead at
+	// that sequence again.
+	emptyReadAheadAt wal.Sequence
 
-	receiver   Receiver
-	readTarget *buffer       // the buffer that the read in flight fills
-	done       func(Outcome) // bound once, so that a read allocates nothing
+	receiver     Receiver
+	readTarget   *recordBuffer // the buffer that the read in flight fills
+	onLoadedFunc func(Outcome) // bound once, so that a read allocates nothing
 }
 
 // Prefetcher returns a prefetching iterator over p.
 func (s *Store) Prefetcher(p *Partition, r Receiver) Prefetcher {
-	return Prefetcher{it: s.Iterator(p, Options{}), receiver: r}
+	return Prefetcher{iter: s.Iterator(p, Options{}), receiver: r}
 }
 
-// Seek is Iterator.Seek for a committed message at which Partition.Gap has found none. It joins adjacent aborted
-// records into one gap, and returns next only for a gap.
+// Seek is like Iterator.Seek. seq must be committed, and Partition.Gap must have found no gap there. Seek reports
+// adjacent aborted records as one gap. next is meaningful only if the result is a gap.
 func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
-	p := x.it.part
+	p := x.iter.part
 	switch {
 	case !p.visibilityKnown(seq):
 		return Pending, seq
 	case p.servesFromTail(seq):
 		x.ReleaseBefore(seq)
-		p.findInTail(&x.it.tail, seq, hit)
+		p.findInTail(&x.iter.tailPos, seq, hit)
 	case !x.find(seq, hit):
 		return Pending, seq
-	case hit.Record.Sequence > seq && p.Survivors == nil: // a read tells the receiver what a timer parcel lacks
+	case hit.Record.Sequence > seq && p.Survivors == nil:
+		// seq is missing from a parcel of delayed messages. Request a read, whose Outcome tells the receiver which
+		// messages were removed.
 		return Pending, seq
 	case hit.Record.Sequence > seq:
 		return Compacted, hit.Record.Sequence
@@ -69,17 +76,18 @@ func (x *Prefetcher) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence
 
 // find looks up seq in the buffers.
 func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
-	fresh, first := &x.it.buf, x.it.part.First
-	if seq < first { // see Outcome.Overtaken
-		for _, b := range [...]*buffer{fresh, &x.ahead, &x.retry} {
+	fresh, first := &x.iter.buf, x.iter.part.First
+	if seq < first {
+		// Before the partition's start, only records from parcels are valid; see Outcome.Overtaken.
+		for _, b := range [...]*recordBuffer{fresh, &x.aheadBuf, &x.retryBuf} {
 			if !b.fromParcel && b.first < first {
 				x.release(b)
 			}
 		}
 	}
-	if x.ahead.has(seq) {
+	if x.aheadBuf.has(seq) {
 		x.release(fresh)
-		*fresh, x.ahead = x.ahead, buffer{}
+		*fresh, x.aheadBuf = x.aheadBuf, recordBuffer{}
 	}
 	if fresh.find(seq, hit) {
 		if x.Files.Empty() {
@@ -87,113 +95,120 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 		}
 		return true
 	}
-	for i := len(x.kept) - 1; i >= 0; i-- {
-		if b := &x.kept[i]; (seq >= first || b.fromParcel) && b.find(seq, hit) {
+	for i := len(x.keptBufs) - 1; i >= 0; i-- {
+		if b := &x.keptBufs[i]; (seq >= first || b.fromParcel) && b.find(seq, hit) {
 			return true
 		}
 	}
-	return x.retry.find(seq, hit)
+	return x.retryBuf.find(seq, hit)
 }
 
 // Load reads the records or aborted ranges that are missing at seq, unless a read is in flight.
 func (x *Prefetcher) Load(seq wal.Sequence, retry bool) {
-	switch s := x.it.store; {
-	case x.it.Loading():
-	case !x.it.part.visibilityKnown(seq):
-		x.it.loadRanges(seq, func(o Outcome) { x.receiver.Loaded(o, false) })
+	switch s := x.iter.store; {
+	case x.iter.Loading():
+	case !x.iter.part.visibilityKnown(seq):
+		x.iter.loadAbortedRanges(seq, func(o Outcome) { x.receiver.Loaded(o, false) })
 	case retry:
-		x.startRead(seq, &x.retry, RetryReadBytes)
-	case s.prefetched < s.PrefetchLimit:
-		x.startRead(seq, &x.it.buf, wal.DefaultReadBytes)
+		x.startRead(seq, &x.retryBuf, RetryReadBytes)
+	case s.prefetchedBytes < s.PrefetchLimit:
+		x.startRead(seq, &x.iter.buf, wal.DefaultReadBytes)
 	default:
-		x.startRead(seq, &x.it.buf, RetryReadBytes)
+		x.startRead(seq, &x.iter.buf, RetryReadBytes)
 	}
 }
 
-// FileSent reads ahead of a range of Files from which records have been sent.
+// FileSent notes that records were sent from file, one of the ranges in Files. It starts to read the next range, unless
+// that is already there.
 func (x *Prefetcher) FileSent(file *wal.FileRange) {
 	x.ReleaseBefore(file.Last + 1)
-	if x.Files.ahead == nil {
+	if x.Files.readAhead == nil {
 		x.readAhead(file.Last + 1)
 	}
 }
 
 func (x *Prefetcher) readAhead(next wal.Sequence) {
-	p, s := x.it.part, x.it.store
-	if x.it.Loading() || x.ahead.chunk != nil {
+	p, s := x.iter.part, x.iter.store
+	if x.iter.Loading() || x.aheadBuf.chunk != nil {
 		return
 	}
 	if p.Survivors != nil {
 		next = p.NextStored(next)
 	}
-	if next <= p.Last && next != x.emptyAt && !p.servesFromTail(next) && s.prefetched < s.PrefetchLimit {
-		x.startRead(next, &x.ahead, wal.DefaultReadBytes)
+	if next <= p.Last && next != x.emptyReadAheadAt && !p.servesFromTail(next) && s.prefetchedBytes < s.PrefetchLimit {
+		x.startRead(next, &x.aheadBuf, wal.DefaultReadBytes)
 	}
 }
 
 // startRead starts to refill a buffer.
-func (x *Prefetcher) startRead(seq wal.Sequence, into *buffer, size int) {
-	s, files := x.it.store, into != &x.retry && x.receiver.TakesFiles(seq)
+func (x *Prefetcher) startRead(seq wal.Sequence, into *recordBuffer, size int) {
+	s, files := x.iter.store, into != &x.retryBuf && x.receiver.TakesFiles(seq)
 	req := wal.ReadRequest{From: seq, MaxBytes: size, AllowFile: files, Heads: files}
 	if size == wal.DefaultReadBytes { // small reads stay small, to save memory
-		if s.prefetched < s.PrefetchLimit/2 {
+		if s.prefetchedBytes < s.PrefetchLimit/2 {
 			req.DiskBytes = wal.MaxReadBytes
 		}
-		// A lone reader is limited by the wake-ups of each read. With several, smaller reads delay other traffic less.
-		if into == &x.ahead && s.prefetched <= wal.MaxReadBytes {
+		// The throughput of a single reader is limited by the thread wake-ups of each read, so it gets large reads.
+		// With several readers, smaller reads are better because they delay other traffic less.
+		if into == &x.aheadBuf && s.prefetchedBytes <= wal.MaxReadBytes {
 			req.MaxBytes, req.DiskBytes = wal.MaxReadBytes, wal.MaxReadBytes
 		}
-		if fresh := &x.it.buf; fresh.last+1 == seq && !fresh.fromParcel {
+		if fresh := &x.iter.buf; fresh.last+1 == seq && !fresh.fromParcel {
 			req.After = fresh.chunk
 		}
 	}
 	reserved := int64(max(size, req.DiskBytes))
 	if now, _ := s.Clock(); files && req.DiskBytes > 0 && !x.Files.Empty() && !s.Budget.Applies(now) {
-		req.DiskBytes = wal.MaxRangeBytes // a range that follows another; if it is read instead, the store reads less
+		// The reader is streaming file ranges, so ask for the largest one. If the store has to read the records into
+		// memory instead, it applies a lower limit.
+		req.DiskBytes = wal.MaxRangeBytes
 	}
-	if x.done == nil {
-		x.done = x.onLoaded
+	if x.onLoadedFunc == nil {
+		x.onLoadedFunc = x.onLoaded
 	}
-	x.it.setPending(s.startRead(x.it.part, req, x.it.opts, true, x.done))
-	x.readTarget, x.it.pending.reservedBytes = into, reserved
-	s.prefetched += reserved
+	x.iter.setPending(s.startRead(x.iter.part, req, x.iter.opts, true, x.onLoadedFunc))
+	x.readTarget, x.iter.pending.reservedBytes = into, reserved
+	s.prefetchedBytes += reserved
 	x.release(into)
 }
 
 func (x *Prefetcher) onLoaded(o Outcome) {
-	p, ahead := x.it.part, x.readTarget == &x.ahead
-	switch x.it.pending = nil; {
+	p, ahead := x.iter.part, x.readTarget == &x.aheadBuf
+	switch x.iter.pending = nil; {
 	case o.File != nil:
 		if !ahead {
 			x.Files.Drop()
 		}
 		x.Files.add(o.File)
-	case o.Overtaken && p.Survivors != nil: // the next read finds the parcel
+	case o.Overtaken && p.Survivors != nil:
+		// The range was compacted during the read. Discard the result; the next read will find the parcel.
 		o = Outcome{}
-	case o.empty && ahead: // it is still in the tail, or has left it a moment ago
-		x.emptyAt, o.Err = o.From, nil
-	case o.empty && o.Overtaken:
+	case o.noRecords && ahead:
+		// The record is not in a segment yet: it is still in the tail, or left the tail a moment ago.
+		x.emptyReadAheadAt, o.Err = o.From, nil
+	case o.noRecords && o.Overtaken:
 		o.Err = nil
 	case o.Chunk != nil:
-		x.hold(x.readTarget, &o)
+		x.holdChunk(x.readTarget, &o)
 	}
-	if ahead || o.compactedGap { // Seek reports that gap when the receiver gets there
+	if ahead || o.compactedGap {
+		// Do not report a gap now. The receiver finds it when its position gets there.
 		o.Next = o.From
 	} else if o.Next > o.From {
 		p.First = max(p.First, o.Next)
 	}
-	x.receiver.Loaded(o, x.readTarget == &x.retry)
+	x.receiver.Loaded(o, x.readTarget == &x.retryBuf)
 }
 
-func (x *Prefetcher) hold(b *buffer, o *Outcome) {
+func (x *Prefetcher) holdChunk(b *recordBuffer, o *Outcome) {
 	x.release(b)
 	b.holdChunk(o)
-	x.it.store.prefetched += int64(b.chunk.Size())
+	x.iter.store.prefetchedBytes += int64(b.chunk.Size())
 }
 
-func (x *Prefetcher) release(b *buffer) {
+func (x *Prefetcher) release(b *recordBuffer) {
 	if b.chunk != nil {
-		x.it.store.prefetched -= int64(b.chunk.Size())
+		x.iter.store.prefetchedBytes -= int64(b.chunk.Size())
 		b.release()
 	}
 }
@@ -201,56 +216,58 @@ func (x *Prefetcher) release(b *buffer) {
 // Keep retains the fresh chunk that hit is in, if the limits allow, because the receiver will come back to many of its
 // messages. Otherwise they would be read a second time, in small pieces.
 func (x *Prefetcher) Keep(hit *Hit) {
-	s, c := x.it.store, x.it.buf.chunk
-	if n := len(x.kept); c == nil || hit.Owner != Owner(c) || (n > 0 && x.kept[n-1].chunk == c) {
+	s, c := x.iter.store, x.iter.buf.chunk
+	if n := len(x.keptBufs); c == nil || hit.Owner != Owner(c) || (n > 0 && x.keptBufs[n-1].chunk == c) {
 		return
 	}
 	size := int64(c.Size())
 	for x.keptBytes+size > maxKeptBytes || s.keptBytes+size > s.PrefetchLimit/4 {
-		if len(x.kept) == 0 {
+		if len(x.keptBufs) == 0 {
 			return
 		}
-		x.releaseOldest()
+		x.releaseOldestKept()
 	}
-	x.kept, x.keptBytes, s.keptBytes = append(x.kept, buffer{}), x.keptBytes+size, s.keptBytes+size
-	x.hold(&x.kept[len(x.kept)-1], &Outcome{Chunk: c, fromParcel: x.it.buf.fromParcel})
+	x.keptBufs, x.keptBytes, s.keptBytes = append(x.keptBufs, recordBuffer{}), x.keptBytes+size, s.keptBytes+size
+	x.holdChunk(&x.keptBufs[len(x.keptBufs)-1], &Outcome{Chunk: c, fromParcel: x.iter.buf.fromParcel})
 }
 
-func (x *Prefetcher) releaseOldest() {
-	size := int64(x.kept[0].chunk.Size())
-	x.release(&x.kept[0])
-	x.kept, x.keptBytes, x.it.store.keptBytes = slices.Delete(x.kept, 0, 1), x.keptBytes-size, x.it.store.keptBytes-size
+func (x *Prefetcher) releaseOldestKept() {
+	size := int64(x.keptBufs[0].chunk.Size())
+	x.release(&x.keptBufs[0])
+	x.keptBufs, x.keptBytes, x.iter.store.keptBytes =
+		slices.Delete(x.keptBufs, 0, 1), x.keptBytes-size, x.iter.store.keptBytes-size
 }
 
-// ReleaseKept undoes Keep for the oldest chunks, as far as they end at or before last.
+// ReleaseKept releases the chunks that Keep has retained, oldest first, and stops at one that ends after last.
 func (x *Prefetcher) ReleaseKept(last wal.Sequence) {
-	for len(x.kept) > 0 && x.kept[0].last <= last {
-		x.releaseOldest()
+	for len(x.keptBufs) > 0 && x.keptBufs[0].last <= last {
+		x.releaseOldestKept()
 	}
 }
 
 // ReleaseBefore releases the fresh chunks that end before seq.
 func (x *Prefetcher) ReleaseBefore(seq wal.Sequence) {
-	if b := &x.it.buf; b.chunk != nil && b.last < seq {
+	if b := &x.iter.buf; b.chunk != nil && b.last < seq {
 		x.release(b)
 	}
-	if b := &x.ahead; b.chunk != nil && b.last < seq {
+	if b := &x.aheadBuf; b.chunk != nil && b.last < seq {
 		x.release(b)
 	}
 }
 
 // ReleaseRetries releases the chunk that was read for a retry.
-func (x *Prefetcher) ReleaseRetries() { x.release(&x.retry) }
+func (x *Prefetcher) ReleaseRetries() { x.release(&x.retryBuf) }
 
 // All makes ReleaseKept and ReleaseBefore release every chunk.
 const All = ^wal.Sequence(0)
 
-// Close is Iterator.Close.
+// Close releases all buffers and file ranges, and cancels the callback of the read in flight. The Prefetcher may be
+// used again.
 func (x *Prefetcher) Close() {
 	x.ReleaseBefore(All)
 	x.ReleaseRetries()
 	x.ReleaseKept(All)
 	x.Files.Drop()
-	x.it.Close()
-	x.emptyAt = 0
+	x.iter.Close()
+	x.emptyReadAheadAt = 0
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Owner holds the memory of records: a round or a chunk.
+// Owner is the reference-counted holder of the memory of records: a round or a chunk.
 type Owner interface {
 	Retain()
 	Release()
@@ -24,7 +24,7 @@ type Hit struct {
 	Size  int
 	Owner Owner
 
-	position *recordMark // the reader's position
+	position *recordMark // the reader's cached position, which Advance updates
 }
 
 // Advance moves to the next record in Data and reports whether there is one.
@@ -32,7 +32,7 @@ func (h *Hit) Advance() bool {
 	if len(h.Data) == h.Size {
 		return false
 	}
-	*h.position = recordMark{h.position.off + h.Size, h.Record.Last() + 1}
+	*h.position = recordMark{h.position.offset + h.Size, h.Record.Last() + 1}
 	h.Data = h.Data[h.Size:]
 	h.Size = wal.PeekRecord(h.Data, &h.Record)
 	return true
@@ -47,50 +47,52 @@ func (h *Hit) takeRecords(limit int) (records []byte, next wal.Sequence) {
 	return records, next
 }
 
-// run is consecutive encoded records of one partition.
-type run struct {
+// recordRun is a series of consecutive encoded records of one partition.
+type recordRun struct {
 	owner       Owner
 	data        []byte
 	first, last wal.Sequence
-	// marks locate every markStride-th record, as far as a lookup has gone. Sequential reads do not need them; retries
-	// do.
+	// marks is a sparse index with the position of every recordsPerMark-th record. Lookups extend it as far as they go.
+	// Sequential reads do not need it, but retries do.
 	marks []recordMark
 }
 
-const markStride = 64
+const recordsPerMark = 64
 
-// recordMark is where a record begins.
+// recordMark is the byte offset at which a record begins in a recordRun, and the sequence that it begins with.
 type recordMark struct {
-	off int
-	seq wal.Sequence
+	offset int
+	seq    wal.Sequence
 }
 
-func (r *run) has(seq wal.Sequence) bool { return r.owner != nil && r.first <= seq && seq <= r.last }
+func (r *recordRun) has(seq wal.Sequence) bool {
+	return r.owner != nil && r.first <= seq && seq <= r.last
+}
 
 // find looks up seq, which must be in the run. It first tries the record that at points to and the next one, and moves
 // at to the record found.
-func (r *run) find(at *recordMark, seq wal.Sequence, hit *Hit) {
+func (r *recordRun) find(at *recordMark, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
-		r.load(at, hit)
+		r.decodeAt(at, hit)
 		if hit.Record.Last() >= seq || (hit.Advance() && hit.Record.Last() >= seq) {
 			return
 		}
 	}
 	*at = r.markBefore(seq)
-	for r.load(at, hit); hit.Record.Last() < seq; {
+	for r.decodeAt(at, hit); hit.Record.Last() < seq; {
 		if !hit.Advance() {
 			panic("logread: a run ends before its last sequence")
 		}
 	}
 }
 
-func (r *run) load(at *recordMark, hit *Hit) {
-	hit.Data, hit.Owner, hit.position = r.data[at.off:], r.owner, at
+func (r *recordRun) decodeAt(at *recordMark, hit *Hit) {
+	hit.Data, hit.Owner, hit.position = r.data[at.offset:], r.owner, at
 	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
 }
 
-// markBefore returns a mark fewer than markStride records before seq.
-func (r *run) markBefore(seq wal.Sequence) recordMark {
+// markBefore returns a mark fewer than recordsPerMark records before seq.
+func (r *recordRun) markBefore(seq wal.Sequence) recordMark {
 	m := recordMark{0, r.first}
 	i := sort.Search(len(r.marks), func(i int) bool { return r.marks[i].seq > seq })
 	if i > 0 {
@@ -101,71 +103,72 @@ func (r *run) markBefore(seq wal.Sequence) recordMark {
 	}
 	var rec wal.Record
 	for walked := 1; m.seq < seq; walked++ {
-		n := wal.PeekRecord(r.data[m.off:], &rec)
+		n := wal.PeekRecord(r.data[m.offset:], &rec)
 		if rec.Last() >= seq {
 			break
 		}
-		if m = (recordMark{m.off + n, rec.Last() + 1}); walked%markStride == 0 {
+		if m = (recordMark{m.offset + n, rec.Last() + 1}); walked%recordsPerMark == 0 {
 			r.marks = append(r.marks, m)
 		}
 	}
 	return m
 }
 
-// buffer is records that an iterator retains, and its position in them. The zero value is empty.
-type buffer struct {
-	chunk *wal.Chunk // nil unless they were read from disk
-	run
+// recordBuffer holds the records that an iterator retains, and the iterator's position in them. The zero value is
+// empty.
+type recordBuffer struct {
+	chunk *wal.Chunk // nil unless the records were read from disk
+	recordRun
 	position   recordMark
-	ref        interface{ Release() }
+	memoryRef  interface{ Release() }
 	fromParcel bool
 }
 
 // holdChunk replaces the contents with the chunk of a read.
-func (b *buffer) holdChunk(o *Outcome) {
+func (b *recordBuffer) holdChunk(o *Outcome) {
 	c := o.Chunk
-	b.pin(&run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
+	b.retainRun(&recordRun{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
 	b.chunk, b.fromParcel = c, o.fromParcel
 	if o.compactedGap {
 		b.first = min(o.From, c.First)
 	}
 }
 
-// pin replaces the contents with a run.
-func (b *buffer) pin(r *run) {
+// retainRun replaces the contents with r, and takes a reference to its memory.
+func (b *recordBuffer) retainRun(r *recordRun) {
 	r.owner.Retain()
 	b.release()
-	b.run, b.ref = run{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
+	b.recordRun, b.memoryRef = recordRun{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
 }
 
-// mayHaveControl reports whether the buffer may hold control records of p that the ledger does not know of: gap
-// records, or any that remain in the segments of a node that has lost its journal.
-func (b *buffer) mayHaveControl(p *Partition) bool {
+// mayHaveControl reports whether the buffer may hold control records that p.Transactions does not know of. Those are
+// gap records, and any control records that remain in the segments of a node that has lost its journal.
+func (b *recordBuffer) mayHaveControl(p *Partition) bool {
 	if b.chunk != nil {
 		return b.chunk.HasControl()
 	}
 	return b.first <= p.LastGap
 }
 
-func (b *buffer) release() {
-	if b.ref != nil {
-		b.ref.Release()
-		*b = buffer{}
+func (b *recordBuffer) release() {
+	if b.memoryRef != nil {
+		b.memoryRef.Release()
+		*b = recordBuffer{}
 	}
 }
 
 // find looks up seq if the buffer covers it. In a gap of a parcel it finds the next record.
-func (b *buffer) find(seq wal.Sequence, hit *Hit) bool {
+func (b *recordBuffer) find(seq wal.Sequence, hit *Hit) bool {
 	if !b.has(seq) {
 		return false
 	}
-	b.run.find(&b.position, seq, hit)
+	b.recordRun.find(&b.position, seq, hit)
 	return true
 }
 
 // pooledRecords is a pooled copy of records.
 type pooledRecords bytebufferpool.ByteBuffer
 
-var gatherBuffers bytebufferpool.Pool
+var recordCopyPool bytebufferpool.Pool
 
-func (g *pooledRecords) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }
+func (g *pooledRecords) Release() { recordCopyPool.Put((*bytebufferpool.ByteBuffer)(g)) }

@@ -20,7 +20,7 @@ func batchOf(first wal.Sequence, count, size int, codec batch.Codec) wal.Record 
 func TestRun_FindsEveryMessage(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 50 {
-		r, records := run{first: 1}, 1+rng.IntN(500)
+		r, records := recordRun{first: 1}, 1+rng.IntN(500)
 		var offsets []int // by sequence - 1
 		for range records {
 			rec := wal.Record{Sequence: r.last + 1, Value: make([]byte, rng.IntN(20))}
@@ -44,7 +44,7 @@ func TestRun_FindsEveryMessage(t *testing.T) {
 			}
 		}
 		r.markBefore(r.last)
-		if len(r.marks) != (records-1)/markStride {
+		if len(r.marks) != (records-1)/recordsPerMark {
 			t.Fatalf("%d marks for %d records", len(r.marks), records)
 		}
 	}

@@ -15,15 +15,16 @@ import (
 const (
 	maxRunningSearches = 4
 	maxWaitingSearches = 256
-	// searchTurnBytes is how much a search examines before other events have their turn. One batch may exceed it.
-	searchTurnBytes = 256 << 10
-	// hitReadBytes is read around a message that the index names, and hitReadCost is what that counts against the
-	// budget.
-	hitReadBytes = 64 << 10
-	hitReadCost  = 128 << 10
+	// searchBytesPerTurn is how much a search examines before it lets the delivery loop handle other events. A single
+	// batch may exceed it.
+	searchBytesPerTurn = 256 << 10
+	// pointReadBytes is the size of a read for a single message, such as a candidate from the key index. Each such read
+	// takes pointReadCostBytes from Search.Budget.
+	pointReadBytes     = 64 << 10
+	pointReadCostBytes = 128 << 10
 )
 
-// Why a search has stopped early, besides the store's errors.
+// These errors say why a search has stopped early. A search can also end with an error from the store.
 var (
 	ErrSearchBusy  = errors.New("too many searches are in progress")
 	ErrSearchEnded = errors.New("this node has stopped serving reads; retry")
@@ -34,8 +35,8 @@ var (
 // Visit stops it.
 type Search struct {
 	Partition *Partition
-	// From advances: everything before it was visited or ruled out. To is at most Partition.Last, and Visit may lower
-	// it.
+	// From is the next sequence to examine. The search advances it, so everything before it was visited or ruled out.
+	// To is the last sequence to examine. It is at most Partition.Last, and Visit may lower it.
 	From, To wal.Sequence
 	// SinceMs and UntilMs, unless 0, bound the records' timestamps. UntilMs is exclusive.
 	SinceMs, UntilMs uint64
@@ -43,19 +44,21 @@ type Search struct {
 	Keys *wal.KeyLookup
 	// Budget is the bytes that may still be read or decompressed.
 	Budget int
-	// Visit borrows a message and its record. If it returns false, the search ends with From at that message.
+	// Visit is called for each message. The message and its record are valid only during the call. If Visit returns
+	// false, the search ends with From at that message.
 	Visit func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool
 	// Done is called once. From is valid even after an error.
 	Done func(error)
 
 	// Scanned counts the messages visited without the help of an index.
 	Scanned uint64
-	// Older reports that SinceMs has ruled out a stored message, and Aborted that one was left out for its transaction.
+	// Older is set if the partition has a message that is older than SinceMs. Aborted is set if the search has skipped
+	// a record of an aborted transaction or a control record.
 	Older, Aborted bool
 
 	searcher *Searcher
 	ended    bool
-	it       Iterator
+	iter     Iterator
 	hit      Hit
 	msg      batch.Message
 	// candidates are the possible matches that the index has returned for the sequences before indexedTo. The sequences
@@ -73,14 +76,14 @@ type Searcher struct {
 	// Examined counts the bytes of messages that searches have looked at.
 	Examined atomic.Uint64
 
-	running []*Search
-	waiting container.Deque[*Search]
-	scratch []byte
+	running       []*Search
+	waiting       container.Deque[*Search]
+	decompressBuf []byte
 }
 
 // Start begins or queues s. Done may be called before it returns.
 func (x *Searcher) Start(s *Search) {
-	switch s.searcher, s.it = x, x.Store.Iterator(s.Partition, Options{}); {
+	switch s.searcher, s.iter = x, x.Store.Iterator(s.Partition, Options{}); {
 	case len(x.running) < maxRunningSearches:
 		x.running = append(x.running, s)
 		s.begin()
@@ -104,14 +107,14 @@ func (x *Searcher) Refuse() {
 // finish ends a running search and gives its place to the next one.
 func (s *Search) finish(err error) {
 	x := s.searcher
-	s.it.Close()
+	s.iter.Close()
 	s.ended, x.running = true, slices.DeleteFunc(x.running, func(o *Search) bool { return o == s })
 	if x.waiting.Len() > 0 {
 		next := x.waiting.Pop()
 		x.running = append(x.running, next)
 		next.yield(next.begin)
 	} else if len(x.running) == 0 {
-		x.scratch = nil
+		x.decompressBuf = nil
 	}
 	s.Done(err)
 }
@@ -123,22 +126,23 @@ func (s *Search) yield(f func()) {
 			f()
 		}
 	}
-	if !s.searcher.Store.post(resume) {
+	if !s.searcher.Store.postToLoop(resume) {
 		s.finish(ErrSearchEnded)
 	}
 }
 
-// afterRead returns a callback that passes the outcome of a read to then. It handles three cases itself: an error, a
-// read of aborted ranges, and compaction during the read.
+// afterRead returns a callback that passes the outcome of a read to `then`, except in three cases. After an error it
+// ends the search. After a read of aborted ranges it continues with step. If compaction has trimmed the partition
+// during the read, it continues with begin.
 func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 	return func(o Outcome) {
 		switch {
-		case o.Err != nil && !o.empty:
+		case o.Err != nil && !o.noRecords:
 			s.finish(o.Err)
 		case o.Ranges:
 			s.step()
 		case o.startMoved && s.Partition.Survivors != nil:
-			s.it.Close()
+			s.iter.Close()
 			s.begin()
 		default:
 			then(o)
@@ -146,7 +150,7 @@ func (s *Search) afterRead(then func(Outcome)) func(Outcome) {
 	}
 }
 
-// begin moves From to SinceMs.
+// begin advances From to the first message stored at or after SinceMs, if that is set, and starts searching.
 func (s *Search) begin() {
 	p := s.Partition
 	s.From = p.NextStored(s.From)
@@ -154,9 +158,11 @@ func (s *Search) begin() {
 		s.step()
 		return
 	}
-	first := p.FirstSince(s.SinceMs) // before the read: the tail may lose records that the store has not seen
-	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: hitReadBytes}
-	s.it.loadRecords(req, s.afterRead(func(o Outcome) {
+	// Look in the tail before the read starts. A record that is not in a segment yet would be missed by the read, and
+	// could have left the tail by the time the read ends.
+	first := p.FirstSince(s.SinceMs)
+	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: pointReadBytes}
+	s.iter.loadRecords(req, s.afterRead(func(o Outcome) {
 		if o.Chunk != nil {
 			first = o.Next
 		}
@@ -168,7 +174,7 @@ func (s *Search) begin() {
 	}))
 }
 
-// step searches for one turn.
+// step continues the search until it ends, needs a read, or has used up its turn.
 func (s *Search) step() {
 	p, budget := s.Partition, s.Budget
 	for {
@@ -180,14 +186,15 @@ func (s *Search) step() {
 		case s.Complete() || s.Budget <= 0:
 			s.finish(nil)
 			return
-		case budget-s.Budget >= searchTurnBytes:
+		case budget-s.Budget >= searchBytesPerTurn:
 			s.yield(s.step)
 			return
-		case s.Keys != nil && s.From >= max(s.scanTo, p.First): // survivors have no index
+		case s.Keys != nil && s.From >= max(s.scanTo, p.First):
+			// Messages before p.First are in parcels, which have no key index.
 			s.queryIndex()
 			return
 		}
-		switch kind, next := s.it.Seek(s.From, &s.hit); kind {
+		switch kind, next := s.iter.Seek(s.From, &s.hit); kind {
 		case Record:
 			if more, err := s.visitRecord(); !more {
 				s.finish(err)
@@ -227,7 +234,7 @@ func (s *Search) skipExcluded() {
 func (s *Search) queryIndex() {
 	q := s.Keys
 	q.UntilMs = s.UntilMs
-	s.it.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.afterRead(func(Outcome) {
+	s.iter.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.afterRead(func(Outcome) {
 		s.candidates, s.indexedTo, s.scanTo = q.Candidates, q.Next, q.ScanTo
 		s.Budget -= q.Cost
 		if q.Past {
@@ -240,16 +247,16 @@ func (s *Search) queryIndex() {
 func (s *Search) load() {
 	req := wal.ReadRequest{From: s.From}
 	if s.From < s.indexedTo || s.From == s.To {
-		req.MaxBytes = hitReadBytes
+		req.MaxBytes = pointReadBytes
 	}
-	s.it.Load(req, s.afterRead(func(o Outcome) {
+	s.iter.Load(req, s.afterRead(func(o Outcome) {
 		s.From = s.Partition.nextInSegments(&o)
-		if o.empty && s.From == o.From {
+		if o.noRecords && s.From == o.From {
 			s.finish(o.Err)
 			return
 		}
 		if req.MaxBytes != 0 {
-			s.Budget = max(s.Budget-hitReadCost, 1) // leave enough to examine what was read
+			s.Budget = max(s.Budget-pointReadCostBytes, 1) // leave enough to examine what was read
 		}
 		s.step()
 	}))
@@ -270,7 +277,7 @@ func (s *Search) visitRecord() (more bool, err error) {
 	var body []byte
 	h, err := batch.ParseHeader(rec.Value)
 	if err == nil {
-		body, err = batch.Inflate(rec.Value, &s.searcher.scratch)
+		body, err = batch.Inflate(rec.Value, &s.searcher.decompressBuf)
 	}
 	if err != nil {
 		return false, fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)

@@ -17,33 +17,37 @@ import (
 const (
 	// maxSplitBytes bounds the work and the memory of splitting for one read. One message may exceed it.
 	maxSplitBytes = 512 << 10
-	// minRecompressed is the size from which a part of a compressed batch is compressed again.
-	minRecompressed = 1 << 10
+	// minRecompressBytes is the smallest part of a compressed batch that is compressed again after splitting.
+	minRecompressBytes = 1 << 10
 )
 
 // SparseSink is a Sink that takes sparse batches as they are stored.
 type SparseSink interface{ TakesSparse() }
 
-// splitter makes a batch of each run of consecutive messages in a sparse batch. The zero value is ready to use.
-type splitter struct {
-	// batches spares the next read from decompressing the batch in which this one ends.
-	batches Expander
-	run     batch.Builder
-	value   []byte
+// batchSplitter converts a sparse batch to ordinary batches, one for each series of consecutive messages. The zero
+// value is ready to use.
+type batchSplitter struct {
+	// expander caches decompressed batches. A read often ends inside a batch, and the next read then need not
+	// decompress that batch again.
+	expander  Expander
+	openBatch batch.Builder
+	encodeBuf []byte
 
 	// The other fields belong to the current read.
-	part *Partition
-	out  []byte
-	// next is the sequence after out.
-	next wal.Sequence
-	// limit bounds out, and budget is what remains of it if nothing is counted as compressed.
-	limit, budget int
-	// fillHoles adds gap records, because readers expect segments to be dense. untilHole ends at a hole instead.
-	fillHoles, untilHole bool
+	part   *Partition
+	output []byte
+	// nextSeq is the sequence after the last record in output.
+	nextSeq wal.Sequence
+	// maxBytes limits the size of output. remainingBytes is what is left of that limit if the new batches are counted
+	// at their uncompressed size.
+	maxBytes, remainingBytes int
+	// fillHoles adds a gap record for each hole, because readers expect a segment to cover every sequence. stopAtHole
+	// ends the output at a hole instead.
+	fillHoles, stopAtHole bool
 }
 
-// hasSparse reports whether c has a sparse batch.
-func hasSparse(c *wal.Chunk) bool {
+// hasSparseBatch reports whether c has a sparse batch.
+func hasSparseBatch(c *wal.Chunk) bool {
 	var rec wal.Record
 	for it := wal.Records(c.Bytes()); c.HasControl() && it.Next(&rec); {
 		if rec.IsSparse() {
@@ -53,45 +57,47 @@ func hasSparse(c *wal.Chunk) bool {
 	return false
 }
 
-// split returns the beginning of c, the result of r, without sparse batches. An error matches wal.ErrCorrupt.
-func (x *splitter) split(r *pendingRead, c *wal.Chunk) (*wal.Chunk, error) {
-	x.part, x.out, x.next = r.part, x.out[:0], c.First
+// split returns a copy of the first records of c in which the sparse batches are replaced by ordinary ones. c is the
+// chunk that r has read. An error matches wal.ErrCorrupt.
+func (x *batchSplitter) split(r *pendingRead, c *wal.Chunk) (*wal.Chunk, error) {
+	x.part, x.output, x.nextSeq = r.part, x.output[:0], c.First
 	if !r.req.ByTime {
-		x.next = max(r.from, c.First)
+		x.nextSeq = max(r.from, c.First)
 	}
-	x.limit = min(cmp.Or(r.req.MaxBytes, wal.DefaultReadBytes), maxSplitBytes)
-	x.budget, x.fillHoles, x.untilHole = x.limit, c.Stream == r.part.Stream, r.opts.untilHole
+	x.maxBytes = min(cmp.Or(r.req.MaxBytes, wal.DefaultReadBytes), maxSplitBytes)
+	x.remainingBytes, x.fillHoles, x.stopAtHole = x.maxBytes, c.Stream == r.part.Stream, r.opts.stopAtHole
 
 	var rec wal.Record
-	for it := wal.Records(c.Bytes()); x.budget > 0 && it.Next(&rec); {
+	for it := wal.Records(c.Bytes()); x.remainingBytes > 0 && it.Next(&rec); {
 		if !rec.IsSparse() {
 			x.copyRecord(it.Bytes(), rec.Last())
 		} else if err := x.splitBatch(&rec); err != nil {
 			return nil, fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
 		}
 	}
-	return wal.ChunkOf(c.Stream, slices.Clone(x.out)), nil
+	return wal.ChunkOf(c.Stream, slices.Clone(x.output)), nil
 }
 
-// checkFit reports whether size more bytes fit in the result. If not, it clears the budget, which ends the split.
-func (x *splitter) checkFit(size int) bool {
-	if len(x.out) > 0 && len(x.out)+size > x.limit {
-		x.budget = 0
+// fitsOrStop reports whether size more bytes fit in the output. If not, it sets remainingBytes to 0, which ends the
+// split.
+func (x *batchSplitter) fitsOrStop(size int) bool {
+	if len(x.output) > 0 && len(x.output)+size > x.maxBytes {
+		x.remainingBytes = 0
 		return false
 	}
 	return true
 }
 
-func (x *splitter) copyRecord(encoded []byte, last wal.Sequence) {
-	if x.checkFit(len(encoded)) {
-		x.out, x.next = append(x.out, encoded...), last+1
-		x.budget -= len(encoded)
+func (x *batchSplitter) copyRecord(encoded []byte, last wal.Sequence) {
+	if x.fitsOrStop(len(encoded)) {
+		x.output, x.nextSeq = append(x.output, encoded...), last+1
+		x.remainingBytes -= len(encoded)
 	}
 }
 
-// splitBatch adds the messages of rec from x.next on, while the budget lasts.
-func (x *splitter) splitBatch(rec *wal.Record) error {
-	e, err := x.batches.expand(x.part, rec)
+// splitBatch adds the messages of rec from x.nextSeq on to the output, until remainingBytes is used up.
+func (x *batchSplitter) splitBatch(rec *wal.Record) error {
+	e, err := x.expander.expand(x.part, rec)
 	if err != nil {
 		return err
 	}
@@ -102,57 +108,60 @@ func (x *splitter) splitBatch(rec *wal.Record) error {
 		return rec.Sequence + wal.Sequence(index)
 	}
 	count := len(e.offsets)
-	for i := sort.Search(count, func(i int) bool { return decode(i) >= x.next }); i < count && x.budget > 0; {
+	for i := sort.Search(count, func(i int) bool { return decode(i) >= x.nextSeq }); i < count &&
+		x.remainingBytes > 0; {
 		first := decode(i)
-		if x.untilHole && first > x.next && len(x.out) > 0 {
-			x.budget = 0
+		if x.stopAtHole && first > x.nextSeq && len(x.output) > 0 {
+			x.remainingBytes = 0
 			break
 		}
-		x.run.Reset()
-		for seq := first; x.run.Add(&m); {
+		x.openBatch.Reset()
+		for seq := first; x.openBatch.Add(&m); {
 			i, seq = i+1, seq+1
-			if i == count || x.run.Len() >= x.budget || decode(i) != seq {
+			if i == count || x.openBatch.Len() >= x.remainingBytes || decode(i) != seq {
 				break
 			}
 		}
-		if x.run.Count() == 0 {
+		if x.openBatch.Count() == 0 {
 			return fmt.Errorf("the message at sequence %d does not fit a batch", first)
 		}
-		x.endRun(rec, first, e.header.Codec)
+		x.finishBatch(rec, first, e.header.Codec)
 	}
 	return nil
 }
 
-// endRun adds the run, which begins at first and comes from source, if it fits.
-func (x *splitter) endRun(source *wal.Record, first wal.Sequence, stored batch.Codec) {
+// finishBatch appends the open batch to the output, if it fits. first is the batch's first sequence. source is the
+// sparse record that its messages came from, and stored is the compression of source.
+func (x *batchSplitter) finishBatch(source *wal.Record, first wal.Sequence, stored batch.Codec) {
 	codec := batch.None
-	if stored != batch.None && x.run.Len() >= minRecompressed {
+	if stored != batch.None && x.openBatch.Len() >= minRecompressBytes {
 		codec = batch.Snappy // the fastest one
 	}
-	x.value = x.run.Finish(x.value[:0], codec)
-	if !x.checkFit(wal.RecordSize(0, len(x.value))) {
+	x.encodeBuf = x.openBatch.Finish(x.encodeBuf[:0], codec)
+	if !x.fitsOrStop(wal.RecordSize(0, len(x.encodeBuf))) {
 		return
 	}
-	if x.fillHoles && first > x.next {
+	if x.fillHoles && first > x.nextSeq {
 		x.appendRecord(&wal.Record{
-			Flags: wal.GapFlags, Sequence: x.next, TimestampMs: source.TimestampMs, LeaderEpoch: source.LeaderEpoch,
-			Value: wal.GapValue(uint32(first - x.next)),
+			Flags: wal.GapFlags, Sequence: x.nextSeq, TimestampMs: source.TimestampMs, LeaderEpoch: source.LeaderEpoch,
+			Value: wal.GapValue(uint32(first - x.nextSeq)),
 		})
 	}
-	part := PartOf(source, first, x.value)
+	part := PartOf(source, first, x.encodeBuf)
 	x.appendRecord(&part)
-	x.budget -= x.run.Len() - len(x.value)
+	x.remainingBytes -= x.openBatch.Len() - len(x.encodeBuf)
 }
 
-func (x *splitter) appendRecord(rec *wal.Record) {
-	at, size := len(x.out), wal.RecordSize(0, len(rec.Value))
-	x.out = slices.Grow(x.out, size)[:at+size]
-	wal.PutRecord(x.out[at:], rec)
-	x.next = rec.Last() + 1
-	x.budget -= size
+func (x *batchSplitter) appendRecord(rec *wal.Record) {
+	at, size := len(x.output), wal.RecordSize(0, len(rec.Value))
+	x.output = slices.Grow(x.output, size)[:at+size]
+	wal.PutRecord(x.output[at:], rec)
+	x.nextSeq = rec.Last() + 1
+	x.remainingBytes -= size
 }
 
-// PartOf returns the record for value, a batch that has some messages of source from sequence first on.
+// PartOf returns a record like source whose value is a new batch. That batch has some of the messages of source,
+// starting at sequence first.
 func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 	rec := *source
 	rec.Sequence, rec.Value = first, value
@@ -162,14 +171,14 @@ func PartOf(source *wal.Record, first wal.Sequence, value []byte) wal.Record {
 	return rec
 }
 
-// readsTail reports whether req asks for a part of the tail that may have sparse batches. Those records may not be in
-// a segment yet.
-func (p *Partition) readsTail(req *wal.ReadRequest) bool {
+// readsSparseTail reports whether req asks for a part of the tail that may have sparse batches. Such a read must be
+// served from memory, because the records may not be in a segment yet.
+func (p *Partition) readsSparseTail(req *wal.ReadRequest) bool {
 	bySequence := !req.ByTime && req.Keys == nil && req.Times == nil
 	return bySequence && req.From <= p.LastSparse && req.From >= p.First && p.InTail(req.From)
 }
 
-// copyTail returns the result of such a request.
+// copyTail serves a request for which readsSparseTail is true, by copying the records from the tail.
 func (p *Partition) copyTail(req *wal.ReadRequest) *wal.Chunk {
 	var hit Hit
 	p.findInTail(new(tailPosition), req.From, &hit)

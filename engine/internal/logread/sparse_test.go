@@ -59,9 +59,9 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 		{req: wal.ReadRequest{MaxBytes: 1}},
 		{req: wal.ReadRequest{MaxBytes: 5000}},
 		{req: wal.ReadRequest{MaxBytes: wal.MaxReadBytes}},
-		{req: wal.ReadRequest{MaxBytes: wal.MaxReadBytes}, opts: Options{untilHole: true}},
+		{req: wal.ReadRequest{MaxBytes: wal.MaxReadBytes}, opts: Options{stopAtHole: true}},
 	} {
-		var x splitter
+		var x batchSplitter
 		var got []uint64
 		for r.part, r.from = new(Partition), 1; r.from <= stored.Last(); {
 			c, err := x.split(&r, stored)
@@ -70,12 +70,12 @@ func TestSplitter_WorkFollowsWhatIsRead(t *testing.T) {
 			}
 			part, limit := checkSplit(t, c, r.from), min(r.req.MaxBytes, maxSplitBytes)+slack
 			consecutive := part[len(part)-1]-part[0] == uint64(len(part)-1)
-			if c.Size() > limit || len(part)*len(valueAt(0)) > limit || (r.opts.untilHole && !consecutive) {
+			if c.Size() > limit || len(part)*len(valueAt(0)) > limit || (r.opts.stopAtHole && !consecutive) {
 				t.Fatalf("a read of %d bytes got %d messages in %d bytes", r.req.MaxBytes, len(part), c.Size())
 			}
 			got, r.from = append(got, part...), c.Last()+1
 		}
-		if inflated := x.batches.TakeWork(); !slices.Equal(got, want) || inflated != header.RawLen {
+		if inflated := x.expander.TakeWork(); !slices.Equal(got, want) || inflated != header.RawLen {
 			t.Errorf("reads of %d bytes got %d of %d messages, and decompressed %d bytes for %d",
 				r.req.MaxBytes, len(got), len(want), inflated, header.RawLen)
 		}

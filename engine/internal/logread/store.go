@@ -15,7 +15,8 @@ var ErrNotReadable = fmt.Errorf("the records are neither in memory nor in a segm
 type Store struct {
 	// Done must pass a finished read to Finish or Discard. Any goroutine may call it. NewStore sets a default.
 	Done func(*wal.ReadRequest)
-	// Clock returns the time of the turn. Only fetches and file ranges need it.
+	// Clock returns the monotonic and the Unix time of the delivery loop's current turn. Only fetches and file ranges
+	// need it.
 	Clock func() (now time.Duration, wallMs uint64)
 	// Timers is the partition that holds the parcels of delayed messages.
 	Timers wal.StreamID
@@ -24,18 +25,18 @@ type Store struct {
 	// PrefetchLimit bounds Prefetched. Above it nothing is read ahead and reads are small.
 	PrefetchLimit int64
 
-	submit                func(*wal.ReadRequest)
-	post                  func(func()) bool
-	prefetched, keptBytes int64 // keptBytes is the part of prefetched that Prefetcher.Keep has added
-	pending               map[*wal.ReadRequest]*pendingRead
-	spare                 []*pendingRead
-	splitter              splitter
+	submitRead                 func(*wal.ReadRequest)
+	postToLoop                 func(func()) bool
+	prefetchedBytes, keptBytes int64 // keptBytes is the part of prefetchedBytes that Prefetcher.Keep has added
+	pendingReads               map[*wal.ReadRequest]*pendingRead
+	freeReads                  []*pendingRead
+	splitter                   batchSplitter
 }
 
 // NewStore returns a store. submit is wal.Store.Read. post runs a function on the loop in a later turn, and reports
 // false if there will be none; any goroutine calls it.
 func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
-	s := &Store{submit: submit, post: post, pending: make(map[*wal.ReadRequest]*pendingRead)}
+	s := &Store{submitRead: submit, postToLoop: post, pendingReads: make(map[*wal.ReadRequest]*pendingRead)}
 	s.Done = func(req *wal.ReadRequest) {
 		if !post(func() { s.Finish(req) }) {
 			Discard(req)
@@ -46,40 +47,42 @@ func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
 
 // pendingRead is a read in flight.
 type pendingRead struct {
-	req  wal.ReadRequest
-	then func(Outcome) // nil once the read is canceled
-	part *Partition
-	opts Options
-	// from is the requested sequence, and firstAtStart was Partition.First when the read began.
-	from, firstAtStart wal.Sequence
+	req    wal.ReadRequest
+	onDone func(Outcome) // nil once the read is canceled
+	part   *Partition
+	opts   Options
+	// from is the requested sequence. firstWhenStarted is the value that Partition.First had when the read began.
+	from, firstWhenStarted wal.Sequence
 	// includeDelayed allows reading from the parcels of delayed messages. If parcel is set, req reads that parcel.
 	includeDelayed bool
 	parcel         Parcel
-	reservedBytes  int64 // its share of Store.prefetched
+	reservedBytes  int64 // its share of Store.prefetchedBytes
 	startedAt      time.Duration
 }
 
 // Outcome is the result of a read. Its memory and its file are borrowed for the duration of the callback.
 type Outcome struct {
-	// From is what was asked for. Next is greater if the read has found the messages before it missing.
+	// From is the requested sequence. Next is the first sequence at or after From that may still exist. It is greater
+	// than From if the read has found the messages in between missing.
 	From, Next wal.Sequence
 	// Records begins with the record that holds Next. Chunk owns them, unless they are in the tail.
 	Records []byte
 	Chunk   *wal.Chunk
 	// File takes the place of Records if the request allows it.
 	File *wal.FileRange
-	// Oldest is wal.ReadRequest.Oldest.
+	// Oldest is the oldest sequence in the segments, as the store reported it in wal.ReadRequest.Oldest.
 	Oldest wal.Sequence
-	// Err is ErrNotReadable if a read by sequence has no other result.
+	// Err is the error of the read. It is ErrNotReadable if a read by sequence has found no records.
 	Err error
-	// Ranges reports that aborted ranges were read instead of records.
+	// Ranges reports that the read loaded the ranges of aborted transactions, and no records.
 	Ranges bool
-	// Overtaken reports that From lies before the partition's start, and that the result is not from a parcel. It may
-	// have aborted or compacted messages that can no longer be told from the others.
+	// Overtaken reports that a trim has moved the partition's start beyond From, and that the result comes from a
+	// segment and not from a parcel. Such a result may include aborted or superseded messages, which can no longer be
+	// recognized.
 	Overtaken bool
 
 	startMoved   bool // Partition.First has changed during the read
-	empty        bool // the segments have nothing from From on
+	noRecords    bool // the segments have nothing from From on
 	fromParcel   bool // Chunk comes from a parcel
 	compactedGap bool // compaction has removed any messages between From and Next
 }
@@ -92,7 +95,7 @@ func (o *Outcome) Head(p *Partition) *wal.Chunk {
 	return wal.ChunkOf(p.Stream, bytes.Clone(o.Records[:wal.PeekRecord(o.Records, new(wal.Record))]))
 }
 
-// Get is Read for the records from seq on, except that it calls then before it returns if they are in the tail.
+// Get reads the records from seq on, like Read. If they are in the tail, however, it calls `then` before it returns.
 func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outcome)) {
 	if seq <= p.LastSparse || !p.InTail(seq) {
 		s.Read(p, wal.ReadRequest{From: seq, MaxBytes: maxBytes}, then)
@@ -103,8 +106,9 @@ func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outc
 	then(Outcome{From: seq, Next: seq, Records: hit.Data})
 }
 
-// Read reads from p's segments or parcels, and calls then in a later turn. It applies no isolation, so it is for
-// callers that know what they are looking for. Others use an Iterator. req.Done, if set, replaces Store.Done.
+// Read reads from p's segments or parcels, and calls `then` in a later turn. It does not hide open or aborted
+// transactions, so it is meant for callers that look up a known record. Other callers use an Iterator. req.Done, if
+// set, replaces Store.Done.
 func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
 	s.startRead(p, req, Options{}, !req.ByTime, then)
 }
@@ -112,7 +116,7 @@ func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
 // startRead chooses the source of a read and submits it.
 func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delayed bool, then func(Outcome)) *pendingRead {
 	r := s.newRead()
-	*r = pendingRead{req: req, then: then, part: p, opts: opts, from: req.From, firstAtStart: p.First,
+	*r = pendingRead{req: req, onDone: then, part: p, opts: opts, from: req.From, firstWhenStarted: p.First,
 		includeDelayed: delayed}
 	r.req.Stream, r.req.Nested = p.Stream, p.Nested
 	if pc, ok := p.nextDelayedParcel(req.From); ok && delayed {
@@ -127,12 +131,12 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 	if r.req.Done == nil {
 		r.req.Done = s.Done
 	}
-	switch s.pending[&r.req] = r; {
-	case p.readsTail(&req):
+	switch s.pendingReads[&r.req] = r; {
+	case p.readsSparseTail(&req):
 		r.req.Chunk = p.copyTail(&req)
 		r.req.Done(&r.req)
 	case p.Survivors == nil:
-		s.submit(&r.req)
+		s.submitRead(&r.req)
 	case max(req.From, p.Start, 1) < p.Lost:
 		r.req.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
 			p.Stream, p.Lost, wal.ErrCorrupt)
@@ -144,51 +148,52 @@ func (s *Store) startRead(p *Partition, req wal.ReadRequest, opts Options, delay
 }
 
 func (s *Store) newRead() (r *pendingRead) {
-	if n := len(s.spare); n > 0 {
-		r, s.spare = s.spare[n-1], s.spare[:n-1]
+	if n := len(s.freeReads); n > 0 {
+		r, s.freeReads = s.freeReads[n-1], s.freeReads[:n-1]
 		return r
 	}
 	return new(pendingRead)
 }
 
 // Awaits reports whether req is one of the store's reads in flight.
-func (s *Store) Awaits(req *wal.ReadRequest) bool { return s.pending[req] != nil }
+func (s *Store) Awaits(req *wal.ReadRequest) bool { return s.pendingReads[req] != nil }
 
 // InFlight returns the number of reads in flight.
-func (s *Store) InFlight() int { return len(s.pending) }
+func (s *Store) InFlight() int { return len(s.pendingReads) }
 
 // Prefetched returns the bytes that Prefetchers hold or are reading.
-func (s *Store) Prefetched() int64 { return s.prefetched }
+func (s *Store) Prefetched() int64 { return s.prefetchedBytes }
 
 // Finish passes a finished read to its reader, and releases it. It ignores one that the store does not await.
 func (s *Store) Finish(req *wal.ReadRequest) {
-	r := s.pending[req]
+	r := s.pendingReads[req]
 	if r == nil {
 		Discard(req)
 		return
 	}
-	delete(s.pending, req)
-	s.prefetched -= r.reservedBytes
+	delete(s.pendingReads, req)
+	s.prefetchedBytes -= r.reservedBytes
 	if req.File != nil {
 		now, _ := s.Clock()
 		s.Budget.Observe(now - r.startedAt)
 	}
-	if r.then != nil {
-		r.then(r.outcome(&s.splitter))
+	if r.onDone != nil {
+		r.onDone(r.outcome(&s.splitter))
 	}
 	Discard(req)
 	*r = pendingRead{}
-	s.spare = append(s.spare, r)
+	s.freeReads = append(s.freeReads, r)
 }
 
 // outcome builds the result of a finished read, allowing for trims and compaction since the read began.
-func (r *pendingRead) outcome(x *splitter) Outcome {
+func (r *pendingRead) outcome(x *batchSplitter) Outcome {
 	p, req, chunk := r.part, &r.req, r.req.Chunk
-	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err, startMoved: p.First != r.firstAtStart}
+	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err,
+		startMoved: p.First != r.firstWhenStarted}
 	if o.Err == nil && r.includeDelayed {
-		chunk, o.Err = r.unpack()
+		chunk, o.Err = r.unpackDelayed()
 	}
-	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparse(chunk) {
+	if o.Err == nil && chunk != nil && !r.opts.Sparse && hasSparseBatch(chunk) {
 		chunk, o.Err = x.split(r, chunk)
 	}
 	switch bySequence := !req.ByTime && req.Keys == nil && req.Times == nil; {
@@ -200,7 +205,7 @@ func (r *pendingRead) outcome(x *splitter) Outcome {
 		o.Overtaken = bySequence && !o.fromParcel && r.from < p.First
 		o.compactedGap = bySequence && o.fromParcel && p.Survivors != nil
 	case bySequence:
-		o.Err, o.empty, o.Next, o.Overtaken = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
+		o.Err, o.noRecords, o.Next, o.Overtaken = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
 	}
 	return o
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Partition is the readable extent of a partition and the part of it that is in memory.
+// Partition holds the bounds of a partition's readable messages, and its newest records, which are in memory.
 type Partition struct {
 	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
 	First, Last wal.Sequence
@@ -15,15 +15,17 @@ type Partition struct {
 	Trimmed wal.Sequence
 	// Start is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
-	// Earliest is the start that readers of a compacted partition are told. It is 0 below feature level 4.
+	// Earliest is the log start that is reported to the readers of a compacted partition. It is 0 below feature level
+	// 4.
 	Earliest wal.Sequence
 	// Lost is the sequence before which a compacted partition has lost messages. Reads there fail.
 	Lost wal.Sequence
 	// LastGap is the last sequence of the newest gap record or sparse batch that has entered the tail, or 0.
 	LastGap wal.Sequence
-	// LastSparse is the same for sparse batches alone. Up to there, the tail is read through the Store.
+	// LastSparse is the last sequence of the newest sparse batch that has entered the tail, or 0. Records up to there
+	// are read through the Store even if they are in the tail, so that sparse batches get split.
 	LastSparse wal.Sequence
-	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
+	// Transactions is nil while no transaction is open or aborted. Survivors is nil unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
 	Delayed      Delayed
@@ -31,20 +33,20 @@ type Partition struct {
 	// Nested is set if the partition's own records are parcels.
 	Nested bool
 
-	runs    container.Deque[run] // without gaps, up to Last
-	fetches []*fetch
-	dropped bool
+	tailRuns container.Deque[recordRun] // the records in memory, without gaps up to Last
+	fetches  []*fetch
+	dropped  bool
 }
 
 // Drop marks the partition's topic as deleted. Its rounds stay in the tail until they are evicted as usual.
-func (p *Partition) Drop() { p.runs, p.dropped = container.Deque[run]{}, true }
+func (p *Partition) Drop() { p.tailRuns, p.dropped = container.Deque[recordRun]{}, true }
 
 // Dropped reports whether the topic was deleted.
 func (p *Partition) Dropped() bool { return p.dropped }
 
 // InTail reports whether a message is in memory.
 func (p *Partition) InTail(seq wal.Sequence) bool {
-	return p.runs.Len() > 0 && p.runs.Front().first <= seq && seq <= p.Last
+	return p.tailRuns.Len() > 0 && p.tailRuns.Front().first <= seq && seq <= p.Last
 }
 
 // servesFromTail reports whether a message has not been trimmed, and can be used where it is in memory.
@@ -52,47 +54,47 @@ func (p *Partition) servesFromTail(seq wal.Sequence) bool {
 	return seq >= p.First && seq > p.LastSparse && p.InTail(seq)
 }
 
-// tailPosition speeds up a reader's next lookup in the tail. The zero value is valid.
+// tailPosition remembers where a reader last was in the tail, which speeds up its next lookup. The zero value is valid.
 type tailPosition struct {
-	run uint64
-	at  recordMark
+	runNumber uint64
+	mark      recordMark
 }
 
 // findInTail looks up a message that is in the tail.
 func (p *Partition) findInTail(pos *tailPosition, seq wal.Sequence, hit *Hit) {
-	p.runOf(pos, seq).find(&pos.at, seq, hit)
+	p.seekRun(pos, seq).find(&pos.mark, seq, hit)
 }
 
-// runOf moves pos to the run that has seq.
-func (p *Partition) runOf(pos *tailPosition, seq wal.Sequence) *run {
-	i := int(pos.run - p.runs.Popped())
+// seekRun moves pos to the run that has seq.
+func (p *Partition) seekRun(pos *tailPosition, seq wal.Sequence) *recordRun {
+	i := int(pos.runNumber - p.tailRuns.Popped())
 	if !p.runHas(i, seq) {
 		if i++; !p.runHas(i, seq) {
 			i = p.searchRuns(seq)
 		}
-		*pos = tailPosition{run: p.runs.Popped() + uint64(i)}
+		*pos = tailPosition{runNumber: p.tailRuns.Popped() + uint64(i)}
 	}
-	return p.runs.At(i)
+	return p.tailRuns.At(i)
 }
 
 func (p *Partition) runHas(i int, seq wal.Sequence) bool {
-	return i >= 0 && i < p.runs.Len() && p.runs.At(i).has(seq)
+	return i >= 0 && i < p.tailRuns.Len() && p.tailRuns.At(i).has(seq)
 }
 
-// searchRuns returns the index of the first run that reaches seq.
+// searchRuns returns the index of the first run that ends at or after seq.
 func (p *Partition) searchRuns(seq wal.Sequence) int {
-	return sort.Search(p.runs.Len(), func(i int) bool { return p.runs.At(i).last >= seq })
+	return sort.Search(p.tailRuns.Len(), func(i int) bool { return p.tailRuns.At(i).last >= seq })
 }
 
 // FirstSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or Last+1.
 func (p *Partition) FirstSince(ms uint64) wal.Sequence {
 	var rec wal.Record
-	later := sort.Search(p.runs.Len(), func(i int) bool { // broker time never decreases in a partition
-		wal.PeekRecord(p.runs.At(i).data, &rec)
+	later := sort.Search(p.tailRuns.Len(), func(i int) bool { // broker time never decreases in a partition
+		wal.PeekRecord(p.tailRuns.At(i).data, &rec)
 		return rec.TimestampMs >= ms
 	})
-	for i := max(later-1, 0); i < p.runs.Len(); i++ {
-		for data := p.runs.At(i).data; len(data) > 0; {
+	for i := max(later-1, 0); i < p.tailRuns.Len(); i++ {
+		for data := p.tailRuns.At(i).data; len(data) > 0; {
 			if data = data[wal.PeekRecord(data, &rec):]; rec.TimestampMs >= ms {
 				return rec.Sequence
 			}
@@ -107,14 +109,14 @@ type Tail struct {
 	// from anywhere else.
 	Written wal.RoundNumber
 
-	rounds container.Deque[tailRound]
-	parts  container.Deque[*Partition] // of every run, in the order of the rounds
-	bytes  int64
+	rounds        container.Deque[tailRound]
+	runPartitions container.Deque[*Partition] // the partition of each run, in the order of the rounds
+	bytes         int64
 }
 
 type tailRound struct {
-	round *wal.Round
-	runs  int
+	round    *wal.Round
+	runCount int
 }
 
 // Bytes returns the size of the rounds in memory.
@@ -129,7 +131,7 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 	if e.Last() < from {
 		return nil
 	}
-	added := run{owner: r, data: r.Data(e), first: e.First, last: e.Last()}
+	added := recordRun{owner: r, data: r.Data(e), first: e.First, last: e.Last()}
 	if e.First < from {
 		var hit Hit
 		added.find(new(recordMark), from, &hit)
@@ -140,9 +142,9 @@ func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) 
 		t.rounds.Push(tailRound{round: r})
 		t.bytes += int64(r.Bytes())
 	}
-	t.rounds.Back().runs++
-	t.parts.Push(p)
-	p.runs.Push(added)
+	t.rounds.Back().runCount++
+	t.runPartitions.Push(p)
+	p.tailRuns.Push(added)
 	if p.First == 0 {
 		p.First = added.first
 	}
@@ -155,22 +157,22 @@ func (t *Tail) Evict() bool {
 	if t.rounds.Len() == 0 || t.rounds.Front().round.Number > t.Written {
 		return false
 	}
-	t.pop()
+	t.releaseOldestRound()
 	return true
 }
 
 // Close releases every round.
 func (t *Tail) Close() {
 	for t.rounds.Len() > 0 {
-		t.pop()
+		t.releaseOldestRound()
 	}
 }
 
-func (t *Tail) pop() {
+func (t *Tail) releaseOldestRound() {
 	oldest := t.rounds.Pop()
-	for range oldest.runs {
-		if p := t.parts.Pop(); !p.dropped {
-			p.runs.Pop()
+	for range oldest.runCount {
+		if p := t.runPartitions.Pop(); !p.dropped {
+			p.tailRuns.Pop()
 		}
 	}
 	t.bytes -= int64(oldest.round.Bytes())

@@ -8,11 +8,13 @@ type TimeSeeker interface {
 	SeeksTime() *wal.TimeLookup
 }
 
-// beginTimeLookup makes f a lookup if its sink asks for one. One that ends without a read has ruled out nothing.
+// beginTimeLookup turns f into a lookup in the time index if its sink asks for one. It initializes the result so that
+// it skips no messages, in case the fetch ends without a read.
 func (f *fetch) beginTimeLookup() {
 	if seeker, ok := f.sink.(TimeSeeker); ok && seeker.SeeksTime() != nil {
 		f.timeResult = seeker.SeeksTime()
-		f.timeResult.Begin(f.read.From)
-		f.read.Times = new(*f.timeResult) // the store may still be using it after the fetch was refused
+		f.timeResult.Begin(f.readRequest.From)
+		// The store gets a copy, because it may still be using the lookup after the fetch has been refused.
+		f.readRequest.Times = new(*f.timeResult)
 	}
 }

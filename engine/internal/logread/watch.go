@@ -1,6 +1,6 @@
 package logread
 
-// Bounds are the sequences of the same names in a Result.
+// Bounds holds a partition's oldest sequence, its stable end and its last sequence, as a Result reports them.
 type Bounds struct{ Oldest, Stable, End uint64 }
 
 // Watcher is a Sink that can make its FETCH a watch. A watch reads no records. It finishes when there are some to
@@ -10,9 +10,10 @@ type Watcher interface {
 	Watches() *Bounds
 }
 
-// isReady reports whether f has no more reason to wait.
+// isReady reports whether f can stop waiting: there are records to read, or f is a watch whose partition has changed
+// its bounds or was deleted.
 func (f *fetch) isReady() bool {
-	if f.read.From <= f.end() {
+	if f.readRequest.From <= f.lastReadable() {
 		return true
 	}
 	return f.knownBounds != nil && (f.part.dropped || *f.knownBounds != f.bounds())
@@ -20,5 +21,6 @@ func (f *fetch) isReady() bool {
 
 func (f *fetch) bounds() Bounds {
 	p := f.part
-	return Bounds{Oldest: uint64(min(p.logStart(), f.read.From)), Stable: uint64(p.Stable()), End: uint64(p.Last)}
+	return Bounds{Oldest: uint64(min(p.logStart(), f.readRequest.From)), Stable: uint64(p.Stable()),
+		End: uint64(p.Last)}
 }
