@@ -7,32 +7,33 @@ import (
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// AgeClock gives the time by which messages age, for a coordinator that reads the wall clock directly. Messages that
-// are kept for a day ignore each forward step of that clock for a day. An engine sets Options.AgingMs instead.
+// AgeClock gives the time that is used to compute the age of messages. It keeps a forward jump of the wall clock from
+// expiring messages early: for messages that are retained for a day, each jump is ignored for a day. It serves a
+// coordinator that reads the wall clock directly. An engine sets Options.AgingMs instead.
 type AgeClock struct {
 	now    func() time.Duration
 	wallMs func() uint64
 
-	mu     sync.Mutex
-	offset time.Duration // the wall clock minus the monotonic one, at the last reading
-	steps  wallclock.Steps
+	mu         sync.Mutex
+	wallOffset time.Duration // the wall clock minus the monotonic one, at the last reading
+	clockJumps wallclock.Steps
 }
 
 // NewAgeClock returns a clock that reads now, a monotonic time, and wall, Unix milliseconds. Any goroutine may call
 // them.
 func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
-	return &AgeClock{now: now, wallMs: wall, offset: time.Duration(wall())*time.Millisecond - now()}
+	return &AgeClock{now: now, wallMs: wall, wallOffset: time.Duration(wall())*time.Millisecond - now()}
 }
 
-// Ms returns the current time in Unix milliseconds, without the clock's forward steps during the last period of length
-// kept. Any goroutine may call it.
+// Ms returns the current time in Unix milliseconds for data that is retained for the duration kept. It subtracts the
+// forward jumps that the wall clock has made within that duration. Any goroutine may call it.
 func (a *AgeClock) Ms(kept time.Duration) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now, wall := a.now(), time.Duration(a.wallMs())*time.Millisecond
-	if step := wall - now - a.offset; step.Abs() > wallclock.Tolerance {
-		a.steps = a.steps.With(now, step)
+	if step := wall - now - a.wallOffset; step.Abs() > wallclock.Tolerance {
+		a.clockJumps = a.clockJumps.With(now, step)
 	}
-	a.offset = wall - now
-	return uint64(max((wall - a.steps.Within(now, kept)).Milliseconds(), 0))
+	a.wallOffset = wall - now
+	return uint64(max((wall - a.clockJumps.Within(now, kept)).Milliseconds(), 0))
 }

@@ -90,7 +90,8 @@ func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 			end(b)
 		}
 		b.want(name, c.answers[req], "ERR 0x2003")
-		if n := len(b.c.members.startingMembers) + len(b.c.members.byHandle) + len(b.c.sessions.parked) + b.c.members.reservedCursors; n != 0 {
+		if n := len(b.c.members.startingMembers) + len(b.c.members.subsByHandle) + len(b.c.sessions.parked) +
+			b.c.members.reservedCursors; n != 0 {
 			t.Errorf("%s: something is left", name)
 		}
 	}

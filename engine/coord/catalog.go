@@ -12,8 +12,8 @@ import (
 // catalog serves DECLARE and SET_ROUTE. It creates, changes and deletes topics and their routes, and passes
 // requests about groups to groupCatalog.
 //
-// A method that takes a declaration either returns an error, which its caller responds with, or responds itself, now or
-// later.
+// A method that takes a declaration either returns an error, which its caller must send to the client, or returns nil
+// and sends the response itself, now or later.
 type catalog struct {
 	opts           *Options
 	status         *status
@@ -23,7 +23,7 @@ type catalog struct {
 	loops          *loopPauser
 	sessions       *sessions
 	changes        *topicChanges
-	features       *features
+	features       *featureGate
 	ids            *topicIDs
 	shares         *shareRules
 	retention      *retention
@@ -35,13 +35,13 @@ type catalog struct {
 
 	compaction *compaction
 
-	// pendingPartitions and pendingRoutes are what the proposals in flight add to the metadata. They count toward its
-	// limits.
+	// pendingPartitions and pendingRoutes are the partitions and routes that uncommitted proposals will add. They
+	// already count toward the metadata's limits.
 	pendingPartitions int
 	pendingRoutes     metadata.RouteUsage
 }
 
-func (c *catalog) handleDeclare(from caller, payload []byte) error {
+func (c *catalog) handleDeclare(from requester, payload []byte) error {
 	var m protocol.Declare
 	switch err := m.Decode(payload); {
 	case err != nil:
@@ -56,7 +56,7 @@ func (c *catalog) handleDeclare(from caller, payload []byte) error {
 		return c.groups.handleReset(from, &m)
 	}
 	d := &declaration{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
-	d.ref, d.bounds = c.sessions.park(from), m.Bounds
+	d.parkedRef, d.purgeBounds = c.sessions.park(from), m.Bounds
 	err := d.parse(&m)
 	if err == nil {
 		err = c.declare(d)
@@ -65,7 +65,7 @@ func (c *catalog) handleDeclare(from caller, payload []byte) error {
 	return nil
 }
 
-func (c *catalog) handleFinalize(from caller) error {
+func (c *catalog) handleFinalize(from requester) error {
 	if err := c.features.finalize(); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (c *catalog) handleFinalize(from caller) error {
 	return nil
 }
 
-func (c *catalog) previewFinalize(from caller) error {
+func (c *catalog) previewFinalize(from requester) error {
 	result, err := c.features.previewFinalize()
 	if err == nil {
 		c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
@@ -82,7 +82,7 @@ func (c *catalog) previewFinalize(from caller) error {
 	return err
 }
 
-func (c *catalog) handleIncarnation(from caller, name string) error {
+func (c *catalog) handleIncarnation(from requester, name string) error {
 	if err := cmp.Or(c.status.checkReadable(), c.shares.checkAccess(name, from.client)); err != nil {
 		return err
 	}
@@ -96,13 +96,14 @@ func (c *catalog) handleIncarnation(from caller, name string) error {
 }
 
 // ensureSystemTopic creates one of the broker's own topics, whose names start with '$', unless it exists with that
-// partition count. done is called once, possibly before this returns; its error wraps a code.
+// partition count. done is called once, possibly before ensureSystemTopic returns. An error wraps a protocol.ErrorCode.
 func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(topic uint16, err error)) {
-	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, systemDone: done}
+	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, onInternalDone: done}
 	d.respondIfError(c.declare(d))
 }
 
-// declare carries out a declaration, now or after the topic's change in flight.
+// declare carries out a declaration. If another change of the topic is in flight, any request except a lookup waits
+// until that change has ended.
 func (c *catalog) declare(d *declaration) error {
 	if err := cmp.Or(c.status.checkReadable(), d.validateName()); err != nil {
 		return err
@@ -126,12 +127,12 @@ func (c *catalog) declare(d *declaration) error {
 	case d.hasFlag(protocol.DeclareFlagDelete):
 		return c.deleteTopic(d, t)
 	case d.hasFlag(protocol.DeclareFlagPurge):
-		c.compaction.cleanup.begin(c.status.now)
+		c.compaction.quarantineCleanup.begin(c.status.now)
 		return c.purger.purge(d, t)
 	case d.hasFlag(protocol.DeclareFlagGrow):
 		return c.growTopic(d, t)
 	case d.hasFlag(protocol.DeclareFlagUpdate):
-		return c.changeTopic(d, t)
+		return c.updateTopicSettings(d, t)
 	case lookup && (t == nil || c.changes.deleting[t.ID]):
 		return c.status.notFoundError(errUnknownTopic(d.name))
 	case t == nil:
@@ -145,17 +146,17 @@ func (c *catalog) declare(d *declaration) error {
 }
 
 func (c *catalog) createTopic(d *declaration) error {
-	if len(c.orphans.partitions) > 0 {
+	if len(c.orphans.partitionCounts) > 0 {
 		if err := c.orphans.adopt(); err != nil {
 			return err
 		}
-		return c.declare(d) // one of them may have taken the name
+		return c.declare(d) // start again, because an adopted orphan may have taken the name
 	}
 	if d.partitions == 0 {
 		d.partitions = uint16(c.opts.PartitionDefaultCount)
 	}
 	check := c.meta.CheckCreateTopic
-	if d.systemDone != nil {
+	if d.onInternalDone != nil {
 		check = c.meta.CheckCreateSystemTopic
 	}
 	err := check(d.name, d.partitions, c.ids.pendingCreations, c.pendingPartitions)
@@ -166,7 +167,7 @@ func (c *catalog) createTopic(d *declaration) error {
 		*d.settings = d.settings.After(metadata.TopicSettings{})
 		err = c.compaction.checkSettings(d, nil, d.settings)
 	}
-	if err = cmp.Or(err, c.features.checkTopic(d.settings)); err != nil {
+	if err = cmp.Or(err, c.features.checkTopicSettings(d.settings)); err != nil {
 		return err
 	}
 	id, err := c.ids.nextID(d.name)
@@ -189,14 +190,15 @@ func (c *catalog) createTopic(d *declaration) error {
 	return err
 }
 
-// changeTopic updates the settings of t, which is nil if the topic does not exist.
-func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
+// updateTopicSettings updates the settings of t, which is nil if the topic does not exist.
+func (c *catalog) updateTopicSettings(d *declaration, t *metadata.Topic) error {
 	if t == nil {
 		return c.status.notFoundError(errUnknownTopic(d.name))
 	}
 	settings, err := c.updatedSettings(d, t)
 	if err == nil {
-		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings), c.features.checkTopic(&settings))
+		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings),
+			c.features.checkTopicSettings(&settings))
 	}
 	if settings = settings.After(t.Settings); err == nil {
 		err = c.compaction.checkSettings(d, t, &settings)
@@ -217,7 +219,7 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 	wasCompacted := t.Settings.Compacted()
 	return c.proposeChange(d, &metadata.TopicChanged{Topic: t.ID, Settings: settings}, func(err error) {
 		if t.Settings.Compacted() && !wasCompacted {
-			c.retention.trims.recordLogStarts(t)
+			c.retention.trimWriter.recordLogStarts(t)
 		}
 		c.retention.checkSoon()
 		c.members.enforceKeyLimit(t)
@@ -233,7 +235,8 @@ func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.T
 	if !d.patch.NamesRetention() {
 		return t.Settings.Merge(d.patch)
 	}
-	// A dead-letter topic's default retention applies only as a whole, so the parts not named must be stored.
+	// The broker's default retention applies to a dead-letter topic only while the topic has no limit of its own. The
+	// limits that the patch does not name must therefore be copied from that default.
 	base := t.Settings
 	base.Retention = c.retention.limitsOf(t)
 	s, err := base.Merge(d.patch)
@@ -259,9 +262,9 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 		delete(c.changes.deleting, t.ID)
 		if err == nil {
 			c.members.removeTopic(t.ID)
-			c.loops.pausedDeliverer().TopicDeleted(t.ID)
+			c.loops.pausedControl().TopicDeleted(t.ID)
 			c.retention.forgetTopic(t.ID)
-			c.compaction.cleanup.begin(c.status.now)
+			c.compaction.quarantineCleanup.begin(c.status.now)
 			c.heldDeliveries.forgetTopic(t.ID)
 			c.store.DropTopic(t.ID)
 			c.retention.recheckHolds(t.Name)
@@ -270,7 +273,7 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 	})
 	if err == nil {
 		c.changes.deleting[t.ID] = true
-		c.members.closeTopic(t) // nothing about its groups may be proposed after the deletion
+		c.members.closeTopic(t) // no change of the topic's groups may follow the deletion in the log
 	}
 	return err
 }
@@ -280,7 +283,8 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 func (c *catalog) proposeChange(d *declaration, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
 	if d.route != nil {
-		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m}, d.route.added
+		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m},
+			d.route.addedUsage
 	}
 	err := c.log.propose(m, func(err error) {
 		c.pendingRoutes.Routes -= added.Routes

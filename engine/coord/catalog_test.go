@@ -203,7 +203,7 @@ func TestMetadata_SnapshotsBoundTheLog(t *testing.T) {
 	}
 	// A restart from the snapshot and the records above it knows the same.
 	r := New(Options{}, b.log, b.store, nil, 1)
-	r.pauser.deliverer = &stubDelivery{}
+	r.pauser.control = &stubDelivery{}
 	if err := r.RestoreMetadata(10, b.store.data); err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,8 @@
 package coord
 
-// changeQueue allows one change in flight for each topic or group. A key is present while its change is, and holds the
-// requests that wait. They run after the commit, so they see the newest settings and cannot overwrite each other.
+// changeQueue serializes the changes of each topic or group. A key is in the map while a change of it is in flight. Its
+// value lists the requests that wait for that change. They run after the commit, so they see the newest settings and
+// cannot overwrite each other's changes.
 type changeQueue[K comparable] map[K][]func(error)
 
 func (q changeQueue[K]) begin(key K) { q[key] = nil }
@@ -28,7 +29,8 @@ func (q changeQueue[K]) end(key K) []func(error) {
 	return waiting
 }
 
-// resume runs waiting requests with the outcome of a change, until another change begins. The rest wait for that one.
+// resume calls the waiting requests in order with err, the outcome of the change that they waited for. If one of them
+// begins another change, the remaining ones go back to waiting.
 func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
 	for i, next := range waiting {
 		if later, busy := q[key]; busy {
@@ -43,7 +45,7 @@ func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
 // anything about a topic.
 type topicChanges struct {
 	byName changeQueue[string]
-	// deleting holds the ids of topics whose deletion is in flight. Nothing about them may be proposed after it.
+	// deleting holds the ids of topics whose deletion is in flight. Nothing more may be proposed for those topics.
 	deleting map[uint16]bool
 }
 

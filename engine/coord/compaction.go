@@ -18,14 +18,16 @@ import (
 // compactionChecksPerRetention is the number of compaction checks in one Options.RetentionEvery.
 const compactionChecksPerRetention = 3
 
-// CompactionStats describes a compacted topic. Only the leader has the numbers.
+// CompactionStats describes a compacted topic. Only the leader fills in the counts.
 type CompactionStats struct {
-	// Active is false once the setting has been turned off.
+	// Active is false if compaction has been turned off for the topic.
 	Active bool
 	Times  metadata.CompactionTimes
-	// Survivors and SurvivorBytes measure what passes have kept. UncompactedBytes estimates the rest of the topic.
+	// Survivors and SurvivorBytes are the number and size of the messages that compaction has kept. UncompactedBytes
+	// estimates the size of the messages that it has not processed yet.
 	Survivors, SurvivorBytes, UncompactedBytes uint64
-	// Passes and Discarded, a number of messages, count since this node began to lead.
+	// Passes counts the completed compaction passes, and Discarded the messages that they removed. Both count from when
+	// this node became leader.
 	Passes, Discarded uint64
 	// Stall is the zero value if compaction keeps up.
 	Stall CompactionStall
@@ -34,37 +36,40 @@ type CompactionStats struct {
 // CompactionStall says that a topic's compaction is lagging, has failed or is at its limit.
 type CompactionStall struct {
 	Topic string
-	// Partitions counts those affected. Reason and Group are of the first.
+	// Partitions is the number of stalled partitions. Reason and Group describe the first of them.
 	Partitions int
-	// Reason names no topic and no group. Group is set if that consumer group has unfinished messages.
+	// Reason is a description that contains no topic or group name. Group is the consumer group whose unfinished
+	// messages block compaction, if that is the reason.
 	Reason, Group string
 }
 
 // compaction starts the passes of compacted topics on the delivery loops, and commits their trims. See package compact.
 type compaction struct {
-	opts      *Options
-	status    *status
-	meta      *metadata.State
-	topics    *port.Topics
-	loops     *loopPauser
-	changes   *topicChanges
-	features  *features
-	retention *retention
-	post      func(func()) // runs a function on the coordinator's goroutine
+	opts              *Options
+	status            *status
+	meta              *metadata.State
+	topics            *port.Topics
+	loops             *loopPauser
+	changes           *topicChanges
+	features          *featureGate
+	retention         *retention
+	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 	// ensureTopic creates a system topic unless it exists.
-	ensureTopic func(name string, partitions uint16, done func(topic uint16, err error))
-	journals    int
+	ensureTopic  func(name string, partitions uint16, done func(topic uint16, err error))
+	journalCount int
 
 	nextCheckAt time.Duration // when the next check is due
-	// idleRegistry is the registry in which the last check found nothing to compact. Checks resume when it is replaced.
-	idleRegistry  *port.Registry
-	creatingTopic bool
-	// stalls is the result of the last check, by topic id. publishedStalls has the same for other goroutines.
+	// idleRegistry is the snapshot of the topics in which the last check found nothing to compact. No check runs until
+	// a change of the topics replaces that snapshot.
+	idleRegistry        *port.Registry
+	creatingParcelTopic bool
+	// stalls has the stalled topics of the last check, by topic id. publishedStalls is a copy that other goroutines may
+	// read.
 	stalls          map[uint16]CompactionStall
 	publishedStalls atomic.Pointer[[]CompactionStall]
 	// ignoredPolicyLogged has the topics whose cleanup.policy has been logged as having no effect.
 	ignoredPolicyLogged map[string]bool
-	cleanup             quarantineCleanup
+	quarantineCleanup   quarantineCleanup
 }
 
 // CompactionStalls returns the topics whose compaction was stalled at the last check. Only the leader knows them. Any
@@ -104,7 +109,7 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 // tick runs a check if one is due, and returns when the next one will be.
 func (c *compaction) tick() (next time.Duration, due bool) {
 	next, due = c.tickChecks()
-	if at, tidying := c.cleanup.tick(c.status.now, c.cleanUpQuarantined); tidying && (!due || at < next) {
+	if at, tidying := c.quarantineCleanup.tick(c.status.now, c.cleanUpQuarantined); tidying && (!due || at < next) {
 		return at, true
 	}
 	return next, due
@@ -118,7 +123,8 @@ func (c *compaction) cleanUpQuarantined() (exists bool) {
 		if t == nil {
 			continue
 		}
-		exists = true // keep checking: a trim may soon be able to end a quarantine
+		// Keep checking even if the topic needs no cleanup now: it may soon have a quarantine that a trim can end.
+		exists = true
 		switch {
 		case !c.loops.service.Contained(t.ID) || c.retention.trimsInFlight[t.ID] > 0 || c.status.checkWritable() != nil:
 		case name == compact.Topic:
@@ -172,7 +178,7 @@ func (c *compaction) checkAllTopics() {
 	loops.ForgetDeleted()
 	stalls := map[uint16]CompactionStall{}
 	for _, t := range compacted {
-		if stall := c.checkTopic(t, loops.Partitions(t.ID)); stall.Partitions > 0 {
+		if stall := c.startDuePasses(t, loops.Partitions(t.ID)); stall.Partitions > 0 {
 			stalls[t.ID] = stall
 		}
 	}
@@ -183,12 +189,12 @@ func (c *compaction) checkAllTopics() {
 }
 
 func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
-	if c.creatingTopic {
+	if c.creatingParcelTopic {
 		return
 	}
-	c.creatingTopic = true
-	c.ensureTopic(compact.Topic, uint16(c.journals), func(_ uint16, err error) {
-		c.creatingTopic = false
+	c.creatingParcelTopic = true
+	c.ensureTopic(compact.Topic, uint16(c.journalCount), func(_ uint16, err error) {
+		c.creatingParcelTopic = false
 		if err == nil {
 			c.nextCheckAt = 0
 			return
@@ -202,15 +208,15 @@ func (c *compaction) createParcelTopic(waiting []*metadata.Topic) {
 	})
 }
 
-// checkTopic starts the passes that are due, unless the topic is being changed, purged or trimmed.
-func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
+// startDuePasses starts the passes that are due, unless the topic is being changed, purged or trimmed.
+func (c *compaction) startDuePasses(t *metadata.Topic, parts []*compact.Partition) CompactionStall {
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
 	mayStartPass := c.retention.trimsInFlight[t.ID] == 0 && !c.changes.byName.inFlight(t.Name)
 	for i, p := range parts {
 		var s compact.Stall
 		if t.Settings.Compaction == metadata.Compacting {
 			if mayStartPass {
-				p.Check(policy, func() { c.post(func() { c.commitPassTrim(t, uint16(i), p) }) })
+				p.Check(policy, func() { c.postToCoordinator(func() { c.commitPassTrim(t, uint16(i), p) }) })
 			}
 			s = p.Stall()
 		} else {
@@ -265,8 +271,8 @@ func (c *compaction) explainStall(s compact.Stall) (reason, group string) {
 	return "messages arrive faster than they are compacted", ""
 }
 
-// commitPassTrim commits the trim that ends a pass. Unlike retention's trims it is not announced, because a new group
-// may start before it and read the parcels.
+// commitPassTrim commits the trim that ends a pass. Unlike a trim by retention, it is not announced to the delivery
+// loops beforehand. A new consumer group may still start before the trim point, and then reads the parcels.
 func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *compact.Partition) {
 	c.loops.ensurePaused()
 	first := p.BeginTrim()
@@ -278,7 +284,7 @@ func (c *compaction) commitPassTrim(t *metadata.Topic, partition uint16, p *comp
 		return
 	}
 	c.retention.trimsInFlight[t.ID]++
-	c.retention.trims.commitMoves(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
+	c.retention.trimWriter.commitMoves(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
 		c.loops.ensurePaused()
 		p.EndPass(err)
 		c.retention.endTrim(t.ID)
@@ -313,7 +319,7 @@ func (c *compaction) logIgnoredPolicy(t *metadata.Topic) {
 	}
 }
 
-// statsOf returns nil unless the topic is compacted. parts is the sum of its partitions.
+// statsOf returns a topic's compaction statistics, or nil if it is not compacted. parts is the sum over its partitions.
 func (c *compaction) statsOf(t *metadata.Topic, parts compact.Stats) *CompactionStats {
 	if !t.Settings.Compacted() {
 		return nil

@@ -26,9 +26,9 @@ type Options struct {
 	PartitionDefaultCount int
 	// TopicIDs is how many topic ids are assigned before any is reused (metadata.MaxTopicID).
 	TopicIDs int
-	// TinyTimers is engine.Options.TinyTimers.
+	// TinyTimers lowers the thresholds of the timer store, for tests.
 	TinyTimers bool
-	// MaxMembers is the most members of a group (the specification's max(10, partition count)).
+	// MaxMembers is the most members that a group may have (10, or the partition count if that is higher).
 	MaxMembers int
 	// DeliveryMaxAttempts is how many counted attempts a message gets (5).
 	DeliveryMaxAttempts int
@@ -39,9 +39,11 @@ type Options struct {
 	MaxOpen int
 	// PollMaxWait bounds wait_ms of PULL (5 s).
 	PollMaxWait time.Duration
-	// CreditInitialCount is the window of a SUB that names none (256 messages). Its bytes are 8 KiB for each message.
+	// CreditInitialCount is the credit window, in messages, of a SUB that specifies none (256). The default window in
+	// bytes is 8 KiB times this number.
 	CreditInitialCount int
-	// MetadataSnapshotRecords (8192) and MetadataSnapshotBytes (64 MiB) bound the metadata log after its snapshot.
+	// A new snapshot of the metadata is saved when the log after the last one reaches MetadataSnapshotRecords (8192) or
+	// MetadataSnapshotBytes (64 MiB).
 	MetadataSnapshotRecords int
 	MetadataSnapshotBytes   int64
 	// RetentionEvery is the interval of retention checks (30 s).
@@ -50,32 +52,34 @@ type Options struct {
 	SegmentBytes int64
 	// DLQRetention is the retention of dead-letter topics that have none of their own (unlimited).
 	DLQRetention time.Duration
-	// KnowRetention reports whether all nodes understand the mutations that came with retention (they do). Until then
-	// nothing is removed, and no topic gets a retention.
+	// KnowRetention reports whether all nodes run a release that understands the metadata mutations of retention
+	// (always true). While it is false, no messages are removed and no topic can be given retention limits.
 	KnowRetention func() bool
-	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with
-	// an error, which wraps a response code. LevelPersisted reports the outcome. nil: the level cannot be raised.
+	// RaiseLevel starts to persist the newest supported feature level on every node. It returns that level even with an
+	// error, which wraps a protocol.ErrorCode. A later call of Coordinator.LevelPersisted reports success. If
+	// RaiseLevel is nil, the level cannot be raised.
 	RaiseLevel func() (level uint16, err error)
-	// CheckLevel is RaiseLevel without its effect.
+	// CheckLevel returns what RaiseLevel would return, but changes nothing.
 	CheckLevel func() (level uint16, err error)
 	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
 	ClusterID func() [16]byte
-	// FixedCountUser is engine.Options.FixedCountUser.
+	// FixedCountUser, if set, describes a connection that uses a topic but cannot handle added partitions. It returns
+	// "" if there is none, and must not block.
 	FixedCountUser func(id uint16, name string) string
 	// Ages measures the age of messages (a new clock over Now and WallMs), unless AgingMs is set.
 	Ages *AgeClock
-	// AgingMs returns the time in Unix milliseconds by which data ages that is kept for the given time. Any goroutine
-	// calls it.
+	// AgingMs returns the current time in Unix milliseconds, for computing the age of data that is retained for the
+	// duration kept; see AgeClock.Ms. It may be called from any goroutine.
 	AgingMs func(kept time.Duration) uint64
 	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).
 	TailBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
-	// Alone says, with Standby, that no other node has what is missing here.
+	// Alone says that a node that starts as a Standby has no peers, so it cannot get missing data from another node.
 	Alone bool
 	// Replica lets a cluster node serve reads in every role; nil on a standalone broker.
 	Replica *delivery.Replica
-	// Seed feeds the jitter of retries (from the clock).
+	// Seed seeds the random jitter of retry delays (the wall clock).
 	Seed uint64
 	// Now is the monotonic time (since New) and WallMs the wall clock in Unix milliseconds (the machine's).
 	Now    func() time.Duration
@@ -85,12 +89,12 @@ type Options struct {
 	FollowClockSteps bool
 	// Sleeper is what Run's goroutine sleeps on (a channel). Its owner closes it after Run.
 	Sleeper Sleeper
-	// LoopSleepers, one for each journal, have Run give every delivery loop a goroutine. Log and Store must then be
-	// safe for concurrent use. Without them the loops take their turns on the coordinator's goroutine.
+	// LoopSleepers, if set, has one Sleeper for each journal, and makes Run start a goroutine for each delivery loop.
+	// Log and Store must then be safe for concurrent use. If it is nil, the loops run on the coordinator's goroutine.
 	LoopSleepers []Sleeper
-	// LoopStarted, if set, is called first on each of those goroutines.
+	// LoopStarted, if set, is called on each delivery loop's goroutine before the loop runs.
 	LoopStarted func(journal int)
-	// Latency is engine.Options.Latency.
+	// Latency, if set, receives the timing of deliveries.
 	Latency *stat.Latency
 	// Logger receives what an operator should know (nothing is logged).
 	Logger *slog.Logger
@@ -151,51 +155,52 @@ func setDefault[T comparable](v *T, def T) {
 // (Restore*, Replay*, SetBounds, Epoch, Recovered). Then Run it, or step it with Begin, Turn and End. Any goroutine may
 // call its inputs, such as Submit, CommitRound and Closed.
 //
-// The Coordinator itself runs the turns, dispatches events and changes roles. Its parts do the rest.
+// The Coordinator itself only runs the turns, dispatches events and switches between leader and follower. The
+// components in its fields, such as catalog and membership, do the rest.
 type Coordinator struct {
 	opts   Options
 	layout port.Layout
 	store  Store
 
-	// Any goroutine may use these.
-	topics       *port.Topics
-	mailbox      *mailbox
-	loops        *delivery.Service // the methods that need a pause are reached through pauser
-	inboxes      inboxes           // the coordinator's own, then those of the loops
-	clock        *delivery.Clock
-	noRoomQueued []atomic.Bool // by journal: a NoRoom is queued
-	stopping     atomic.Bool   // the broker is closing its connections
+	// Any goroutine may use the fields in this block.
+	topics            *port.Topics
+	mailbox           *mailbox
+	loops             *delivery.Service // the methods that need a pause are reached through pauser
+	inboxes           inboxes           // the coordinator's own, then those of the loops
+	clock             *delivery.Clock
+	journalFullQueued []atomic.Bool // by journal: the mailbox already has an evJournalFull event
+	stopping          atomic.Bool   // the broker is closing its connections
 
 	// turnMu is held by whoever runs a turn: Run's goroutine, except while it sleeps, or a caller of Lend. It guards
 	// everything below that is not atomic.
-	turnMu          sync.Mutex
-	asleep          bool // Run's goroutine sleeps, until wakeAt at the latest
-	wakeAt          time.Duration
-	resting         bool    // Run will start the next turn within MaxRest
-	loopsConcurrent bool    // the loops have goroutines
-	events          []event // those being handled
-	fence           writeFence
+	turnMu              sync.Mutex
+	asleep              bool // Run's goroutine sleeps, until wakeAt at the latest
+	wakeAt              time.Duration
+	nextTurnScheduled   bool    // Run will start the next turn within MaxRest
+	loopsHaveGoroutines bool    // each delivery loop runs on a goroutine of its own
+	events              []event // the events that the current turn is handling
+	fence               writeFence
 
-	status         *status
-	meta           *metadata.State
-	pauser         *loopPauser
-	sessions       *sessions
-	metaLog        *metaLog
-	features       *features
-	ids            *topicIDs
-	trims          *localTrims
-	losses         *lossReport
-	trimWriter     *trimWriter
-	retention      *retention
-	compaction     *compaction
-	members        *membership
-	heldDeliveries *heldDeliveries
-	subscriber     *subscribeHandler
-	catalog        *catalog
-	definitions    *definitionHandler
-	reader         *readHandler
-	stats          *statsBuilder
-	host           *loopHost
+	status           *status
+	meta             *metadata.State
+	pauser           *loopPauser
+	sessions         *sessions
+	metaLog          *metaLog
+	features         *featureGate
+	ids              *topicIDs
+	trims            *localTrims
+	losses           *lossReport
+	trimWriter       *trimWriter
+	retention        *retention
+	compaction       *compaction
+	members          *membership
+	heldDeliveries   *heldDeliveries
+	subscribeHandler *subscribeHandler
+	catalog          *catalog
+	definitions      *definitionHandler
+	readHandler      *readHandler
+	stats            *statsBuilder
+	loopHost         *loopHost
 }
 
 // New returns a coordinator for a broker with the given number of journals, before recovery.
@@ -208,76 +213,78 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 			Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger,
 			FollowSteps: opts.FollowClockSteps,
 		},
-		noRoomQueued: make([]atomic.Bool, journals),
-		status:       &status{standby: opts.Standby, resyncing: make([]bool, journals)},
-		meta:         metadata.NewState(),
-		pauser:       &loopPauser{},
+		journalFullQueued: make([]atomic.Bool, journals),
+		status:            &status{standby: opts.Standby, resyncing: make([]bool, journals)},
+		meta:              metadata.NewState(),
+		pauser:            &loopPauser{},
 	}
 	c.newParts(log)
-	c.newLoops(log)
+	c.createLoops(log)
 	return c
 }
 
-// newParts creates the parts from the bottom up: each receives only earlier ones. The two calls in the other direction
-// are membership's expireGroup and failLog.
+// newParts creates the coordinator's components in dependency order, so that each refers to earlier ones. The
+// exceptions are set afterwards, such as membership's callbacks expireGroup and failLog.
 func (c *Coordinator) newParts(journals Log) {
 	opts, status, meta, loops, place, post := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.postFunc
 	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
 	shares := &shareRules{opts: opts, meta: meta, definitionInFlight: map[uint16]bool{}}
-	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parked: map[uint64]caller{}}
+	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, parked: map[uint64]requester{}}
 	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
-		deletedAt: map[uint16]uint64{}, startedAt: serial.Next()}
-	c.topics = port.NewTopics(opts.ClusterID, log.freedAt)
+		deletionSerials: map[uint16]uint64{}, startSerial: serial.Next()}
+	c.topics = port.NewTopics(opts.ClusterID, log.freedAtSerial)
 	c.metaLog, log.topics = log, c.topics
-	c.features = &features{opts: opts, status: status, meta: meta, log: log}
+	c.features = &featureGate{opts: opts, status: status, meta: meta, log: log}
 	recycler, _ := c.store.(Recycler)
-	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, place: place, recycler: recycler,
-		adopted: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
+	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, journalOf: place, recycler: recycler,
+		journalIncarnations: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
 
 	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
-		place: place, journals: make([]followedJournal, c.layout.Journals), logStarts: map[trim.Key]uint64{}}
-	c.trims.salvage = newSalvage(c.trims)
+		journalOf: place, journals: make([]followedJournal, c.layout.Journals), logStarts: map[trim.Key]uint64{}}
+	c.trims.salvage = newParcelSalvage(c.trims)
 	c.losses = &lossReport{trims: c.trims}
-	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes, local: c.trims,
-		losses: c.losses, post: post, queues: map[*metadata.Topic][]*trimJob{}}
-	c.retention = &retention{opts: opts, status: status, meta: meta, trims: c.trimWriter, store: c.store, loops: loops,
-		changes: changes, ids: c.ids, shares: shares, post: post, journals: c.layout.Journals,
-		scannedLimits: map[uint16]metadata.Retention{}, trimsInFlight: map[uint16]int{},
-		groupHolds:  retentionHolds{opts: opts, status: status, meta: meta},
-		unconfirmed: heldTrims{opts: opts, status: status, meta: meta, place: place, byTopic: map[uint16][]heldTrim{}}}
+	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes,
+		localTrims: c.trims, losses: c.losses, postToCoordinator: post, jobQueues: map[*metadata.Topic][]*trimJob{}}
+	c.retention = &retention{opts: opts, status: status, meta: meta, trimWriter: c.trimWriter, store: c.store,
+		loops: loops, changes: changes, ids: c.ids, shares: shares, postToCoordinator: post,
+		journalCount: c.layout.Journals, scannedLimits: map[uint16]metadata.Retention{},
+		trimsInFlight: map[uint16]int{}, groupHolds: retentionHolds{opts: opts, status: status, meta: meta},
+		unconfirmedTrims: unconfirmedTrims{opts: opts, status: status, meta: meta, journalOf: place,
+			byTopic: map[uint16][]unconfirmedTrim{}}}
 	c.members = &membership{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
-		byID: map[uint16]*groupHost{}, byTopic: map[uint16]map[uint16]*groupHost{},
-		byHandle: map[uint64]*subscription{}, startingGroups: changeQueue[uint16]{}}
+		groupsByID: map[uint16]*groupHost{}, groupsByTopic: map[uint16]map[uint16]*groupHost{},
+		subsByHandle: map[uint64]*subscription{}, startingGroups: changeQueue[uint16]{}}
 	c.heldDeliveries = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members,
-		confirmed: map[uint16]bool{}}
+		confirmedTopics: map[uint16]bool{}}
 	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		topicChanges: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
-		post: post, changes: changeQueue[groupKey]{}, reusedIDs: map[uint16]bool{}}
+		postToCoordinator: post, changes: changeQueue[groupKey]{}, pendingReusedIDs: map[uint16]bool{}}
 	c.members.expireGroup, c.members.failLog = groups.expireIdle, c.failLog
 
-	c.subscriber = &subscribeHandler{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
+	c.subscribeHandler = &subscribeHandler{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
 		members: c.members, groups: groups}
 	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
 		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, shares: shares,
 		retention: c.retention, members: c.members, heldDeliveries: c.heldDeliveries, groups: groups}
 	c.catalog.purger = &purger{status: status, meta: meta, loops: loops, changes: changes, retention: c.retention,
-		post: post}
+		postToCoordinator: post}
 	c.definitions = &definitionHandler{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
 		changes: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
 		heldDeliveries: c.heldDeliveries, groups: groups}
-	c.reader = &readHandler{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
+	c.readHandler = &readHandler{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
 		sessions: c.sessions, changes: changes, ids: c.ids}
 	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
 	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
-		changes: changes, features: c.features, retention: c.retention, post: post,
-		ignoredPolicyLogged: map[string]bool{}, ensureTopic: c.catalog.ensureSystemTopic, journals: c.layout.Journals}
+		changes: changes, features: c.features, retention: c.retention, postToCoordinator: post,
+		ignoredPolicyLogged: map[string]bool{}, ensureTopic: c.catalog.ensureSystemTopic,
+		journalCount: c.layout.Journals}
 	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
-	c.host = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
+	c.loopHost = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
 		heldDeliveries: c.heldDeliveries, catalog: c.catalog}
 }
 
-func (c *Coordinator) newLoops(log Log) {
+func (c *Coordinator) createLoops(log Log) {
 	o := &c.opts
 	sleepers := make([]Sleeper, c.layout.Journals)
 	for j := range sleepers {
@@ -286,13 +293,14 @@ func (c *Coordinator) newLoops(log Log) {
 		}
 	}
 	c.loops = delivery.New(delivery.Config{
-		Host: c.host, Topics: c.topics, Log: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
+		Host: c.loopHost, Topics: c.topics, Log: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
 		Place: c.layout.Place, Sleepers: sleepers, Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts,
-		DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen, TailBytes: o.TailBytes,
-		Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica, TinyTimers: o.TinyTimers,
+		DrainTime: drainTimeout + drainLeaseMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen,
+		TailBytes: o.TailBytes, Seed: o.Seed, Replicated: !o.isOnlyCopy(), Replica: o.Replica,
+		TinyTimers: o.TinyTimers,
 	})
 	c.loops.TimeDeliveries(o.Latency)
-	c.pauser.service, c.pauser.deliverer = c.loops, c.loops
+	c.pauser.service, c.pauser.control = c.loops, c.loops
 	c.mailbox.loops, c.inboxes = c.loops.Loops(), inboxes{c.mailbox.queue}
 	for _, l := range c.loops.Loops() {
 		c.inboxes = append(c.inboxes, l.Inbox())
@@ -305,7 +313,7 @@ func (c *Coordinator) Registry() *Registry { return c.topics.Registry() }
 
 // Trouble returns why this node cannot deliver or lead until it is restarted, or "". Any goroutine may call it.
 func (c *Coordinator) Trouble() string {
-	if text := c.host.trouble.Load(); text != nil {
+	if text := c.loopHost.troubleText.Load(); text != nil {
 		return *text
 	}
 	return ""

@@ -9,17 +9,17 @@ import (
 
 // Cut is the committed state of the metadata, every ledger and every partition at one instant.
 //
-// It is taken in one pause of the delivery loops. A record in one journal that depends on a record in another, such as
-// the end of a dead letter or a topic's first message, is proposed only after that one was applied here. A cut
-// therefore never has an effect without its cause.
+// A cut is taken during one pause of the delivery loops. Some records depend on a record in another journal: for
+// example, a topic's first message depends on the topic's creation. Such a record is proposed only after this node has
+// applied the one that it depends on. A cut therefore never contains an effect without its cause.
 type Cut struct {
 	Epoch        uint32
 	FeatureLevel uint16
 	Fenced       bool
 	MutationID   uint64
-	Metadata     []byte // without the fence
+	Metadata     []byte // a snapshot of the metadata, without the write fence
 	Ledgers      []CutLedger
-	LastTopic    uint16 // the highest id that was ever used
+	LastTopic    uint16 // the highest topic id that was ever used
 	Topics       []*Topic
 	Partitions   []CutPartition
 }
@@ -46,7 +46,8 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 		case c.opts.isOnlyCopy():
 			done(c.takeCut())
 		default:
-			// A commit proves that no other node has been elected and has acknowledged messages that are missing here.
+			// Commit a no-op first. That proves that this node still leads, so no newer leader has acknowledged
+			// messages that the cut would lack.
 			err = c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(err error) {
 				if err != nil {
 					done(nil, err)

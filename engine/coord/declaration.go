@@ -9,21 +9,23 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// declaration is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It borrows no memory.
+// declaration is a decoded DECLARE or SET_ROUTE, or the broker's own request for a topic. It does not point into the
+// request's buffer, so it may be kept across turns.
 type declaration struct {
-	// A client's request is parked in sessions under ref. The broker's own gets its result through systemDone.
-	sessions   *sessions
-	ref        uint64
-	systemDone func(topic uint16, err error)
+	// A client's request waits in sessions.parked under the key parkedRef. A request that the broker makes itself has
+	// onInternalDone instead, which receives the result.
+	sessions       *sessions
+	parkedRef      uint64
+	onInternalDone func(topic uint16, err error)
 
-	name       string
-	partitions uint16
-	flags      uint16
-	settings   *metadata.TopicSettings // nil with MERGE
-	patch      metadata.Patch          // the settings that the request names
-	group      *groupSpec              // set if it is about a group of the topic
-	bounds     []protocol.PurgeBound   // of a purge
-	route      *routeChange            // set for a SET_ROUTE
+	name        string
+	partitions  uint16
+	flags       uint16
+	settings    *metadata.TopicSettings // the complete settings; nil if there are none, or with the MERGE flag
+	patch       metadata.Patch          // the settings that the request names
+	group       *groupSpec              // set if the request is about a consumer group of the topic
+	purgeBounds []protocol.PurgeBound   // for a purge: where it ends in each partition
+	route       *routeChange            // set for a SET_ROUTE
 }
 
 // hasFlag reports whether any of the flags is set.
@@ -33,7 +35,7 @@ func (d *declaration) hasFlag(flags uint16) bool { return d.flags&flags != 0 }
 func (d *declaration) parse(m *protocol.Declare) (err error) {
 	merge, complete := d.hasFlag(protocol.DeclareFlagMerge), d.hasFlag(protocol.DeclareFlagSettings)
 	if d.hasFlag(protocol.DeclareFlagGroup) {
-		d.group = &groupSpec{name: string(m.Group), policy: m.StartPolicy}
+		d.group = &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
 		switch err = protocol.ValidateGroup(m.Group); {
 		case err != nil:
 		case merge:
@@ -53,12 +55,13 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 	return err
 }
 
-// validateName allows system topics only in lookups and for the broker itself. Dead-letter topics may also be changed.
+// validateName checks the topic name. Clients may use the name of a system topic only in lookups and in requests about
+// groups, and never that of a hidden topic. They may also update, purge, grow or delete a dead-letter topic.
 func (d *declaration) validateName() error {
 	switch {
-	case d.systemDone == nil && delivery.IsHidden(d.name):
+	case d.onInternalDone == nil && delivery.IsHidden(d.name):
 		return protocol.ValidateTopic([]byte(d.name))
-	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.systemDone != nil:
+	case d.hasFlag(protocol.DeclareFlagLookup) || d.group != nil || d.onInternalDone != nil:
 		return protocol.ValidateLookup([]byte(d.name))
 	case d.hasFlag(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
 		protocol.DeclareFlagGrow):
@@ -68,22 +71,24 @@ func (d *declaration) validateName() error {
 }
 
 // client returns who sent the request, or nil if it is the broker's own or already has a response.
-func (d *declaration) client() Client { return d.sessions.parked[d.ref].client }
+func (d *declaration) client() Client { return d.sessions.parked[d.parkedRef].client }
 
-// isAwaited reports whether the result is still wanted. A freeze may have refused the request.
-func (d *declaration) isAwaited() bool { return d.systemDone != nil || d.client() != nil }
+// isAwaited reports whether the request still needs a response. It may already have been refused, for example by
+// Coordinator.Freeze.
+func (d *declaration) isAwaited() bool { return d.onInternalDone != nil || d.client() != nil }
 
-// respond gives the result, if it is still wanted: err, or else the topic, which may be nil.
+// respond sends the result, unless the request already has a response. The result is err if that is not nil, and
+// otherwise describes t, which may be nil.
 func (d *declaration) respond(t *metadata.Topic, existed bool, err error) {
 	var result protocol.DeclareResult
 	if t != nil {
 		result = protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: existed}
 	}
-	if d.systemDone != nil {
-		d.systemDone(result.TopicID, err)
+	if d.onInternalDone != nil {
+		d.onInternalDone(result.TopicID, err)
 		return
 	}
-	switch from, ok := d.sessions.unpark(d.ref); {
+	switch from, ok := d.sessions.unpark(d.parkedRef); {
 	case !ok:
 	case err != nil:
 		d.sessions.refuse(from, err)
@@ -103,7 +108,7 @@ func (d *declaration) respondIfError(err error) {
 
 // respondWithSettings responds with the settings of t or of one of its groups.
 func (d *declaration) respondWithSettings(t *metadata.Topic, settings []byte) {
-	if from, ok := d.sessions.unpark(d.ref); ok {
+	if from, ok := d.sessions.unpark(d.parkedRef); ok {
 		result := protocol.DescribeResult{DeclareResult: existingTopicResult(t), Settings: settings}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))
 	}

@@ -9,42 +9,43 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxDefinitionSteps is the most steps that a target needs: give up the authority, delete, change, stamp.
+// maxDefinitionSteps is the most steps that a definitionWrite should need: giving up the role of authority, deleting
+// groups, changing settings and groups, and recording the definition's version.
 const maxDefinitionSteps = 4
 
 // definitionWrite changes a share's settings and groups, one step at a time, until they match a target. Other changes
 // of the topic wait or are refused until it ends.
 type definitionWrite struct {
-	ref    uint64 // of the parked request
-	topic  *metadata.Topic
-	target *metadata.Target
-	// isWhole is set if the target is the whole definition, which confirms the held trims up to the number
-	// confirmedTrim.
-	isWhole       bool
-	confirmedTrim uint64
-	// newGroup is the group of a write with protocol.DefinitionNewGroup.
+	parkedRef uint64 // the request's key in sessions.parked
+	topic     *metadata.Topic
+	target    *metadata.Target
+	// isWhole is set if the target is the whole definition. Such a write also confirms the topic's unconfirmedTrims
+	// whose numbers are at most confirmedTrimNumber.
+	isWhole             bool
+	confirmedTrimNumber uint64
+	// newGroup is the name of the group that the write creates, if its scope is protocol.DefinitionNewGroup.
 	newGroup string
 
-	steps   int
-	pending int // proposals of the current step
-	changed bool
-	err     error
+	stepCount        int
+	pendingProposals int // the current step's proposals that have not completed
+	changed          bool
+	err              error
 }
 
 // countProposal records the result of proposing one of a step's mutations.
 func (w *definitionWrite) countProposal(err error) {
 	w.err = cmp.Or(w.err, err)
 	if err == nil {
-		w.pending++
+		w.pendingProposals++
 	}
 }
 
-// nextStep proposes a write's next step, or ends the write.
-func (d *definitionHandler) nextStep(w *definitionWrite) {
+// proposeNextStep proposes a write's next step, or ends the write.
+func (d *definitionHandler) proposeNextStep(w *definitionWrite) {
 	t := w.topic
 	step := d.meta.NextStep(t, w.target)
-	w.steps++
-	if step != nil && w.steps > maxDefinitionSteps {
+	w.stepCount++
+	if step != nil && w.stepCount > maxDefinitionSteps {
 		w.err = fmt.Errorf("topic %.64q cannot store this definition as it is: %w", t.Name, protocol.CodeInvalidRoute)
 	}
 	if step == nil || w.err != nil {
@@ -53,23 +54,25 @@ func (d *definitionHandler) nextStep(w *definitionWrite) {
 	}
 	done := func(err error) {
 		w.err = cmp.Or(w.err, err)
-		w.pending--
-		if w.pending == 0 {
-			d.nextStep(w)
+		w.pendingProposals--
+		if w.pendingProposals == 0 {
+			d.proposeNextStep(w)
 		}
 	}
 	w.changed = w.changed || step.Redefines()
-	w.pending++
+	w.pendingProposals++
 	defer done(nil)
 	for _, g := range step.Delete {
 		w.countProposal(d.groups.delete(g, done))
 	}
-	for _, g := range step.Replace { // its members may mean the new group, so they are not told that it is gone
+	for _, g := range step.Replace {
+		// The group is replaced by a new one of the same name, which its members may want. They are therefore told to
+		// subscribe again, and not that the group was deleted.
 		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
 		w.countProposal(d.groups.deleteWithReason(g, why, done))
 	}
 	for _, g := range step.Create {
-		spec := groupSpec{name: g.Name, policy: protocol.StartEarliest, settings: &g.Settings}
+		spec := groupSpec{name: g.Name, startPolicy: protocol.StartEarliest, settings: &g.Settings}
 		w.countProposal(d.groups.create(t.ID, &spec, done))
 	}
 	for _, g := range step.Change {
@@ -78,7 +81,7 @@ func (d *definitionHandler) nextStep(w *definitionWrite) {
 	if step.Settings != nil {
 		w.countProposal(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
 			if err == nil {
-				d.retention.unconfirmed.dropTopic(t.ID)
+				d.retention.unconfirmedTrims.dropTopic(t.ID)
 				d.retention.checkSoon()
 				d.members.enforceKeyLimit(t)
 			}
@@ -88,7 +91,7 @@ func (d *definitionHandler) nextStep(w *definitionWrite) {
 	if m := step.Stamp; m != nil {
 		w.countProposal(d.log.propose(m, func(err error) {
 			if err == nil {
-				for _, g := range m.Groups { // they were reservations
+				for _, g := range m.Groups { // these groups were only reserved until now, and may start to deliver
 					d.members.applySettings(d.meta.Group(g.Group))
 				}
 			}
@@ -100,7 +103,7 @@ func (d *definitionHandler) nextStep(w *definitionWrite) {
 func (d *definitionHandler) endWrite(w *definitionWrite) {
 	t := w.topic
 	delete(d.shares.definitionInFlight, t.ID)
-	if from, ok := d.sessions.unpark(w.ref); ok {
+	if from, ok := d.sessions.unpark(w.parkedRef); ok {
 		err := w.err
 		if err == nil {
 			d.shares.recordCreator(from.client, t, w.newGroup)
@@ -113,6 +116,6 @@ func (d *definitionHandler) endWrite(w *definitionWrite) {
 	d.changes.finish(t.Name)
 	if w.isWhole && w.err == nil {
 		d.heldDeliveries.confirmTopic(t)
-		d.retention.startConfirmedTrims(t, w.confirmedTrim)
+		d.retention.startConfirmedTrims(t, w.confirmedTrimNumber)
 	}
 }

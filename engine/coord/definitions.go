@@ -11,11 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxPartialDefinitionLen bounds the write of a part of a definition, which users without an admin grant can send.
+// maxPartialDefinitionLen is the size limit, in bytes, of a write that has only a part of a definition. Users without
+// an admin grant can send such writes.
 const maxPartialDefinitionLen = 32 << 10
 
-// definitionHandler serves DEFINITION, which reads and writes a share's copy of its spread topic's settings and groups.
-// Package definition describes the protocol.
+// definitionHandler serves DEFINITION requests. They read and write the copy of a spread topic's settings and groups
+// that is kept by a share, the topic's local part. Package definition describes the protocol.
 type definitionHandler struct {
 	opts           *Options
 	status         *status
@@ -23,7 +24,7 @@ type definitionHandler struct {
 	log            *metaLog
 	sessions       *sessions
 	changes        *topicChanges
-	features       *features
+	features       *featureGate
 	shares         *shareRules
 	retention      *retention
 	members        *membership
@@ -31,7 +32,7 @@ type definitionHandler struct {
 	groups         *groupCatalog
 }
 
-func (d *definitionHandler) handle(from caller, payload []byte) error {
+func (d *definitionHandler) handle(from requester, payload []byte) error {
 	var m protocol.Definition
 	// A leader that is cut off may not have the newest definition, so reads need a writable log as well.
 	if err := cmp.Or(m.Decode(payload), d.status.checkWritable()); err != nil {
@@ -54,7 +55,7 @@ func (d *definitionHandler) handle(from caller, payload []byte) error {
 	case len(m.Write) > 0:
 		return d.startWrite(from, &m, t, route)
 	case d.shares.definitionInFlight[t.ID] && m.Scope == protocol.DefinitionWhole:
-		return errDefinitionInProgress(t) // half of a write must not be merged into a definition
+		return errDefinitionInProgress(t) // the reader must not see a partly applied write
 	}
 	if m.Scope == protocol.DefinitionNewGroup {
 		d.shares.recordCreator(from.client, t, m.Group)
@@ -68,7 +69,7 @@ func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) d
 	return definition.Status{
 		Topic: t.Name, Route: route.ID, Role: d.shares.role(t), Version: t.Stamp.Version, Digest: d.meta.Digest(t),
 		Storable: d.features.level() >= feature.SpreadDefinitions.Level,
-		Waiting:  d.retention.unconfirmed.isWaiting(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
+		Waiting:  d.retention.unconfirmedTrims.isWaiting(t.ID) || d.heldDeliveries.awaitsConfirmation(t),
 	}
 }
 
@@ -76,11 +77,11 @@ func (d *definitionHandler) statusOf(t *metadata.Topic, route *metadata.Route) d
 // changed.
 func (d *definitionHandler) currentTicket(t *metadata.Topic) definition.Ticket {
 	return definition.Ticket{
-		Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmed.lastNumber,
+		Epoch: uint64(d.status.epoch), Change: t.LastRedefined(), Trim: d.retention.unconfirmedTrims.lastTrimNumber,
 	}
 }
 
-func (d *definitionHandler) respond(to caller, result any) error {
+func (d *definitionHandler) respond(to requester, result any) error {
 	text, err := json.Marshal(result)
 	if err != nil {
 		return fmt.Errorf("encoding a definition: %w", err)
@@ -89,14 +90,15 @@ func (d *definitionHandler) respond(to caller, result any) error {
 		return fmt.Errorf("the topic's definition has %d bytes, and the limit is %d: delete consumer groups: %w",
 			len(text), protocol.MaxDefinitionLen, protocol.CodeQuotaExceeded)
 	}
-	to.client.Complete(to.req, protocol.AppendDefinitionOK(nil, text)) // too large to keep as the scratch frame
+	// The frame gets its own memory, because it can be too large to stay allocated as the sessions' shared buffer.
+	to.client.Complete(to.requestID, protocol.AppendDefinitionOK(nil, text))
 	d.sessions.flushLater(to.client)
 	return nil
 }
 
 // startWrite checks a request to store a definition, and starts carrying it out.
 func (d *definitionHandler) startWrite(
-	from caller, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
+	from requester, m *protocol.Definition, t *metadata.Topic, r *metadata.Route,
 ) error {
 	whole := m.Scope == protocol.DefinitionWhole
 	if err := d.features.require(feature.SpreadDefinitions); err != nil {
@@ -135,13 +137,13 @@ func (d *definitionHandler) startWrite(
 		return fmt.Errorf("topic %.64q has version %d of its definition, which is newer than %d: %w",
 			t.Name, t.Stamp.Version, w.Definition.Version, protocol.CodeStaleRoute)
 	}
-	op := &definitionWrite{ref: d.sessions.park(from), topic: t, target: target, isWhole: whole,
-		confirmedTrim: w.Ticket.Trim}
+	op := &definitionWrite{parkedRef: d.sessions.park(from), topic: t, target: target, isWhole: whole,
+		confirmedTrimNumber: w.Ticket.Trim}
 	if m.Scope == protocol.DefinitionNewGroup {
 		op.newGroup = m.Group
 	}
 	d.changes.byName.begin(t.Name)
 	d.shares.definitionInFlight[t.ID] = true
-	d.nextStep(op)
+	d.proposeNextStep(op)
 	return nil
 }

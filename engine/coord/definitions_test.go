@@ -283,14 +283,14 @@ func TestFollower_DeliversAfterARestartOnceConfirmedOrAfterTheGrace(t *testing.T
 		b.publish(1)
 		b.restart()
 		c, _ := b.join("g", protocol.StartEarliest)
-		b.advance(confirmationGrace / 2)
+		b.advance(confirmationGracePeriod / 2)
 		if len(c.msgs) > 0 {
 			t.Fatal("delivered under settings that may be outdated")
 		}
 		if confirmed {
 			s.settle()
 		} else {
-			b.advance(confirmationGrace / 2)
+			b.advance(confirmationGracePeriod / 2)
 		}
 		if len(c.msgs) != 2 {
 			t.Errorf("confirmed %t: %d messages", confirmed, len(c.msgs))
@@ -327,7 +327,7 @@ func TestFollower_ExpiresOnlyReservations(t *testing.T) {
 	b := s.settle().shares[1]
 	c, _ := b.join("reserved", protocol.StartLatest)
 	b.closeClient(c)
-	b.advance(2 * reservationExpiry)
+	b.advance(2 * reservedGroupIdleExpiry)
 	if groups := b.c.meta.Groups(); len(groups) != 1 || groups[0].Name != "idle" {
 		t.Errorf("%d groups are left: %s", len(groups), b.defined())
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// handleEvent passes an event to the part that it concerns.
+// handleEvent dispatches one event from the mailbox.
 func (c *Coordinator) handleEvent(ev *event) {
 	switch ev.kind {
 	case evBatch:
@@ -24,7 +24,7 @@ func (c *Coordinator) handleEvent(ev *event) {
 	case evPauseRequested:
 		c.runPausedWork()
 	case evJournalFull:
-		c.onJournalFull(ev.journal, ev.text)
+		c.onJournalFull(ev.journal, ev.reason)
 	case evReadDone:
 		c.pauser.ensurePaused().ReadDone(ev.read)
 	case evClosed:
@@ -32,13 +32,14 @@ func (c *Coordinator) handleEvent(ev *event) {
 	case evInterrupt:
 		c.pauser.ensurePaused().Interrupt(ev.client)
 	case evRefused:
-		c.pauser.ensurePaused().Refused(ev.id, ev.text)
+		c.pauser.ensurePaused().Refused(ev.proposalID, ev.reason)
 	case evCall:
-		ev.do()
+		ev.callback()
 	}
 }
 
-// handleRound gives a round to delivery first, because a topic's deletion comes after its messages in the same round.
+// handleRound applies a committed round on the leader. The delivery loop gets the round before its metadata is applied,
+// because the round may have messages of a topic followed by that topic's deletion.
 func (c *Coordinator) handleRound(journal int, r *wal.Round) {
 	c.pauser.ensurePaused().Round(journal, r)
 	for i := range r.Entries {
@@ -58,18 +59,19 @@ func (c *Coordinator) handleBatch(b *Batch) {
 		r := &b.Requests[i]
 		switch payload := b.Payload(r); {
 		case !c.status.deposed && port.IsRead(r.Op, payload):
-			if err := c.reader.handle(r, payload); err != nil {
-				c.sessions.refuse(callerOf(r), err)
+			if err := c.readHandler.handle(r, payload); err != nil {
+				c.sessions.refuse(requesterOf(r), err)
 			}
 		case !c.status.isLeader():
-			c.sessions.respondErr(callerOf(r), protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+			c.sessions.respondErr(requesterOf(r), protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 		default:
 			if err := c.handleRequest(r, payload); err != nil {
-				c.sessions.refuse(callerOf(r), err)
+				c.sessions.refuse(requesterOf(r), err)
 			}
-			if c.status.frozenReason != "" { // the request must not wait for a commit
-				c.sessions.refuseParked(c.sessions.lastRef, c.status.checkWritable())
-				c.members.refuseJoiner(c.subscriber.lastHandle, c.status.checkWritable())
+			if c.status.frozenReason != "" {
+				// Nothing can commit now, so refuse the request if it has begun to wait for a commit.
+				c.sessions.refuseParked(c.sessions.lastParkedRef, c.status.checkWritable())
+				c.members.refuseJoiner(c.subscribeHandler.lastHandle, c.status.checkWritable())
 			}
 		}
 	}
@@ -82,7 +84,7 @@ func (c *Coordinator) handleBatch(b *Batch) {
 // handleRequest serves a request on the leader, or returns the error to respond with. payload is borrowed.
 func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	c.sessions.open(r.Client)
-	switch from := callerOf(r); r.Op {
+	switch from := requesterOf(r); r.Op {
 	case protocol.OpDeclare:
 		return c.catalog.handleDeclare(from, payload)
 	case protocol.OpSetRoute:
@@ -90,12 +92,13 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 	case protocol.OpDefinition:
 		return c.definitions.handle(from, payload)
 	case protocol.OpSub:
-		return c.subscriber.handle(from, payload)
+		return c.subscribeHandler.handle(from, payload)
 	case protocol.OpHeartbeat:
 		return c.members.handleHeartbeat(from, payload)
 	case protocol.OpControlAck:
 		return c.members.handleControlAck(from, payload)
-	case protocol.OpTrace: // every step needs a pause, because it reads the metadata and partitions of several loops
+	case protocol.OpTrace:
+		// Each step of a trace reads the metadata and the partitions of several loops, so each needs the loops paused.
 		c.pauser.ensurePaused().Trace(r, payload, func(step func()) {
 			c.mailbox.postFunc(func() {
 				c.pauser.ensurePaused()
@@ -104,7 +107,7 @@ func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
 		})
 	case protocol.OpRetries:
 		c.pauser.ensurePaused().Retries(r, payload)
-	case protocol.OpTransfer: // a cluster node handles it itself
+	case protocol.OpTransfer: // a cluster node handles this request before it gets here
 		c.sessions.respondErr(from, protocol.CodeTransferRefused,
 			"this is a standalone broker, so there is no other node to transfer the leadership to")
 	default:

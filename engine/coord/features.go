@@ -10,15 +10,16 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// features checks requests against the finalized feature level, and finalizes a new one once every node persisted it.
-type features struct {
+// featureGate checks requests against the finalized feature level. It also finalizes a new level once every node has
+// persisted it.
+type featureGate struct {
 	opts   *Options
 	status *status
 	meta   *metadata.State
 	log    *metaLog
 
-	persistedLevel atomic.Uint32 // the level that every node has persisted
-	proposing      bool
+	persistedLevel   atomic.Uint32 // the level that every node has persisted
+	proposalInFlight bool
 }
 
 // FeatureLevel returns the feature level of the replayed metadata. Call it before Run; afterwards Stats has the level.
@@ -28,16 +29,16 @@ func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 // may call it.
 func (c *Coordinator) LevelPersisted(level uint16) {
 	if c.features.persistedLevel.Swap(uint32(level)) < uint32(level) {
-		c.mailbox.postFunc(func() {}) // every turn calls proposeLevel
+		c.mailbox.postFunc(func() {}) // an empty event suffices, because every turn of a leader calls proposeLevel
 	}
 }
 
-// level returns the finalized feature level. Nothing of a higher level may be proposed.
-func (f *features) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
+// level returns the finalized feature level. Nothing that needs a higher level may be proposed.
+func (f *featureGate) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
 
 // require returns an error unless the finalized level includes a feature. The error is retriable if that level is about
 // to be committed, as it is just after a new broker starts.
-func (f *features) require(need feature.Feature) error {
+func (f *featureGate) require(need feature.Feature) error {
 	if f.level() < need.Level && feature.Level(f.persistedLevel.Load()) >= need.Level {
 		return fmt.Errorf("feature level %d is still being committed; try again: %w",
 			need.Level, protocol.CodeBackpressure)
@@ -45,8 +46,8 @@ func (f *features) require(need feature.Feature) error {
 	return f.level().Require(need)
 }
 
-// checkTopic refuses settings, which may be nil, that a binary of the current level could not read.
-func (f *features) checkTopic(s *metadata.TopicSettings) error {
+// checkTopicSettings refuses settings, which may be nil, that a binary of the current level could not read.
+func (f *featureGate) checkTopicSettings(s *metadata.TopicSettings) error {
 	if s != nil && s.Import.Imported() {
 		return f.require(feature.Import)
 	}
@@ -59,8 +60,8 @@ func (f *features) checkTopic(s *metadata.TopicSettings) error {
 	return nil
 }
 
-// checkGroup refuses settings that a binary of the current level could not read.
-func (f *features) checkGroup(s *metadata.GroupSettings) error {
+// checkGroupSettings refuses settings that a binary of the current level could not read.
+func (f *featureGate) checkGroupSettings(s *metadata.GroupSettings) error {
 	for _, need := range []struct {
 		used    bool
 		feature feature.Feature
@@ -85,22 +86,23 @@ func (f *features) checkGroup(s *metadata.GroupSettings) error {
 }
 
 // proposeLevel finalizes the persisted level if it is new. A refused proposal is repeated in a later turn.
-func (f *features) proposeLevel() {
+func (f *featureGate) proposeLevel() {
 	level := uint16(f.persistedLevel.Load())
-	if level <= f.meta.FeatureLevel() || f.proposing {
+	if level <= f.meta.FeatureLevel() || f.proposalInFlight {
 		return
 	}
-	f.proposing = f.log.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
-		f.proposing = false
+	f.proposalInFlight = f.log.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
+		f.proposalInFlight = false
 		if err == nil {
 			f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
 		}
 	}) == nil
 }
 
-// finalize returns nil once the newest level is committed. It keeps no state: the client repeats its request until
-// then, on this leader or the next.
-func (f *features) finalize() error {
+// finalize starts to raise the feature level to the newest supported one. It returns nil if that level is committed,
+// and a retriable error while the change is in progress. It keeps no state, because the client repeats its request
+// until it succeeds, on this leader or the next.
+func (f *featureGate) finalize() error {
 	if err := f.status.checkWritable(); err != nil || f.opts.RaiseLevel == nil {
 		return err
 	}
@@ -116,7 +118,7 @@ func (f *features) finalize() error {
 }
 
 // previewFinalize runs the checks of finalize, and changes nothing.
-func (f *features) previewFinalize() (protocol.FinalizePreview, error) {
+func (f *featureGate) previewFinalize() (protocol.FinalizePreview, error) {
 	result := protocol.FinalizePreview{Level: f.meta.FeatureLevel(), Target: f.meta.FeatureLevel()}
 	if err := f.status.checkWritable(); err != nil || f.opts.CheckLevel == nil {
 		return result, err

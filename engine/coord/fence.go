@@ -13,24 +13,26 @@ import (
 // FencedText is the reason that writers get from a fenced broker.
 const FencedText = port.FencedText
 
-// writeFence is the metadata's write fence on a leader. A fenced broker is frozen and refuses publishes, like a leader
-// without a quorum. Clients, including released ones, then keep their messages, retry and look for another leader.
+// writeFence is a leader's copy of the write fence that is stored in the metadata. A fenced broker is frozen (see
+// Coordinator.Freeze) and refuses publishes, like a leader without a quorum. Clients, including those of earlier
+// releases, then keep their messages, retry and look for another leader.
 type writeFence struct {
-	on atomic.Bool
-	// stallReason is the other reason to be frozen: the text of the last Freeze.
-	stallReason string
+	enabled atomic.Bool
+	// freezeText is the text of the last call of Freeze. If it is not empty, the coordinator is frozen even without the
+	// fence.
+	freezeText string
 }
 
 // frozenReason returns why the coordinator is frozen, or "".
 func (f *writeFence) frozenReason() string {
-	if f.on.Load() {
-		return cmp.Or(f.stallReason, FencedText)
+	if f.enabled.Load() {
+		return cmp.Or(f.freezeText, FencedText)
 	}
-	return f.stallReason
+	return f.freezeText
 }
 
 // Fenced reports whether publishes must be refused. Any goroutine may call it.
-func (c *Coordinator) Fenced() bool { return c.fence.on.Load() }
+func (c *Coordinator) Fenced() bool { return c.fence.enabled.Load() }
 
 // SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an
 // error the change may still commit.
@@ -55,7 +57,7 @@ func (c *Coordinator) SetFence(on bool, done func(error)) {
 // fence.
 func (c *Coordinator) applyFence() {
 	on := c.meta.Fenced()
-	if c.fence.on.Swap(on) == on {
+	if c.fence.enabled.Swap(on) == on {
 		return
 	}
 	if on {
@@ -64,5 +66,5 @@ func (c *Coordinator) applyFence() {
 	} else {
 		c.opts.Logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
 	}
-	c.freeze(c.fence.stallReason)
+	c.freeze(c.fence.freezeText)
 }

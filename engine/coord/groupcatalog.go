@@ -14,25 +14,25 @@ import (
 // groupCatalog creates, changes, resets and deletes consumer groups. A method with a done parameter calls it once,
 // later, unless the method returns an error.
 type groupCatalog struct {
-	opts         *Options
-	status       *status
-	meta         *metadata.State
-	log          *metaLog
-	loops        *loopPauser
-	sessions     *sessions
-	topicChanges *topicChanges
-	features     *features
-	shares       *shareRules
-	retention    *retention
-	members      *membership
-	post         func(func()) // runs a function on the coordinator's goroutine
+	opts              *Options
+	status            *status
+	meta              *metadata.State
+	log               *metaLog
+	loops             *loopPauser
+	sessions          *sessions
+	topicChanges      *topicChanges
+	features          *featureGate
+	shares            *shareRules
+	retention         *retention
+	members           *membership
+	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 
 	changes changeQueue[groupKey]
-	// pendingCreations counts the groups whose creation is in flight. reusedIDs holds those of their ids that once
-	// belonged to deleted groups.
+	// pendingCreations counts the groups whose creation is in flight. pendingReusedIDs holds the ids of those groups
+	// that reuse the id of a deleted group. lastReusedID is where the search for the next reusable id begins.
 	pendingCreations int
-	reusedIDs        map[uint16]bool
-	lastReused       uint16
+	pendingReusedIDs map[uint16]bool
+	lastReusedID     uint16
 }
 
 type groupKey struct {
@@ -64,7 +64,7 @@ func (c *groupCatalog) declare(d *declaration) error {
 	case d.hasFlag(protocol.DeclareFlagDelete) && g == nil:
 		done(c.status.notFoundError(nil))
 	case d.hasFlag(protocol.DeclareFlagDelete):
-		if err := c.shares.checkDeletion(t, g); err != nil {
+		if err := c.shares.checkGroupDeletion(t, g); err != nil {
 			return err
 		}
 		return c.delete(g, done)
@@ -93,7 +93,7 @@ func (c *groupCatalog) checkSameSettings(spec *groupSpec, g *metadata.Group) err
 		return nil
 	}
 	s := spec.settings.Inherit(&g.Settings, spec.patch)
-	return cmp.Or(c.features.checkGroup(spec.settings), g.CheckSameGroup(&s))
+	return cmp.Or(c.features.checkGroupSettings(spec.settings), g.CheckSameGroup(&s))
 }
 
 // createAndStart creates a group for a client, and calls done once the start positions of its cursors are committed
@@ -107,7 +107,7 @@ func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(e
 		}
 		c.members.whenStarted(g.ID, func(err error) {
 			if errors.Is(err, protocol.CodeUnknownGroup) || errors.Is(err, protocol.CodeUnknownTopic) {
-				err = nil // it was created, and has been deleted since
+				err = nil // the group was created successfully, and has been deleted since
 			}
 			done(err)
 		})
@@ -116,11 +116,11 @@ func (c *groupCatalog) createAndStart(topic uint16, spec *groupSpec, done func(e
 
 // createForClient creates a group, after the checks that only a client's request needs.
 func (c *groupCatalog) createForClient(topic uint16, spec *groupSpec, done func(error)) error {
-	if err := c.shares.checkNewGroup(c.meta.Topic(topic), spec.policy); err != nil {
+	if err := c.shares.checkNewGroup(c.meta.Topic(topic), spec.startPolicy); err != nil {
 		return err
 	}
 	if spec.settings != nil {
-		if err := cmp.Or(c.features.checkGroup(spec.settings),
+		if err := cmp.Or(c.features.checkGroupSettings(spec.settings),
 			metadata.CheckNewTags(spec.settings.Tags, nil)); err != nil {
 			return err
 		}
@@ -136,30 +136,30 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	if err != nil {
 		return err
 	}
-	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: spec.policy, Name: spec.name}
+	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: spec.startPolicy, Name: spec.name}
 	m.Settings.Broadcast, m.Settings.Shared = spec.broadcast, spec.shared
 	if spec.settings != nil {
 		m.Settings = *spec.settings
 	}
-	if err := cmp.Or(c.features.checkGroup(&m.Settings), c.checkLimits(topic, &m.Settings)); err != nil {
+	if err := cmp.Or(c.features.checkGroupSettings(&m.Settings), c.checkLimits(topic, &m.Settings)); err != nil {
 		return err
 	}
 	cursors := int(c.meta.Topic(topic).Partitions)
 	if m.Settings.Broadcast {
-		cursors = 0 // they belong to its members
+		cursors = 0 // a broadcast group's cursors are counted for each member that joins
 	}
 	created := func() error {
 		if c.topicChanges.deleting[topic] {
-			return errDeletedTopic(topic) // the group is about to go with it
+			return errDeletedTopic(topic) // the group is about to be deleted with its topic
 		}
 		c.members.hostGroup(c.meta.Group(id))
-		c.loops.pausedDeliverer().GroupCreated(id, topic, m.Policy)
-		c.members.awaitStart(id)
+		c.loops.pausedControl().GroupCreated(id, topic, m.Policy)
+		c.members.markStarting(id)
 		return nil
 	}
 	err = c.proposeChange(groupKey{spec.name, topic}, m, created, func(err error) {
 		c.pendingCreations--
-		delete(c.reusedIDs, id)
+		delete(c.pendingReusedIDs, id)
 		c.members.reservedCursors -= cursors
 		done(err)
 	})
@@ -168,13 +168,14 @@ func (c *groupCatalog) create(topic uint16, spec *groupSpec, done func(error)) e
 	}
 	c.pendingCreations++
 	if id <= c.meta.LastGroup() {
-		c.reusedIDs[id], c.lastReused = true, id
+		c.pendingReusedIDs[id], c.lastReusedID = true, id
 	}
 	c.members.reservedCursors += cursors
 	return nil
 }
 
-// checkLimits refuses limits on a spread topic, whose replica groups would each allow the whole amount.
+// checkLimits refuses limits on a group's in-flight messages or rate if its topic is a spread topic. Each replica group
+// would enforce the limit separately, so the total would exceed it.
 func (c *groupCatalog) checkLimits(topic uint16, s *metadata.GroupSettings) error {
 	if s.Limited() && c.meta.Routes().Find(c.meta.Topic(topic).Name) != nil {
 		return metadata.ErrLimitedShare
@@ -183,12 +184,13 @@ func (c *groupCatalog) checkLimits(topic uint16, s *metadata.GroupSettings) erro
 }
 
 func (c *groupCatalog) nextID() (uint16, error) {
-	if c.lastReused == 0 {
-		// Member ids contain the group's, so the same ones should not be reused after every restart.
-		c.lastReused = uint16(c.meta.MutationID())
+	if c.lastReusedID == 0 {
+		// Start the search at a different id after each restart. A member id contains its group's id, so reusing the
+		// same group ids every time would repeat member ids too.
+		c.lastReusedID = uint16(c.meta.MutationID())
 	}
-	id := c.meta.FreeGroup(c.pendingCreations-len(c.reusedIDs), c.lastReused, func(id uint16) bool {
-		return c.reusedIDs[id] || c.loops.pausedDeliverer().KnowsGroup(id)
+	id := c.meta.FreeGroup(c.pendingCreations-len(c.pendingReusedIDs), c.lastReusedID, func(id uint16) bool {
+		return c.pendingReusedIDs[id] || c.loops.pausedControl().KnowsGroup(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",
@@ -197,7 +199,8 @@ func (c *groupCatalog) nextID() (uint16, error) {
 	return id, nil
 }
 
-// update carries out a client's UPDATE. It calls done at once if a follower share has nothing to change.
+// update carries out a client's UPDATE of a group's settings. In a follower share, which only copies its settings from
+// another share, an update that changes nothing succeeds and calls done at once.
 func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
 	var s metadata.GroupSettings
 	if !d.hasFlag(protocol.DeclareFlagMerge) {
@@ -217,7 +220,7 @@ func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Gro
 }
 
 func (c *groupCatalog) changeSettings(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
-	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroup(s), c.checkLimits(g.Topic, s)); err != nil {
+	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroupSettings(s), c.checkLimits(g.Topic, s)); err != nil {
 		return err
 	}
 	return c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
@@ -231,8 +234,8 @@ func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
 	return c.deleteWithReason(g, why, done)
 }
 
-// deleteWithReason deletes a group. Its members get the error why at once, because nothing about them may be proposed
-// later.
+// deleteWithReason deletes a group. Its members are ended with the error why as soon as the deletion is proposed,
+// because no membership change may follow the deletion in the log.
 func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(error)) error {
 	err := c.proposeChange(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
 		c.members.removeGroup(g.ID)
@@ -245,13 +248,15 @@ func (c *groupCatalog) deleteWithReason(g *metadata.Group, why error, done func(
 	return err
 }
 
-// expireIdle deletes a group that has been idle for its idle_expiry_ms. If it cannot now, the state machine asks again.
+// expireIdle deletes a group that has been idle for its idle_expiry_ms. If that is not possible now, it does nothing,
+// and the group's state machine asks again later.
 func (c *groupCatalog) expireIdle(id uint16, idle time.Duration) {
 	g := c.meta.Group(id)
 	t := c.meta.Topic(g.Topic)
-	// A change may remove the expiry, and the first member of a starting group may be waiting.
+	// A change in flight may remove the group's expiry setting. A group that is still starting may have its first
+	// member waiting to join.
 	if c.changes.inFlight(groupKey{g.Name, t.ID}) || c.members.startingGroups.inFlight(id) ||
-		c.shares.checkDeletion(t, g) != nil {
+		c.shares.checkGroupDeletion(t, g) != nil {
 		return
 	}
 	_ = c.delete(g, func(err error) { // a metadata log that refuses writes is reported elsewhere

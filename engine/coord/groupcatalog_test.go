@@ -78,7 +78,7 @@ func TestDeclareGroup_TakesIDsOfDeletedGroupsWhenAllWereUsed(t *testing.T) {
 		b.do(c, declareGroup("t", name, "", protocol.DeclareFlagDelete))
 	}
 	b.d.groups = []uint16{2}
-	b.c.catalog.groups.lastReused = metadata.MaxGroupID - 1
+	b.c.catalog.groups.lastReusedID = metadata.MaxGroupID - 1
 	b.d.take()
 	one, two := b.send(c, declareGroup("t", "new", "", 0)), b.send(c, declareGroup("t", "newer", "", 0))
 	b.commit()
@@ -168,8 +168,8 @@ func TestSub_SettingsMakeTheGroupOrMustBeItsOwn(t *testing.T) {
 // owners tells who owns each partition, members numbered from 0.
 func (b *bench) owners(group uint16) string {
 	var s strings.Builder
-	first := b.c.members.byID[group].machine.Members()[0].ID
-	for _, p := range b.c.members.byID[group].machine.Parts() {
+	first := b.c.members.groupsByID[group].machine.Members()[0].ID
+	for _, p := range b.c.members.groupsByID[group].machine.Parts() {
 		fmt.Fprintf(&s, "%d", p.Owner-first)
 	}
 	return s.String()

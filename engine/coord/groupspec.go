@@ -9,17 +9,18 @@ import (
 
 // groupSpec is what a SUB or DECLARE says about the group that it names.
 type groupSpec struct {
-	name     string
-	policy   protocol.StartPolicy
-	settings *metadata.GroupSettings // nil if it has none, or with MERGE
-	patch    metadata.Patch          // the settings that the request names
-	// broadcast must match the group's kind, with or without settings. shared is the SHARED flag of a SUB.
+	name        string
+	startPolicy protocol.StartPolicy
+	settings    *metadata.GroupSettings // nil if the request has no settings, or has the MERGE flag
+	patch       metadata.Patch          // the settings that the request names
+	// broadcast says that the request is for a broadcast group. It must match the existing group, even if the request
+	// has no settings. shared is the SHARED flag of a SUB.
 	broadcast, shared bool
 }
 
 // groupSpecOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
 func groupSpecOf(m *protocol.Sub) (*groupSpec, error) {
-	w := &groupSpec{name: string(m.Group), policy: m.StartPolicy}
+	w := &groupSpec{name: string(m.Group), startPolicy: m.StartPolicy}
 	w.broadcast, w.shared = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
 	if m.Flags&protocol.SubFlagSettings == 0 {
 		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.shared}).Validate()

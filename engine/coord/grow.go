@@ -12,9 +12,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// FixedCountClient is an optional interface of a Client that may have been built when partition counts never changed.
+// FixedCountClient is an optional interface of a Client. It identifies clients of releases that assume that a topic's
+// partition count never changes.
 type FixedCountClient interface {
-	// AssumesFixedCount reports whether the client has not sent PARTITIONS.
+	// AssumesFixedCount reports whether the client may assume fixed counts, which is so unless it has sent a PARTITIONS
+	// request.
 	AssumesFixedCount() bool
 }
 
@@ -32,7 +34,7 @@ func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
 	result.Partitions = d.partitions
 	respond := func(err error) {
 		d.respondIfError(err)
-		if from, awaited := c.sessions.unpark(d.ref); awaited {
+		if from, awaited := c.sessions.unpark(d.parkedRef); awaited {
 			c.sessions.respond(from, result.AppendOK(c.sessions.frameBuffer()))
 		}
 	}
@@ -82,12 +84,13 @@ func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
 	return nil
 }
 
-// growTopic extends the groups of t to its new partitions. It runs in the same pause as the change, and first ends the
-// subscriptions that must not be given a partition that their client does not know.
+// growTopic extends the groups of t to its new partitions. It first ends the subscriptions whose clients assume a fixed
+// partition count, so that they are never assigned a new partition. It must run in the same pause of the delivery loops
+// as the change of the metadata.
 func (m *membership) growTopic(t *metadata.Topic) {
 	const text = "partitions were added to the topic, and this client cannot follow that: restart it"
-	for _, handle := range slices.Sorted(maps.Keys(m.byHandle)) {
-		s := m.byHandle[handle]
+	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
+		s := m.subsByHandle[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}

@@ -25,9 +25,9 @@ func (c *Coordinator) Submit(b *Batch) (runInline bool) {
 	return router.Submit()
 }
 
-// CommitRound queues a journal's next committed round, with one reference. It does not wake the delivery loop, because
-// a wake-up for every round would cost publishers too much. Nudge or NudgeJournal must follow: at once if it reports
-// that somebody waits for the round, otherwise within a few milliseconds.
+// CommitRound queues a journal's next committed round, and takes over one reference to it. It does not wake the
+// delivery loop, because a wake-up for every round would slow publishers down. The caller must call Nudge or
+// NudgeJournal: at once if urgent is true, and otherwise within a few milliseconds.
 func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 	isMetadata := func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }
 	if !c.mailbox.Detouring() && !slices.ContainsFunc(r.Entries, isMetadata) {
@@ -67,7 +67,7 @@ func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMem
 // Writable reports that a client's outstanding bytes fell below OutboundPause.
 func (c *Coordinator) Writable(client Client) { c.loops.Home(client).Writable(client) }
 
-// ReadDone returns a finished cold read.
+// ReadDone hands the result of a finished disk read to the coordinator.
 func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.readDone(req) }
 
 // Closed reports that a connection is gone. Nothing of that client may be submitted afterwards.
@@ -82,7 +82,7 @@ func (c *Coordinator) Stopping() {
 	c.loops.Stopping()
 }
 
-// SaveLeases starts delivery.Service.SaveLeases, and returns a buffered channel for its outcome.
+// SaveLeases calls delivery.Service.SaveLeases, and returns a buffered channel that receives its outcome.
 func (c *Coordinator) SaveLeases() <-chan error {
 	outcome := make(chan error, 1)
 	c.loops.SaveLeases(func(err error) { outcome <- err })
@@ -91,18 +91,18 @@ func (c *Coordinator) SaveLeases() <-chan error {
 
 // Refused reports that a proposed message was not stored and will not be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
-	c.mailbox.postBarrier(event{kind: evRefused, id: proposal, text: reason})
+	c.mailbox.postBarrier(event{kind: evRefused, proposalID: proposal, reason: reason})
 }
 
 // Stats returns a snapshot of the state that q asks for.
 func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 	result := make(chan *Stats, 1)
 	build := func() {
-		if ctx.Err() == nil { // requests pile up while the coordinator is stalled
+		if ctx.Err() == nil { // skip requests that have timed out, which pile up while the coordinator is stalled
 			result <- c.stats.build(q)
 		}
 	}
-	if !c.mailbox.queue.Push(event{kind: evCall, do: build}) { // not a barrier
+	if !c.mailbox.queue.Push(event{kind: evCall, callback: build}) { // later input may overtake this event
 		return nil, ErrClosed
 	}
 	select {

@@ -7,10 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// segmentDeletion is the only caller of Store.Trim. It stops the node rather than delete what may be needed.
+// segmentDeletion is one deletion of a partition's oldest segments. Its methods are the only callers of Store.Trim.
+// They first check that the deletion is safe, and stop the node if it is not.
 //
-// Its checks restate the rules of package trim without calling the code that applies them. They compare a decision with
-// the state that it was based on, and never judge that state: a lost journal or a peer can make it anything.
+// The checks restate the rules of package trim independently of the code that applies those rules. They verify only
+// that the deletion follows from the node's state. They do not verify the state itself, because a lost journal or a
+// peer can leave any state behind without a bug on this node.
 type segmentDeletion struct {
 	trims     *localTrims
 	topic     *metadata.Topic
@@ -19,21 +21,22 @@ type segmentDeletion struct {
 	first wal.Sequence
 }
 
-// applyCommitted deletes segments because of the trims in this node's own journals, which s describes.
+// applyCommitted deletes segments for a trim that is committed in this node's own journals. s is the partition's trim
+// state.
 func (d segmentDeletion) applyCommitted(s trim.State) {
 	l := d.trims
 	if !l.ids.incarnationMatches(d.topic.ID, d.partition) {
 		d.fail("coord.trim_matches_incarnation", s)
 	}
-	if l.opts.isOnlyCopy() && d.first > s.Start && l.salvage.lossEnds[l.partitionKey(d.topic, d.partition)] != 0 {
+	if l.opts.isOnlyCopy() && d.first > s.Start && l.salvage.lostBefore[l.partitionKey(d.topic, d.partition)] != 0 {
 		d.fail("coord.trim_spares_salvage", s)
 	}
 	d.assertDeletableBefore(d.first, s)
 	l.store.Trim(d.topic.ID, d.partition, d.first)
 }
 
-// applyReported deletes segments because the leader reports that it has removed everything from a sequence up to first.
-// What precedes that sequence is deleted too, so this node's own journals must allow that.
+// applyReported deletes a follower's segments because the leader has reported that it removed the messages in [from,
+// d.first). Only a prefix can be deleted, so the messages before from go too. This node's own journals must allow that.
 func (d segmentDeletion) applyReported(from wal.Sequence) {
 	l := d.trims
 	if from > 1 {
@@ -45,11 +48,12 @@ func (d segmentDeletion) applyReported(from wal.Sequence) {
 	l.store.Trim(d.topic.ID, d.partition, d.first)
 }
 
-// applyReportedHidden is applyReported for a hidden topic. removedBefore has, for the partitions that own its parcels,
-// the sequence before which the leader has removed everything.
+// applyReportedHidden is applyReported for a hidden topic, whose records are parcels. It checks that none of the
+// deleted parcels is still needed. removedBefore has, for each partition that owns parcels, the sequence before which
+// the leader has removed all messages.
 func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequence) {
 	l := d.trims
-	for row := range l.loops.ensurePaused().ParcelRows(l.place(d.topic.ID, d.partition), d.topic.Name) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(d.topic.ID, d.partition), d.topic.Name) {
 		if row.At < d.first && row.Last >= removedBefore[parcelOwner(row)] && l.topicOf(parcelOwner(row)) != nil {
 			d.fail("coord.trim_spares_replacements", row)
 		}
@@ -60,11 +64,11 @@ func (d segmentDeletion) applyReportedHidden(removedBefore map[trim.Key]wal.Sequ
 // assertDeletableBefore checks that each message before end either needs no replacement or has one on this node.
 func (d segmentDeletion) assertDeletableBefore(end wal.Sequence, s trim.State) {
 	l := d.trims
-	isFollower, journal := l.status.standby, &l.journals[l.place(d.topic.ID, d.partition)]
+	isFollower, journal := l.status.standby, &l.journals[l.journalOf(d.topic.ID, d.partition)]
 	hasNoPlan := s.Trim > s.From && s.Trim != s.To
 	leaderCompletesTrim := !isFollower && (s.Prepared == s.Trim || !l.opts.isOnlyCopy())
 	switch {
-	case isFollower && l.metadataAhead:
+	case isFollower && l.metadataAheadOfPlans:
 		d.fail("coord.trim_after_plan", s)
 	case end <= max(s.Start, s.Unconditional), hasNoPlan && end <= s.Trim: // no replacement is needed
 	case end > s.Trim && (isFollower || end > s.Released):

@@ -50,16 +50,16 @@ func TestInvariants_AnUnsafeTrimStopsTheNode(t *testing.T) {
 			leadAlone(d.trims)
 			s.Receipt = trim.Receipt{}
 		}},
-		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAhead = true }},
+		{"coord.trim_after_plan", func(d *segmentDeletion, _ *trim.State) { d.trims.metadataAheadOfPlans = true }},
 		{"coord.follower_holds_replacements", func(d *segmentDeletion, _ *trim.State) {
 			d.trims.journals[1].catchingUp = true
 		}},
 		{"coord.trim_matches_incarnation", func(d *segmentDeletion, _ *trim.State) {
-			d.trims.ids.adopted[1] = d.trims.ids.adopted[1].With(map[uint16]uint64{1: 9})
+			d.trims.ids.journalIncarnations[1] = d.trims.ids.journalIncarnations[1].With(map[uint16]uint64{1: 9})
 		}},
 		{"coord.trim_spares_salvage", func(d *segmentDeletion, _ *trim.State) {
 			leadAlone(d.trims)
-			d.trims.salvage.lossEnds[trim.Key{Topic: 1}] = 40
+			d.trims.salvage.lostBefore[trim.Key{Topic: 1}] = 40
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestInvariants_NoStoredStateStopsTheNode(t *testing.T) {
 			combination >>= fieldBits
 		}
 		j := &l.journals[1]
-		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAhead, &j.parcelsComplete,
+		for i, flag := range [flags]*bool{&l.status.standby, &l.opts.Alone, &l.metadataAheadOfPlans, &j.parcelsComplete,
 			&j.catchingUp} {
 			*flag = combination>>i&1 == 1
 		}

@@ -17,13 +17,14 @@ const kafkaHomeKey = "$kafka home"
 // must neither block nor modify what its argument refers to.
 type KafkaHomeEdit = func(kafkahome.State) (kafkahome.State, error)
 
-// ChangeKafkaHome commits an edit. done runs once, on any goroutine, unless the coordinator stops first. After an error
-// of the log the change may still commit.
+// ChangeKafkaHome applies edit to the replica group's kafkahome.State and commits the result. done runs once, on any
+// goroutine, unless the coordinator stops first. If the metadata log reports an error, the change may still commit.
 func (c *Coordinator) ChangeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 	c.mailbox.postFunc(func() { c.catalog.changeKafkaHome(edit, done) })
 }
 
-// AdoptTopic makes a plain topic of the home the only share of a valid route. done is as for ChangeKafkaHome.
+// AdoptTopic turns a plain topic of the home replica group into a spread topic with the route r. r must be valid, and
+// have that topic as its only share. done is called as for ChangeKafkaHome.
 func (c *Coordinator) AdoptTopic(r protocol.TopicRoute, done func(error)) {
 	c.mailbox.postFunc(func() { c.catalog.adoptTopic(r, false, done) })
 }
@@ -60,8 +61,8 @@ func (c *catalog) changeKafkaHome(edit KafkaHomeEdit, done func(error)) {
 func (c *catalog) adoptTopic(r protocol.TopicRoute, dryRun bool, done func(error)) {
 	d := &declaration{
 		sessions: c.sessions, name: r.Topic, settings: new(metadata.TopicSettings),
-		route: &routeChange{wanted: r, adopts: true, dryRun: dryRun},
-		systemDone: func(_ uint16, err error) {
+		route: &routeChange{requested: r, adoptsTopic: true, dryRun: dryRun},
+		onInternalDone: func(_ uint16, err error) {
 			if t := c.meta.TopicByName(r.Topic); err == nil && t != nil && !dryRun {
 				c.members.endUnroutedSubs(t)
 			}

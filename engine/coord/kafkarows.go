@@ -13,12 +13,12 @@ import (
 
 // The tables of Kafka groups, in the ledger of journal 0. The Kafka listener defines their rows.
 const (
-	kafkaOffsetsTable ledger.TableID = 3 // offsets
+	kafkaOffsetsTable ledger.TableID = 3 // committed offsets
 	kafkaMembersTable ledger.TableID = 8
 	kafkaGroupsTable  ledger.TableID = 9
 )
 
-// maxEssentialWriteBytes is the largest write, in bytes, that a nearly full disk still takes.
+// maxEssentialWriteBytes is the size of the largest write that is still accepted on a nearly full disk.
 const maxEssentialWriteBytes = 256 << 10
 
 // Row is a row of a Table. Value is never modified. In a write, a nil Value deletes the row.
@@ -27,7 +27,7 @@ type Row struct {
 	Value []byte
 }
 
-// Table is a replicated table that a listener owns. Any goroutine may call its methods.
+// Table is a replicated key-value table whose contents a protocol listener defines. Any goroutine may call its methods.
 type Table struct {
 	loop *delivery.Loop
 	id   ledger.TableID
@@ -50,9 +50,9 @@ func (c *Coordinator) KafkaRows(ctx context.Context) ([]Row, error) {
 	return Table{c.loops.Loops()[0], kafkaOffsetsTable}.Rows(ctx)
 }
 
-// Write stores rows atomically, after those of earlier calls for any table. It does not block, and done must not block
-// either. done gets nil when the rows are committed, or an error, after which they may still commit. It is not called
-// if the coordinator stops first.
+// Write stores rows atomically. Writes commit in the order of the calls, even across tables. Write does not block, and
+// done must not block either. done gets nil when the rows are committed, or an error, after which they may still
+// commit. done is not called if the coordinator stops first.
 func (t Table) Write(rows []Row, done func(error)) {
 	var once sync.Once
 	finish := func(err error) { once.Do(func() { done(err) }) }

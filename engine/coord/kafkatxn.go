@@ -6,16 +6,18 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 )
 
-// KafkaTxStats describes Kafka transactions. Each has a range in each of its partitions, which followers know too.
+// KafkaTxStats describes Kafka transactions. A transaction covers a range of sequences in each partition that it has
+// written to. Followers track these ranges too.
 type KafkaTxStats struct {
 	// OldestOpen is the age of the oldest transaction that holds a partition's consumers back, or 0.
 	OldestOpen time.Duration
-	// Ranges counts the open and aborted ranges in the memory of the shard that has the most. At MaxRanges it refuses
-	// new ones to the topics that hold many. From feature level 4, aborted ranges move to disk long before that.
+	// Ranges is the highest number of open and aborted ranges that any shard has in memory. A shard that reaches
+	// MaxRanges refuses new transactions in the topics that have many ranges. From feature level 4, aborted ranges move
+	// to disk long before that.
 	Ranges, MaxRanges int
 
-	// Only a leader has these: the number of transactional ids, and the outcomes since it began to lead. Aborted
-	// includes TimedOut.
+	// Only a leader sets the remaining fields. IDs is the number of transactional ids. The others count the outcomes of
+	// transactions since the node became leader. Aborted includes TimedOut.
 	IDs                          int
 	Committed, Aborted, TimedOut uint64
 }
@@ -26,7 +28,7 @@ func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 }
 
 // KafkaTransactions runs f on the caller's goroutine, with exclusive access to the coordinator of Kafka transactions.
-// Neither f nor the callbacks that it leaves may block, because delivery loops wait for them. The machine's writes are
+// Neither f nor any callback that f registers may block, because delivery loops wait for them. The machine's writes are
 // ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low, f is not
 // run and the error wraps a protocol.ErrorCode.
 func (c *Coordinator) KafkaTransactions(f func(*kafkatxn.Machine)) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loopHost implements delivery.Host and delivery.Withholder.
+// loopHost is what the delivery loops use to call the coordinator. It implements delivery.Host and delivery.Withholder.
 type loopHost struct {
 	opts           *Options
 	status         *status
@@ -19,16 +19,16 @@ type loopHost struct {
 	heldDeliveries *heldDeliveries
 	catalog        *catalog
 
-	trouble atomic.Pointer[string] // see Coordinator.Trouble
+	troubleText atomic.Pointer[string] // see Coordinator.Trouble
 }
 
 func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
-	return h.ids.adopted[journal].Of(topic)
+	return h.ids.journalIncarnations[journal].Of(topic)
 }
 
 func (h *loopHost) RequestPause()                    { h.mailbox.queue.Push(event{kind: evPauseRequested}) }
 func (h *loopHost) ReadDone(req *wal.ReadRequest)    { h.mailbox.readDone(req) }
-func (h *loopHost) Troubled(text string)             { h.trouble.Store(&text) }
+func (h *loopHost) Troubled(text string)             { h.troubleText.Store(&text) }
 func (h *loopHost) Meta() *metadata.State            { return h.meta }
 func (h *loopHost) Writable() error                  { return h.status.checkWritable() }
 func (h *loopHost) Withholds(g *metadata.Group) bool { return h.heldDeliveries.holdsGroup(g) }

@@ -10,15 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// drainTime is how long an owner has to give a partition back, after the group's handover time. Its leases last
-// drainMargin longer, so that a loop does not expire them just before the coordinator takes the partition.
+// drainTimeout is how long a member has to give up a revoked partition, in addition to the group's handover time. The
+// member's leases last drainLeaseMargin longer, so that a delivery loop does not expire them just before the
+// coordinator takes the partition away.
 const (
-	drainTime   = group.RevokeTimeout
-	drainMargin = time.Second
+	drainTimeout     = group.RevokeTimeout
+	drainLeaseMargin = time.Second
 )
 
-// deliverer is the part of delivery.Service through which topics, groups and members take effect. Tests replace it.
-type deliverer interface {
+// deliveryControl has the methods of delivery.Service through which the coordinator applies changes of topics, groups
+// and members. Tests replace it.
+type deliveryControl interface {
 	OpenSub(s *delivery.Subscription)
 	CloseSub(s *delivery.Subscription, graceful bool)
 	Own(s *delivery.Subscription, partition uint16, ownershipEpoch uint64)
@@ -43,44 +45,46 @@ type deliverer interface {
 // loopPauser gives the coordinator exclusive access to the delivery loops. The first use in a turn pauses them until
 // the turn ends, so a turn that does not need them, as for heartbeats, does not disturb them.
 type loopPauser struct {
-	service   *delivery.Service
-	deliverer deliverer // service, except in tests
-	// caughtUp is set while the loops are paused and have handled everything that was queued before the current events.
-	caughtUp bool
+	service *delivery.Service
+	control deliveryControl // the same as service, except in tests
+	// pausedAndDrained is set while the loops are paused and have handled everything that was queued before the current
+	// events.
+	pausedAndDrained bool
 }
 
 // ensurePaused pauses the delivery loops for the rest of the turn, and returns their service.
 func (p *loopPauser) ensurePaused() *delivery.Service {
-	if !p.caughtUp {
-		p.caughtUp = true
+	if !p.pausedAndDrained {
+		p.pausedAndDrained = true
 		p.service.Pause()
 	}
 	return p.service
 }
 
-// pausedDeliverer pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
-func (p *loopPauser) pausedDeliverer() deliverer {
+// pausedControl pauses the loops like ensurePaused, and returns the part of their service that tests can replace.
+func (p *loopPauser) pausedControl() deliveryControl {
 	p.ensurePaused()
-	return p.deliverer
+	return p.control
 }
 
 // resumeLoops ends the turn's pause, if there is one.
 func (c *Coordinator) resumeLoops() {
-	c.pauser.caughtUp = false
+	c.pauser.pausedAndDrained = false
 	if c.loops.Paused() {
-		c.loops.Resume(c.members.awaitsLedger())
+		c.loops.Resume(c.members.hasPendingStarts())
 	}
 }
 
-// runPausedWork continues the work that needs the loops paused, because it waits for ledger records or spans several
-// loops.
+// runPausedWork pauses the delivery loops and does the work that needs them paused: what the loops have asked for, the
+// groups and members that wait for their start positions to commit, and a follower's changed trims.
 func (c *Coordinator) runPausedWork() {
 	c.pauser.ensurePaused().Attend()
-	c.members.checkStarts()
+	c.members.completeCommittedStarts()
 	c.trims.applyChangedRows()
 }
 
-// publishStatus copies the status to the loops. It must follow every change of the fields that it reads.
+// publishStatus copies the coordinator's status to the delivery loops. Call it after every change of a status field
+// that it reads.
 func (c *Coordinator) publishStatus() {
 	s := c.status
 	st := delivery.State{
@@ -93,11 +97,12 @@ func (c *Coordinator) publishStatus() {
 	c.pauser.ensurePaused().SetState(st)
 }
 
-// runLoops gives each loop a goroutine, if the options ask for that. stop waits for them after ctx has ended.
-func (c *Coordinator) runLoops(ctx context.Context) (stop func()) {
+// startLoops starts a goroutine for each delivery loop, if Options.LoopSleepers is set. The goroutines end with ctx,
+// and stop waits until they have.
+func (c *Coordinator) startLoops(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	for journal := range c.opts.LoopSleepers {
-		c.loopsConcurrent = true
+		c.loopsHaveGoroutines = true
 		wg.Go(func() {
 			if c.opts.LoopStarted != nil {
 				c.opts.LoopStarted(journal)
@@ -107,7 +112,7 @@ func (c *Coordinator) runLoops(ctx context.Context) (stop func()) {
 	}
 	return func() {
 		wg.Wait()
-		c.loopsConcurrent = false
+		c.loopsHaveGoroutines = false
 	}
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Loss reports that a partition has lost messages that compaction or the timer store may have meant to keep.
+// Loss reports that a partition may have lost messages: their segments were deleted, and the copies that compaction or
+// the timer store made are missing.
 type Loss struct {
 	Topic     string
 	Partition uint16
@@ -36,9 +37,9 @@ func (r *lossReport) list() []Loss {
 	return nil
 }
 
-// findLosses compares the trims with what recovery has found, and logs and publishes the losses. It must run before
-// readers learn of the trims. It returns the holes that receipts have yet to record: for each such partition, the
-// sequence before which it has neither segments nor parcels.
+// findLosses compares the committed trims with the data that recovery has found, and logs and publishes the losses. It
+// must run before readers learn of the trims. It returns the losses that still have to be recorded in a trim.Receipt:
+// for each such partition, the sequence before which it has neither segments nor parcels.
 func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 	l, loops := r.trims, r.trims.loops.ensurePaused()
 	holes = map[trim.Key]wal.Sequence{}
@@ -53,7 +54,7 @@ func (r *lossReport) findLosses() (holes map[trim.Key]wal.Sequence) {
 		}
 	}
 	var all []Loss
-	clear(l.salvage.lossEnds)
+	clear(l.salvage.lostBefore)
 	l.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.partitionKey(t, partition)
 		lostBefore := max(s.Lost, missing[k])

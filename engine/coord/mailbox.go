@@ -12,14 +12,14 @@ import (
 
 // mailbox is the coordinator's inbox. Any goroutine may use it. It implements port.Inboxes.
 //
-// Rounds and requests normally go straight to their delivery loop. They are diverted through this inbox while it holds
-// a barrier: an event that they must not overtake, such as a CONTROL_ACK, a metadata round or Depose. port.Router gives
-// the rules.
+// Rounds and requests normally go straight to their delivery loop. While this inbox holds a barrier, they are routed
+// through it instead, which preserves their order. A barrier is an event that later input must not overtake, such as a
+// CONTROL_ACK, a round with metadata or a call of Depose. port.Router gives the rules.
 type mailbox struct {
-	queue    *mpsc.Queue[event]
-	loops    []*delivery.Loop
-	backlog  port.Backlog
-	barriers atomic.Int64 // queued events that later input must not overtake
+	queue          *mpsc.Queue[event]
+	loops          []*delivery.Loop
+	backlog        port.Backlog
+	queuedBarriers atomic.Int64 // queued events that later input must not overtake
 }
 
 type eventKind uint8
@@ -33,21 +33,21 @@ const (
 	evClosed
 	evInterrupt
 	evRefused
-	evCall // any event that is rare enough to afford a closure
+	evCall // calls event.callback; for events that are rare enough to afford a closure
 )
 
 // event is one item of the inbox.
 type event struct {
-	kind    eventKind
-	barrier bool // it is counted in mailbox.barriers
-	journal int
-	batch   *Batch
-	round   *wal.Round
-	read    *wal.ReadRequest
-	client  Client
-	text    string
-	id      uint64
-	do      func()
+	kind       eventKind
+	barrier    bool // the event is counted in mailbox.queuedBarriers
+	journal    int
+	batch      *Batch
+	round      *wal.Round
+	read       *wal.ReadRequest
+	client     Client
+	reason     string
+	proposalID uint64
+	callback   func()
 }
 
 // ErrClosed is returned by calls that need the coordinator's goroutine after it has ended.
@@ -55,13 +55,13 @@ var ErrClosed = errors.New("the coordinator has stopped")
 
 // postBarrier queues a barrier and reports false if the coordinator has ended.
 func (m *mailbox) postBarrier(ev event) bool {
-	m.barriers.Add(1)
+	m.queuedBarriers.Add(1)
 	ev.barrier = true
 	return m.queue.Push(ev)
 }
 
 // postFunc runs f on the coordinator's goroutine, as a barrier.
-func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, do: f}) }
+func (m *mailbox) postFunc(f func()) { m.postBarrier(event{kind: evCall, callback: f}) }
 
 func (m *mailbox) readDone(req *wal.ReadRequest) {
 	if !m.postBarrier(event{kind: evReadDone, read: req}) {
@@ -69,18 +69,19 @@ func (m *mailbox) readDone(req *wal.ReadRequest) {
 	}
 }
 
-func (m *mailbox) Detouring() bool { return m.barriers.Load() > 0 }
+func (m *mailbox) Detouring() bool { return m.queuedBarriers.Load() > 0 }
 
 func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
 
-// ToCoordinator never handles a barrier inline, because that would make the submitter's thread wait for a pause.
+// ToCoordinator queues a batch for the coordinator, and reports whether the caller should run it inline. That is never
+// so for a barrier, because the caller's thread would have to wait for the delivery loops to pause.
 func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
-		m.barriers.Add(1)
+		m.queuedBarriers.Add(1)
 	}
 	queued, runInline := port.Submit(m.queue, &m.backlog, event{kind: evBatch, batch: b, barrier: barrier}, b, !barrier)
 	if barrier && !queued {
-		m.barriers.Add(-1)
+		m.queuedBarriers.Add(-1)
 	}
 	return runInline
 }

@@ -25,22 +25,23 @@ type membership struct {
 	log      *metaLog
 	loops    *loopPauser
 	sessions *sessions
-	// expireGroup asks for the deletion of an idle group. failLog declares the metadata log unusable.
+	// expireGroup requests the deletion of an idle group. failLog marks the metadata log as permanently unusable.
 	expireGroup func(group uint16, idle time.Duration)
 	failLog     func(reason string)
 
-	byID      map[uint16]*groupHost
-	byTopic   map[uint16]map[uint16]*groupHost // by topic and id
-	byHandle  map[uint64]*subscription         // live subscriptions, and those whose SUB waits
-	deadlines deadlineHeap
-	// startingGroups holds the groups whose start is not committed yet. startOrder lists them, and some that have
-	// started, in order of creation.
+	groupsByID    map[uint16]*groupHost
+	groupsByTopic map[uint16]map[uint16]*groupHost // by topic and id
+	subsByHandle  map[uint64]*subscription         // live subscriptions, and those whose SUB waits
+	deadlines     deadlineHeap
+	// startingGroups holds the new groups whose start positions are not committed yet. startOrder lists their ids in
+	// order of creation. It may also have ids that have since left startingGroups.
 	startingGroups  changeQueue[uint16]
 	startOrder      []uint16
 	startingMembers []startingMember
-	// reservedCursors counts the cursors of proposed groups and of joining broadcast members toward the limit.
+	// reservedCursors counts the cursors that uncommitted changes will add, such as new groups and joining broadcast
+	// members. They already count toward the broker's limit on cursors.
 	reservedCursors int
-	freeEffects     []group.Effects // free effect lists
+	effectsPool     []group.Effects // a pool of effect lists for step to reuse
 }
 
 // groupHost holds the state machine of one group.
@@ -49,26 +50,31 @@ type groupHost struct {
 	topic     uint16
 	broadcast bool
 	machine   *group.Machine
-	subs      map[uint64]*subscription // of its members and joiners, by handle
+	subs      map[uint64]*subscription // subscriptions of current and joining members, by handle
 	deadline  time.Duration            // when the machine wants a Tick
-	heapIndex int                      // in the heap; -1 without a deadline
-	// batch numbers the machine's proposals, so that the outcome of one is not taken for that of a later one.
-	batch uint64
-	// handoverTimeouts is GroupStats.HandoverTimeouts; none is logged before nextLogAt.
-	handoverTimeouts uint64
-	nextLogAt        time.Duration
+	heapIndex int                      // index in membership.deadlines; -1 without a deadline
+	// proposalBatch is the number of the machine's current batch of proposals. The outcome of a batch with another
+	// number is stale, and is ignored.
+	proposalBatch uint64
+	// handoverTimeouts counts the partition handovers that have timed out. nextHandoverLogAt is the earliest time at
+	// which the next one is logged.
+	handoverTimeouts  uint64
+	nextHandoverLogAt time.Duration
 }
 
 const (
-	// noticeBaseShift allows 2^32 notices of a group in each epoch.
-	noticeBaseShift = 32
-	// memberBaseShift allows 2^48 members of a group. The group's id above them makes member ids unique in the broker.
-	memberBaseShift = 48
-	// handoverLogEvery limits the log records about a group's handovers: a rebalance can move thousands of partitions.
-	handoverLogEvery = time.Minute
+	// A notice id has the leader epoch in its upper bits. noticeIDEpochShift leaves space for 2^32 notices of a group
+	// in each epoch.
+	noticeIDEpochShift = 32
+	// A member id has the group's id in its upper bits, which makes it unique in the broker. memberIDGroupShift leaves
+	// space for 2^48 members of a group.
+	memberIDGroupShift = 48
+	// handoverLogInterval is the least time between two log records about a group's handover timeouts. One rebalance
+	// can move thousands of partitions.
+	handoverLogInterval = time.Minute
 )
 
-// hostGroup starts a group's machine from the metadata.
+// hostGroup creates the state machine of a group from the group's committed metadata.
 func (m *membership) hostGroup(g *metadata.Group) {
 	st := group.State{
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
@@ -85,25 +91,25 @@ func (m *membership) hostGroup(g *metadata.Group) {
 	h := &groupHost{id: g.ID, topic: g.Topic, broadcast: s.Broadcast, subs: map[uint64]*subscription{}, heapIndex: -1}
 	h.machine = group.New(m.status.now, group.Options{
 		Group: g.ID, Topic: g.Topic, MaxMembers: m.maxMembers(s), Strategy: assignmentStrategy(s.Strategy),
-		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(m.status.epoch) << noticeBaseShift,
+		MemberBase: uint64(g.ID) << memberIDGroupShift, NoticeBase: uint64(m.status.epoch) << noticeIDEpochShift,
 		Broadcast: s.Broadcast, Shared: s.Shared, Handover: s.Handover, IdleExpiry: m.idleExpiry(g),
 		Share: m.shareOf(g.Topic),
 	}, st)
-	if m.byTopic[h.topic] == nil {
-		m.byTopic[h.topic] = make(map[uint16]*groupHost)
+	if m.groupsByTopic[h.topic] == nil {
+		m.groupsByTopic[h.topic] = make(map[uint16]*groupHost)
 	}
-	m.byID[h.id], m.byTopic[h.topic][h.id] = h, h
+	m.groupsByID[h.id], m.groupsByTopic[h.topic][h.id] = h, h
 	m.reschedule(h)
 }
 
 // applySettings applies a group's committed settings.
 func (m *membership) applySettings(g *metadata.Group) {
-	h := m.byID[g.ID]
+	h := m.groupsByID[g.ID]
 	m.step(h, &group.Event{
 		Kind: group.Configure, Strategy: assignmentStrategy(g.Settings.Strategy), MaxMembers: m.maxMembers(&g.Settings),
 		Handover: g.Settings.Handover, IdleExpiry: m.idleExpiry(g),
 	})
-	m.loops.pausedDeliverer().GroupConfigured(g.ID)
+	m.loops.pausedControl().GroupConfigured(g.ID)
 	for _, handle := range slices.Sorted(maps.Keys(h.subs)) {
 		m.loops.ensurePaused().SendLeaseTime(&h.subs[handle].Subscription)
 	}
@@ -111,32 +117,33 @@ func (m *membership) applySettings(g *metadata.Group) {
 
 // markUsed restarts a group's idle time.
 func (m *membership) markUsed(id uint16) {
-	if h := m.byID[id]; h != nil {
+	if h := m.groupsByID[id]; h != nil {
 		m.step(h, &group.Event{Kind: group.Used})
 	}
 }
 
-// closeGroup ends the members and joiners of a group whose deletion is proposed. why wraps the code that they get.
+// closeGroup ends the subscriptions of a group whose deletion has been proposed, including those that are still
+// joining. why wraps the protocol.ErrorCode that their clients get.
 func (m *membership) closeGroup(id uint16, why error) {
 	code, _ := protocol.CodeOf(why)
 	if m.startingGroups.inFlight(id) {
-		m.endStart(id, why)
+		m.finishGroupStart(id, why)
 	}
-	m.step(m.byID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
+	m.step(m.groupsByID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
 }
 
 // removeGroup forgets a group whose deletion is committed.
 func (m *membership) removeGroup(id uint16) {
-	h := m.byID[id]
-	delete(m.byID, id)
-	delete(m.byTopic[h.topic], id)
-	if len(m.byTopic[h.topic]) == 0 {
-		delete(m.byTopic, h.topic)
+	h := m.groupsByID[id]
+	delete(m.groupsByID, id)
+	delete(m.groupsByTopic[h.topic], id)
+	if len(m.groupsByTopic[h.topic]) == 0 {
+		delete(m.groupsByTopic, h.topic)
 	}
 	if h.heapIndex >= 0 {
 		heap.Remove(&m.deadlines, h.heapIndex)
 	}
-	m.loops.pausedDeliverer().GroupDeleted(id)
+	m.loops.pausedControl().GroupDeleted(id)
 }
 
 func (m *membership) closeTopic(t *metadata.Topic) {
@@ -153,10 +160,12 @@ func (m *membership) removeTopic(topic uint16) {
 
 // groupsOfTopic returns a topic's groups, sorted by id.
 func (m *membership) groupsOfTopic(topic uint16) []*groupHost {
-	return slices.SortedFunc(maps.Values(m.byTopic[topic]), func(a, b *groupHost) int { return int(a.id) - int(b.id) })
+	return slices.SortedFunc(maps.Values(m.groupsByTopic[topic]),
+		func(a, b *groupHost) int { return int(a.id) - int(b.id) })
 }
 
-// shareOf returns the place of a topic's partitions in its spread topic, or the zero value for a plain topic.
+// shareOf returns where a topic's partitions lie among all partitions of its spread topic. It returns the zero value
+// for a plain topic.
 func (m *membership) shareOf(topic uint16) group.Share {
 	if t := m.meta.Topic(topic); t != nil {
 		if r := m.meta.Routes().Find(t.Name); r != nil {
@@ -173,9 +182,9 @@ func (m *membership) maxMembers(s *metadata.GroupSettings) int {
 func (m *membership) idleExpiry(g *metadata.Group) time.Duration {
 	switch {
 	case m.meta.Topic(g.Topic).Reserves(g):
-		return reservationExpiry
+		return reservedGroupIdleExpiry
 	case g.Settings.Paused:
-		return 0 // whoever paused it means to resume it
+		return 0 // a paused group never expires, because someone intends to resume it
 	}
 	return g.Settings.IdleExpiry
 }
@@ -194,20 +203,20 @@ func assignmentStrategy(s metadata.Strategy) group.Strategy {
 // step gives a group one event and carries out the effects.
 func (m *membership) step(h *groupHost, ev *group.Event) {
 	var fx group.Effects
-	if n := len(m.freeEffects); n > 0 {
-		fx, m.freeEffects = m.freeEffects[n-1], m.freeEffects[:n-1]
+	if n := len(m.effectsPool); n > 0 {
+		fx, m.effectsPool = m.effectsPool[n-1], m.effectsPool[:n-1]
 	}
 	h.machine.Step(m.status.now, ev, &fx)
 	for i := 0; i < len(fx.List); i++ { // a refused proposal appends further effects
 		m.applyEffect(h, &fx.List[i], &fx)
 	}
 	fx.Reset()
-	m.freeEffects = append(m.freeEffects, fx)
+	m.effectsPool = append(m.effectsPool, fx)
 	m.reschedule(h)
 }
 
 func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effects) {
-	s := m.byHandle[e.Session]
+	s := m.subsByHandle[e.Session]
 	switch e.Kind {
 	case group.Propose:
 		if !m.proposeChanges(h, e.Changes) {
@@ -226,18 +235,18 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 		}
 	case group.Install:
 		if s != nil {
-			m.loops.pausedDeliverer().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
+			m.loops.pausedControl().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		m.loops.pausedDeliverer().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		m.loops.pausedControl().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		m.loops.pausedDeliverer().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		m.loops.pausedControl().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			m.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		m.loops.pausedDeliverer().MemberGone(h.id, e.Member)
+		m.loops.pausedControl().MemberGone(h.id, e.Member)
 	case group.Overdue:
 		m.onHandoverTimeout(h, e)
 	case group.Expire:
@@ -247,10 +256,10 @@ func (m *membership) applyEffect(h *groupHost, e *group.Effect, fx *group.Effect
 
 func (m *membership) onHandoverTimeout(h *groupHost, e *group.Effect) {
 	h.handoverTimeouts++
-	if m.status.realNow < h.nextLogAt {
+	if m.status.monotonicNow < h.nextHandoverLogAt {
 		return
 	}
-	h.nextLogAt = m.status.realNow + handoverLogEvery
+	h.nextHandoverLogAt = m.status.monotonicNow + handoverLogInterval
 	m.opts.Logger.Warn("partition handover timed out; its unfinished messages are redelivered to the new owner",
 		logevent.HandoverTimedOut.Attr(), "group", m.meta.Group(h.id).Name, "topic", m.meta.Topic(h.topic).Name,
 		"partition", e.Partition, "member", e.Member, "total", h.handoverTimeouts)
@@ -258,8 +267,8 @@ func (m *membership) onHandoverTimeout(h *groupHost, e *group.Effect) {
 
 // proposeChanges appends a batch of a machine's changes to the metadata log. It reports false if the log refuses them.
 func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
-	h.batch++
-	batch := h.batch
+	h.proposalBatch++
+	batch := h.proposalBatch
 	for i := range changes {
 		ch := &changes[i]
 		if mutant.Is("notice-before-commit") {
@@ -269,7 +278,7 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 			switch {
 			case err != nil:
 				m.refuseBatch(h, batch)
-			case h.batch != batch || mutant.Is("notice-before-commit"):
+			case h.proposalBatch != batch || mutant.Is("notice-before-commit"):
 			case h.broadcast && ch.Kind == group.Joined:
 				m.startMemberCursors(h, ch, batch)
 			default:
@@ -277,9 +286,9 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 			}
 		})
 		if err != nil {
-			h.batch++ // ignore the outcome of what was already proposed
+			h.proposalBatch++ // ignore the outcome of what was already proposed
 			if i > 0 {
-				// The machine has no state for half a batch in the log.
+				// The state machine cannot recover from a batch of which the log has accepted only a part.
 				m.failLog("it accepted only part of a group membership change: " + err.Error())
 			}
 			return false
@@ -290,8 +299,8 @@ func (m *membership) proposeChanges(h *groupHost, changes []group.Change) bool {
 
 // refuseBatch tells a machine, once, that its current batch will not commit.
 func (m *membership) refuseBatch(h *groupHost, batch uint64) {
-	if h.batch == batch {
-		h.batch++
+	if h.proposalBatch == batch {
+		h.proposalBatch++
 		m.step(h, &group.Event{Kind: group.Refused})
 	}
 }
@@ -340,7 +349,7 @@ func (m *membership) tick() (next time.Duration, due bool) {
 // reschedule updates a group's place in the heap.
 func (m *membership) reschedule(h *groupHost) {
 	switch at, ok := h.machine.Deadline(); {
-	case m.byID[h.id] != h:
+	case m.groupsByID[h.id] != h:
 	case !ok && h.heapIndex >= 0:
 		heap.Remove(&m.deadlines, h.heapIndex)
 	case !ok:

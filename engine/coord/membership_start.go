@@ -5,55 +5,58 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A new group, or a new member of a broadcast group, is confirmed to its client only when the ledgers have committed
-// where its cursors start. If the broker died between the response and that record, they would start elsewhere.
+// A new group, or a new member of a broadcast group, is confirmed to its client only after the ledgers have committed
+// the start positions of its cursors. Otherwise a crash after the response could make the cursors start at other
+// positions than the client expects.
 
-// startingMember is a member of a broadcast group whose join is committed and whose cursors are not yet.
+// startingMember is a member of a broadcast group whose join is committed, but whose start positions are not yet.
 type startingMember struct {
-	host   *groupHost
-	member uint64
-	batch  uint64
+	host          *groupHost
+	member        uint64
+	proposalBatch uint64
 }
 
-// awaitStart makes requests for a group wait until its start is committed.
-func (m *membership) awaitStart(id uint16) {
+// markStarting makes requests for a group wait until the start positions of its cursors are committed.
+func (m *membership) markStarting(id uint16) {
 	m.startingGroups.begin(id)
 	m.startOrder = append(m.startOrder, id)
 }
 
-// whenStarted calls f once a group's start is committed, which may be at once, or with the reason why it never will be.
+// whenStarted calls f with nil once a group's start positions are committed, which may be at once. If they never will
+// be, it calls f with the reason.
 func (m *membership) whenStarted(id uint16, f func(error)) {
 	if !m.startingGroups.deferIfInFlight(id, f) {
 		f(nil)
 	}
 }
 
-func (m *membership) endStart(id uint16, err error) {
+func (m *membership) finishGroupStart(id uint16, err error) {
 	waiting := m.startingGroups.end(id)
-	m.markUsed(id) // nobody could join until now
+	m.markUsed(id) // no member could join until now, so the idle time starts here
 	for _, f := range waiting {
 		f(err)
 	}
 }
 
-// startMemberCursors starts the cursors of a member whose join is committed. It must not run earlier: the cursors may
-// be in another journal, and if they survived a lost join, the next member would get the same id and cursors about to
-// be dropped.
+// startMemberCursors creates the cursors of a broadcast member whose join is committed. It must not run before that
+// commit. The cursors may be in another journal than the join, so they could survive a crash that loses the join. The
+// next member would then get the same id, and inherit cursors that are about to be dropped.
 func (m *membership) startMemberCursors(h *groupHost, ch *group.Change, batch uint64) {
 	if h.broadcast && ch.Kind == group.Joined {
 		policy := protocol.StartEarliest
-		if s := m.byHandle[ch.Session]; s != nil {
-			policy = s.policy
+		if s := m.subsByHandle[ch.Session]; s != nil {
+			policy = s.startPolicy
 		}
-		m.loops.pausedDeliverer().MemberJoined(h.id, ch.Member, policy)
+		m.loops.pausedControl().MemberJoined(h.id, ch.Member, policy)
 	}
 	m.startingMembers = append(m.startingMembers, startingMember{h, ch.Member, batch})
 }
 
-func (m *membership) awaitsLedger() bool { return len(m.startingGroups)+len(m.startingMembers) > 0 }
+func (m *membership) hasPendingStarts() bool { return len(m.startingGroups)+len(m.startingMembers) > 0 }
 
-// checkStarts continues with the groups and members whose starts have committed.
-func (m *membership) checkStarts() {
+// completeCommittedStarts resumes the requests of the new groups and broadcast members whose start positions have been
+// committed.
+func (m *membership) completeCommittedStarts() {
 	if len(m.startingGroups) > 0 {
 		order := m.startOrder
 		m.startOrder = nil
@@ -61,8 +64,8 @@ func (m *membership) checkStarts() {
 		for _, id := range order {
 			switch {
 			case !m.startingGroups.inFlight(id):
-			case m.loops.pausedDeliverer().GroupStarted(id):
-				m.endStart(id, nil)
+			case m.loops.pausedControl().GroupStarted(id):
+				m.finishGroupStart(id, nil)
 			default:
 				kept = append(kept, id)
 			}
@@ -78,8 +81,8 @@ func (m *membership) admitStartedMembers() {
 	m.startingMembers = nil
 	for _, a := range all {
 		switch {
-		case a.host.batch != a.batch:
-		case m.loops.pausedDeliverer().MemberStarted(a.host.id, a.member):
+		case a.host.proposalBatch != a.proposalBatch:
+		case m.loops.pausedControl().MemberStarted(a.host.id, a.member):
 			m.step(a.host, &group.Event{Kind: group.Committed})
 		default:
 			m.startingMembers = append(m.startingMembers, a)
@@ -87,14 +90,15 @@ func (m *membership) admitStartedMembers() {
 	}
 }
 
-// failStarts fails every start in flight, after the log has failed.
+// failStarts fails the requests of all groups and members that wait for their start positions to commit. It is called
+// after the log has failed.
 func (m *membership) failStarts() {
 	for id := range m.startingGroups {
-		m.endStart(id, m.status.checkWritable())
+		m.finishGroupStart(id, m.status.checkWritable())
 	}
 	all := m.startingMembers
 	m.startingMembers = nil
 	for _, a := range all {
-		m.refuseBatch(a.host, a.batch)
+		m.refuseBatch(a.host, a.proposalBatch)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. It is the only part
-// that changes meta, and it keeps the registry of topics in step with it.
+// metaLog proposes mutations to the metadata log, applies the committed ones and writes snapshots. No other component
+// changes meta. metaLog also updates the topic registry to match it.
 type metaLog struct {
 	opts   *Options
 	status *status
@@ -21,18 +21,19 @@ type metaLog struct {
 	store  Store
 	topics *port.Topics
 
-	lastID         uint64
+	lastProposalID uint64
 	pending        []proposal // in log order
-	unflushed      bool       // the journals have not been woken for the last proposal
+	needsFlush     bool       // the journals have not been woken for the last proposal
 	readOnlyReason string     // why the log refused the last proposal, or ""
-	encodeBuffer   []byte     // scratch
-	// records and bytes measure the log after its last snapshot.
-	records int
-	bytes   int64
-	// deletedAt has the serial number of each topic id's last deletion, which shows whether a connection is older than
-	// that. startedAt is used for deletions before this start.
-	deletedAt map[uint16]uint64
-	startedAt uint64
+	encodeBuffer   []byte     // reused for each mutation
+	// recordsSinceSnapshot and bytesSinceSnapshot measure the log after its last snapshot.
+	recordsSinceSnapshot int
+	bytesSinceSnapshot   int64
+	// deletionSerials has, by topic id, the serial number (see package serial) of the id's last deletion. A connection
+	// with a lower serial number may still use the id for the deleted topic. startSerial was taken when the coordinator
+	// was created, and stands in for all earlier deletions.
+	deletionSerials map[uint16]uint64
+	startSerial     uint64
 }
 
 // proposal is a mutation that was handed to the log and has not committed yet.
@@ -48,8 +49,8 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 		return err
 	}
 	l.encodeBuffer = metadata.AppendMutation(l.encodeBuffer[:0], m)
-	l.unflushed = true
-	if err := l.log.ProposeMetadata(l.lastID+1, l.encodeBuffer); err != nil {
+	l.needsFlush = true
+	if err := l.log.ProposeMetadata(l.lastProposalID+1, l.encodeBuffer); err != nil {
 		if l.readOnlyReason == "" {
 			l.opts.Logger.Error("the metadata log refused a write", logevent.MetadataWriteRefused.Attr(),
 				"mutation", m.Type(), "err", err)
@@ -58,13 +59,13 @@ func (l *metaLog) propose(m metadata.Mutation, done func(error)) error {
 		return fmt.Errorf("the metadata log is temporarily read-only: %w", protocol.CodeMetadataReadOnly)
 	}
 	l.readOnlyReason = ""
-	l.lastID++
-	l.pending = append(l.pending, proposal{l.lastID, done})
+	l.lastProposalID++
+	l.pending = append(l.pending, proposal{l.lastProposalID, done})
 	return nil
 }
 
-// checkCanPropose returns why a mutation may not be proposed, or nil. The write fence lets through those that start an
-// epoch or change the fence.
+// checkCanPropose returns why a mutation may not be proposed, or nil. The write fence does not block mutations that
+// record a new leader or change the fence itself.
 func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
 	if exempt && l.status.frozenReason == FencedText && l.status.logFailure == "" {
@@ -73,10 +74,10 @@ func (l *metaLog) checkCanPropose(m metadata.Mutation) error {
 	return l.status.checkWritable()
 }
 
-// flush wakes the journals for what was proposed.
+// flush wakes the journals if a mutation was proposed since the last flush.
 func (l *metaLog) flush() {
-	if l.unflushed {
-		l.unflushed = false
+	if l.needsFlush {
+		l.needsFlush = false
 		l.log.Flush()
 	}
 }
@@ -122,8 +123,8 @@ func (l *metaLog) applyRecord(rec *wal.Record) error {
 	if err := l.meta.Apply(uint64(rec.Sequence), uint32(rec.LeaderEpoch), m); err != nil {
 		return err
 	}
-	l.records++
-	l.bytes += int64(wal.RecordSize(len(rec.Key), len(rec.Value)))
+	l.recordsSinceSnapshot++
+	l.bytesSinceSnapshot += int64(wal.RecordSize(len(rec.Key), len(rec.Value)))
 	l.updateRegistry(m)
 	return nil
 }
@@ -138,13 +139,13 @@ func (l *metaLog) updateRegistry(m metadata.Mutation) {
 	case *metadata.TopicGrown:
 		l.topics.Update(l.meta, m.Topic)
 	case *metadata.TopicDeleted:
-		l.deletedAt[m.Topic] = serial.Next()
+		l.deletionSerials[m.Topic] = serial.Next()
 		l.topics.Update(l.meta, m.Topic)
 	case *metadata.RouteChanged:
 		var share uint16
 		if deleted, ok := m.Share.(*metadata.TopicDeleted); ok {
 			share = deleted.Topic
-			l.deletedAt[share] = serial.Next()
+			l.deletionSerials[share] = serial.Next()
 		} else if t := l.meta.TopicByName(m.Route.Topic); t != nil {
 			share = t.ID
 		}
@@ -156,14 +157,16 @@ func (l *metaLog) updateRegistry(m metadata.Mutation) {
 	}
 }
 
-// freedAt returns the serial number at which a topic id was last freed.
-func (l *metaLog) freedAt(id uint16) uint64 { return max(l.deletedAt[id], l.startedAt) }
+// freedAtSerial returns the serial number of a topic id's last deletion, or startSerial if this coordinator has seen
+// none.
+func (l *metaLog) freedAtSerial(id uint16) uint64 { return max(l.deletionSerials[id], l.startSerial) }
 
 func (l *metaLog) snapshotIfDue() {
-	if l.status.resyncing[0] || (l.records < l.opts.MetadataSnapshotRecords && l.bytes < l.opts.MetadataSnapshotBytes) {
+	if l.status.resyncing[0] || (l.recordsSinceSnapshot < l.opts.MetadataSnapshotRecords &&
+		l.bytesSinceSnapshot < l.opts.MetadataSnapshotBytes) {
 		return
 	}
-	l.records, l.bytes = 0, 0
+	l.recordsSinceSnapshot, l.bytesSinceSnapshot = 0, 0
 	l.store.SaveSnapshot(0, wal.SnapshotMetadata, l.meta.MutationID(), l.meta.AppendSnapshot(nil))
 }
 
@@ -177,7 +180,7 @@ func (l *metaLog) restore(position uint64, snapshot []byte) error {
 		return fmt.Errorf("metadata snapshot at mutation %d says that it is at %d: %w",
 			position, s.MutationID(), metadata.ErrMalformed)
 	}
-	*l.meta = *s // in place, because the other parts hold the pointer
-	l.records, l.bytes = 0, 0
+	*l.meta = *s // in place, because the other components hold the pointer
+	l.recordsSinceSnapshot, l.bytesSinceSnapshot = 0, 0
 	return nil
 }

@@ -9,14 +9,16 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// orphanTopics are the topics that have messages on a node without peers, but whose creation its metadata lacks. Each
-// is created under a new name. Merely skipping its id would make it count as deleted, and remove its files.
+// orphanTopics tracks the topics that have messages on a node without peers, although the node's metadata has no record
+// of their creation. Each orphan is adopted: it is created again with its id and a new name. If its id were merely
+// skipped, the topic would count as deleted and its files would be removed.
 type orphanTopics struct {
 	catalog *catalog
-	// partitions has the partition count of each orphan, by id, unless its creation is in flight or committed.
-	partitions map[uint16]uint16
-	// reused has those with a released id. No topic may get such an id until every journal has its incarnation.
-	reused map[uint16]uint16
+	// partitionCounts has the partition count of each orphan, by id, unless its creation is in flight or committed.
+	partitionCounts map[uint16]uint16
+	// withReusedID has the partition counts of the orphans whose id was released for reuse. They must wait, because no
+	// topic may be created with such an id until every journal has committed the id's new incarnation.
+	withReusedID map[uint16]uint16
 }
 
 // findOrphans lists the orphaned topics when the node becomes leader.
@@ -34,23 +36,23 @@ func findOrphans(c *catalog) orphanTopics {
 
 // adoptReused adopts the orphans with released ids, once those ids have become usable.
 func (o orphanTopics) adoptReused() {
-	maps.Copy(o.partitions, o.reused)
-	clear(o.reused)
+	maps.Copy(o.partitionCounts, o.withReusedID)
+	clear(o.withReusedID)
 	_ = o.adopt() // after a failure, the next creation of a topic tries again
 }
 
 // adopt proposes the creation of the orphans. It must succeed before any other topic is proposed.
 func (o orphanTopics) adopt() error {
-	for _, id := range slices.Sorted(maps.Keys(o.partitions)) {
+	for _, id := range slices.Sorted(maps.Keys(o.partitionCounts)) {
 		c := o.catalog
-		m := &metadata.TopicCreated{Topic: id, Partitions: o.partitions[id], Name: fmt.Sprint("recovered-", id)}
+		m := &metadata.TopicCreated{Topic: id, Partitions: o.partitionCounts[id], Name: fmt.Sprint("recovered-", id)}
 		for n := 2; c.meta.TopicByName(m.Name) != nil || c.changes.byName.inFlight(m.Name); n++ {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
 		err := c.proposeChange(&declaration{name: m.Name}, m, func(err error) {
 			delete(c.ids.reserved, id)
 			if err != nil {
-				o.partitions[id] = m.Partitions
+				o.partitionCounts[id] = m.Partitions
 				return
 			}
 			c.opts.Logger.Warn("found messages of a topic that the metadata never received; it has a new name",
@@ -59,8 +61,8 @@ func (o orphanTopics) adopt() error {
 		if err != nil {
 			return err
 		}
-		delete(o.partitions, id)
-		c.ids.lastOrphan, c.ids.reserved[id] = max(c.ids.lastOrphan, id), true
+		delete(o.partitionCounts, id)
+		c.ids.lastOrphanID, c.ids.reserved[id] = max(c.ids.lastOrphanID, id), true
 	}
 	return nil
 }

@@ -10,15 +10,16 @@ import (
 
 // purger removes the messages of a topic, all of them or those below a bound in each partition.
 //
-// A purge is a trim. The topic's parcels in the timer store would outlive a trim, so their deletion commits first. A
-// purge counts as a change of the topic, which keeps retention from starting a trim or writing new parcels.
+// A purge is committed as a trim. A trim alone would leave the topic's parcels of delayed or compacted messages, so
+// their deletion is committed first. A purge counts as a change of the topic, which keeps retention from starting a
+// trim or writing new parcels meanwhile.
 type purger struct {
-	status    *status
-	meta      *metadata.State
-	loops     *loopPauser
-	changes   *topicChanges
-	retention *retention
-	post      func(func()) // runs a function on the coordinator's goroutine
+	status            *status
+	meta              *metadata.State
+	loops             *loopPauser
+	changes           *topicChanges
+	retention         *retention
+	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 }
 
 // purge starts the purge of t, which is nil if the topic does not exist. It responds to the request, now or later,
@@ -46,12 +47,12 @@ func (p *purger) whenNotTrimming(d *declaration, t *metadata.Topic, f func()) {
 
 // checkRequest returns why the request is refused, or nil.
 func (p *purger) checkRequest(d *declaration, t *metadata.Topic) error {
-	if n := len(d.bounds); n > 0 {
+	if n := len(d.purgeBounds); n > 0 {
 		if p.meta.Routes().Find(t.Name) != nil {
 			return fmt.Errorf("topic %.64q is spread over replica groups, so it can only be purged whole: %w",
 				t.Name, protocol.CodeSpreadTopic)
 		}
-		if last := d.bounds[n-1].Partition; last >= t.Partitions {
+		if last := d.purgeBounds[n-1].Partition; last >= t.Partitions {
 			return p.status.notFoundError(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
 				t.Name, t.Partitions-1, last, protocol.CodeUnknownPartition))
 		}
@@ -62,27 +63,28 @@ func (p *purger) checkRequest(d *declaration, t *metadata.Topic) error {
 	return cmp.Or(p.status.checkWritable(), p.retention.checkSupported())
 }
 
-// resolveBounds waits until the delivery loops have every acknowledged message, moves each bound inside a delayed batch
-// to that batch's start, and continues with commitPurge. A request without bounds covers every partition.
+// resolveBounds prepares the bounds of a purge, and then continues with commitPurge. It first waits until the delivery
+// loops have received every message whose publish was acknowledged. It then moves each bound that lies inside a delayed
+// batch back to the start of that batch. A request without bounds purges every partition completely.
 func (p *purger) resolveBounds(d *declaration, t *metadata.Topic) {
 	resume := func(err error) {
-		p.post(func() { p.whenNotTrimming(d, t, func() { p.commitPurge(d, t, err) }) })
+		p.postToCoordinator(func() { p.whenNotTrimming(d, t, func() { p.commitPurge(d, t, err) }) })
 	}
 	align := func(err error) {
 		if err != nil {
 			resume(err)
 		} else {
-			p.post(func() { p.loops.ensurePaused().AlignBounds(t.ID, d.bounds, resume) })
+			p.postToCoordinator(func() { p.loops.ensurePaused().AlignBounds(t.ID, d.purgeBounds, resume) })
 		}
 	}
-	if d.bounds != nil {
+	if d.purgeBounds != nil {
 		if !p.loops.ensurePaused().AwaitAcknowledged(align) {
-			p.loops.ensurePaused().AlignBounds(t.ID, d.bounds, resume)
+			p.loops.ensurePaused().AlignBounds(t.ID, d.purgeBounds, resume)
 		}
 		return
 	}
 	for i := range t.Partitions {
-		d.bounds = append(d.bounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
+		d.purgeBounds = append(d.purgeBounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
 	}
 	if !p.loops.ensurePaused().AwaitAcknowledged(resume) {
 		p.commitPurge(d, t, nil)
@@ -95,7 +97,7 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 		p.finishPurge(d, t, 0, err)
 		return
 	}
-	parts, messages, err := p.loops.ensurePaused().PlanPurge(t, d.bounds)
+	parts, messages, err := p.loops.ensurePaused().PlanPurge(t, d.purgeBounds)
 	if err != nil || d.hasFlag(protocol.DeclareFlagDryRun) {
 		p.finishPurge(d, t, messages, err)
 		return
@@ -104,14 +106,14 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 		p.retention.recheckHolds(d.name)
 		p.finishPurge(d, t, messages, err)
 	}
-	p.loops.ensurePaused().DropParcels(t, d.bounds, func(err error) {
-		p.post(func() {
+	p.loops.ensurePaused().DropParcels(t, d.purgeBounds, func(err error) {
+		p.postToCoordinator(func() {
 			if err != nil {
 				done(fmt.Errorf("deleting the topic's compacted or delayed messages failed (%s); try again: %w",
 					err.Error(), protocol.CodeMetadataReadOnly))
 				return
 			}
-			p.retention.trims.commitRemoval(t, parts, done)
+			p.retention.trimWriter.commitRemoval(t, parts, done)
 		})
 	})
 }
@@ -120,12 +122,12 @@ func (p *purger) commitPurge(d *declaration, t *metadata.Topic, err error) {
 func (p *purger) finishPurge(d *declaration, t *metadata.Topic, messages uint64, err error) {
 	defer p.changes.finish(d.name)
 	d.respondIfError(err)
-	from, awaited := d.sessions.unpark(d.ref)
+	from, awaited := d.sessions.unpark(d.parkedRef)
 	switch {
 	case !awaited:
 	case d.hasFlag(protocol.DeclareFlagBounds):
-		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.bounds}
-		for i, b := range d.bounds {
+		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.purgeBounds}
+		for i, b := range d.purgeBounds {
 			result.Starts[i].Before = max(b.Before, uint64(p.loops.ensurePaused().Retained(t, b.Partition)))
 		}
 		d.sessions.respond(from, result.AppendOK(d.sessions.frameBuffer()))

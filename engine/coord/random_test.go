@@ -158,7 +158,9 @@ func (x *traffic) settle() {
 		x.closeClient(c.stubClient)
 	}
 	x.advance(11 * time.Second)
-	if n := len(x.c.members.byHandle) + len(x.c.sessions.parked) + len(x.c.sessions.byID) + len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) + len(x.c.members.startingGroups) +
+	if n := len(x.c.members.subsByHandle) + len(x.c.sessions.parked) + len(x.c.sessions.byID) +
+		len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) +
+		len(x.c.members.startingGroups) +
 		x.c.catalog.groups.pendingCreations + x.c.members.reservedCursors +
 		x.c.ids.pendingCreations + x.c.catalog.pendingPartitions + len(x.c.metaLog.pending); n != 0 {
 		x.t.Fatalf("%d things are left over", n)

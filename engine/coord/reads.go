@@ -22,11 +22,11 @@ type readHandler struct {
 	ids      *topicIDs
 }
 
-var errUnknownHere = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
+var errUnknownOnThisNode = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
 
 // handle serves a read, or returns the error to respond with.
 func (r *readHandler) handle(req *Request, payload []byte) error {
-	switch from := callerOf(req); req.Op {
+	switch from := requesterOf(req); req.Op {
 	case protocol.OpDeclare:
 		return r.handleLocate(from, payload)
 	case protocol.OpRoute:
@@ -39,8 +39,8 @@ func (r *readHandler) handle(req *Request, payload []byte) error {
 	}
 }
 
-// role returns this node's role, or why it serves no reads. The node may not have published yet that the coordinator
-// leads or is frozen.
+// role returns this node's role, or the reason why it serves no reads. It prefers the coordinator's own status to
+// Options.Replica, which may not show yet that the coordinator has become leader or is frozen.
 func (r *readHandler) role() (protocol.NodeRole, error) {
 	switch role, readable := r.opts.Replica.Role(); {
 	case !r.status.standby && r.status.frozenReason == "":
@@ -53,7 +53,7 @@ func (r *readHandler) role() (protocol.NodeRole, error) {
 }
 
 // handleLocate serves a DECLARE with LOCATE.
-func (r *readHandler) handleLocate(from caller, payload []byte) error {
+func (r *readHandler) handleLocate(from requester, payload []byte) error {
 	var m protocol.Declare
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (r *readHandler) handleLocate(from caller, payload []byte) error {
 	case delivery.IsHidden(name):
 		return protocol.ValidateTopic(m.Topic)
 	case t == nil && role != protocol.NodeLeading:
-		return errUnknownHere
+		return errUnknownOnThisNode
 	case t == nil || r.changes.deleting[t.ID]:
 		return r.status.notFoundError(errUnknownTopic(name))
 	}
@@ -82,9 +82,10 @@ func (r *readHandler) handleLocate(from caller, payload []byte) error {
 	return nil
 }
 
-// handleFollowerSub serves a SUB with FOLLOWER. A node without a leader responds with the ranges that the group has not
-// finished.
-func (r *readHandler) handleFollowerSub(from caller, payload []byte) error {
+// handleFollowerSub serves a SUB with the FOLLOWER flag, which lets a consumer keep reading while the cluster has no
+// leader. The response lists the ranges of messages that the group has not finished. A node that has or expects a
+// leader refuses the request.
+func (r *readHandler) handleFollowerSub(from requester, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -98,7 +99,7 @@ func (r *readHandler) handleFollowerSub(from caller, payload []byte) error {
 	}
 	t, ok := r.topics.Registry().Topic(m.TopicID)
 	if !ok {
-		return errUnknownHere
+		return errUnknownOnThisNode
 	}
 	if port.IsStale(t, from.client) {
 		return fmt.Errorf("%s: %w", port.StaleIDText, protocol.CodeMutationFenced)
@@ -108,7 +109,7 @@ func (r *readHandler) handleFollowerSub(from caller, payload []byte) error {
 	}
 	for p := range t.Partitions {
 		if !r.ids.incarnationMatches(t.ID, p) {
-			return errUnknownHere
+			return errUnknownOnThisNode
 		}
 	}
 	g := r.meta.GroupByName(string(m.Group), t.ID)
@@ -150,7 +151,7 @@ func whyLeaderIsNeeded(g *metadata.Group, m *protocol.Sub) string {
 }
 
 // handleRouteQuery serves a ROUTE.
-func (r *readHandler) handleRouteQuery(from caller, payload []byte) error {
+func (r *readHandler) handleRouteQuery(from requester, payload []byte) error {
 	var m protocol.RouteQuery
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -167,8 +168,9 @@ func (r *readHandler) handleRouteQuery(from caller, payload []byte) error {
 		result.Groups, err = port.ShareHolders(r.meta.Routes()), r.checkNotRestoredCopy(nil)
 	case route != nil:
 		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, r.checkNotRestoredCopy(route)
-	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
-		err = errUnknownHere
+	case role != protocol.NodeLeading:
+		// The route may not have reached this follower yet. An empty result would tell the client that it was deleted.
+		err = errUnknownOnThisNode
 	}
 	if err == nil {
 		r.sessions.respond(from, result.AppendOK(r.sessions.frameBuffer()))
@@ -176,7 +178,8 @@ func (r *readHandler) handleRouteQuery(from caller, payload []byte) error {
 	return err
 }
 
-// checkNotRestoredCopy keeps a restored copy from sending its clients to the original deployment. route may be nil.
+// checkNotRestoredCopy returns an error if this replica group was restored from a backup and still has the routes of
+// the original. Those routes would send its clients to the original deployment. route may be nil.
 func (r *readHandler) checkNotRestoredCopy(route *metadata.Route) error {
 	cluster := r.opts.ClusterID()
 	foreign := route != nil && route.Local != metadata.NoShare && route.Shares[route.Local].ClusterID != cluster
@@ -184,7 +187,7 @@ func (r *readHandler) checkNotRestoredCopy(route *metadata.Route) error {
 	case !foreign && !r.meta.RouteOwner().Copied(cluster):
 		return nil
 	case cluster == [16]byte{}:
-		return errUnknownHere
+		return errUnknownOnThisNode
 	}
 	return fmt.Errorf("this replica group was restored from a backup, and its routes lead to the original deployment: "+
 		"if it replaces the original, run \"mortarctl groups update --restored\": %w", protocol.CodeRouteConflict)

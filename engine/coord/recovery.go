@@ -45,7 +45,8 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 	return err
 }
 
-// RestoreLedger starts a journal's ledger from a cursor snapshot, which is borrowed, of the events up to position.
+// RestoreLedger initializes a journal's ledger from a cursor snapshot that includes the records up to position.
+// snapshot is borrowed.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
 	return c.pauser.ensurePaused().Restore(journal, position, snapshot)
 }
@@ -73,7 +74,7 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	if c.status.quarantineReason != "" {
 		return nil
 	}
-	for journal, table := range c.ids.adopted {
+	for journal, table := range c.ids.journalIncarnations {
 		if !c.status.standby && table.Newest() > c.meta.MutationID() {
 			return fmt.Errorf("%w: journal %d has reused topic ids that the metadata has not released, "+
 				"so the metadata is older than the data; "+advice, wal.ErrCorrupt, journal)
@@ -97,12 +98,13 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 // LastTopic returns the highest topic id that the replayed metadata has assigned.
 func (c *Coordinator) LastTopic() uint16 { return c.meta.LastTopic() }
 
-// TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id; false in quarantine.
+// TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id. It returns false while
+// the metadata is quarantined.
 func (c *Coordinator) TopicDeleted(id uint16) bool {
 	return c.status.quarantineReason == "" && c.meta.TopicDeleted(id)
 }
 
-// Epoch sets the leader epoch that this start has opened.
+// Epoch sets the leader epoch that the broker has begun when it started.
 func (c *Coordinator) Epoch(e wal.Epoch) {
 	c.status.epoch = e
 	c.publishStatus()
@@ -119,7 +121,9 @@ func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
 func (c *Coordinator) Recovered() error {
 	c.readClocks()
 	if c.status.quarantineReason != "" {
-		return nil // the groups are unknown, so no cursor may be taken for that of a deleted one
+		// Without the metadata the groups are unknown. Continuing would drop every cursor as if its group had been
+		// deleted.
+		return nil
 	}
 	c.topics.Load(c.meta)
 	c.catalog.orphans = findOrphans(c.catalog)
@@ -127,13 +131,13 @@ func (c *Coordinator) Recovered() error {
 	for _, g := range c.meta.Groups() {
 		c.members.hostGroup(g)
 	}
-	c.pauser.pausedDeliverer().Recovered()
+	c.pauser.pausedControl().Recovered()
 	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, _ trim.State) {
 		c.pauser.ensurePaused().Expire(t.ID, partition)
 	})
 	for _, g := range c.meta.Groups() {
-		if !c.pauser.pausedDeliverer().GroupStarted(g.ID) {
-			c.members.awaitStart(g.ID)
+		if !c.pauser.pausedControl().GroupStarted(g.ID) {
+			c.members.markStarting(g.ID)
 		}
 	}
 	c.applyFence()

@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Renew saves a snapshot of the metadata or of a journal's ledger, whose files are damaged. A leader also appends a
-// record that changes nothing, so that even an idle log moves to a new file. Any goroutine may call it.
+// Renew replaces damaged files of the metadata or of a journal's ledger by saving a new snapshot from memory. A leader
+// also appends a no-op record, so that even an idle log moves on to a new file. Any goroutine may call it.
 func (c *Coordinator) Renew(journal int, kind wal.SnapshotKind) {
 	c.mailbox.postFunc(func() {
 		switch s := c.status; {
@@ -15,7 +15,7 @@ func (c *Coordinator) Renew(journal int, kind wal.SnapshotKind) {
 			c.pauser.ensurePaused().RenewLedger(journal)
 		default:
 			c.store.SaveSnapshot(0, kind, c.meta.MutationID(), c.meta.AppendSnapshot(nil))
-			if s.isLeader() { // after a refusal, the next mutation begins the file
+			if s.isLeader() { // if the log refuses the no-op, the next mutation starts the new file
 				_ = c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(error) {})
 			}
 		}

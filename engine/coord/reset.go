@@ -9,10 +9,10 @@ import (
 )
 
 // handleReset moves a group's cursors, or reports what a move would change.
-func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
+func (c *groupCatalog) handleReset(from requester, m *protocol.Declare) error {
 	request := &protocol.Declare{Topic: bytes.Clone(m.Topic), Group: bytes.Clone(m.Group), Reset: m.Reset}
 	resume := func(err error) {
-		c.post(func() {
+		c.postToCoordinator(func() {
 			if err == nil {
 				err = c.reset(from, request)
 			}
@@ -27,7 +27,7 @@ func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
 	return c.reset(from, request)
 }
 
-func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
+func (c *groupCatalog) reset(from requester, m *protocol.Declare) error {
 	moves := m.Reset.Options&protocol.ResetDryRun == 0
 	allowed := c.status.checkReadable
 	if moves {
@@ -42,12 +42,13 @@ func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
 		return c.status.notFoundError(errUnknownTopic(name))
 	}
 	g := c.meta.GroupByName(string(m.Group), t.ID)
-	if g == nil || c.members.byID[g.ID] == nil {
+	if g == nil || c.members.groupsByID[g.ID] == nil {
 		return c.status.notFoundError(fmt.Errorf(
 			"topic %.64q has no group %.64q: 'mortarmq groups list' lists them: %w",
 			m.Topic, m.Group, protocol.CodeUnknownGroup))
 	}
-	if n := len(c.members.byID[g.ID].machine.Members()); n > 0 && moves && m.Reset.Options&protocol.ResetForce == 0 {
+	if n := len(c.members.groupsByID[g.ID].machine.Members()); n > 0 && moves &&
+		m.Reset.Options&protocol.ResetForce == 0 {
 		return fmt.Errorf("the group has members (%d): stop them first, or use --force to reset it while they run: %w",
 			n, protocol.CodeGroupExistsMismatch)
 	}
@@ -56,7 +57,7 @@ func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
 	}
 	result := protocol.ResetResult{DeclareResult: existingTopicResult(t),
 		Counted: m.Reset.Options&protocol.ResetCountDelayed != 0}
-	c.loops.pausedDeliverer().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
+	c.loops.pausedControl().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.sessions.refuse(from, err)
 			return

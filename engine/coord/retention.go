@@ -18,35 +18,37 @@ const (
 	MinRetention = metadata.MinRetentionMs * time.Millisecond
 	MaxRetention = metadata.MaxRetentionMs * time.Millisecond
 
-	// Segments are removed whole, so a quiet partition starts a new one after 1/rollsPerRetention of the retention
-	// time, or after a third of RetentionEvery if that is longer.
+	// Only whole segments can be removed, so a partition with little traffic must start a new segment from time to
+	// time. It does so after 1/rollsPerRetention of the retention time, or after a third of RetentionEvery if that is
+	// longer.
 	rollsPerRetention = 8
 )
 
-// retention removes old messages. The leader asks its stores which segments exceed a topic's limits and proposes a
-// trim, the new first message of each partition. Once that commits, every node removes what lies before it. So all
-// nodes keep the same messages, except for those that share a segment with later ones.
+// retention removes old messages. The leader asks its stores which segments exceed a topic's limits, and proposes a
+// trim, which gives the new first sequence of each partition. Once the trim commits, every node deletes its segments
+// before that sequence. All nodes therefore keep the same messages, except for older ones that share a segment with
+// retained ones.
 type retention struct {
-	opts     *Options
-	status   *status
-	meta     *metadata.State
-	trims    *trimWriter
-	store    Store
-	loops    *loopPauser
-	changes  *topicChanges
-	ids      *topicIDs
-	shares   *shareRules
-	post     func(func()) // runs a function on the coordinator's goroutine
-	journals int
+	opts              *Options
+	status            *status
+	meta              *metadata.State
+	trimWriter        *trimWriter
+	store             Store
+	loops             *loopPauser
+	changes           *topicChanges
+	ids               *topicIDs
+	shares            *shareRules
+	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
+	journalCount      int
 
-	nextCheckAt   time.Duration                 // when the next check is due
-	pendingScans  int                           // outstanding responses of stores
-	scannedLimits map[uint16]metadata.Retention // by topic: the limits of the scans in progress
-	trimsInFlight map[uint16]int                // by topic: trims that are being prepared or committed
-	groupHolds    retentionHolds
-	unconfirmed   heldTrims
+	nextCheckAt      time.Duration                 // when the next check is due
+	pendingScans     int                           // calls of Store.Expire that have not completed
+	scannedLimits    map[uint16]metadata.Retention // by topic: the limits of the scans in progress
+	trimsInFlight    map[uint16]int                // by topic: trims that are being prepared or committed
+	groupHolds       retentionHolds
+	unconfirmedTrims unconfirmedTrims
 
-	afterTrims map[uint16]func() // by topic; see whenNotTrimming
+	trimWaiters map[uint16]func() // by topic: the callback that whenNotTrimming has postponed
 }
 
 // limitsOf returns a topic's effective retention. Dead-letter topics have a default.
@@ -68,7 +70,8 @@ func (r *retention) checkSupported() error {
 
 func (r *retention) checkSoon() { r.nextCheckAt = 0 }
 
-// recheckHolds brings the next check forward after a deletion or a reset that may have ended a hold.
+// recheckHolds schedules a check at once if groups were holding back the topic's retention. Call it after a deletion,
+// purge or reset that may have ended such a hold.
 func (r *retention) recheckHolds(topic string) {
 	if len(r.groupHolds.byTopic[topic]) > 0 {
 		r.checkSoon()
@@ -78,8 +81,8 @@ func (r *retention) recheckHolds(topic string) {
 // forgetTopic drops the state of a deleted topic, so that a check in progress cannot trim the next topic with its id.
 func (r *retention) forgetTopic(topic uint16) {
 	delete(r.scannedLimits, topic)
-	r.unconfirmed.dropTopic(topic)
-	r.trims.onTopicDeleted()
+	r.unconfirmedTrims.dropTopic(topic)
+	r.trimWriter.onTopicDeleted()
 }
 
 // tick starts a check if one is due, and returns when the next one will be.
@@ -119,9 +122,10 @@ func (r *retention) startCheck() {
 	}
 }
 
-// publishHolds ends a check by publishing what keeps messages from being removed.
+// publishHolds ends a check. It reports the overdue trims and the consumer groups that keep expired messages from being
+// removed.
 func (r *retention) publishHolds() {
-	r.unconfirmed.reportOverdue()
+	r.unconfirmedTrims.reportOverdue()
 	r.groupHolds.publish()
 }
 
@@ -135,7 +139,7 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	now := r.opts.AgingMs(time.Duration(limits.Ms) * time.Millisecond)
 	request := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now,
 		KeepDelayed: !limits.Unread}
-	request.Done = func(e *wal.Expiry) { r.post(func() { r.onScanDone(e) }) }
+	request.Done = func(e *wal.Expiry) { r.postToCoordinator(func() { r.onScanDone(e) }) }
 	if limits.Ms > 0 && limits.Ms < now {
 		request.BeforeMs = now - limits.Ms
 		request.RollMs = now -
@@ -147,22 +151,23 @@ func (r *retention) scanStores(t *metadata.Topic, limits metadata.Retention) {
 	if expired := r.loops.ensurePaused().ExpireParcels(t, &request); !r.changes.byName.inFlight(t.Name) {
 		r.proposeTrim(t, expired)
 	}
-	for journal := range r.journals {
+	for journal := range r.journalCount {
 		e := request
 		r.pendingScans++
 		r.store.Expire(journal, &e)
 	}
 }
 
-// onScanDone handles a store's list of expired segments. It records which groups hold some of them back, and starts to
-// trim the rest. A follower share first waits for a confirmation.
+// onScanDone handles a store's list of expired segments. It records which groups still need some of them, and starts to
+// trim the rest. In a follower share the trim first waits for a confirmation; see unconfirmedTrims.
 func (r *retention) onScanDone(e *wal.Expiry) {
 	r.pendingScans--
 	t, limits := r.meta.Topic(e.Topic), r.scannedLimits[e.Topic]
 	if t != nil {
 		exempt := func(partition uint16) bool {
 			// After a lost journal, a store may have added partitions that the metadata lacks.
-			return partition >= t.Partitions || (e.KeepDelayed && r.trims.local.salvage.awaitsPurge(t, partition))
+			return partition >= t.Partitions ||
+				(e.KeepDelayed && r.trimWriter.localTrims.salvage.awaitsPurge(t, partition))
 		}
 		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return exempt(b.Partition) })
 		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return exempt(d.Partition) })
@@ -172,7 +177,7 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		r.groupHolds.chargeGroups(r.loops.ensurePaused().Holders(e.Topic, rest[0].Partition), rest[:n])
+		r.groupHolds.addHeldSegments(r.loops.ensurePaused().Holders(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
 	if r.pendingScans == 0 {
@@ -182,21 +187,22 @@ func (r *retention) onScanDone(e *wal.Expiry) {
 	switch {
 	case len(e.Found) == 0 || !r.mayTrim(t, limits):
 	case r.shares.isFollower(t):
-		r.unconfirmed.holdTrim(t, e, limits)
+		r.unconfirmedTrims.holdTrim(t, e, limits)
 	default:
 		r.startTrim(t, e, limits)
 	}
 }
 
-// startConfirmedTrims starts a share's held trims up to the given number, unless the topic is being trimmed already.
+// startConfirmedTrims starts those unconfirmedTrims of t whose numbers are at most upTo, unless the topic is being
+// trimmed already.
 func (r *retention) startConfirmedTrims(t *metadata.Topic, upTo uint64) {
-	if !r.unconfirmed.isWaiting(t.ID) || r.trimsInFlight[t.ID] > 0 {
+	if !r.unconfirmedTrims.isWaiting(t.ID) || r.trimsInFlight[t.ID] > 0 {
 		return
 	}
-	if r.unconfirmed.overdueWait(t.ID) > 0 {
-		r.checkSoon() // more has expired meanwhile
+	if r.unconfirmedTrims.overdueWait(t.ID) > 0 {
+		r.checkSoon() // more messages have probably expired during the long wait
 	}
-	for _, h := range r.unconfirmed.takeUpTo(t.ID, upTo) {
+	for _, h := range r.unconfirmedTrims.takeUpTo(t.ID, upTo) {
 		r.startTrim(t, h.expiry, h.limits)
 	}
 }
@@ -207,15 +213,17 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 		return
 	}
 	if e.KeepDelayed && e.CopyAfterMs == 0 && r.loops.ensurePaused().TimersEnabled() {
-		return // the feature level was raised meanwhile, which changes the meaning of Needed
+		// The timer store was enabled during the scan. That changes the meaning of Expiry.Needed, so the result is
+		// discarded.
+		return
 	}
 	id, incarnation := t.ID, r.ids.incarnation(t.ID)
 	r.trimsInFlight[id]++
 	r.loops.ensurePaused().KeepDelayed(e, func(found []wal.Beginning) {
-		r.post(func() {
+		r.postToCoordinator(func() {
 			r.endTrim(id)
 			if t := r.meta.Topic(id); r.ids.incarnation(id) == incarnation && r.mayTrim(t, limits) {
-				r.proposeTrim(t, r.withoutNeeded(t, limits, found))
+				r.proposeTrim(t, r.withoutUnsafeTrims(t, limits, found))
 			}
 		})
 	})
@@ -225,30 +233,31 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 // again.
 func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
 	r.trimsInFlight[t.ID]++
-	r.trims.commitRemoval(t, found, func(error) { r.endTrim(t.ID) })
+	r.trimWriter.commitRemoval(t, found, func(error) { r.endTrim(t.ID) })
 }
 
 // whenNotTrimming calls f, now or in a later turn, when no trim of a topic is being prepared or committed. The caller
-// must have begun a change of the topic. That excludes other callers, and any new trim except that of a running
-// compaction pass.
+// must have begun a change of the topic in topicChanges. That change guarantees that there is only one caller at a
+// time, and that no new trim starts, except that of a compaction pass that is already running.
 func (r *retention) whenNotTrimming(topic uint16, f func()) {
 	if r.trimsInFlight[topic] == 0 {
 		f()
 		return
 	}
-	if r.afterTrims == nil {
-		r.afterTrims = map[uint16]func(){}
+	if r.trimWaiters == nil {
+		r.trimWaiters = map[uint16]func(){}
 	}
-	r.afterTrims[topic] = f
+	r.trimWaiters[topic] = f
 }
 
 func (r *retention) endTrim(topic uint16) {
 	r.trimsInFlight[topic]--
 	if r.trimsInFlight[topic] == 0 {
 		delete(r.trimsInFlight, topic)
-		if f := r.afterTrims[topic]; f != nil {
-			delete(r.afterTrims, topic)
-			r.post(func() { r.whenNotTrimming(topic, f) }) // a pass may end meanwhile
+		if f := r.trimWaiters[topic]; f != nil {
+			delete(r.trimWaiters, topic)
+			// Check again in that later turn, because a compaction pass may have started its trim by then.
+			r.postToCoordinator(func() { r.whenNotTrimming(topic, f) })
 		}
 	}
 }
@@ -259,9 +268,11 @@ func (r *retention) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
 		!r.changes.byName.inFlight(t.Name) && limits.Limited() && r.limitsOf(t) == limits && t.Settings.Deletes()
 }
 
-// withoutNeeded drops from found the trims that would delete a message that a group needs. A group may have been reset
-// or created since the scan.
-func (r *retention) withoutNeeded(t *metadata.Topic, limits metadata.Retention, found []wal.Beginning) []wal.Beginning {
+// withoutUnsafeTrims drops from found the trims that would delete a message that a group needs. A group may have been
+// reset or created since the scan.
+func (r *retention) withoutUnsafeTrims(
+	t *metadata.Topic, limits metadata.Retention, found []wal.Beginning,
+) []wal.Beginning {
 	needed := r.loops.ensurePaused().Needed(t, limits.Unread)
 	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
 		return needed == nil || (needed[b.Partition] != 0 && b.First > needed[b.Partition])

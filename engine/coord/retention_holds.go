@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// holdLogEvery is the least time between two log records about one group.
-	holdLogEvery = time.Hour
-	// maxHoldLogs is the most groups that one retention check logs. The others follow with later checks.
-	maxHoldLogs = 10
+	// holdLogInterval is the least time between two warnings that retention is held back by the same cause.
+	holdLogInterval = time.Hour
+	// maxHoldLogsPerCheck is the most groups that one retention check logs. Later checks log the others.
+	maxHoldLogsPerCheck = 10
 )
 
 // RetentionHold says that a group keeps retention from removing messages that are past their topic's limits.
@@ -27,7 +27,7 @@ type RetentionHold struct {
 	// Messages counts the expired messages from the group's oldest unfinished one onward, Bytes the size of their
 	// segments. Several groups may hold the same segments.
 	Messages, Bytes uint64
-	// Members is the number of the group's members. A forgotten group has none.
+	// Members is the number of the group's members. 0 suggests that the group has been abandoned.
 	Members int
 }
 
@@ -42,10 +42,10 @@ type retentionHolds struct {
 	status *status
 	meta   *metadata.State
 
-	collected map[uint16]RetentionHold   // by group, during a retention check
-	byTopic   map[string][]RetentionHold // of the last complete check
-	published atomic.Pointer[[]RetentionHold]
-	loggedAt  map[[2]string]time.Duration // when, by topic and group
+	foundByGroup map[uint16]RetentionHold   // by group id: what the current check has found so far
+	byTopic      map[string][]RetentionHold // the result of the last complete check
+	published    atomic.Pointer[[]RetentionHold]
+	loggedAt     map[[2]string]time.Duration // by topic and group name: when the hold was last logged
 }
 
 // RetentionHolds returns the groups that held retention back at the last check, most bytes first. Only the leader knows
@@ -57,32 +57,33 @@ func (c *Coordinator) RetentionHolds() []RetentionHold {
 	return nil
 }
 
-// chargeGroups charges the segments that a store had to keep in one partition to the groups that need them.
-func (x *retentionHolds) chargeGroups(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
+// addHeldSegments records, for each group, how many expired messages and bytes it holds back in one partition. needed
+// has each group's oldest unfinished sequence, and held has the expired segments that the store had to keep.
+func (x *retentionHolds) addHeldSegments(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
 	bytesFrom := make([]uint64, len(held)+1)
 	for i, seg := range slices.Backward(held) {
 		bytesFrom[i] = bytesFrom[i+1] + uint64(seg.Bytes)
 	}
-	if x.collected == nil {
-		x.collected = make(map[uint16]RetentionHold)
+	if x.foundByGroup == nil {
+		x.foundByGroup = make(map[uint16]RetentionHold)
 	}
 	for id, from := range needed {
 		if i := sort.Search(len(held), func(i int) bool { return held[i].Next > from }); i < len(held) {
-			h := x.collected[id]
+			h := x.foundByGroup[id]
 			h.Messages += uint64(held[len(held)-1].Next - from)
 			h.Bytes += bytesFrom[i]
-			x.collected[id] = h
+			x.foundByGroup[id] = h
 		}
 	}
 }
 
 // publish replaces the previous check's result with what this one found.
 func (x *retentionHolds) publish() {
-	if len(x.collected) == 0 && len(x.byTopic) == 0 {
+	if len(x.foundByGroup) == 0 && len(x.byTopic) == 0 {
 		return
 	}
 	var all []RetentionHold
-	for id, h := range x.collected {
+	for id, h := range x.foundByGroup {
 		if g := x.meta.Group(id); g != nil {
 			h.Topic, h.Group, h.Members = x.meta.Topic(g.Topic).Name, g.Name, len(g.Members)
 			all = append(all, h)
@@ -91,7 +92,7 @@ func (x *retentionHolds) publish() {
 	slices.SortFunc(all, func(a, b RetentionHold) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
 	})
-	x.collected, x.byTopic = nil, make(map[string][]RetentionHold)
+	x.foundByGroup, x.byTopic = nil, make(map[string][]RetentionHold)
 	for _, h := range all {
 		x.byTopic[h.Topic] = append(x.byTopic[h.Topic], h)
 	}
@@ -99,19 +100,20 @@ func (x *retentionHolds) publish() {
 	x.logHolds(all)
 }
 
-// logHolds warns about up to maxHoldLogs of the holds that have not been logged recently.
+// logHolds warns about up to maxHoldLogsPerCheck of the holds that have not been logged recently.
 func (x *retentionHolds) logHolds(all []RetentionHold) {
 	if x.loggedAt == nil {
 		x.loggedAt = make(map[[2]string]time.Duration)
 	}
-	maps.DeleteFunc(x.loggedAt, func(_ [2]string, at time.Duration) bool { return x.status.realNow-at >= holdLogEvery })
-	left := maxHoldLogs
+	maps.DeleteFunc(x.loggedAt,
+		func(_ [2]string, at time.Duration) bool { return x.status.monotonicNow-at >= holdLogInterval })
+	left := maxHoldLogsPerCheck
 	for _, h := range all {
 		key := [2]string{h.Topic, h.Group}
 		if _, recent := x.loggedAt[key]; recent {
 			continue
 		}
-		x.loggedAt[key] = x.status.realNow
+		x.loggedAt[key] = x.status.monotonicNow
 		x.opts.Logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group",
 			logevent.RetentionHeld.Attr(),
 			"topic", h.Topic, "group", h.Group, "messages", h.Messages, "bytes", h.Bytes, "members", h.Members)

@@ -48,7 +48,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 		a.advance(DefaultRetentionEvery)
 		check(2, forgotten, slow)
 	}
-	a.advance(holdLogEvery)
+	a.advance(holdLogInterval)
 	check(4, forgotten, slow)
 	a.do(c, declareGroup("t", "forgotten", "", protocol.DeclareFlagDelete))
 	check(4, slow)

@@ -11,17 +11,18 @@ import (
 
 // routeChange is the part of a declaration that is specific to SET_ROUTE.
 type routeChange struct {
-	wanted protocol.TopicRoute
-	// adopts lets a plain topic become the route's share.
-	adopts bool
+	requested protocol.TopicRoute
+	// adoptsTopic allows an existing plain topic to become the local share of the route.
+	adoptsTopic bool
 	// dryRun ends an adoption after its checks.
 	dryRun bool
-	// planned is the route to store and added is its size. They are set when it is the request's turn.
-	planned *metadata.Route
-	added   metadata.RouteUsage
+	// planned is the route to store, or nil if nothing changes. addedUsage is what it adds to the metadata. planRoute
+	// sets both once the topic's earlier changes have ended.
+	planned    *metadata.Route
+	addedUsage metadata.RouteUsage
 }
 
-func (c *catalog) handleSetRoute(from caller, payload []byte) error {
+func (c *catalog) handleSetRoute(from requester, payload []byte) error {
 	var m protocol.SetRoute
 	err := m.Decode(payload)
 	if err == nil {
@@ -34,8 +35,8 @@ func (c *catalog) handleSetRoute(from caller, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	d := &declaration{sessions: c.sessions, ref: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
-	d.route = &routeChange{wanted: m.Route}
+	d := &declaration{sessions: c.sessions, parkedRef: c.sessions.park(from), name: m.Route.Topic, settings: &settings}
+	d.route = &routeChange{requested: m.Route}
 	d.respondIfError(c.declare(d))
 	return nil
 }
@@ -66,7 +67,8 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 }
 
 func (c *catalog) planRoute(change *routeChange) error {
-	err := c.status.checkWritable() // even if nothing changes: a leader that is cut off may not have the newest route
+	// Check this even if nothing changes, because a leader that is cut off may not have the newest route.
+	err := c.status.checkWritable()
 	if err != nil {
 		return err
 	}
@@ -75,12 +77,12 @@ func (c *catalog) planRoute(change *routeChange) error {
 		return fmt.Errorf("the cluster id is not known yet; try again: %w", protocol.CodeBackpressure)
 	}
 	plan := c.meta.PlanRoute
-	if change.adopts {
+	if change.adoptsTopic {
 		plan = c.meta.PlanAdoption
 	}
-	change.planned, err = plan(&change.wanted, cluster)
+	change.planned, err = plan(&change.requested, cluster)
 	if change.planned != nil {
-		change.added, err = c.meta.CheckRouteRoom(change.planned, c.pendingRoutes)
+		change.addedUsage, err = c.meta.CheckRouteRoom(change.planned, c.pendingRoutes)
 	}
 	return err
 }

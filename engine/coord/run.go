@@ -21,13 +21,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	c.turnMu.Lock()
 	defer c.turnMu.Unlock()
 	c.Begin()
-	stopLoops, inbox := c.runLoops(ctx), c.inboxes
-	if c.loopsConcurrent {
+	stopLoops, inbox := c.startLoops(ctx), c.inboxes
+	if c.loopsHaveGoroutines {
 		inbox = inbox[:1]
 	}
 	for {
 		next, due := c.runTurn()
-		c.clock.Rest(&c.resting, due)
+		c.clock.Rest(&c.nextTurnScheduled, due)
 		c.metaLog.flush()
 		if ctx.Err() != nil {
 			stopLoops()
@@ -40,7 +40,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		timeout := time.Duration(-1)
 		c.wakeAt = wal.Never
 		if due {
-			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.realNow), 0), MaxRest)
+			timeout = min(max(next-c.status.now-(c.opts.Now()-c.status.monotonicNow), 0), MaxRest)
 			c.wakeAt = next
 		}
 		c.asleep = true
@@ -52,32 +52,32 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 }
 
-// Lend runs a turn inline, on the caller's thread, if Run's goroutine sleeps: waking it takes longer than handling a
-// few requests or a small round. It does the same for each delivery loop. The caller must wake the journals for what
-// was proposed. Any goroutine may call it.
+// Lend runs a turn of the coordinator on the caller's thread, if Run's goroutine is asleep. That is faster than waking
+// the goroutine for a few requests or a small round. Lend does the same for each delivery loop. Afterwards the caller
+// must wake the journals, in case a turn has proposed records. Any goroutine may call it.
 func (c *Coordinator) Lend() {
 	if !c.mailbox.queue.Empty() {
-		c.turnInline()
+		c.tryInlineTurn()
 	}
 	for _, l := range c.loops.Loops() {
 		l.Lend()
 	}
 }
 
-func (c *Coordinator) turnInline() {
+func (c *Coordinator) tryInlineTurn() {
 	dueEarlier := false
 	if c.turnMu.TryLock() {
 		if c.asleep {
 			next, due := c.runTurn()
-			c.metaLog.unflushed = false
+			c.metaLog.needsFlush = false
 			dueEarlier = due && next < c.wakeAt
 		}
 		c.turnMu.Unlock()
 	}
 	if dueEarlier {
-		c.mailbox.queue.Rouse() // to shorten its sleep
+		c.mailbox.queue.Rouse() // wake Run's goroutine, so that it shortens its sleep
 	} else {
-		c.mailbox.queue.Nudge() // for what is queued without a wake-up
+		c.mailbox.queue.Nudge() // wake it only if events are still queued
 	}
 }
 
@@ -87,14 +87,15 @@ func (c *Coordinator) Begin() {
 	c.trims.reapplyAll()
 	if c.status.standby {
 		c.topics.Load(c.meta)
-		c.trims.watchRows(c.host.RequestPause)
+		c.trims.watchRows(c.loopHost.RequestPause)
 		c.pauser.ensurePaused().KafkaTransactions().Follow()
 		return
 	}
 	c.proposeLeaderChange()
 }
 
-// Turn handles everything that is queued or due, and returns the time until something is due next; negative: never.
+// Turn handles everything that is queued or due. It returns the time until the next timer is due, or a negative
+// duration if there is none.
 func (c *Coordinator) Turn() (next time.Duration) {
 	at, due := c.runTurn()
 	c.metaLog.flush()
@@ -118,7 +119,8 @@ func (c *Coordinator) End() {
 // Queued reports whether something waits for the next turn.
 func (c *Coordinator) Queued() bool { return !c.inboxes.all(delivery.Inbox.Empty) }
 
-// Inbox is what wakes a coordinator that is driven by Turn.
+// Inbox returns the inboxes of the coordinator and its delivery loops as one. A caller that drives the coordinator with
+// Turn uses it to sleep until there is input; see mpsc.Queue for the methods.
 func (c *Coordinator) Inbox() interface {
 	Sleep() bool
 	Asleep() bool
@@ -127,22 +129,23 @@ func (c *Coordinator) Inbox() interface {
 	return &c.inboxes
 }
 
-// Streaming reports whether consumers are receiving heavily. Nothing should run inline then, because deliveries would
-// wait while a delivery loop's or an event loop's thread writes to the disk. Any goroutine may call it.
+// Streaming reports whether consumers are receiving messages at a high rate. Nothing should run inline then, because
+// deliveries would wait while the thread of a delivery loop or event loop writes to the disk. Any goroutine may call
+// it.
 func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
 
-func (c *Coordinator) readClocks() { c.status.realNow, c.status.now, _ = c.clock.Read() }
+func (c *Coordinator) readClocks() { c.status.monotonicNow, c.status.now, _ = c.clock.Read() }
 
 // runTurn handles everything that is queued or due, and returns when something is due next. Delivery loops without
 // goroutines take their turns here, in journal order.
 func (c *Coordinator) runTurn() (next time.Duration, due bool) {
 	for range maxDrainsPerTurn {
-		if next, due = c.runOwnTurn(); c.loopsConcurrent {
+		if next, due = c.runOwnTurn(); c.loopsHaveGoroutines {
 			break
 		}
 		for _, l := range c.loops.Loops() {
-			if at := l.Step(); at != wal.Never && (!due || at-c.status.realNow+c.status.now < next) {
-				next, due = at-c.status.realNow+c.status.now, true
+			if at := l.Step(); at != wal.Never && (!due || at-c.status.monotonicNow+c.status.now < next) {
+				next, due = at-c.status.monotonicNow+c.status.now, true
 			}
 		}
 		if !c.Queued() {
@@ -180,16 +183,17 @@ func (c *Coordinator) runOwnTurn() (next time.Duration, due bool) {
 	return next, due && c.status.frozenReason == ""
 }
 
-// handleQueuedEvents drains the inbox. It drains it again if input for the loops was diverted here during a pause. Left
-// for the next turn, that input would cause another pause, and so on for as long as the load lasts.
+// handleQueuedEvents drains the inbox. If the delivery loops are paused and the inbox has received another barrier, it
+// drains the inbox again, because input for the loops is then being diverted here. Leaving that input for the next turn
+// would cause another pause, and the pauses would repeat for as long as the load lasts.
 func (c *Coordinator) handleQueuedEvents() {
 	for range maxDrainsPerTurn {
-		c.events, c.pauser.caughtUp = c.mailbox.queue.Drain(c.events), false
+		c.events, c.pauser.pausedAndDrained = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
 			c.loops.HostPulse.Beat()
 			c.handleEvent(&c.events[i])
 			if c.events[i].barrier {
-				c.mailbox.barriers.Add(-1)
+				c.mailbox.queuedBarriers.Add(-1)
 			}
 		}
 		if !c.loops.Paused() || !c.mailbox.Detouring() {

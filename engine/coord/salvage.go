@@ -11,36 +11,37 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// salvage protects the remaining copies of messages whose parcels a node without peers has lost. They may still be in
-// the partition's segments, in the files that a catch-up has set aside, or in older parcels.
-type salvage struct {
+// parcelSalvage protects the remaining copies of messages whose parcels were lost on a node without peers. Such copies
+// may still be in the partition's segments, in the files that a catch-up has set aside, or in older parcels.
+type parcelSalvage struct {
 	trims *localTrims
-	// rewinds lists the partitions that serve their segments again, until a new receipt records that.
-	rewinds map[trim.Key]rewind
-	// lossEnds has the sequence after each partition's lost messages. The partition and its hidden topic keep their
-	// files until its log start reaches that sequence.
-	lossEnds map[trim.Key]wal.Sequence
+	// rewinds has the partitions whose start was moved back, so that they serve the lost parcels' messages from their
+	// segments again. An entry stays until a new receipt has recorded that start.
+	rewinds map[trim.Key]receiptRewind
+	// lostBefore has, for each partition with lost messages, the sequence after the last of them. The partition and the
+	// hidden topic with its parcels keep their files until the partition's log start reaches that sequence.
+	lostBefore map[trim.Key]wal.Sequence
 	// undatedLosses marks the losses of delayed messages for which the timer store has no parcel. Nothing says when
 	// those messages would have expired, so retention must not end such a loss.
 	undatedLosses map[trim.Key]bool
 }
 
-func newSalvage(l *localTrims) salvage {
-	return salvage{
-		trims: l, rewinds: map[trim.Key]rewind{}, lossEnds: map[trim.Key]wal.Sequence{},
+func newParcelSalvage(l *localTrims) parcelSalvage {
+	return parcelSalvage{
+		trims: l, rewinds: map[trim.Key]receiptRewind{}, lostBefore: map[trim.Key]wal.Sequence{},
 		undatedLosses: map[trim.Key]bool{},
 	}
 }
 
-// rewind overrides a stored receipt with an earlier beginning.
-type rewind struct {
+// receiptRewind makes a partition begin at first, which is earlier than its stored receipt says.
+type receiptRewind struct {
 	stored trim.Receipt
 	first  wal.Sequence
 }
 
-// FindLostParcels makes a node without peers serve the messages of lost parcels from their segments again. It reports
-// whether that is impossible for any of them. Call it after the last replay and SetJournalLost. pending, which is
-// borrowed, has the rounds of all journals that are not applied yet.
+// FindLostParcels looks for lost parcels on a node without peers, and serves their messages from the segments again
+// where it can. It returns true if that is impossible for some parcel. Call it after the last replay and after
+// SetJournalLost. pending has the rounds of all journals that are not applied yet, and is borrowed.
 func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 	if c.trims.hasOtherCopies() || c.status.quarantineReason != "" {
 		return false
@@ -54,7 +55,7 @@ func (c *Coordinator) FindLostParcels(pending []*wal.Round) bool {
 	for journal := range c.trims.journals {
 		c.trims.salvage.salvageJournal(journal, pendingLast)
 	}
-	return len(c.trims.salvage.lossEnds) > 0
+	return len(c.trims.salvage.lostBefore) > 0
 }
 
 // Salvageable reports, after FindLostParcels, whether a partition's files may have messages of lost parcels.
@@ -73,7 +74,7 @@ func parcelTopicOf(t *metadata.Topic) string {
 // salvageJournal finds the partitions of a journal that have lost a parcel in use. Each is rewound to its segments if
 // possible, and otherwise keeps its files. pendingLast has each stream's last record in the rounds that are not applied
 // yet.
-func (v *salvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
+func (v *parcelSalvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.Sequence) {
 	l := v.trims
 	lost := map[trim.Key][]compact.Row{}
 	for _, row := range l.loops.ensurePaused().MissingParcels(journal) {
@@ -87,25 +88,25 @@ func (v *salvage) salvageJournal(journal int, pendingLast map[wal.StreamID]wal.S
 			lost[parcelOwner(row)] = append(lost[parcelOwner(row)], row)
 		}
 	}
-	// Segments cannot be served again once their aborted transactions are forgotten. Follow moves each partition's
-	// first sequence past those.
+	// A segment must not be served again once the node has forgotten which of its transactions were aborted. Follow
+	// moves each partition's first sequence past such segments, so that tryRewind does not go back to them.
 	if len(lost) > 0 {
 		l.loops.ensurePaused().KafkaTransactions().Follow()
 	}
 	for k, rows := range lost {
 		if !v.tryRewind(k, rows) {
 			for _, row := range rows {
-				v.lossEnds[k] = max(v.lossEnds[k], row.Last+1)
+				v.lostBefore[k] = max(v.lostBefore[k], row.Last+1)
 			}
 		}
 	}
 }
 
 // hiddenStream returns a journal's partition of a hidden topic.
-func (v *salvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) {
+func (v *parcelSalvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) {
 	if t := v.trims.meta.TopicByName(hidden); t != nil {
 		for i := range t.Partitions {
-			if v.trims.place(t.ID, i) == journal {
+			if v.trims.journalOf(t.ID, i) == journal {
 				return wal.StreamID{Kind: wal.Messages, Topic: t.ID, Partition: i}, true
 			}
 		}
@@ -113,9 +114,10 @@ func (v *salvage) hiddenStream(journal int, hidden string) (wal.StreamID, bool) 
 	return wal.StreamID{}, false
 }
 
-// tryRewind makes a partition begin before its lost parcels. Its segments must reach back that far, and cover the
-// intact parcels that go out of use.
-func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
+// tryRewind moves a partition's start back to before its lost parcels, and reports whether that was possible. The
+// segments must reach back that far. They must also have the messages of the intact parcels after the new start,
+// because readers stop using those parcels.
+func (v *parcelSalvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	l, t := v.trims, v.trims.topicOf(k)
 	s := l.correctedState(t, k.Partition)
 	needed, isLost := lost[0].First, map[wal.Sequence]bool{}
@@ -124,7 +126,7 @@ func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	}
 	oldest, last := l.loops.ensurePaused().Extent(t.ID, k.Partition)
 	first := max(oldest, s.UnconditionalFirst(), s.Lost)
-	for row := range l.loops.ensurePaused().ParcelRows(l.place(t.ID, k.Partition), parcelTopicOf(t)) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, k.Partition), parcelTopicOf(t)) {
 		switch {
 		case parcelOwner(row) != k || isLost[row.First] || row.Last >= s.LeaderFirst(false):
 		case row.Last < needed:
@@ -136,13 +138,13 @@ func (v *salvage) tryRewind(k trim.Key, lost []compact.Row) bool {
 	if first > max(needed, s.Start) || first > last {
 		return false
 	}
-	v.rewinds[k] = rewind{l.storedState(t, k.Partition).Receipt, first}
+	v.rewinds[k] = receiptRewind{l.storedState(t, k.Partition).Receipt, first}
 	return true
 }
 
 // effectiveReceipt returns the receipt of a partition's rewind, or else the stored one. It drops the rewind once the
 // stored receipt has changed.
-func (v *salvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
+func (v *parcelSalvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt {
 	if r, ok := v.rewinds[k]; ok && r.stored == stored {
 		// Prepared makes the state unsettled, so the leader commits a new receipt.
 		return trim.Receipt{Released: r.first, Prepared: r.first, Lost: stored.Lost}
@@ -152,20 +154,20 @@ func (v *salvage) effectiveReceipt(k trim.Key, stored trim.Receipt) trim.Receipt
 }
 
 // recordLoss makes a partition keep its files, because they may hold its lost messages before end.
-func (v *salvage) recordLoss(t *metadata.Topic, partition uint16, end wal.Sequence) {
+func (v *parcelSalvage) recordLoss(t *metadata.Topic, partition uint16, end wal.Sequence) {
 	k := v.trims.partitionKey(t, partition)
-	v.lossEnds[k] = end
+	v.lostBefore[k] = end
 	v.undatedLosses[k] = !t.Settings.Compacted() && !v.hasTimerParcelBefore(k, end)
 }
 
-// hasTimerParcelBefore reports whether the timer store knows a parcel of a partition that ends before end. It ignores
-// every row while the metadata lacks its hidden topic.
-func (v *salvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
+// hasTimerParcelBefore reports whether the timer store lists a parcel of partition k that ends before end. It returns
+// false while the metadata lacks the timer store's hidden topic.
+func (v *parcelSalvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
 	l := v.trims
 	if l.meta.TopicByName(delivery.TimerTopic) == nil {
 		return false
 	}
-	for row := range l.loops.ensurePaused().ParcelRows(l.place(k.Topic, k.Partition), delivery.TimerTopic) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(k.Topic, k.Partition), delivery.TimerTopic) {
 		if parcelOwner(row) == k && row.Last < end {
 			return true
 		}
@@ -174,33 +176,33 @@ func (v *salvage) hasTimerParcelBefore(k trim.Key, end wal.Sequence) bool {
 }
 
 // awaitsPurge reports whether a partition has a loss that retention must not end.
-func (v *salvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
+func (v *parcelSalvage) awaitsPurge(t *metadata.Topic, partition uint16) bool {
 	k := v.trims.partitionKey(t, partition)
-	return v.lossEnds[k] != 0 && v.undatedLosses[k]
+	return v.lostBefore[k] != 0 && v.undatedLosses[k]
 }
 
 // keepsFiles reports whether a partition must keep its files because they may hold lost messages. That includes the
 // hidden partition with the parcels of a partition that has a loss.
-func (v *salvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
+func (v *parcelSalvage) keepsFiles(t *metadata.Topic, partition uint16) bool {
 	l := v.trims
 	if !delivery.IsHidden(t.Name) {
-		return v.lossEnds[l.partitionKey(t, partition)] != 0
+		return v.lostBefore[l.partitionKey(t, partition)] != 0
 	}
-	return slices.ContainsFunc(slices.Collect(maps.Keys(v.lossEnds)), func(k trim.Key) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(v.lostBefore)), func(k trim.Key) bool {
 		owner := l.topicOf(k)
 		return owner != nil && parcelTopicOf(owner) == t.Name &&
-			l.place(k.Topic, k.Partition) == l.place(t.ID, partition)
+			l.journalOf(k.Topic, k.Partition) == l.journalOf(t.ID, partition)
 	})
 }
 
 // releaseFiles stops keeping files for lost messages that have since been purged, have expired or were deleted.
-func (v *salvage) releaseFiles() {
-	l, before := v.trims, len(v.lossEnds)
-	maps.DeleteFunc(v.lossEnds, func(k trim.Key, end wal.Sequence) bool {
+func (v *parcelSalvage) releaseFiles() {
+	l, before := v.trims, len(v.lostBefore)
+	maps.DeleteFunc(v.lostBefore, func(k trim.Key, end wal.Sequence) bool {
 		t := l.topicOf(k)
 		return t == nil || l.correctedState(t, k.Partition).Start >= end
 	})
-	if len(v.lossEnds) < before && l.status.isLeader() {
+	if len(v.lostBefore) < before && l.status.isLeader() {
 		l.reapplyAll()
 	}
 }

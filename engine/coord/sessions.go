@@ -13,30 +13,32 @@ type sessions struct {
 	opts *Options
 
 	byID      map[uint64]*session
-	lastUsed  *session // of the last lookup
+	lastUsed  *session // caches the result of the last lookup
 	unflushed []*session
-	// parked holds the requests that wait for their response, by reference.
-	parked  map[uint64]caller
-	lastRef uint64
-	frame   []byte // scratch
+	// parked holds the requests that wait for their response. The key is the reference that park returned.
+	parked        map[uint64]requester
+	lastParkedRef uint64
+	frameScratch  []byte // reused for each response; see frameBuffer
 }
 
 // session is the state of one connection.
 type session struct {
 	client     Client
 	subs       []*subscription // by subscription id - 1; a free slot is nil
-	needsFlush bool            // it is in sessions.unflushed
+	needsFlush bool            // the session is in sessions.unflushed
 }
 
-// caller identifies a request that needs a response.
-type caller struct {
-	client Client
-	req    uint64
-	op     protocol.Op
-	sub    *subscription // set for a SUB that has reached its group's state machine
+// requester identifies a request that needs a response, and the client that sent it.
+type requester struct {
+	client    Client
+	requestID uint64
+	op        protocol.Op
+	sub       *subscription // set for a SUB that has reached its group's state machine
 }
 
-func callerOf(r *Request) caller { return caller{client: r.Client, req: r.Req, op: r.Op} }
+func requesterOf(r *Request) requester {
+	return requester{client: r.Client, requestID: r.Req, op: r.Op}
+}
 
 // open returns a client's session, which it creates if necessary.
 func (s *sessions) open(client Client) *session {
@@ -65,15 +67,16 @@ func (s *sessions) remove(client Client) {
 	s.lastUsed = nil
 }
 
-// park returns a reference to a request that may have to wait for its response.
-func (s *sessions) park(from caller) uint64 {
-	s.lastRef++
-	s.parked[s.lastRef] = from
-	return s.lastRef
+// park stores a request whose response may come in a later turn, and returns a reference with which unpark retrieves
+// it.
+func (s *sessions) park(from requester) uint64 {
+	s.lastParkedRef++
+	s.parked[s.lastParkedRef] = from
+	return s.lastParkedRef
 }
 
 // unpark removes a parked request. It reports false if the request already has a response, as after a freeze.
-func (s *sessions) unpark(ref uint64) (caller, bool) {
+func (s *sessions) unpark(ref uint64) (requester, bool) {
 	from, ok := s.parked[ref]
 	delete(s.parked, ref)
 	return from, ok
@@ -88,46 +91,47 @@ func (s *sessions) refuseParked(ref uint64, err error) {
 }
 
 // frameBuffer returns the memory in which to build the frame for the next respond or push.
-func (s *sessions) frameBuffer() []byte { return s.frame[:0] }
+func (s *sessions) frameBuffer() []byte { return s.frameScratch[:0] }
 
-func (s *sessions) respond(to caller, frame []byte) {
-	s.frame = frame
-	to.client.Complete(to.req, frame)
+func (s *sessions) respond(to requester, frame []byte) {
+	s.frameScratch = frame
+	to.client.Complete(to.requestID, frame)
 	s.flushLater(to.client)
 }
 
 func (s *sessions) push(client Client, frame []byte) {
-	s.frame = frame
+	s.frameScratch = frame
 	client.Push(frame)
 	s.flushLater(client)
 }
 
-func (s *sessions) respondOK(to caller) {
+func (s *sessions) respondOK(to requester) {
 	s.respond(to, protocol.AppendOKEmpty(s.frameBuffer(), to.op))
 }
 
 // respondErr responds with an ERR frame. An empty text stands for the code's default text.
-func (s *sessions) respondErr(to caller, code protocol.ErrorCode, text string) {
+func (s *sessions) respondErr(to requester, code protocol.ErrorCode, text string) {
 	s.respond(to, protocol.AppendErr(s.frameBuffer(), code, to.op, text))
 }
 
 // refuse responds with the code that err wraps, and then closes the connection if the code demands it.
-func (s *sessions) refuse(to caller, err error) {
+func (s *sessions) refuse(to requester, err error) {
 	switch code, ok := protocol.CodeOf(err); {
 	case !ok:
 		s.opts.Logger.Error("a request failed without an error code", logevent.MissingErrorCode.Attr(),
 			"op", to.op, "err", err)
 		s.respondErr(to, protocol.CodeInternal, "diagnostic: coord-code")
 	case code.Closes():
-		s.frame = protocol.AppendErr(s.frameBuffer(), code, to.op, port.ErrorText(err, code))
-		to.client.CompleteLast(to.req, s.frame)
+		s.frameScratch = protocol.AppendErr(s.frameBuffer(), code, to.op, port.ErrorText(err, code))
+		to.client.CompleteLast(to.requestID, s.frameScratch)
 		s.flushLater(to.client)
 	default:
 		s.respondErr(to, code, port.ErrorText(err, code))
 	}
 }
 
-// flushLater has a client flushed at the end of the turn. It must follow every Complete and Push.
+// flushLater schedules a flush of the client's connection for the end of the turn. Call it after every Client.Complete
+// and Client.Push.
 func (s *sessions) flushLater(client Client) {
 	if ss := s.lookup(client); ss == nil {
 		client.Flush()
@@ -158,7 +162,9 @@ func (ss *session) addSub(s *subscription) bool {
 	case len(ss.subs) < maxSubscriptions:
 		free = len(ss.subs)
 		ss.subs = append(ss.subs, nil)
-	default: // the client has been told of an ended subscription, or will never ask for it
+	default:
+		// The table is full, so reuse the id of an ended subscription. Its client either knows that it has ended or
+		// will never ask about it.
 		if free = slices.IndexFunc(ss.subs, func(old *subscription) bool { return old.Ended != 0 }); free < 0 {
 			return false
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// shareRules decides what clients may do with a share, a local topic that holds part of a spread topic. A share that
-// follows another's definition does not let clients change its copy.
+// shareRules decides what clients may do with a share, a local topic that holds part of a spread topic. One share, the
+// authority, owns the spread topic's settings and groups. The follower shares have a copy, which clients may not
+// change.
 type shareRules struct {
 	opts *Options
 	meta *metadata.State
@@ -42,8 +43,8 @@ func (s *shareRules) checkDeclaration(d *declaration) error {
 	return port.CheckShare(r, d.client())
 }
 
-// RefuseShare responds with an error, and returns true, if t is a share that the client may not use in this way. Any
-// goroutine may call it.
+// RefuseShare responds with an error, and returns true, if t is a share of a spread topic and the client may not use it
+// for op. Any goroutine may call it.
 func (c *Coordinator) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
 	return c.topics.RefuseShare(t, client, req, op)
 }
@@ -71,8 +72,9 @@ func (s *shareRules) checkChange(t *metadata.Topic) error {
 		t.Name, s.meta.Routes().Find(t.Name).Shares[0].Group, protocol.CodeBackpressure)
 }
 
-// checkNewGroup returns why a client may not create a group here, or nil. A follower share may reserve the position of
-// a group that starts at the latest messages.
+// checkNewGroup returns why a client may not create a group here, or nil. Even a follower share allows a group that
+// starts at the latest messages. That group is only reserved: it holds its start position until the authority has
+// created it.
 func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolicy) error {
 	if policy == protocol.StartLatest && !s.definitionInFlight[t.ID] {
 		return nil
@@ -80,17 +82,18 @@ func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolic
 	return s.checkChange(t)
 }
 
-// checkDeletion returns why a client may not delete a group here, or nil. A follower share may delete a reservation,
-// which belongs to it alone.
-func (s *shareRules) checkDeletion(t *metadata.Topic, g *metadata.Group) error {
+// checkGroupDeletion returns why a client may not delete a group here, or nil. Even a follower share allows deleting a
+// reserved group, because that is not part of the shared definition.
+func (s *shareRules) checkGroupDeletion(t *metadata.Topic, g *metadata.Group) error {
 	if t.Reserves(g) && !s.definitionInFlight[t.ID] {
 		return nil
 	}
 	return s.checkChange(t)
 }
 
-// recordCreator counts a client that asks a follower for a new group as its creator, as long as nobody has joined the
-// group. The controller may have been faster than the client.
+// recordCreator treats a client as the creator of an existing group in a follower share, as long as no member has ever
+// joined the group. The controller may have copied the new group here before the client's own request to create it
+// arrived.
 func (s *shareRules) recordCreator(client Client, t *metadata.Topic, group string) {
 	creator, ok := client.(GroupCreator)
 	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.isFollower(t) {

@@ -2,9 +2,9 @@ package coord
 
 import "errors"
 
-// Snapshots is the state from which a node that catches up continues. The receiver owns the slices.
+// Snapshots holds the snapshots that are sent to a node during its catch-up. The receiver owns the slices.
 type Snapshots struct {
-	// Cursors are those of the journal asked for, up to the ledger record LedgerPosition.
+	// Cursors is the cursor snapshot of the requested journal. It includes the ledger records up to LedgerPosition.
 	Cursors        []byte
 	LedgerPosition uint64
 	// Metadata holds the mutations up to MutationID.
@@ -12,12 +12,12 @@ type Snapshots struct {
 	MutationID uint64
 }
 
-// errNoSnapshots is returned where the state can't be trusted.
+// errNoSnapshots is returned if this node's metadata or ledger cannot be trusted.
 var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the ledger is unavailable on this node")
 
 // Snapshot calls done, on the coordinator's goroutine, with the state after all rounds given to CommitRound so far.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.mailbox.postBarrier(event{kind: evCall, do: func() { done(c.takeSnapshots(journal)) }}) {
+	if !c.mailbox.postBarrier(event{kind: evCall, callback: func() { done(c.takeSnapshots(journal)) }}) {
 		done(Snapshots{}, ErrClosed)
 	}
 }

@@ -32,7 +32,7 @@ func TestSnapshots_AreRefusedOfAJournalThatIsBeingFilled(t *testing.T) {
 		if !errors.Is(served, errResyncing) {
 			t.Errorf("it leads: %v", served)
 		}
-		c.metaLog.records = c.opts.MetadataSnapshotRecords
+		c.metaLog.recordsSinceSnapshot = c.opts.MetadataSnapshotRecords
 		c.metaLog.snapshotIfDue()
 		c.End()
 		if n := len(store.snapshots); n != 1+filled {

@@ -15,15 +15,16 @@ import (
 // A coordinator is on standby while another node leads the cluster. It applies committed rounds just as recovery
 // applies those on the disk, and serves only reads. Standby is a recovery that continues until Lead ends it.
 
-// Lead reports that this node leads in epoch e. Call it once, after CommitRound has had the last round of earlier
-// epochs. served is called on the coordinator's goroutine when requests can be handled, or with the reason why not.
+// Lead tells the coordinator that this node leads in epoch e. Call it once, after the last round of earlier epochs has
+// been passed to CommitRound. served is called on the coordinator's goroutine: with nil once requests can be handled,
+// or with the reason why they cannot.
 func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
 	c.mailbox.postFunc(func() { served(c.becomeLeader(e)) })
 }
 
-// Depose reports that this node no longer leads. Requests that wait for a commit fail, and every connection with a
-// session is closed with 0x6005 and the text, which names the leader if it is known. Afterwards nothing is served or
-// applied, because what was proposed here may never commit. The engine must be reopened.
+// Depose tells the coordinator that this node no longer leads. Requests that wait for a commit fail. Every connection
+// with a session is closed with protocol.CodeStaleLeaderEpoch and the text, which names the leader if it is known.
+// Afterwards nothing is served or applied, because this node's proposals may never commit. The engine must be reopened.
 func (c *Coordinator) Depose(text string) { c.mailbox.postFunc(func() { c.stepDown(text) }) }
 
 // Silence reports that a journal is being resynced from another node, so its state here is obsolete and is not saved.
@@ -54,7 +55,7 @@ func (c *Coordinator) becomeLeader(e wal.Epoch) error {
 	if err := c.Recovered(); err != nil {
 		return err
 	}
-	c.trims.reapplyAll() // some may have been postponed
+	c.trims.reapplyAll() // the node may have postponed some trims while it was a follower
 	c.proposeLeaderChange()
 	_ = c.catalog.orphans.adopt() // after a failure, the next creation of a topic tries again
 	return nil
@@ -99,7 +100,7 @@ func (c *Coordinator) followRound(journal int, r *wal.Round) {
 			c.status.standbyErr = c.followMetadata(&rec)
 			if c.status.standbyErr != nil {
 				c.publishStatus()
-				c.host.CannotFollow(journal, c.status.standbyErr)
+				c.loopHost.CannotFollow(journal, c.status.standbyErr)
 				return
 			}
 		}
@@ -133,9 +134,10 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 	return nil
 }
 
-// followDeletion drops a deleted topic, except in journals that already hold the id's next topic.
+// followDeletion drops a deleted topic on a follower. It leaves out the delivery loops whose journals are ahead of the
+// metadata and already use the id for a newer topic.
 func (c *Coordinator) followDeletion(topic uint16) {
-	for journal, table := range c.ids.adopted {
+	for journal, table := range c.ids.journalIncarnations {
 		if table.Of(topic) <= c.ids.incarnation(topic) {
 			c.pauser.ensurePaused().TopicDropped(journal, topic)
 		}

@@ -8,7 +8,7 @@ import (
 
 // ledgerCommitted is what a loop reports when a ledger record commits while the coordinator waits for one.
 func (b *bench) ledgerCommitted() {
-	b.c.host.RequestPause()
+	b.c.loopHost.RequestPause()
 	b.c.runTurn()
 }
 
@@ -43,7 +43,7 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		b.commit()
 		c.end(b, cl)
 		b.want(name, cl.answers[req], c.want)
-		if len(b.c.members.startingGroups)+len(b.c.members.byHandle)+len(b.c.sessions.parked) != 0 {
+		if len(b.c.members.startingGroups)+len(b.c.members.subsByHandle)+len(b.c.sessions.parked) != 0 {
 			t.Errorf("%s: something is left over", name)
 		}
 	}

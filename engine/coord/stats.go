@@ -37,8 +37,8 @@ func (q *Query) selects(topic, group string) bool {
 var Everything = Query{Topics: true, Groups: true}
 
 // Stats is an immutable snapshot of the coordinator's state. Topics, groups, members and partitions are sorted by id. A
-// standby coordinator reports the committed state as far as it has received it. Only the leader knows who is connected,
-// and what was confirmed without a record.
+// standby coordinator reports the committed state as far as it has received it. It lacks what is never written to a
+// log, such as which members are connected and which assignments they have confirmed.
 type Stats struct {
 	// Epoch is the leader epoch, MutationID the last metadata mutation applied.
 	Epoch      uint32
@@ -62,7 +62,7 @@ type Stats struct {
 	Jobs              JobStats
 }
 
-// Quantiles of a duration, in milliseconds. Count is the number of samples they come from.
+// Quantiles holds the quantiles of a duration, in milliseconds. Count is the number of samples they come from.
 type Quantiles struct {
 	P50Ms, P90Ms, P99Ms float64
 	Count               uint64
@@ -80,11 +80,12 @@ type TopicStats struct {
 	Durability string
 	// Retention has the limits on the age and size of what it keeps.
 	Retention metadata.Retention
-	// Index reports whether it has an index by key and message id.
+	// Index reports whether the topic has an index by key and message id.
 	Index bool
-	// MaxKeyBytes is 0 unless it allows keys above protocol.MaxKeyLen.
+	// MaxKeyBytes is the topic's limit on the size of a key. It is 0 unless the topic allows keys above
+	// protocol.MaxKeyLen.
 	MaxKeyBytes uint16
-	// Kafka has its Kafka configs, whose cleanup.policy can suspend Retention.
+	// Kafka has the topic's Kafka configs. A cleanup.policy among them can turn Retention off.
 	Kafka metadata.KafkaConfigs
 	// Import is the zero value unless the topic is or was copied from Kafka.
 	Import metadata.Import
@@ -92,22 +93,23 @@ type TopicStats struct {
 	Compaction *CompactionStats
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
 	RetentionHolds []RetentionHold
-	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts
-	// acknowledged messages over all groups, Dropped those out of attempts or rejected, DLQ those that reached a
-	// dead-letter topic.
+	// Produced counts the committed messages, without duplicates, and ProducedBytes is the size of their keys and
+	// values. The other three are sums over all groups. Delivered counts acknowledged messages, Dropped those that were
+	// rejected or ran out of attempts, and DLQ those that reached a dead-letter topic.
 	Produced, ProducedBytes uint64
 	Delivered, Dropped, DLQ uint64
-	// TimerSpans counts the ranges in which groups have delayed messages waiting, and TimerStored the delayed messages
-	// that are kept before the partitions' FirstSeq. Both are 0 on a follower.
+	// TimerSpans counts the ranges of sequences in which groups wait for delayed messages. TimerStored counts the
+	// delayed messages that the timer store keeps because their segments were removed. Both are 0 on a follower.
 	TimerSpans, TimerStored uint64
 	// Messages counts what is stored, including the messages that compaction and the timer store keep, and those of
 	// aborted transactions.
 	Messages uint64
 	// DiskBytes is the size of this node's copy, including Parcels. It is 0 until Engine.MeasureTopics sets it.
 	DiskBytes uint64
-	// QueuedBytes of its publishes wait for the shards. Engine.Stats sets it.
+	// QueuedBytes is the size of the topic's publishes that wait in the shards' queues. Engine.Stats sets it.
 	QueuedBytes uint64
-	// Parcels are its parts of the hidden topics in which compaction and the timer store keep messages.
+	// Parcels says how much of the hidden topics, in which compaction and the timer store keep messages, belongs to
+	// this topic.
 	Parcels []ParcelShare
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
@@ -117,8 +119,8 @@ type TopicStats struct {
 	Incarnation uint64
 	// Route is set if the topic is a share of a spread topic. All other fields describe only the share.
 	Route *metadata.Route
-	// Definition summarizes a share's copy of the definition. RetentionWait is how long retention has waited for its
-	// confirmation, and 0 while that is normal.
+	// Definition summarizes a share's copy of its spread topic's definition. RetentionWait is how long retention has
+	// waited for that copy to be confirmed. It is 0 unless the wait is overdue.
 	Definition    definition.Status
 	RetentionWait time.Duration
 }
@@ -151,14 +153,15 @@ type GroupStats struct {
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
 	Settings        GroupSettings
-	// Lag is the largest depth of its partitions, InFlight the number of messages under a lease, Waiting that of
-	// messages not delivered yet, waiting for their next attempt or for their dead letter.
+	// Lag is the largest lag among the group's partitions. InFlight is the number of messages under a lease. Waiting is
+	// the number of messages that wait for their first delivery, for another attempt, or for their dead letter to be
+	// written.
 	Lag, InFlight, Waiting uint64
 	// Delayed counts the messages in Waiting that the group has reached and whose publisher's delay has not passed.
 	Delayed uint64
-	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high: a delayed message
-	// counts as due if it was stored before this process started and the group has not reached it. For a partly due
-	// span it is an estimate of at least 1.
+	// Due is InFlight + Waiting minus the delayed messages that are not due yet. It can be too high: a delayed message
+	// counts as due if it was stored before this process started and the group has not reached it. If only some
+	// messages in a range of delayed ones are due, their number is estimated, and is at least 1.
 	Due uint64
 	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node
 	// began to lead.
@@ -194,11 +197,12 @@ type MemberStats struct {
 	Addr string
 	// Client is the name that a connected member's client has given itself, and User whom it has authenticated as.
 	Client, User string
-	// AssignmentEpoch is that of the group's target, InstalledEpoch what the member has confirmed.
+	// AssignmentEpoch is the epoch of the group's target assignment. InstalledEpoch is the epoch of the last assignment
+	// that the member has confirmed.
 	AssignmentEpoch uint32
 	InstalledEpoch  uint32
-	// OwnershipEpoch is the highest of the partitions it owns, 0 without any; Lag the largest depth of them. A member
-	// of a broadcast group owns all of them.
+	// OwnershipEpoch is the highest ownership epoch among the member's partitions, or 0 if it has none. Lag is the
+	// largest lag among them. A member of a broadcast group owns every partition.
 	OwnershipEpoch uint64
 	Lag            uint64
 	// InFlight is how many messages the member holds, in a shared group and on the leader only.
@@ -213,8 +217,8 @@ type GroupSettings struct {
 	Broadcast, Ordered bool
 	// StartLatest reports that the group started after the newest message instead of at the oldest.
 	StartLatest bool
-	// MaxAttempts is how many attempts a message gets, 0 for no maximum, RetryDelays the time before the second, third,
-	// ... of them; the last one repeats. Exponential ones get some jitter.
+	// MaxAttempts is how many attempts a message gets, or 0 for no maximum. RetryDelays has the delay before the second
+	// attempt, the third, and so on; the last delay repeats. Exponential delays get some jitter.
 	MaxAttempts int
 	RetryDelays []time.Duration
 	Lease       time.Duration
@@ -230,13 +234,15 @@ type GroupSettings struct {
 	Tags           []string
 }
 
-// GroupPartitionStats describes one partition for one group. Member is 0 where nobody owns it. In a broadcast group,
-// where every member does, AckFloor is the lowest, Lag the largest of the members', and InFlight their sum.
+// GroupPartitionStats describes one partition for one group. Member is the partition's owner, or 0 if it has none. In a
+// broadcast group every member reads every partition. AckFloor is then the lowest among the members, Lag the largest,
+// and InFlight their sum.
 type GroupPartitionStats struct {
 	Member         uint64
 	OwnershipEpoch uint64
 	Installed      bool
-	// Everything up to AckFloor is done, LastSeq is the last committed message, and Lag the distance.
+	// The group has finished every message up to AckFloor. LastSeq is the last committed message, and Lag is the
+	// distance between the two.
 	AckFloor uint64
 	LastSeq  uint64
 	Lag      uint64

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// statsBuilder collects Stats from the other parts, and changes none of them.
+// statsBuilder collects Stats from the coordinator's other components, and changes none of them.
 type statsBuilder struct {
 	compaction  *compaction
 	opts        *Options
@@ -29,7 +29,9 @@ func (b *statsBuilder) build(q Query) *Stats {
 		Epoch: uint32(b.status.epoch), MutationID: b.meta.MutationID(), FeatureLevel: b.meta.FeatureLevel(),
 		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
-	defer func() { // last, so that the loops keep running while names are compared
+	defer func() {
+		// These need the loops paused, so they come last. The loops can then keep running while topic and group names
+		// are filtered.
 		s.E2E = Quantiles(b.loops.ensurePaused().EndToEnd())
 		s.Transactions = TxStats(b.loops.ensurePaused().Transactions().Stats())
 		s.KafkaTransactions = KafkaTxStats(b.loops.ensurePaused().KafkaTransactions().Stats())
@@ -45,7 +47,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 	for _, t := range b.candidateTopics(&q) {
 		if !delivery.IsHidden(t.Name) && q.selects(t.Name, "") {
 			if len(s.Topics) == 0 {
-				b.loops.ensurePaused().CountParcels(b.meta, b.status.realNow)
+				b.loops.ensurePaused().CountParcels(b.meta, b.status.monotonicNow)
 			}
 			s.Topics = append(s.Topics, b.topicStats(t))
 		}
@@ -55,7 +57,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 		return s
 	}
 	for _, g := range b.candidateGroups(&q) {
-		if h := b.members.byID[g.ID]; h != nil && b.selectsGroup(g, &q) {
+		if h := b.members.groupsByID[g.ID]; h != nil && b.selectsGroup(g, &q) {
 			s.Groups = append(s.Groups, b.groupStats(g, h, &q))
 		}
 	}
@@ -105,7 +107,8 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 		Import: t.Settings.Import, Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
 	}
 	if ts.Route != nil {
-		ts.Definition, ts.RetentionWait = b.definitions.statusOf(t, ts.Route), b.retention.unconfirmed.overdueWait(t.ID)
+		ts.Definition, ts.RetentionWait =
+			b.definitions.statusOf(t, ts.Route), b.retention.unconfirmedTrims.overdueWait(t.ID)
 	}
 	if b.changes.deleting[t.ID] {
 		ts.State = "deleting"
@@ -120,7 +123,7 @@ func (b *statsBuilder) topicStats(t *metadata.Topic) TopicStats {
 	}
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
-		if trims := b.retention.trims.local; t.Settings.Compacted() {
+		if trims := b.retention.trimWriter.localTrims; t.Settings.Compacted() {
 			ts.LogStarts = append(ts.LogStarts, trims.logStart(trims.partitionKey(t, uint16(i))))
 		}
 	}
@@ -162,11 +165,12 @@ func (b *statsBuilder) groupStats(g *metadata.Group, h *groupHost, q *Query) Gro
 		}
 		gs.Members = append(gs.Members, ms)
 	}
-	b.addDelivery(&gs, q)
+	b.addDeliveryStats(&gs, q)
 	return gs
 }
 
-// addStandbyGroups adds the groups on a follower. A topic's depth comes from all of its groups, wanted or not.
+// addStandbyGroups adds the groups that q selects to s, on a follower. It also computes the depth of the selected
+// topics, which depends on all their groups, even those that q does not select.
 func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 	topics := make(map[uint16]*TopicStats, len(s.Topics))
 	for i := range s.Topics {
@@ -177,7 +181,7 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 		if t == nil && !wanted {
 			continue
 		}
-		gs := b.standbyGroup(g, q)
+		gs := b.standbyGroupStats(g, q)
 		if t != nil {
 			for i := range min(len(t.Parts), len(gs.Parts)) {
 				t.Parts[i].Depth = max(t.Parts[i].Depth, gs.Parts[i].Lag)
@@ -189,8 +193,8 @@ func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
 	}
 }
 
-// standbyGroup describes a group from the metadata and the ledgers alone.
-func (b *statsBuilder) standbyGroup(g *metadata.Group, q *Query) GroupStats {
+// standbyGroupStats describes a group from the metadata and the ledgers alone.
+func (b *statsBuilder) standbyGroupStats(g *metadata.Group, q *Query) GroupStats {
 	gs := b.newGroupStats(g)
 	gs.MembershipEpoch, gs.AssignmentEpoch = g.MembershipEpoch, g.AssignmentEpoch
 	for i, p := range g.Parts {
@@ -210,7 +214,7 @@ func (b *statsBuilder) standbyGroup(g *metadata.Group, q *Query) GroupStats {
 		}
 		gs.Members = append(gs.Members, ms)
 	}
-	b.addDelivery(&gs, q)
+	b.addDeliveryStats(&gs, q)
 	return gs
 }
 
@@ -221,8 +225,8 @@ func (b *statsBuilder) newGroupStats(g *metadata.Group) GroupStats {
 	}
 }
 
-// addDelivery fills in what the delivery loops know of a group.
-func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
+// addDeliveryStats fills in what the delivery loops know of a group.
+func (b *statsBuilder) addDeliveryStats(g *GroupStats, q *Query) {
 	n := delivery.GroupStats{
 		ID: g.ID, TopicID: g.TopicID, Broadcast: g.Settings.Broadcast,
 		Members: make([]delivery.MemberStats, len(g.Members)),
@@ -235,7 +239,7 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 	if b.status.standby {
 		b.loops.ensurePaused().StandbyStats(&n)
 	} else {
-		b.loops.pausedDeliverer().GroupStats(&n)
+		b.loops.pausedControl().GroupStats(&n)
 	}
 	if protocol.TracksRedrive(g.Topic, g.Name) {
 		n.ClearLag()

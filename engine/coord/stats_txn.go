@@ -4,7 +4,7 @@ import "time"
 
 // TxStats describes transactional messages.
 type TxStats struct {
-	// Pending transactions are prepared and have not ended. Followers know them too.
+	// Pending counts the transactions that are prepared and have not ended. Followers report them too.
 	Pending, PendingBytes uint64
 	OldestPending         time.Duration
 

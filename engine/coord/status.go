@@ -9,17 +9,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// status is the time and role under which a turn runs. The Coordinator changes it, and its parts read it.
+// status holds the time of the current turn, and the node's role and health. The Coordinator changes it, and the other
+// components only read it.
 type status struct {
-	// realNow and now are set at the start of each turn. now is the clock of leases, sessions and retries: realNow
-	// minus the time for which the coordinator was frozen or the process did not run.
-	realNow, now time.Duration
-	epoch        wal.Epoch
+	// monotonicNow and now are set at the start of each turn. now is the clock of leases, sessions and retries:
+	// monotonicNow minus the time for which the coordinator was frozen or the process did not run.
+	monotonicNow, now time.Duration
+	epoch             wal.Epoch
 
 	standby    bool   // another node leads
 	deposed    bool   // this node has led and stepped down
 	standbyErr error  // why this node cannot become leader
-	resyncing  []bool // by journal: it is being resynced, so nothing of it is applied or saved
+	resyncing  []bool // by journal: set during a resync, when nothing of the journal is applied or saved
 
 	quarantineReason string // why the metadata cannot be read, or ""
 	logFailure       string // why nothing can be committed any more, or ""
@@ -61,8 +62,9 @@ func (s *status) checkWritable() error {
 	return nil
 }
 
-// notFoundError returns err, the result (possibly nil) for something that does not exist here. A frozen node returns
-// why it is frozen instead: it may be cut off, and a newer leader may have what was asked for.
+// notFoundError returns the result of a request for something that does not exist on this node. That is normally err,
+// which may be nil. A frozen node returns the reason for the freeze instead, because it may be cut off from a newer
+// leader that has what was asked for.
 func (s *status) notFoundError(err error) error {
 	if s.frozenReason != "" {
 		return s.checkWritable()

@@ -341,7 +341,7 @@ func (b *bench) start(change ...func(*Options)) {
 	b.log.pending, b.log.messages.pending, b.log.fail = nil, nil, nil
 	b.c = New(opts, b.log, b.anyStore, func(uint16, uint16) int { return 0 }, 1)
 	b.d = &stubDelivery{}
-	b.c.pauser.deliverer = b.d
+	b.c.pauser.control = b.d
 	for i := range b.records {
 		if err := b.c.ReplayMetadata(&b.records[i]); err != nil {
 			b.t.Fatal(err)

@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// bytesPerMessage is the ratio of the default credit window: 2 MiB for 256 messages.
-	bytesPerMessage = 8 << 10
-	// maxWindowBytes caps a window's bytes. Its count has 16 bits on the wire.
+	// creditBytesPerMessage converts the default credit window from messages to bytes: 256 messages give 2 MiB.
+	creditBytesPerMessage = 8 << 10
+	// maxWindowBytes is the largest credit window in bytes. The window in messages needs no such limit, because it has
+	// only 16 bits on the wire.
 	maxWindowBytes = 64 << 20
 )
 
@@ -39,8 +40,9 @@ type subscribeHandler struct {
 	lastHandle uint64
 }
 
-// handle starts a SUB. Unless it returns an error, the response follows the commit.
-func (b *subscribeHandler) handle(from caller, payload []byte) error {
+// handle starts a SUB. If it returns nil, the request has been refused already or gets its response when the join has
+// committed.
+func (b *subscribeHandler) handle(from requester, payload []byte) error {
 	var m protocol.Sub
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -49,7 +51,8 @@ func (b *subscribeHandler) handle(from caller, payload []byte) error {
 		return err
 	}
 	if t, ok := b.topics.Registry().Topic(m.TopicID); ok &&
-		(t.RefuseStale(from.client, from.req, from.op) || b.topics.RefuseShare(t, from.client, from.req, from.op)) {
+		(t.RefuseStale(from.client, from.requestID, from.op) ||
+			b.topics.RefuseShare(t, from.client, from.requestID, from.op)) {
 		return nil
 	}
 	if err := b.checkTopic(m.TopicID); err != nil {
@@ -89,12 +92,12 @@ func (b *subscribeHandler) checkTopic(id uint16) error {
 	return nil
 }
 
-func (b *subscribeHandler) newSub(from caller, m *protocol.Sub) *subscription {
+func (b *subscribeHandler) newSub(from requester, m *protocol.Sub) *subscription {
 	b.lastHandle++
 	credit := b.opts.CreditInitialCount
 	return &subscription{
-		client: from.client, req: from.req, handle: b.lastHandle,
-		rejoinMember: m.MemberID, consumerID: m.ConsumerID, policy: m.StartPolicy,
+		client: from.client, requestID: from.requestID, handle: b.lastHandle,
+		rejoinMember: m.MemberID, consumerID: m.ConsumerID, startPolicy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: from.client, Topic: m.TopicID,
 			Stream: m.Flags&protocol.SubFlagStream != 0, Batches: m.Flags&protocol.SubFlagBatches != 0,
@@ -104,12 +107,13 @@ func (b *subscribeHandler) newSub(from caller, m *protocol.Sub) *subscription {
 			Silent:           m.Flags&protocol.SubFlagSilent != 0,
 			RefsSkipRedriven: m.Flags&protocol.SubFlagRefsSkipRedriven != 0,
 			WindowCount:      cmp.Or(uint32(m.CreditCount), uint32(credit)),
-			WindowBytes:      min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*bytesPerMessage), maxWindowBytes),
+			WindowBytes:      min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*creditBytesPerMessage), maxWindowBytes),
 		},
 	}
 }
 
-// joinGroup joins a subscription to its group. It starts over after waiting for the group's creation or another change.
+// joinGroup joins a subscription to its group. If the group has to be created first, or has a change in flight,
+// joinGroup runs again when that has finished.
 func (b *subscribeHandler) joinGroup(s *subscription, spec *groupSpec) error {
 	if err := b.checkTopic(s.Topic); err != nil {
 		return err

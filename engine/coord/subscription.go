@@ -17,18 +17,18 @@ type subscription struct {
 	// Subscription is shared with the delivery loops once it is open, and then changes only while they are paused.
 	delivery.Subscription
 	client          Client
-	handle          uint64               // never reused; the group's machine knows the subscription by it
-	req             uint64               // the SUB, until it has a response
-	rejoinMember    uint64               // the member that it wants to be again, or 0
+	handle          uint64               // identifies the subscription to the group's machine; never reused
+	requestID       uint64               // the id of the SUB request, until that has a response
+	rejoinMember    uint64               // the member id to resume with REJOIN, or 0
 	consumerID      uint64               // protocol.Sub.ConsumerID
-	policy          protocol.StartPolicy // where a member of a broadcast group starts
-	reservedCursors int                  // its part of membership.reservedCursors
+	startPolicy     protocol.StartPolicy // where a member of a broadcast group starts
+	reservedCursors int                  // what it has added to membership.reservedCursors
 	open            bool                 // the SUB has succeeded, and delivery knows it
 	abandoned       bool                 // its connection has closed, or its SUB was refused while it waited
 }
 
-func (s *subscription) caller() caller {
-	return caller{client: s.client, req: s.req, op: protocol.OpSub, sub: s}
+func (s *subscription) requester() requester {
+	return requester{client: s.client, requestID: s.requestID, op: protocol.OpSub, sub: s}
 }
 
 // touchSub returns the open subscription that a request names, or nil, and counts the request as a sign of life. The
@@ -52,11 +52,12 @@ func (m *membership) addSub(s *subscription) error {
 		return fmt.Errorf("the connection has reached the limit of %d subscriptions: %w",
 			maxSubscriptions, protocol.CodeQuotaExceeded)
 	}
-	m.byHandle[s.handle] = s
+	m.subsByHandle[s.handle] = s
 	return nil
 }
 
-// reserveCursors counts the cursors that a joiner will have in a broadcast group, until it is a member.
+// reserveCursors reserves n cursors against the broker's limit for a subscription that is joining a broadcast group.
+// freeCursors releases them when the join ends.
 func (m *membership) reserveCursors(s *subscription, n int) error {
 	if err := m.meta.CheckCursors(n, m.reservedCursors); err != nil {
 		return err
@@ -73,15 +74,17 @@ func (m *membership) freeCursors(s *subscription) {
 
 // join asks a group's machine to admit a subscription.
 func (m *membership) join(s *subscription, id uint16) {
-	h := m.byID[id]
-	if h == nil { // it was created while its topic's deletion was in flight, and then the journal failed
+	h := m.groupsByID[id]
+	if h == nil {
+		// The group was created while its topic's deletion was in flight, so it got no state machine. The journal then
+		// failed before that deletion committed.
 		m.refuseSub(s, errDeletedTopic(s.Topic))
 		return
 	}
 	s.Group = id
 	h.subs[s.handle] = s
 	h.machine.SetShare(m.shareOf(h.topic))
-	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumerID, Ref: m.sessions.park(s.caller())}
+	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumerID, Ref: m.sessions.park(s.requester())}
 	if s.rejoinMember != 0 {
 		ev.Kind, ev.Member = group.Rejoin, s.rejoinMember
 	}
@@ -107,14 +110,14 @@ func (m *membership) respond(e *group.Effect) {
 		if err := m.status.checkWritable(); e.Code == protocol.CodeMetadataReadOnly && err != nil {
 			m.sessions.refuse(from, err) // this error includes the reason
 		} else if err := m.status.notFoundError(nil); e.Code == protocol.CodeUnknownMember && s != nil && err != nil {
-			m.sessions.refuse(from, err) // a REJOIN: the member may have joined at another leader
+			m.sessions.refuse(from, err) // for a REJOIN, the member may exist at a newer leader
 		} else {
 			m.sessions.respondErr(from, e.Code, e.Text)
 		}
 	case s != nil:
 		s.Member, s.MembershipEpoch, s.AssignmentEpoch, s.open = e.Member, e.MembershipEpoch, e.AssignmentEpoch, true
 		s.Touch(m.status.now)
-		m.loops.pausedDeliverer().OpenSub(&s.Subscription)
+		m.loops.pausedControl().OpenSub(&s.Subscription)
 		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member,
 			MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
 		m.sessions.respond(from, result.AppendOK(m.sessions.frameBuffer()))
@@ -124,7 +127,7 @@ func (m *membership) respond(e *group.Effect) {
 	}
 }
 
-func (m *membership) handleHeartbeat(from caller, payload []byte) error {
+func (m *membership) handleHeartbeat(from requester, payload []byte) error {
 	var hb protocol.Heartbeat
 	if err := hb.Decode(payload); err != nil {
 		return err
@@ -144,22 +147,23 @@ func (m *membership) handleHeartbeat(from caller, payload []byte) error {
 		if hb.State == protocol.MemberLeave {
 			ev.Kind = group.Leave
 		}
-		m.step(m.byID[s.Group], &ev)
+		m.step(m.groupsByID[s.Group], &ev)
 	}
 	return nil
 }
 
-// handleControlAck confirms a notice. One that matches none (repeated, overtaken, or for a deleted group) is harmless,
-// so the response is always OK. It precedes the messages that the confirmation releases.
-func (m *membership) handleControlAck(from caller, payload []byte) error {
+// handleControlAck handles a member's confirmation of a notice. The response is always OK, because a confirmation that
+// matches no notice is harmless: it is a duplicate, is out of date, or is for a deleted group. The response is sent
+// first, so that it precedes any messages whose delivery waited for the confirmation.
+func (m *membership) handleControlAck(from requester, payload []byte) error {
 	var ack protocol.ControlAck
 	if err := ack.Decode(payload); err != nil {
 		return err
 	}
 	m.sessions.respondOK(from)
-	if h := m.byID[ack.GroupID]; h != nil {
+	if h := m.groupsByID[ack.GroupID]; h != nil {
 		// The connection may have several members in the group, but the notice went to one.
-		if s := m.byHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
+		if s := m.subsByHandle[h.machine.Noticed(ack.NoticeID)]; s != nil && s.client == from.client {
 			s.Touch(m.status.now)
 			m.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: ack})
 		}
@@ -171,21 +175,22 @@ func (m *membership) handleControlAck(from caller, payload []byte) error {
 func (m *membership) refuseSub(s *subscription, err error) {
 	m.freeCursors(s)
 	m.dropSub(s)
-	m.sessions.refuse(s.caller(), err)
+	m.sessions.refuse(s.requester(), err)
 }
 
-// refuseJoiner refuses a SUB that waits for a commit. If its join commits anyway, the next leader has a member that
-// owns nothing and never connects.
+// refuseJoiner refuses a SUB that is still waiting for a commit. Its join may commit anyway. The next leader then has a
+// member that owns no partition and never connects.
 func (m *membership) refuseJoiner(handle uint64, err error) {
-	if s := m.byHandle[handle]; s != nil && !s.open {
+	if s := m.subsByHandle[handle]; s != nil && !s.open {
 		s.abandoned = true
 		m.notifySessionClosed(s)
 		m.dropSub(s)
-		m.sessions.refuse(s.caller(), err)
+		m.sessions.refuse(s.requester(), err)
 	}
 }
 
-// disconnect ends the subscriptions of a closed connection. Their members keep their places for a while.
+// disconnect ends the subscriptions of a closed connection. Their members stay in their groups for a while, so that
+// they can rejoin.
 func (m *membership) disconnect(ss *session) {
 	for _, s := range ss.subs {
 		if s == nil || s.Ended != 0 {
@@ -193,7 +198,7 @@ func (m *membership) disconnect(ss *session) {
 		}
 		s.abandoned, s.Ended, s.EndedText = true, protocol.CodeUnknownMember, "the connection closed"
 		if s.open {
-			m.loops.pausedDeliverer().CloseSub(&s.Subscription, false)
+			m.loops.pausedControl().CloseSub(&s.Subscription, false)
 		}
 		m.detachSub(s)
 		m.notifySessionClosed(s)
@@ -201,12 +206,13 @@ func (m *membership) disconnect(ss *session) {
 }
 
 func (m *membership) notifySessionClosed(s *subscription) {
-	if h := m.byID[s.Group]; h != nil {
+	if h := m.groupsByID[s.Group]; h != nil {
 		m.step(h, &group.Event{Kind: group.SessionClosed, Session: s.handle})
 	}
 }
 
-// endSub ends a subscription whose member is gone while its connection is not. A code of 0 is a LEAVE.
+// endSub ends a subscription whose member has been removed from its group while the connection stays open. code is 0 if
+// the member left at its own request.
 func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text string, graceful bool) {
 	m.loops.ensurePaused()
 	s.Ended, s.EndedText = code, text
@@ -214,7 +220,7 @@ func (m *membership) endSub(s *subscription, code protocol.ErrorCode, text strin
 		s.Ended, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
 	if s.open {
-		m.loops.pausedDeliverer().CloseSub(&s.Subscription, graceful)
+		m.loops.pausedControl().CloseSub(&s.Subscription, graceful)
 	}
 	if code == 0 {
 		m.dropSub(s)
@@ -234,16 +240,17 @@ func (m *membership) dropSub(s *subscription) {
 	}
 }
 
-// detachSub removes a subscription from its group. The connection may still name it.
+// detachSub removes a subscription from its group. It keeps the subscription's id on the connection, so that later
+// requests with that id learn why it ended.
 func (m *membership) detachSub(s *subscription) {
-	delete(m.byHandle, s.handle)
-	if h := m.byID[s.Group]; h != nil {
+	delete(m.subsByHandle, s.handle)
+	if h := m.groupsByID[s.Group]; h != nil {
 		delete(h.subs, s.handle)
 	}
 }
 
-// checkKeyLimit returns an error if s could not be sent every message of its topic. A MSG frame cannot carry a key
-// above protocol.MaxKeyLen, so a topic that allows such keys has only subscriptions that take batches.
+// checkKeyLimit returns an error if the topic allows keys that are too long to be delivered to s. A MSG frame cannot
+// carry a key above protocol.MaxKeyLen, so such a topic accepts only subscriptions that receive whole batches.
 func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 	if s.Batches || t.Settings.KeyLimit() <= protocol.MaxKeyLen {
 		return nil
@@ -252,16 +259,16 @@ func checkKeyLimit(t *metadata.Topic, s *subscription) error {
 		"upgrade the client: %w", t.Name, t.Settings.KeyLimit(), protocol.CodeKeysTooLong)
 }
 
-// enforceKeyLimit ends the subscriptions that the settings of t rule out. It runs in the same pause as the change,
-// before a long key can reach a delivery loop.
+// enforceKeyLimit ends the subscriptions to t that fail checkKeyLimit. It must run in the same pause of the delivery
+// loops as the change of the settings, so that no long key reaches a loop first.
 func (m *membership) enforceKeyLimit(t *metadata.Topic) {
 	m.endSubsFailing(t, protocol.CodeKeysTooLong, func(s *subscription) error { return checkKeyLimit(t, s) })
 }
 
 // endSubsFailing ends the subscriptions to t for which check returns an error, which wraps code.
 func (m *membership) endSubsFailing(t *metadata.Topic, code protocol.ErrorCode, check func(*subscription) error) {
-	for _, handle := range slices.Sorted(maps.Keys(m.byHandle)) {
-		s := m.byHandle[handle]
+	for _, handle := range slices.Sorted(maps.Keys(m.subsByHandle)) {
+		s := m.subsByHandle[handle]
 		if s == nil || s.Topic != t.ID {
 			continue
 		}

@@ -80,8 +80,8 @@ func TestSub_Refusals(t *testing.T) {
 		b.do(c, frame)
 		b.want(what, c.last, "ERR 0x0003 ")
 	}
-	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.parked) != 0 {
-		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.byHandle), len(b.c.sessions.parked))
+	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parked) != 0 {
+		t.Errorf("%d subscriptions and %d requests are left", len(b.c.members.subsByHandle), len(b.c.sessions.parked))
 	}
 }
 
@@ -137,7 +137,7 @@ func TestSub_ManyAtOnceShareTheGroupsCreation(t *testing.T) {
 		b.confirm(e)
 	}
 	owners := map[uint64]int{}
-	for _, p := range b.c.members.byID[1].machine.Parts() {
+	for _, p := range b.c.members.groupsByID[1].machine.Parts() {
 		if !p.Installed {
 			t.Errorf("partition not installed: %+v", p)
 		}
@@ -160,8 +160,10 @@ func TestSub_ClosedWhileWaitingLeavesNothing(t *testing.T) {
 	b.c.runTurn()
 	b.commit()
 	b.advance(5 * time.Second)
-	if len(b.c.members.byHandle) != 0 || len(b.c.sessions.parked) != 0 || len(b.c.sessions.byID) != 0 || len(b.c.members.byID[1].subs) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.parked), len(b.c.sessions.byID))
+	if len(b.c.members.subsByHandle) != 0 || len(b.c.sessions.parked) != 0 || len(b.c.sessions.byID) != 0 ||
+		len(b.c.members.groupsByID[1].subs) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
+			len(b.c.sessions.parked), len(b.c.sessions.byID))
 	}
 	if n := len(b.c.meta.Group(1).Members); n != 0 {
 		t.Errorf("%d members are left", n)
@@ -178,8 +180,9 @@ func TestSub_ChurnLeaksNothing(t *testing.T) {
 		b.closeClient(c)
 	}
 	b.advance(4 * time.Second)
-	if len(b.c.members.byHandle)+len(b.c.sessions.parked)+len(b.c.sessions.byID)+len(b.c.members.byID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
-		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.byHandle), len(b.c.sessions.parked), len(b.c.sessions.byID))
+	if len(b.c.members.subsByHandle)+len(b.c.sessions.parked)+len(b.c.sessions.byID)+len(b.c.members.groupsByID[1].subs)+len(b.c.meta.Group(1).Members) != 0 {
+		t.Errorf("left: %d subscriptions, %d requests, %d sessions", len(b.c.members.subsByHandle),
+			len(b.c.sessions.parked), len(b.c.sessions.byID))
 	}
 }
 
@@ -396,7 +399,7 @@ func TestSubmit_BeyondTheBoundGetsBackpressure(t *testing.T) {
 func TestRun_ServesUntilTheContextEnds(t *testing.T) {
 	b := newBench(t)
 	c := New(Options{NodeID: 3}, b.log, b.store, nil, 1)
-	c.pauser.deliverer = &stubDelivery{}
+	c.pauser.control = &stubDelivery{}
 	c.Epoch(9)
 	if err := c.Recovered(); err != nil {
 		t.Fatal(err)

@@ -20,26 +20,27 @@ const trimRetryInterval = time.Second
 // localTrims applies committed trims on this node. It deletes segments only if the node holds the parcels that replace
 // them; package trim explains the rules.
 type localTrims struct {
-	opts   *Options
-	status *status
-	meta   *metadata.State
-	store  Store
-	loops  *loopPauser
-	ids    *topicIDs
-	place  Placement
+	opts      *Options
+	status    *status
+	meta      *metadata.State
+	store     Store
+	loops     *loopPauser
+	ids       *topicIDs
+	journalOf Placement
 
 	journals []followedJournal
 	// retryAt is when a follower retries the trims that wait for parcels, or 0.
 	retryAt time.Duration
-	// metadataAhead is set while the metadata's snapshot may contain trims whose plans have not been applied yet. Those
-	// would look unconditional.
-	metadataAhead bool
+	// metadataAheadOfPlans is set while the metadata's snapshot may contain trims whose plans (see trim.Plan) have not
+	// been applied yet. Such trims would be mistaken for unconditional ones, which delete segments without waiting for
+	// their parcels.
+	metadataAheadOfPlans bool
 	// assumedPlans replaces the plans that were lost with journal 0, until new ones are committed.
 	assumedPlans map[trim.Key]trim.Plan
-	salvage      salvage
+	salvage      parcelSalvage
 
-	mu        sync.RWMutex
-	logStarts map[trim.Key]uint64 // see Coordinator.LogStart
+	logStartsMu sync.RWMutex
+	logStarts   map[trim.Key]uint64 // see Coordinator.LogStart
 }
 
 // followedJournal is what a follower tracks about one journal in order to apply trims.
@@ -47,8 +48,9 @@ type followedJournal struct {
 	// changedPartitions lists the partitions whose plan or receipt has changed. The journal's delivery loop appends to
 	// it.
 	changedPartitions []trim.Key
-	// parcelsComplete is set once every parcel row has its record. Only a catch-up's snapshot can be ahead of the
-	// records, so it stays true. parcelsChecked prevents another search for missing records before the next retry.
+	// parcelsComplete is set once this node has the record of every parcel that the ledger lists. It never becomes
+	// false again, because only the snapshot of a catch-up can list a parcel before its record has arrived.
+	// parcelsChecked prevents another search for missing records before the next retry.
 	parcelsComplete, parcelsChecked bool
 	// catchingUp is set until the journal's catch-up ends. Meanwhile any record may be missing.
 	catchingUp bool
@@ -71,7 +73,7 @@ func (l *localTrims) storedState(t *metadata.Topic, partition uint16) trim.State
 	loops := l.loops.ensurePaused().Loops()
 	partitionLoop := loops[0]
 	if len(loops) > 1 {
-		partitionLoop = loops[l.place(t.ID, partition)]
+		partitionLoop = loops[l.journalOf(t.ID, partition)]
 	}
 	return trim.Load(l.partitionKey(t, partition), wal.Sequence(t.First(partition)),
 		loops[0].Table(trim.PlanTable), partitionLoop.Table(trim.ReceiptTable))
@@ -87,7 +89,8 @@ func (l *localTrims) correctedState(t *metadata.Topic, partition uint16) trim.St
 	if mutant.Is("trim-on-other-journal") {
 		s.Unconditional = s.Trim
 	}
-	// The partition's journal is ahead of the metadata, and no peer can supply the rest.
+	// The receipt releases segments for a trim that the metadata lacks. No peer can supply the missing metadata, and
+	// the parcels cannot be read without it.
 	if s.Released > s.Trim && !l.hasOtherCopies() && !l.canServeParcels(t, partition) {
 		s.Released, s.Prepared = s.Trim, s.Released // as if that trim had never been committed
 	}
@@ -101,7 +104,7 @@ func (l *localTrims) canServeParcels(t *metadata.Topic, partition uint16) bool {
 		return l.meta.TopicByName(compact.Topic) != nil
 	}
 	// A compaction parcel means that the metadata has missed the change that turned compaction on.
-	for row := range l.loops.ensurePaused().ParcelRows(l.place(t.ID, partition), compact.Topic) {
+	for row := range l.loops.ensurePaused().ParcelRows(l.journalOf(t.ID, partition), compact.Topic) {
 		if parcelOwner(row) == l.partitionKey(t, partition) {
 			return false
 		}
@@ -137,8 +140,10 @@ func (l *localTrims) firstToKeep(t *metadata.Topic, partition uint16, s trim.Sta
 	switch {
 	case !l.status.standby:
 		return s.LeaderFirst(l.hasOtherCopies())
-	case s.Released > s.UnconditionalFirst() && l.hasAllParcels(l.place(t.ID, partition)):
-		return max(s.UnconditionalFirst(), min(s.Released, s.Trim)) // older metadata may lack the parcels' topic
+	case s.Released > s.UnconditionalFirst() && l.hasAllParcels(l.journalOf(t.ID, partition)):
+		// Do not go beyond the metadata's trim. Metadata that lacks a trim may also lack the hidden topic of its
+		// parcels.
+		return max(s.UnconditionalFirst(), min(s.Released, s.Trim))
 	}
 	return s.UnconditionalFirst()
 }
@@ -174,14 +179,15 @@ func (l *localTrims) publishStart(t *metadata.Topic, partition uint16, s trim.St
 func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim.State) {
 	start := delivery.Start{Removed: s.Start, Lost: s.Lost}
 	switch {
-	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level: // a leader of level 3 would not keep it
+	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level:
+		// No log start is reported below this level, because a leader of level 3 would not keep it up to date.
 	case t.Settings.Compacted():
 		start.Earliest = s.Start
-		l.mu.Lock()
+		l.logStartsMu.Lock()
 		l.logStarts[l.partitionKey(t, partition)] = uint64(s.Start)
-		l.mu.Unlock()
-	// Compaction may be turned on later, and a pass's receipt can reach a follower before that setting does. So the
-	// receipt must not count here.
+		l.logStartsMu.Unlock()
+	// Ignore the receipt here. If compaction has just been turned on, the receipt of its first pass can reach a
+	// follower before the setting does, and compaction does not move the log start.
 	default:
 		start.Earliest = s.UnconditionalFirst()
 	}
@@ -191,12 +197,13 @@ func (l *localTrims) publishLogStart(t *metadata.Topic, partition uint16, s trim
 // removeSegments tells readers where a partition begins, then deletes the segments that this node no longer needs. A
 // follower does neither while plans may be missing.
 func (l *localTrims) removeSegments(t *metadata.Topic, partition uint16, s trim.State) {
-	if l.metadataAhead && l.status.standby {
+	if l.metadataAheadOfPlans && l.status.standby {
 		return
 	}
 	first := l.publishStart(t, partition, s)
-	// Without peers, the segments may be the last copy of lost parcels. Such a node knows all its losses only once it
-	// leads.
+	// On a node without peers, the segments may hold the last copy of messages whose parcels are lost. The node knows
+	// all such losses only once it leads. Until then, and while it has a loss here, it deletes only what retention and
+	// purges have removed.
 	if !l.hasOtherCopies() && (l.status.standby || l.salvage.keepsFiles(t, partition)) {
 		first = s.Start
 	}
@@ -230,8 +237,8 @@ func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 	}
 }
 
-// reapplyAll applies every trim again. Some may have been postponed, or a store may have stopped before it had deleted
-// everything.
+// reapplyAll applies every committed trim again. That completes the trims that were postponed, and those that were
+// interrupted before the store had deleted all their segments.
 func (l *localTrims) reapplyAll() { l.forEachTrimmed(l.removeSegments) }
 
 // watchRows makes a follower's delivery loops call wake when a plan or a receipt changes. The coordinator must then
@@ -289,8 +296,8 @@ func (l *localTrims) tick() (next time.Duration, due bool) {
 }
 
 func (l *localTrims) forgetLogStart(k trim.Key) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.logStartsMu.Lock()
+	defer l.logStartsMu.Unlock()
 	delete(l.logStarts, k)
 }
 
@@ -301,36 +308,38 @@ func (c *Coordinator) LogStart(t *Topic, partition uint16) uint64 {
 }
 
 func (l *localTrims) logStart(k trim.Key) uint64 {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
+	l.logStartsMu.RLock()
+	defer l.logStartsMu.RUnlock()
 	return max(l.logStarts[k], 1)
 }
 
-// SetUnapplied reports, after the last replay, what a cluster node has not applied. pending, which is borrowed, has the
-// rounds of journal 0 that are not known to be committed. unfinished marks the journals with an interrupted catch-up.
+// SetUnapplied tells the coordinator, after the last replay, which data a cluster node has not applied. pending has the
+// rounds of journal 0 that are not known to be committed, and is borrowed. unfinished says for each journal whether its
+// catch-up was interrupted.
 func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 	for i := range c.trims.journals {
 		c.trims.journals[i].catchingUp = unfinished[i]
 	}
-	c.trims.metadataAhead = unfinished[0]
+	c.trims.metadataAheadOfPlans = unfinished[0]
 	var rec wal.Record
 	for _, r := range pending {
 		for i := range r.Entries {
 			if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
 				wal.PeekRecord(r.Data(e), &rec)
-				c.trims.metadataAhead = c.trims.metadataAhead || uint64(rec.Sequence) <= c.meta.MutationID()
+				c.trims.metadataAheadOfPlans = c.trims.metadataAheadOfPlans ||
+					uint64(rec.Sequence) <= c.meta.MutationID()
 			}
 		}
 	}
 }
 
-// CatchupEnded reports that a journal that SetUnapplied has marked as unfinished is complete. A node knows that only
-// once it has reopened the engine. Any goroutine may call it.
+// CatchupEnded reports that the catch-up of a journal that SetUnapplied marked as unfinished is complete. SetUnapplied
+// cannot report that itself, because a node learns it only after it has reopened the engine. Any goroutine may call it.
 func (c *Coordinator) CatchupEnded(journal int) {
 	c.mailbox.postFunc(func() {
 		c.trims.journals[journal].catchingUp = false
 		if journal == 0 { // the sender took the snapshots of the metadata and of the plans together
-			c.trims.metadataAhead = false
+			c.trims.metadataAheadOfPlans = false
 		}
 		c.trims.reapplyAll()
 	})
@@ -338,23 +347,25 @@ func (c *Coordinator) CatchupEnded(journal int) {
 
 // onPlansCaughtUp applies the postponed trims once the rounds of journal 0 have reached the metadata's snapshot.
 func (l *localTrims) onPlansCaughtUp() {
-	if l.metadataAhead {
-		l.metadataAhead = false
+	if l.metadataAheadOfPlans {
+		l.metadataAheadOfPlans = false
 		l.reapplyAll()
 	}
 }
 
-// EachTrimmed calls do, after the last replay, for every partition that no longer begins with its first message on this
-// node. Sequences before first must not be assigned again.
+// EachTrimmed calls do for every partition whose oldest messages are trimmed on this node. Call it after the last
+// replay. The sequences before first must not be assigned to new messages.
 func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
 	c.trims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
 		first := s.LocalFirst()
-		if c.trims.metadataAhead && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
+		if c.trims.metadataAheadOfPlans && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
 			first = max(s.Unconditional, s.Start, s.Released)
 		}
 		_, last := c.pauser.ensurePaused().Extent(t.ID, partition)
 		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.LacksParcels(false) {
-			first = s.Trim // no segment is left to serve, and no round is pending; see lossReport
+			// The partition has neither segments nor pending rounds, so nothing before the trim can be served.
+			// lossReport reports the loss.
+			first = s.Trim
 		}
 		if first > 1 {
 			do(t.ID, partition, first)

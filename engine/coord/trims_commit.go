@@ -13,53 +13,56 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxTrimsPerCommit bounds the partitions of one commit, at up to 52 bytes each.
+// maxTrimsPerCommit is the most partitions that one commit trims. Each adds up to 52 bytes to the record.
 const maxTrimsPerCommit = 2048
 
 // trimWriter commits a leader's trims, in the steps that package trim describes.
 type trimWriter struct {
-	status  *status
-	meta    *metadata.State
-	log     *metaLog
-	loops   *loopPauser
-	changes *topicChanges
-	local   *localTrims
-	losses  *lossReport
-	post    func(func()) // runs a function on the coordinator's goroutine
+	status            *status
+	meta              *metadata.State
+	log               *metaLog
+	loops             *loopPauser
+	changes           *topicChanges
+	localTrims        *localTrims
+	losses            *lossReport
+	postToCoordinator func(func()) // runs a function on the coordinator's goroutine
 
-	// queues has the jobs of each topic. The first one is running.
-	queues map[*metadata.Topic][]*trimJob
-	// unrecordedLosses has the end of each loss that no receipt records yet.
+	// jobQueues has the trim jobs of each topic, in order. The first job of each queue is running.
+	jobQueues map[*metadata.Topic][]*trimJob
+	// unrecordedLosses has the losses that are not stored in a trim.Receipt yet. Each value is the sequence after the
+	// partition's last lost message.
 	unrecordedLosses map[trim.Key]wal.Sequence
-	// allSettled is false while there may be interrupted moves, or rows of deleted topics. settleInterrupted then runs
-	// at nextSettleAt.
+	// allSettled is false while a trim may have been interrupted between its steps, or a deleted topic may still have
+	// plans or receipts. settleInterrupted then runs at nextSettleAt.
 	allSettled   bool
 	nextSettleAt time.Duration
 	featureLevel uint16 // the feature level at the last tick
 }
 
-// trimJob is a batch of moves in one topic, sorted by partition.
+// trimJob commits the trims of several partitions of one topic together. Its moves are sorted by partition.
 type trimJob struct {
 	topic *metadata.Topic
 	moves []trim.Move
-	steps [][4]trim.State // for each move
+	steps [][4]trim.State // for each move: the state after each of its four commit steps
 	done  func(error)
 }
 
 // becomeLeader looks for lost messages, then tells readers where each partition begins and what it has lost.
 func (w *trimWriter) becomeLeader() {
-	w.local.stopWatchingRows()
+	w.localTrims.stopWatchingRows()
 	w.unrecordedLosses, w.featureLevel = w.losses.findLosses(), w.meta.FeatureLevel()
-	w.local.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
-		s.Lost = max(s.Lost, w.unrecordedLosses[w.local.partitionKey(t, partition)])
-		w.local.publishStart(t, partition, s)
+	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		s.Lost = max(s.Lost, w.unrecordedLosses[w.localTrims.partitionKey(t, partition)])
+		w.localTrims.publishStart(t, partition, s)
 	})
 }
 
-// commitMoves commits and applies moves, which are sorted by partition. done is called once, possibly before it
-// returns. After an error some of them may have taken effect.
+// commitMoves commits and applies moves, which must be sorted by partition. done is called once, possibly before
+// commitMoves returns. After an error, some of the moves may still have taken effect.
 func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func(error)) {
-	needsPlan := func(m trim.Move) bool { return m.Start < m.First || w.local.correctedState(t, m.Partition).HasPlan() }
+	needsPlan := func(m trim.Move) bool {
+		return m.Start < m.First || w.localTrims.correctedState(t, m.Partition).HasPlan()
+	}
 	switch {
 	case len(moves) == 0:
 		done(nil)
@@ -69,17 +72,18 @@ func (w *trimWriter) commitMoves(t *metadata.Topic, moves []trim.Move, done func
 				done(err)
 				return
 			}
-			w.post(func() { w.commitMoves(t, moves[maxTrimsPerCommit:], done) })
+			w.postToCoordinator(func() { w.commitMoves(t, moves[maxTrimsPerCommit:], done) })
 		})
-	case t.Settings.Compacted() || len(w.queues[t]) > 0 || slices.ContainsFunc(moves, needsPlan):
+	case t.Settings.Compacted() || len(w.jobQueues[t]) > 0 || slices.ContainsFunc(moves, needsPlan):
 		w.enqueueJob(&trimJob{topic: t, moves: moves, done: done})
 	default:
 		w.commitUnconditional(t, moves, done)
 	}
 }
 
-// removalMove returns the move with which retention or a purge removes the messages before first. Its Start ends at the
-// oldest parcel of the timer store, whose delayed messages remain.
+// removalMove returns the move with which retention or a purge removes the messages before first. If the timer store
+// has parcels before first, the move's Start advances only to the oldest of them, because their delayed messages
+// remain.
 func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
 	m := trim.Move{Partition: partition, First: first}
 	if !delivery.IsHidden(t.Name) { // a hidden topic's records may have been moved, not discarded
@@ -88,14 +92,14 @@ func (w *trimWriter) removalMove(t *metadata.Topic, partition uint16, first wal.
 	return m
 }
 
-// commitRemoval commits the removal of the messages before each beginning in found, unless they are gone already. It
-// announces the trims first, so that no new group starts among those messages.
+// commitRemoval commits trims that remove the messages before each entry of found, unless those are gone already. It
+// first announces the trims to the delivery loops, so that no new group starts among those messages.
 func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, done func(error)) {
 	var moves []trim.Move
 	for _, b := range found {
-		s := w.local.correctedState(t, b.Partition)
+		s := w.localTrims.correctedState(t, b.Partition)
 		startMatters := t.Settings.Compacted() || (s.Lost > s.Start && !delivery.IsHidden(t.Name))
-		if b.First > w.local.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.Start, 1)) {
+		if b.First > w.localTrims.firstToKeep(t, b.Partition, s) || (startMatters && b.First > max(s.Start, 1)) {
 			moves = append(moves, w.removalMove(t, b.Partition, b.First))
 			w.loops.ensurePaused().AnnounceTrim(t.ID, b.Partition, b.First)
 		}
@@ -111,16 +115,18 @@ func (w *trimWriter) commitRemoval(t *metadata.Topic, found []wal.Beginning, don
 	})
 }
 
-// recordLogStarts commits the log starts of a topic whose compaction has just been turned on. From now on, its segments
-// can begin after its log does.
+// recordLogStarts commits the log start of each partition of a topic whose compaction has just been turned on. Until
+// now the log started where the segments do. Compaction trims segments without moving the log start, so that has to be
+// stored separately.
 func (w *trimWriter) recordLogStarts(t *metadata.Topic) {
 	var moves []trim.Move
 	for i := range t.Partitions {
-		if first := w.local.firstToKeep(t, i, w.local.correctedState(t, i)); first > 1 {
+		if first := w.localTrims.firstToKeep(t, i, w.localTrims.correctedState(t, i)); first > 1 {
 			moves = append(moves, trim.Move{Partition: i, Start: first})
 		}
 	}
-	w.commitMoves(t, moves, func(error) {}) // without them readers see a gap at the beginning
+	// An error is ignored. Readers then merely see a gap at the beginning of the log.
+	w.commitMoves(t, moves, func(error) {})
 }
 
 func (w *trimWriter) topicExists(t *metadata.Topic) bool {
@@ -145,7 +151,7 @@ func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, d
 	if err == nil {
 		err = w.log.propose(m, func(err error) {
 			if err == nil {
-				w.local.applyMutation(m)
+				w.localTrims.applyMutation(m)
 			}
 			done(err)
 		})
@@ -156,17 +162,17 @@ func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, d
 }
 
 func (w *trimWriter) enqueueJob(job *trimJob) {
-	w.queues[job.topic] = append(w.queues[job.topic], job)
-	if len(w.queues[job.topic]) == 1 {
+	w.jobQueues[job.topic] = append(w.jobQueues[job.topic], job)
+	if len(w.jobQueues[job.topic]) == 1 {
 		w.startJob(job)
 	}
 }
 
 func (w *trimWriter) startJob(job *trimJob) {
 	for _, m := range job.moves {
-		m.Lost = w.unrecordedLosses[w.local.partitionKey(job.topic, m.Partition)]
+		m.Lost = w.unrecordedLosses[w.localTrims.partitionKey(job.topic, m.Partition)]
 		job.steps = append(job.steps,
-			w.local.correctedState(job.topic, m.Partition).CommitSteps(m, w.local.hasOtherCopies()))
+			w.localTrims.correctedState(job.topic, m.Partition).CommitSteps(m, w.localTrims.hasOtherCopies()))
 	}
 	w.commitStep(job, 0, nil)
 }
@@ -183,12 +189,12 @@ func (w *trimWriter) commitStep(job *trimJob, n int, err error) {
 		w.finishJob(job, err)
 		return
 	}
-	writes, mutation := make([]port.Write, len(w.local.journals)), &metadata.TopicTrimmed{Topic: t.ID}
+	writes, mutation := make([]port.Write, len(w.localTrims.journals)), &metadata.TopicTrimmed{Topic: t.ID}
 	for i, m := range job.moves {
-		switch key, current, s := w.local.partitionKey(t, m.Partition),
-			w.local.correctedState(t, m.Partition), job.steps[i][n]; {
+		switch key, current, s := w.localTrims.partitionKey(t, m.Partition),
+			w.localTrims.correctedState(t, m.Partition), job.steps[i][n]; {
 		case s.Receipt != current.Receipt:
-			s.Receipt.Put(&writes[w.local.place(t.ID, m.Partition)].Changes, key)
+			s.Receipt.Put(&writes[w.localTrims.journalOf(t.ID, m.Partition)].Changes, key)
 		case s.Plan != current.Plan:
 			s.Plan.Put(&writes[0].Changes, key)
 		case s.Trim > current.Trim:
@@ -226,7 +232,7 @@ func (w *trimWriter) commitWrites(writes []port.Write, done func(error)) {
 			if r != nil {
 				err = r
 			}
-			w.post(func() { onWriteDone(err) })
+			w.postToCoordinator(func() { onWriteDone(err) })
 		}
 		if err := loop.Write(write); err != nil {
 			onWriteDone(err)
@@ -240,29 +246,29 @@ func (w *trimWriter) finishJob(job *trimJob, err error) {
 	t := job.topic
 	for _, m := range job.moves {
 		if w.meta.Topic(t.ID) == t && w.status.checkLeader() == nil {
-			w.local.applyTrim(t, m.Partition)
+			w.localTrims.applyTrim(t, m.Partition)
 		}
 		if err == nil {
-			delete(w.unrecordedLosses, w.local.partitionKey(t, m.Partition))
+			delete(w.unrecordedLosses, w.localTrims.partitionKey(t, m.Partition))
 		}
 	}
 	w.allSettled = w.allSettled && err == nil
 	w.losses.dropRemoved()
 	job.done(err)
-	w.queues[t] = w.queues[t][1:]
-	if len(w.queues[t]) == 0 {
-		delete(w.queues, t)
+	w.jobQueues[t] = w.jobQueues[t][1:]
+	if len(w.jobQueues[t]) == 0 {
+		delete(w.jobQueues, t)
 	} else {
-		w.post(func() { w.startJob(w.queues[t][0]) })
+		w.postToCoordinator(func() { w.startJob(w.jobQueues[t][0]) })
 	}
 }
 
-// tick settles interrupted moves, and returns when it is due again. It must run before the checks of retention and
-// compaction, which drop the parcels of such moves.
+// tick completes or abandons interrupted trims, and returns when it is due again. It must run before the checks of
+// retention and compaction, because those would drop the parcels that an interrupted trim needs.
 func (w *trimWriter) tick() (next time.Duration, due bool) {
 	if level := w.meta.FeatureLevel(); level != w.featureLevel {
 		w.featureLevel = level
-		w.local.forEachTrimmed(w.local.publishLogStart)
+		w.localTrims.forEachTrimmed(w.localTrims.publishLogStart)
 	}
 	if w.allSettled || w.status.checkWritable() != nil {
 		return 0, false
@@ -278,8 +284,9 @@ func (w *trimWriter) tick() (next time.Duration, due bool) {
 // topics.
 func (w *trimWriter) settleInterrupted() {
 	moves := map[*metadata.Topic][]trim.Move{}
-	w.local.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
-		if w.unrecordedLosses[w.local.partitionKey(t, partition)] != 0 || !s.IsSettled(w.local.hasOtherCopies()) {
+	w.localTrims.forEachTrimmed(func(t *metadata.Topic, partition uint16, s trim.State) {
+		if w.unrecordedLosses[w.localTrims.partitionKey(t, partition)] != 0 ||
+			!s.IsSettled(w.localTrims.hasOtherCopies()) {
 			moves[t] = append(moves[t], trim.Move{Partition: partition})
 		}
 	})
@@ -293,18 +300,18 @@ func (w *trimWriter) settleInterrupted() {
 
 // deleteStaleRows deletes up to maxTrimsPerCommit plans and receipts of partitions that no longer exist.
 func (w *trimWriter) deleteStaleRows() {
-	writes, deleted := make([]port.Write, len(w.local.journals)), 0
+	writes, deleted := make([]port.Write, len(w.localTrims.journals)), 0
 	for journal, loop := range w.loops.ensurePaused().Loops() {
 		for _, table := range []ledger.TableID{trim.PlanTable, trim.ReceiptTable} {
 			for row := range loop.Table(table).All() {
 				switch k := trim.ParseKey(row); {
-				case w.local.topicOf(k) != nil:
+				case w.localTrims.topicOf(k) != nil:
 				case deleted == maxTrimsPerCommit:
 					w.allSettled = false
 				default:
 					deleted++
 					writes[journal].Changes.Delete(table, []byte(row))
-					w.local.forgetLogStart(k)
+					w.localTrims.forgetLogStart(k)
 				}
 			}
 		}

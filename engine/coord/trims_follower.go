@@ -12,8 +12,9 @@ import (
 // Beginning names the first message of a partition. If the topic's id was reused, it is preceded by an entry with
 // protocol.AnyPartition whose First is the incarnation.
 //
-// A list may start with entries of topic 0, which earlier releases ignore. Every four of them describe one range that a
-// follower may remove under conditions. A list may be split only at multiples of four.
+// A list may start with entries whose Topic is 0, which earlier releases ignore. Each four of these entries encode one
+// removedRange, which a follower deletes only if it needs nothing in or before that range. A list may therefore be
+// split only at multiples of four.
 type Beginning struct {
 	Topic, Partition uint16
 	First            wal.Sequence
@@ -28,18 +29,20 @@ type removedRange struct {
 
 const removedRangeEntries = 4
 
-// appendTo encodes v. The peer protocol allows no First of 0.
+// appendTo appends the four entries that encode v. The peer protocol does not allow a First of 0, so the incarnation is
+// stored plus 1, and the unused First of the second entry is 1.
 func (v removedRange) appendTo(list []Beginning) []Beginning {
 	return append(list, Beginning{0, v.Topic, wal.Sequence(v.Incarnation + 1)}, Beginning{0, v.Partition, 1},
 		Beginning{First: v.From}, Beginning{First: v.To})
 }
 
-// followerTrim frees a full follower's disk space without waiting for its log, where the trims may come after messages
-// for which there is no space.
+// followerTrim frees disk space on a follower whose disk is full, by applying trims that the leader reports directly.
+// The follower cannot wait for those trims to arrive in its log, because they may come after messages for which it has
+// no space.
 type followerTrim struct{ *localTrims }
 
-// Beginnings calls do, on the coordinator's goroutine, with what retention and purges have removed. do may keep the
-// list.
+// Beginnings calls do, on the coordinator's goroutine, with a list of the ranges that retention and purges have
+// removed; see Beginning. do may keep the list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
 	c.mailbox.postFunc(func() { do(followerTrim{c.trims}.listRemoved()) })
 }
@@ -80,8 +83,8 @@ func (r followerTrim) listRemoved() []Beginning {
 	return append(conditional, plain...)
 }
 
-// decodeRemoved is the reverse of listRemoved. It ignores the plain entries of compacted topics, because an earlier
-// release also reports compaction's trims in them.
+// decodeRemoved is the reverse of listRemoved. For compacted topics it uses only the four-entry ranges. It ignores
+// their ordinary entries, because a leader of an earlier release also reports compaction's trims in those.
 func (r followerTrim) decodeRemoved(list []Beginning) (found []removedRange) {
 	for ; len(list) >= removedRangeEntries && list[0].Topic == 0; list = list[removedRangeEntries:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
@@ -115,24 +118,24 @@ func (r followerTrim) applyRemoved(list []Beginning) {
 			removedBefore[v.Key] = v.To
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
 		// Only a prefix can be deleted, so this node must hold the parcels for everything before the range.
-		case !r.metadataAhead && v.From <= r.firstToKeep(t, v.Partition, r.correctedState(t, v.Partition)):
+		case !r.metadataAheadOfPlans && v.From <= r.firstToKeep(t, v.Partition, r.correctedState(t, v.Partition)):
 			segmentDeletion{r.localTrims, t, v.Partition, v.To}.applyReported(v.From)
 		}
 	}
 	for _, v := range hidden {
-		r.trimHidden(v, removedBefore)
+		r.trimHiddenTopic(v, removedBefore)
 	}
 }
 
-// trimHidden deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. It does
-// not need those of deleted topics, nor those that end before their partition's entry in removedBefore.
-func (r followerTrim) trimHidden(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
-	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.place(v.Topic, v.Partition)) {
+// trimHiddenTopic deletes the oldest records of a hidden topic, up to the first parcel that this node still needs. A
+// parcel is not needed if its topic was deleted, or if it ends before its partition's entry in removedBefore.
+func (r followerTrim) trimHiddenTopic(v removedRange, removedBefore map[trim.Key]wal.Sequence) {
+	if !r.ids.incarnationMatches(v.Topic, v.Partition) || !r.hasAllParcels(r.journalOf(v.Topic, v.Partition)) {
 		return
 	}
 	_, last := r.loops.ensurePaused().Extent(v.Topic, v.Partition)
 	first := min(v.To, last+1)
-	for row := range r.loops.ensurePaused().ParcelRows(r.place(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
+	for row := range r.loops.ensurePaused().ParcelRows(r.journalOf(v.Topic, v.Partition), r.meta.Topic(v.Topic).Name) {
 		if row.Last >= removedBefore[parcelOwner(row)] && !r.meta.IncarnationDeleted(row.Topic, row.Incarnation) {
 			first = min(first, row.At)
 		}

@@ -8,12 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// SetJournalLost reports, after SetBounds, that journal 0 was missing. The files of the metadata and of the ledger are
-// flushed separately, so a trim may have outlived its plan and its parcels.
+// SetJournalLost reports that recovery found journal 0 missing. Call it after SetBounds. The files of the metadata and
+// of the ledger are flushed separately, so the node may now have a trim without that trim's plan and parcels.
 func (c *Coordinator) SetJournalLost() { c.trims.assumePlans() }
 
-// assumePlans reconstructs a plan for each trim that may have lost its own. Such a trim would otherwise look
-// unconditional. It now applies only as far as the parcels reach, or as the segments are gone already.
+// assumePlans reconstructs a plan for each trim whose plan may have been lost. Without a plan the trim would count as
+// unconditional, and could delete the only copy of messages. With the assumed plan, it deletes segments only as far as
+// parcels replace them or they are already gone.
 func (l *localTrims) assumePlans() {
 	loops := l.loops.ensurePaused()
 	copiedBefore := map[trim.Key]wal.Sequence{}
@@ -38,8 +39,9 @@ func (l *localTrims) assumePlans() {
 		k := l.partitionKey(t, partition)
 		oldest, last := loops.Extent(t.ID, partition)
 		hasSegments := last >= max(oldest, 1)
-		// In another journal, the first parcel of a partition would have left a receipt.
-		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 &&
+		// Only a partition in journal 0 can have lost every trace of its parcels. In any other journal, their receipt
+		// would have survived.
+		mayHaveTimerParcels := hasTimerTopic && t.Settings.Retention.Limited() && l.journalOf(t.ID, partition) == 0 &&
 			hasSegments
 		mayBeConditional := s.HasPlan() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || mayHaveTimerParcels
 		safeFirst := max(s.Unconditional, s.Start, copiedBefore[k], oldest, 1) // a receipt may allow more
