@@ -126,14 +126,16 @@ func (o *offsetStore) topics(group string, index topicIndex) []string {
 // commit stores all the offsets in commits. If they would exceed maxOffsetBytes, it stores none and returns false. An
 // empty protocolType leaves the group's stored protocol type unchanged.
 func (o *offsetStore) commit(group, protocolType string, commits map[partition]committedOffset) bool {
-	old, growth := o.forGroup(group), 0
-	if old == nil && len(commits) == 0 {
-		growth = rowSize(group, "")
-	}
+	growth := 0
 	for p, c := range commits {
 		growth += o.addedBytes(group, p, c)
 	}
-	if growth > 0 && o.usedBytes+growth > maxOffsetBytes {
+	// ensureGroup counts a new group's own row. It is checked here only if no offset is, so that the table stays bounded.
+	neededBytes := growth
+	if o.forGroup(group) == nil && len(commits) == 0 {
+		neededBytes = rowSize(group, "")
+	}
+	if neededBytes > 0 && o.usedBytes+neededBytes > maxOffsetBytes {
 		return false
 	}
 	g := o.ensureGroup(group, time.Time{})

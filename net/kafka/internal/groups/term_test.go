@@ -306,6 +306,16 @@ func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	})
 }
 
+func TestOffsets_AGroupWithoutOffsetsIsCountedOnce(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.withOffsets(func(o *offsetStore) {
+			o.commit("g", "consumer", nil)
+			o.removeGroup("g")
+		})
+		expect(r, r.offsets.usedBytes, 0)
+	})
+}
+
 func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 1)
