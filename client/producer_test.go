@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -1238,6 +1239,7 @@ func TestProducer_MessagesWithoutKeyWaitForAPartitionThatTakesThem(t *testing.T)
 		for err := error(nil); err == nil; {
 			_, err = p.Send(testContext(t), Record{})
 		}
+		synctest.Wait() // the limits may be exceeded while the failure is being reported
 		for range 2 {
 			p.SendAsync(testContext(t), Record{})
 		}
