@@ -27,7 +27,7 @@ func Documented(c *cobra.Command) (all []*cobra.Command) {
 }
 
 // helpCode matches what Markdown should show as code: quoted commands, flags and patterns.
-var helpCode = regexp.MustCompile(`\B'[^'\n]+'\B|--format (json|value)|--[a-z][a-z=-]*|[a-z.]+\*`)
+var helpCode = regexp.MustCompile(`\B'[^'\n]+'\B|--format (json|value)|--[a-z][a-z0-9=-]*|[a-z.]+\*`)
 
 func markdown(text string) string {
 	return helpCode.ReplaceAllStringFunc(text, func(s string) string { return "`" + strings.Trim(s, "'") + "`" })
