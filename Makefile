@@ -221,8 +221,9 @@ skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
 unit: build ## run the unit tests with their full seed counts
 	$(GOTEST) $(call skip) $(UNIT) | $(RECORD)
 
+# The engine's tests wait for the disk for minutes, so they start first and the other packages compile meanwhile.
 unit-short: build
-	$(GOTEST) -short $(call skip) $(PRODUCT_UNITS) | $(RECORD)
+	$(GOTEST) -short $(call skip) ./engine $(PRODUCT_UNITS) | $(RECORD)
 
 # Repeats in full the tests that reported a reduced size; see internal/testsize.
 unit-long: build unit-short

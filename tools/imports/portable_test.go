@@ -12,10 +12,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 // Checking types takes seconds, where a cross-build compiles the standard library again for each system.
 func TestPortable_TheCLITypeChecksOnMacOSAndWindows(t *testing.T) {
+	if testsize.Short(t) {
+		t.Skip("it checks the standard library twice")
+	}
 	for system, arch := range map[string]string{"darwin": "arm64", "windows": "amd64"} {
 		t.Run(system, func(t *testing.T) {
 			for _, err := range typeErrors(t, system, arch, module+"cmd/mortarmq") {
