@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Pauses while nodes respond but none leads. An election takes a second or two, so the first quickElectionRetries
-// pauses are at most twice electionPause; later ones double up to maxElectionPause. Shorter times in Config take
-// precedence.
+// These constants set the pauses between attempts while nodes respond but none is the leader. An election takes a
+// second or two, so the first quickElectionRetries pauses are at most twice electionPause. Later pauses double up to
+// maxElectionPause. Shorter times in Config take precedence.
 const (
 	electionPause        = 100 * time.Millisecond
 	maxElectionPause     = time.Second
@@ -33,7 +33,8 @@ func (c *Config) ElectionBackoff(n int) time.Duration {
 	return d + rand.N(d/4+1)
 }
 
-// maxRefusalPause bounds the pause after a refusal. The broker is up, and accepts the request as soon as it can.
+// maxRefusalPause bounds the pause after a broker has refused a request. It is short because that broker is reachable,
+// and may accept the request at any moment.
 const maxRefusalPause = 2 * time.Second
 
 // RefusalBackoff is the pause before retry n of a request that was refused with code.

@@ -15,25 +15,26 @@ type TLSSource func(context.Context) (*tls.Config, error)
 type Config struct {
 	Token       []byte
 	Tokens      *Tokens // replaces Token, unless it is nil
-	Name        string  // for IDENTIFY, or empty
+	Name        string  // the client's name, which is sent in IDENTIFY; may be empty
 	Logger      *slog.Logger
 	DialTimeout time.Duration
 	Keepalive   time.Duration
 	Silence     time.Duration // a connection that receives nothing for this long is dead
-	Tick        time.Duration // one second; shorter in tests
+	Tick        time.Duration // the interval of periodic work: one second, or less in tests
 	BackoffMin  time.Duration
 	BackoffMax  time.Duration
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
 	TLS         TLSSource // nil for plain TCP
 	Lean        bool      // connections keep only small buffers; see leanBufferSize
-	LocalShares bool      // the broker is to treat its shares of spread topics as plain topics
-	ClusterID   [16]byte  // the only one to accept; zero for any
-	DefaultPort string    // suggested when an address turns out to be an admin port
+	LocalShares bool      // the broker shows its shares of spread topics as plain topics
+	ClusterID   [16]byte  // the only cluster id to accept; zero accepts any
+	DefaultPort string    // the client port that an error suggests if an address turns out to be an admin port
 }
 
 const (
-	singleKeepalive  = 15 * time.Second
-	clusterKeepalive = 5 * time.Second
+	// The default Keepalive for one address, and for several addresses.
+	singleNodeKeepalive = 15 * time.Second
+	clusterKeepalive    = 5 * time.Second
 	// The default Silence is missedKeepalives times Keepalive, but at least minSilence.
 	missedKeepalives = 3
 	minSilence       = 5 * time.Second
@@ -55,7 +56,7 @@ func (c *Config) fillDefaults(nodes int) {
 		c.Dial = (&net.Dialer{}).DialContext
 	}
 	if c.Keepalive == 0 {
-		c.Keepalive = singleKeepalive
+		c.Keepalive = singleNodeKeepalive
 		if nodes > 1 { // there is another node to fail over to
 			c.Keepalive = clusterKeepalive
 		}

@@ -22,35 +22,38 @@ const (
 	maxKeptBuffer = 4 << 20
 )
 
-// Conn is one authenticated connection. One goroutine reads it; its owner orders the writes.
+// Conn is one authenticated connection. Only one goroutine may read from it. Its owner is responsible for the order of
+// the writes.
 type Conn struct {
-	nc          net.Conn
-	Addr        string
-	V2          bool                   // the connection uses protocol version 2
-	Broker      protocol.ConnectResult // zero on version 1
-	Silence     time.Duration          // the timeout of each read
-	buf         []byte
-	lean        bool         // see Config
-	start, end  int          // the unread bytes in buf
-	receivedAt  atomic.Int64 // time of the last receive, in Unix nanoseconds
-	sentAt      atomic.Int64 // time of the first send after that; older if there was none
-	abortErr    atomic.Pointer[error]
-	leaderCheck leaderCheck
-	renewal     atomic.Pointer[tokenRenewal] // nil unless the login expires and has a token source
-	tokenExpiry time.Time                    // when the token in CONNECT expires; zero unless it is to be renewed
-	defaultPort string                       // see Config
-	Ready       func()                       // the session calls it, on the goroutine of Serve, once the node serves it
+	netConn                net.Conn
+	Addr                   string
+	V2                     bool                   // the connection uses protocol version 2
+	Broker                 protocol.ConnectResult // the broker's response to CONNECT; zero on protocol version 1
+	Silence                time.Duration          // the timeout of each read
+	buf                    []byte
+	leanBuffers            bool         // a copy of Config.Lean
+	unreadStart, unreadEnd int          // the unread bytes in buf
+	receivedAt             atomic.Int64 // time of the last receive, in Unix nanoseconds
+	sentAt                 atomic.Int64 // time of the first send after receivedAt; older if there was none
+	abortErr               atomic.Pointer[error]
+	leaderCheck            leaderCheck
+	renewal                atomic.Pointer[tokenRenewal] // nil unless the login expires and has a token source
+	tokenExpiry            time.Time                    // when CONNECT's token expires; zero if it is not renewed
+	defaultPort            string                       // a copy of Config.DefaultPort
+	// Ready records that the node is serving the session, which ends an outage in the log. The session calls it on the
+	// goroutine that runs Session.Serve.
+	Ready func()
 }
 
 // Write writes directly to the connection.
-func (c *Conn) Write(frames []byte) (int, error) { return c.nc.Write(frames) }
+func (c *Conn) Write(frames []byte) (int, error) { return c.netConn.Write(frames) }
 
 // RemoteAddr returns the node's address after name resolution.
-func (c *Conn) RemoteAddr() string { return c.nc.RemoteAddr().String() }
+func (c *Conn) RemoteAddr() string { return c.netConn.RemoteAddr().String() }
 
 // Close closes the connection. Nothing is lost: requests in flight are repeated on the next one.
 func (c *Conn) Close() {
-	_ = c.nc.Close()
+	_ = c.netConn.Close()
 	if r := c.renewal.Load(); r != nil {
 		r.stop()
 	}
@@ -69,7 +72,8 @@ func (c *Conn) MarkSent() {
 	}
 }
 
-// Quiet returns the time since the last receive, or since the first send after it.
+// Quiet returns how long the node has been silent. It counts from the last receive or, if a request was sent after
+// that, from the first such request.
 func (c *Conn) Quiet() time.Duration {
 	return time.Since(time.Unix(0, max(c.receivedAt.Load(), c.sentAt.Load())))
 }
@@ -77,9 +81,9 @@ func (c *Conn) Quiet() time.Duration {
 // Next returns the next frame. The payload is valid until the next read.
 func (c *Conn) Next() (protocol.Op, []byte, error) {
 	for {
-		op, payload, n, err := protocol.ParseFrameV2(c.buf[c.start:c.end])
+		op, payload, n, err := protocol.ParseFrameV2(c.buf[c.unreadStart:c.unreadEnd])
 		if err != nil {
-			if bytes.HasPrefix(c.buf[c.start:c.end], []byte("HTTP/")) {
+			if bytes.HasPrefix(c.buf[c.unreadStart:c.unreadEnd], []byte("HTTP/")) {
 				return 0, nil, fmt.Errorf("%s responded with HTTP: is that a broker's admin port? "+
 					"The client port is %s by default", c.Addr, c.defaultPort)
 			}
@@ -87,11 +91,13 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 				c.Addr, err.Error())
 		}
 		if n > 0 {
-			c.start += n
+			c.unreadStart += n
 			r := c.renewal.Load()
 			if (r != nil && r.consumeResponse(op, payload)) ||
 				(op == protocol.OpErr && c.leaderCheck.consumeResponse(payload)) {
-				return protocol.OpOK, pong, nil // not skipped: after Buffered, Next must not block
+				// The response was consumed, but Next cannot go on to the next frame: it must not block after Buffered
+				// has reported true. So it returns a frame that sessions ignore.
+				return protocol.OpOK, pingResponse, nil
 			}
 			return op, payload, nil
 		}
@@ -103,24 +109,24 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 
 // Buffered reports whether Next can return without reading from the network.
 func (c *Conn) Buffered() bool {
-	total, ok, err := protocol.FrameLen(c.buf[c.start:c.end])
-	return err != nil || (ok && total <= c.end-c.start)
+	total, ok, err := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd])
+	return err != nil || (ok && total <= c.unreadEnd-c.unreadStart)
 }
 
 // BufferSize returns the capacity of the receive buffer.
 func (c *Conn) BufferSize() int { return cap(c.buf) }
 
-// Exchange returns the receive buffer, with the payload of the latest frame, and continues with spare. The capacity of
-// spare is at least BufferSize.
+// Exchange hands the receive buffer, which holds the payload of the latest frame, over to the caller. The connection
+// continues with spare as its buffer. The capacity of spare must be at least BufferSize.
 func (c *Conn) Exchange(spare []byte) []byte {
 	old := c.buf
 	c.buf = spare[:cap(spare)]
-	c.start, c.end = 0, copy(c.buf, old[c.start:c.end])
+	c.unreadStart, c.unreadEnd = 0, copy(c.buf, old[c.unreadStart:c.unreadEnd])
 	return old
 }
 
-// bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Powers of two suit the pools of
-// Exchange's callers.
+// bufferSizeFor returns the size of the receive buffer for a frame of n bytes. Up to maxKeptBuffer it is a power of
+// two, so that the callers of Exchange can pool the buffers.
 func bufferSizeFor(n int) int {
 	if n > maxKeptBuffer {
 		return n + readAheadBytes
@@ -131,26 +137,26 @@ func bufferSizeFor(n int) int {
 // fillBuffer reads more bytes after an incomplete frame.
 func (c *Conn) fillBuffer() error {
 	need := protocol.HeaderSize
-	if total, ok, _ := protocol.FrameLen(c.buf[c.start:c.end]); ok { // its error was reported by ParseFrame
+	if total, ok, _ := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd]); ok { // Next reports a malformed header
 		need = total
 	}
 	switch {
-	case c.lean && len(c.buf) != max(need, leanBufferSize):
+	case c.leanBuffers && len(c.buf) != max(need, leanBufferSize):
 		c.resizeBuffer(max(need, leanBufferSize))
 	case need > len(c.buf):
 		c.resizeBuffer(max(bufferSizeFor(need), readBufferSize))
-	case c.start == c.end && len(c.buf) > maxKeptBuffer:
-		c.buf, c.start, c.end = make([]byte, readBufferSize), 0, 0
-	case c.start > 0:
-		c.end = copy(c.buf, c.buf[c.start:c.end])
-		c.start = 0
+	case c.unreadStart == c.unreadEnd && len(c.buf) > maxKeptBuffer:
+		c.buf, c.unreadStart, c.unreadEnd = make([]byte, readBufferSize), 0, 0
+	case c.unreadStart > 0:
+		c.unreadEnd = copy(c.buf, c.buf[c.unreadStart:c.unreadEnd])
+		c.unreadStart = 0
 	}
-	if err := c.nc.SetReadDeadline(time.Now().Add(c.Silence)); err != nil {
+	if err := c.netConn.SetReadDeadline(time.Now().Add(c.Silence)); err != nil {
 		return err
 	}
-	// What is read beyond a large frame has to be moved afterward, so it is kept short.
-	n, err := c.nc.Read(c.buf[c.end:min(len(c.buf), max(need+readAheadBytes, readBufferSize))])
-	c.end += n
+	// Bytes that are read beyond the end of a large frame must be copied later, so the read stops soon after that end.
+	n, err := c.netConn.Read(c.buf[c.unreadEnd:min(len(c.buf), max(need+readAheadBytes, readBufferSize))])
+	c.unreadEnd += n
 	if n > 0 {
 		c.receivedAt.Store(time.Now().UnixNano())
 		return nil
@@ -169,14 +175,14 @@ func (c *Conn) fillBuffer() error {
 
 // RoundTrip sends a request and calls Await.
 func (c *Conn) RoundTrip(op protocol.Op, frame []byte) ([]byte, error) {
-	if _, err := c.nc.Write(frame); err != nil {
+	if _, err := c.netConn.Write(frame); err != nil {
 		return nil, err
 	}
 	return c.Await(op)
 }
 
-// Await reads up to the response to op and returns its result, which is valid until the next read. It drops other
-// frames, so no other kind of request may be in flight.
+// Await reads frames until the response to op arrives, and returns its result, which is valid until the next read. It
+// drops all other frames, so no other kind of request may be in flight.
 func (c *Conn) Await(op protocol.Op) ([]byte, error) {
 	for {
 		got, payload, err := c.Next()
@@ -190,8 +196,9 @@ func (c *Conn) Await(op protocol.Op) ([]byte, error) {
 	}
 }
 
-// MatchResponse reports whether a frame is the response to op. An ERR for another request is an error only if it closes
-// the connection. An ERR for no request always is: that is how a leader tells its clients that it steps down.
+// MatchResponse reports whether a frame, whose own op is got, is the OK response to op. It returns an ERR for op as an
+// error. An ERR for another request is an error only if its code closes the connection. An ERR that names no request is
+// always an error, because a leader uses one to tell its clients that it is stepping down.
 func MatchResponse(op, got protocol.Op, payload []byte) (result []byte, answered bool, err error) {
 	switch got {
 	case protocol.OpOK:
@@ -208,7 +215,7 @@ func MatchResponse(op, got protocol.Op, payload []byte) (result []byte, answered
 		if refusal.RequestOp == op || !refusal.RequestOp.ValidV2() || refusal.Code.Closes() {
 			return nil, false, refusal.Err()
 		}
-	default: // a push that nobody waits for
+	default: // the broker pushed a frame that is not a response
 	}
 	return nil, false, nil
 }

@@ -11,25 +11,27 @@ import (
 )
 
 const (
-	// IdleTimeout is how long an unused connection is kept. The broker waits longer, so it needs no keepalive.
+	// IdleTimeout is how long an unused connection is kept open. The broker's own idle timeout is longer, so such a
+	// connection needs no keepalive.
 	IdleTimeout = 10 * time.Second
 	// CallTimeout is how long Call keeps retrying, unless its context ends first.
 	CallTimeout = time.Minute
 )
 
-// errNoRoutes stands for the response of a broker that supports only protocol version 1.
+// errNoRoutes is returned without sending a request about routes to a broker that supports only protocol version 1.
 var errNoRoutes = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
-// errNoDefinitions stands for the response of a broker that lacks DEFINITION.
+// errNoDefinitions is returned without sending DEFINITION to a broker that does not support it.
 var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
 
-// errNoKafkaLink stands for the response of a broker that lacks KAFKA_LINK.
+// errNoKafkaLink is returned without sending KAFKA_LINK to a broker that does not support it.
 var errNoKafkaLink = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: "the broker is too old to form a Kafka cluster with other replica groups; upgrade it"}
 
-// errNoSettle stands for the response of a broker that lacks SETTLE, and so has no detached leases.
+// errNoSettle is returned without sending SETTLE to a broker that does not support it. Such a broker has no detached
+// leases, so the delivery is unknown to it.
 var errNoSettle = &protocol.Error{Code: protocol.CodeUnknownDelivery}
 
 // Call sends one idempotent request over the control connection and returns its result. It retries after broken
@@ -42,35 +44,37 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 // CallFor is Call for a request that depends on the features of the broker that gets it.
 func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
 	frame := func(conn *Conn) ([]byte, error) { return request(conn.Broker.Features), nil }
-	return ln.call(ctx, &ln.control, Request{Frame: frame}, true)
+	return ln.call(ctx, &ln.controlPool, Request{Frame: frame}, true)
 }
 
 // CallOnce is Call for a request that is not idempotent. It sends it again only after a refusal, and fails if a
 // connection breaks before the response.
 func (ln *Link) CallOnce(ctx context.Context, frame []byte) ([]byte, error) {
-	return ln.call(ctx, &ln.control, Request{Frame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
+	return ln.call(ctx, &ln.controlPool, Request{Frame: func(*Conn) ([]byte, error) { return frame, nil }}, false)
 }
 
 // Request is a request that may change from one attempt to the next.
 type Request struct {
-	// Frame returns what to send on conn, on which it may first make round trips. Its error fails the attempt.
+	// Frame returns the frame to send on conn. It may first make round trips of its own on conn. If it returns an
+	// error, the attempt fails.
 	Frame func(conn *Conn) ([]byte, error)
 	// Retry, unless nil, gets the error of each attempt. Returning false ends the call with that error.
 	Retry func(error) bool
 }
 
-// CallPooled is Call for requests that are frequent and wait for a commit. They have connections of their own, so
-// that several can share a disk flush and none delays a Call.
+// CallPooled is like Call, for frequent requests that wait for a commit. It uses a separate pool of connections, so
+// that concurrent requests can share a disk flush and do not delay a Call.
 func (ln *Link) CallPooled(ctx context.Context, request Request) ([]byte, error) {
-	return ln.call(ctx, &ln.pooled, request, true)
+	return ln.call(ctx, &ln.callPool, request, true)
 }
 
 func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idempotent bool) ([]byte, error) {
-	ctx, cancel := context.WithCancel(ctx) // also ends with the Link, because Stop waits for the connection
+	// The call must also end when the Link stops, because Stop waits for the call's connection.
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ln.ctx, cancel)()
 	deadline := time.Now().Add(CallTimeout)
-	walk := ln.newSearch()
+	search := ln.newSearch()
 	var failures callFailures
 	for {
 		conn, err := pool.acquire(ctx)
@@ -78,10 +82,10 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 		case errors.Is(err, ErrClosed):
 			return nil, err
 		case err != nil:
-			return nil, WithLastError(err, failures.last)
+			return nil, WithLastError(err, failures.bestErr)
 		}
 		reused, sent := conn != nil, false
-		result, addr, err := ln.tryCall(ctx, &conn, walk, func(conn *Conn) ([]byte, error) {
+		result, addr, err := ln.tryCall(ctx, &conn, search, func(conn *Conn) ([]byte, error) {
 			sent = true
 			return request.Frame(conn)
 		})
@@ -95,7 +99,7 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 			return nil, ErrClosed
 		}
 		if end := ContextErr(ctx); end != nil {
-			return nil, WithLastError(end, failures.last)
+			return nil, WithLastError(end, failures.bestErr)
 		}
 		code, refused := protocol.CodeOf(err)
 		failures.add(addr, err)
@@ -112,33 +116,33 @@ func (ln *Link) call(ctx context.Context, pool *connPool, request Request, idemp
 			return nil, err
 		}
 		if closed {
-			walk.recordFailure(addr, refused, err)
-			if walk.next() != "" {
+			search.recordFailure(addr, refused, err)
+			if search.next() != "" {
 				continue
 			}
-			if end := walk.fatalErr(); end != nil {
+			if end := search.fatalErr(); end != nil {
 				return nil, end
 			}
 		}
-		walk.noteElection(err)
-		pause := walk.nextPause()
+		search.noteElection(err)
+		pause := search.nextPause()
 		if time.Now().Add(pause).After(deadline) {
-			return nil, failures.last
+			return nil, failures.bestErr
 		}
 		if ctxErr := ctxtime.Sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
-			return nil, WithLastError(ctxErr, failures.last)
+			return nil, WithLastError(ctxErr, failures.bestErr)
 		}
 	}
 }
 
-// tryCall makes one attempt and returns the address that it tried. It opens *conn if that is nil, and closes and clears
-// it if it is of no further use.
+// tryCall makes one attempt and returns the address that it tried. If *conn is nil, it first opens a connection. If the
+// connection cannot be used again afterward, tryCall closes it and sets *conn to nil.
 func (ln *Link) tryCall(
-	ctx context.Context, conn **Conn, walk *nodeSearch, request func(*Conn) ([]byte, error),
+	ctx context.Context, conn **Conn, search *nodeSearch, request func(*Conn) ([]byte, error),
 ) (result []byte, addr string, err error) {
 	if *conn == nil {
-		addr = walk.nextOrRestart()
-		opened, err := ln.Open(ctx, addr, walk.attemptTimeout())
+		addr = search.nextOrRestart()
+		opened, err := ln.Open(ctx, addr, search.attemptTimeout())
 		if err != nil {
 			return nil, addr, err
 		}
@@ -148,7 +152,7 @@ func (ln *Link) tryCall(
 	stop := context.AfterFunc(ctx, used.Close)
 	frame, err := request(used)
 	if err == nil {
-		result, err = ln.exchange(used, frame)
+		result, err = ln.sendIfSupported(used, frame)
 	}
 	if !stop() {
 		*conn = nil // ctx has ended, the connection is closed
@@ -164,8 +168,9 @@ func (ln *Link) tryCall(
 	return nil, used.Addr, err
 }
 
-// exchange sends a request and awaits its result, unless the broker would close the connection because it lacks the op.
-func (ln *Link) exchange(conn *Conn, frame []byte) ([]byte, error) {
+// sendIfSupported sends a request and waits for its result. If the broker does not support the request's op, it returns
+// an error without sending, because the broker would close the connection.
+func (ln *Link) sendIfSupported(conn *Conn, frame []byte) ([]byte, error) {
 	op, offered := protocol.Op(frame[protocol.LengthSize]), conn.Broker.Features
 	switch {
 	case !conn.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute):
@@ -189,14 +194,15 @@ func (ln *Link) ShouldLeave(refusal *protocol.Error) bool {
 
 // closeIdleConns closes the connections for calls, except those in use.
 func (ln *Link) closeIdleConns() {
-	ln.control.closeIdle()
-	ln.pooled.closeIdle()
+	ln.controlPool.closeIdle()
+	ln.callPool.closeIdle()
 }
 
 // callFailures keeps the most informative failure of a call's attempts.
 type callFailures struct {
-	last error
-	// refusedBy is the node that refused for its own reason, such as a write fence. A redirect to it adds nothing.
+	bestErr error
+	// refusedBy is the address of the node whose refusal was not a redirect, but for example a write fence. A later
+	// redirect to that node is less informative, so add ignores it.
 	refusedBy string
 }
 
@@ -204,7 +210,7 @@ func (f *callFailures) add(addr string, err error) {
 	if f.refusedBy != "" && leaderOf(err) == f.refusedBy {
 		return
 	}
-	f.last = MostInformative(f.last, err)
+	f.bestErr = MostInformative(f.bestErr, err)
 	if code, refused := protocol.CodeOf(err); refused && code != protocol.CodeStaleLeaderEpoch {
 		f.refusedBy = addr
 	} else if refused || addr == f.refusedBy {

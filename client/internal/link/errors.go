@@ -17,7 +17,7 @@ var (
 	ErrNoTLS  = errors.New("client: the broker does not speak TLS (see its tls_cert_file setting)")
 )
 
-// ErrReconnect ends a connection that the session gives up by choice, for example to read from another node. The node
+// ErrReconnect ends a connection that the session closes deliberately, for example to read from another node. The node
 // has not failed, so the session connects again at once.
 var ErrReconnect = errors.New("client: the session gave up its connection")
 
@@ -36,7 +36,7 @@ func IsFatal(err error) bool {
 	}
 }
 
-// IsRedirect reports whether err comes from a node that cannot serve because another one leads, or will.
+// IsRedirect reports whether err comes from a node that cannot serve because another node is, or will be, the leader.
 func IsRedirect(err error) bool {
 	code, ok := protocol.CodeOf(err)
 	return ok && (code == protocol.CodeStaleLeaderEpoch || code == protocol.CodeCatchupRequired)
@@ -115,8 +115,9 @@ func (u *Unreachable) Error() string {
 
 func (u *Unreachable) Unwrap() []error { return u.Problems }
 
-// MostInformative returns which of two successive failures to report. A node's refusal says more than that another node
-// is down, unless the refusal named that node as the leader.
+// MostInformative returns which of two successive failures to report. That is normally the later one, but a node's
+// refusal is preferred to a later failure to reach a node. If the refusal named the unreachable node as the leader, the
+// result combines both errors.
 func MostInformative(last, later error) error {
 	_, refused := protocol.CodeOf(later)
 	m := (*deadLeaderError)(nil)
@@ -153,7 +154,8 @@ func WithLastError(ctxErr, last error) error {
 	return fmt.Errorf("%w; the last attempt: %w", ctxErr, last)
 }
 
-// ContextErr is ctx.Err without waiting for the context's timer: a connection may notice the deadline first.
+// ContextErr is like ctx.Err, but reports a passed deadline even if the context's timer has not fired yet. A connection
+// with the same deadline may time out first.
 func ContextErr(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
 		return context.DeadlineExceeded

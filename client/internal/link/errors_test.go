@@ -58,8 +58,8 @@ func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
 		{follower, toLeader, toLeader},
 	} {
 		failures.add(step.addr, step.err)
-		if !errors.Is(failures.last, step.want) {
-			t.Errorf("step %d: got %v, want %v", i, failures.last, step.want)
+		if !errors.Is(failures.bestErr, step.want) {
+			t.Errorf("step %d: got %v, want %v", i, failures.bestErr, step.want)
 		}
 	}
 }

@@ -18,13 +18,13 @@ import (
 // the nodes of a cluster are upgraded one at a time.
 func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
 	if ln.cfg.Tokens != nil {
-		return ln.openRenewing(caller, addr, timeout)
+		return ln.openWithTokenSource(caller, addr, timeout)
 	}
 	return ln.open(caller, addr, timeout, ln.cfg.Token)
 }
 
-// maxKeyFetchRetries is how often a CONNECT is repeated while the node fetches an issuer's new keys. The node delays
-// each refusal by 100 ms.
+// maxKeyFetchRetries is how many times a login is repeated while the node is fetching the token issuer's new keys. The
+// node delays each refusal of a CONNECT by 100 ms.
 const maxKeyFetchRetries = 5
 
 func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
@@ -43,7 +43,8 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 		}
 		conn.Close()
 	}
-	switch { // only the end of the caller's context may look like a context error
+	// The error may match a context error only if the caller's own context has ended.
+	switch {
 	case caller.Err() != nil:
 		err = caller.Err()
 	case ctx.Err() != nil:
@@ -63,7 +64,7 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{nc: nc, Addr: addr, Silence: timeout, lean: cfg.Lean, defaultPort: cfg.DefaultPort}
+	conn := &Conn{netConn: nc, Addr: addr, Silence: timeout, leanBuffers: cfg.Lean, defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.LocalShares && version == protocol.WireVersion2 {
@@ -96,15 +97,16 @@ func introductionFrames(cfg *Config, offered protocol.Features) (frames []byte) 
 		frames = (&protocol.Identify{Name: cfg.Name}).AppendFrame(frames)
 	}
 	if offered.Has(protocol.FeatureGrowth) {
-		// This says that the client follows added partitions. Whoever reads next skips the response, like a PING's.
+		// This empty query tells the broker that the client can handle added partitions. The next reader of the
+		// connection skips the response, as it does for a PING.
 		frames = new(protocol.PartitionsQuery).AppendFrame(frames)
 	}
 	return frames
 }
 
-// checkCluster learns the cluster id from the given addresses, where a restore may change it, and refuses any other
-// address that reports a different one. A version 1 broker reports none; see unlistedHints. A pinned id never changes
-// this way.
+// checkCluster returns an error if conn reaches the wrong cluster. If a cluster id is pinned, every node must report
+// it. Otherwise the nodes at the configured addresses determine the id, which a restore may change, and a node at any
+// other address must report the same id. A version 1 broker reports no id; see unlistedHints.
 func (n *Nodes) checkCluster(conn *Conn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -131,7 +133,8 @@ func handshakeTLS(ctx context.Context, source TLSSource, nc net.Conn, addr strin
 	c, err := source(ctx)
 	if err != nil {
 		_ = nc.Close()
-		return nil, errors.New("TLS source: " + err.Error()) // it must not look like the end of the caller's context
+		// Not wrapped, so that it cannot be mistaken for the end of the caller's context.
+		return nil, errors.New("TLS source: " + err.Error())
 	}
 	if c == nil {
 		c = new(tls.Config)

@@ -7,26 +7,28 @@ import (
 )
 
 const (
-	// HintGrace is how long nodes must keep naming an unlisted leader before it is tried without the agreement of all
-	// given addresses. It is three default leases, after which followers no longer name a leader that has died.
+	// HintGrace is how long nodes must keep naming a leader at an unconfigured address before the client tries that
+	// address although not all configured nodes name it. It is three default leases, after which followers no longer
+	// name a leader that has died.
 	HintGrace = 3 * time.Second
-	// ClusterSize is the number of given addresses that is taken to be a whole cluster.
+	// ClusterSize is the number of nodes in a cluster. A client with this many configured addresses is assumed to know
+	// every node.
 	ClusterSize = 3
 )
 
 // unlistedHints decides when a search may follow a leader hint to an address that the Link was not given.
 //
-// A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT it may reach an unrelated
-// broker, and protocol version 1 cannot tell the two apart. So a hint is followed only when the leader is not behind
-// one of the given addresses:
+// A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT, that address may reach an
+// unrelated broker, which protocol version 1 cannot detect. So a hint is followed only in two cases, in which the
+// leader is not at one of the given addresses:
 //
 //   - Every given address names it. No node names itself, so none of them is that leader.
 //   - Some given addresses are down or know no leader, and the hint has outlasted HintGrace. Until then one of them may
 //     be the named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was
 //     given: the likely cause is then a broken port forward, and the hint would reach the client's own machine.
 type unlistedHints struct {
-	thisRound    []leaderHint         // the hints received in this round
-	firstNamedAt map[string]time.Time // by leader: when it was first named, if every round since has named it
+	thisPass     []leaderHint         // the hints received in the current pass over the nodes
+	firstNamedAt map[string]time.Time // by leader: when it was first named, if every pass since has named it
 }
 
 // leaderHint is one node's statement of where the leader is.
@@ -35,15 +37,15 @@ type leaderHint struct {
 	at           time.Time
 }
 
-// chooseLeader returns a leader that may be tried, or "". It is called when every known address has failed in this
-// round.
+// chooseLeader returns the address of a hinted leader that may be tried, or "". unanimous reports that all given nodes
+// named it. The search calls it when every known address has failed in the current pass.
 func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unanimous bool) {
-	for _, h := range u.thisRound {
+	for _, h := range u.thisPass {
 		if slices.Contains(tried, h.leader) {
 			continue
 		}
 		dissents := func(addr string) bool {
-			return !slices.ContainsFunc(u.thisRound,
+			return !slices.ContainsFunc(u.thisPass,
 				func(o leaderHint) bool { return o.from == addr && o.leader == h.leader })
 		}
 		if !slices.ContainsFunc(given, dissents) {
@@ -57,10 +59,10 @@ func (u *unlistedHints) chooseLeader(given, tried []string) (leader string, unan
 	return "", false
 }
 
-// endRound starts the grace period of new hints and forgets those that no node repeated.
-func (u *unlistedHints) endRound() {
-	since := make(map[string]time.Time, len(u.thisRound))
-	for _, h := range u.thisRound {
+// endPass starts the grace period of new hints, and forgets the hints that no node repeated in this pass.
+func (u *unlistedHints) endPass() {
+	since := make(map[string]time.Time, len(u.thisPass))
+	for _, h := range u.thisPass {
 		first, held := u.firstNamedAt[h.leader]
 		if !held {
 			first = h.at

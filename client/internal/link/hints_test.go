@@ -28,7 +28,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 			given := []string{"a:1", "b:1", "c:1"}[:len(round)]
 			for j, leader := range round {
 				if leader != "" {
-					u.thisRound = append(u.thisRound, leaderHint{given[j], leader, now})
+					u.thisPass = append(u.thisPass, leaderHint{given[j], leader, now})
 				}
 			}
 			want := ""
@@ -38,7 +38,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 			if got, _ := u.chooseLeader(given, given); got != want {
 				t.Errorf("%s, round %d: chose %q, want %q", name, i, got, want)
 			}
-			u.endRound()
+			u.endPass()
 			now = now.Add(HintGrace / 2)
 		}
 	}

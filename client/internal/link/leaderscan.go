@@ -18,7 +18,8 @@ const (
 	// responseTimeout is how long a node may be silent with requests in flight before the other nodes are asked. A
 	// leader responds within its quorum timeout of 2 s, if only with a refusal.
 	responseTimeout = 2500 * time.Millisecond
-	// maxScanGap is the longest gap between two scans of one search. It spans the heartbeats of an idle consumer.
+	// maxScanGap is the longest time between two scans that still share a nodeSearch. It exceeds the heartbeat interval
+	// of an idle consumer.
 	maxScanGap = 5 * time.Second
 )
 
@@ -26,20 +27,21 @@ const (
 type scanReason uint8
 
 const (
-	nodeSilent scanReason = iota // responses are overdue; it may only be slow
-	noQuorum                     // it refused a session's request for lack of a quorum
+	nodeSilent scanReason = iota // responses are overdue, although the node may only be slow
+	noQuorum                     // the node refused a session's request for lack of a quorum
 )
 
-// leaderScanner looks for another leader while the one in use has no quorum or is silent. Suspicion alone is no reason
-// to leave it: if the other nodes are down, consumers still get committed messages from it, and could not rejoin.
+// leaderScanner looks for another leader while the node in use has no quorum or is silent. The client leaves that node
+// only once another leader is found. If the other nodes are down, consumers still get committed messages from the
+// current node, and could not rejoin their groups after leaving it.
 type leaderScanner struct {
-	scanning     atomic.Bool
-	lastStart    atomic.Int64 // Unix nanoseconds
-	sessionConns sync.Map     // *Conn: the connections of sessions
+	scanning      atomic.Bool
+	lastScanStart atomic.Int64 // Unix nanoseconds
+	sessionConns  sync.Map     // *Conn: the connections of sessions
 
 	// Owned by the goroutine that set scanning.
-	search  *nodeSearch
-	lastEnd time.Time // when the last scan ended
+	search      *nodeSearch
+	lastScanEnd time.Time // when the last scan ended
 }
 
 // Refused tells the Link that the broker refused a session's request with code. It does not block.
@@ -49,7 +51,8 @@ func (ln *Link) Refused(conn *Conn, code protocol.ErrorCode) {
 	}
 }
 
-// Waiting must be called periodically while a session has requests in flight. It does not block.
+// Waiting tells the Link that a session has requests in flight on conn, so that it can look for another leader if the
+// responses are overdue. The session must call it periodically. It does not block.
 func (ln *Link) Waiting(conn *Conn) {
 	if conn.Quiet() > responseTimeout {
 		ln.startLeaderScan(conn, nodeSilent)
@@ -60,10 +63,10 @@ func (ln *Link) Waiting(conn *Conn) {
 // nothing while a scan is running, or within ScoutEvery of the last one's start.
 func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	now := time.Now().UnixNano()
-	if now-ln.scanner.lastStart.Load() < int64(ScoutEvery) || !ln.scanner.scanning.CompareAndSwap(false, true) {
+	if now-ln.scanner.lastScanStart.Load() < int64(ScoutEvery) || !ln.scanner.scanning.CompareAndSwap(false, true) {
 		return
 	}
-	ln.scanner.lastStart.Store(now)
+	ln.scanner.lastScanStart.Store(now)
 	ln.Go(func() {
 		defer ln.scanner.scanning.Store(false)
 		if leader := ln.findOtherLeader(conn, why); leader != "" {
@@ -74,8 +77,8 @@ func (ln *Link) startLeaderScan(conn *Conn, why scanReason) {
 	})
 }
 
-// disconnectNode closes all connections to conn's node. Otherwise each session would need a scan of its own, and an
-// idle one would not notice for a long time.
+// disconnectNode closes the sessions' connections to conn's node, and the idle connections for calls. Otherwise each
+// session would need its own scan, and an idle session would not notice the new leader for a long time.
 func (ln *Link) disconnectNode(conn *Conn, why error) {
 	conn.Abort(why)
 	node := conn.RemoteAddr()
@@ -85,10 +88,11 @@ func (ln *Link) disconnectNode(conn *Conn, why error) {
 		}
 		return true
 	})
-	ln.closeIdleConns() // an old leader still responds to Lookup
+	ln.closeIdleConns() // a former leader would still respond to lookups on them
 }
 
-// Watch takes the place of Waiting for a single blocking request. Call stop when the response has arrived.
+// Watch looks for another leader while the response to one blocking request on conn is overdue. It replaces periodic
+// calls of Waiting. Call stop when the response has arrived.
 func (ln *Link) Watch(conn *Conn) (stop func()) {
 	stopped := make(chan struct{})
 	go func() {
@@ -112,26 +116,27 @@ func (ln *Link) findOtherLeader(conn *Conn, why scanReason) string {
 	if why == noQuorum && conn.leaderCheck.confirmLeader(ln.ctx) {
 		return ""
 	}
-	if time.Since(ln.scanner.lastEnd) > maxScanGap {
+	if time.Since(ln.scanner.lastScanEnd) > maxScanGap {
 		ln.scanner.search = ln.newSearch()
 	}
-	walk := ln.scanner.search
+	search := ln.scanner.search
 	defer func() {
-		walk.endRound()
-		ln.scanner.lastEnd = time.Now()
+		search.endPass()
+		ln.scanner.lastScanEnd = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
 	if !slices.Equal(ln.Nodes.Given(), []string{conn.Addr}) {
-		walk.tried = append(walk.tried, conn.Addr)
+		search.tried = append(search.tried, conn.Addr)
 	}
-	for addr := walk.next(); addr != "" && ln.ctx.Err() == nil; addr = walk.next() {
-		remote, err := ln.probeLeader(addr, walk.attemptTimeout())
-		// A leader at conn's own network address is another node only if conn's node still does not lead.
+	for addr := search.next(); addr != "" && ln.ctx.Err() == nil; addr = search.next() {
+		remote, err := ln.probeLeader(addr, search.attemptTimeout())
+		// Behind a load balancer, different nodes have the same remote address. A leader at conn's remote address
+		// therefore counts as another node only if conn's own node fails the leader check.
 		if err == nil && (remote != conn.RemoteAddr() || (why == noQuorum && !conn.leaderCheck.confirmLeader(ln.ctx))) {
-			walk.recordSuccess()
+			search.recordSuccess()
 			return addr
 		}
-		walk.recordFailure(addr, false, err)
+		search.recordFailure(addr, false, err)
 	}
 	return ""
 }
@@ -156,16 +161,16 @@ func (ln *Link) UntilLeader(
 ) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ln.wg.Go(func() {
-		for walk := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; walk.endRound() {
-			for addr := walk.next(); addr != "" && ctx.Err() == nil; addr = walk.next() {
-				_, err := ln.probeLeader(addr, walk.attemptTimeout())
+		for search := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; search.endPass() {
+			for addr := search.next(); addr != "" && ctx.Err() == nil; addr = search.next() {
+				_, err := ln.probeLeader(addr, search.attemptTimeout())
 				if err == nil {
 					ln.Nodes.Promote(addr)
 					cancel(ErrReconnect)
 					conn.Abort(ErrReconnect)
 					return
 				}
-				walk.recordFailure(addr, false, err)
+				search.recordFailure(addr, false, err)
 			}
 		}
 	})

@@ -6,15 +6,15 @@ import "github.com/mortarmq/mortarmq/protocol"
 // its own, which is dropped afterward.
 const leanBufferSize = 4 << 10
 
-// NextLen waits for the header of the next frame and returns the frame's length, without making space for it. It
-// returns 0 for a malformed header, which Next reports.
+// NextLen waits for the header of the next frame and returns the frame's length, without allocating a buffer for the
+// frame. It returns 0 for a malformed header; the following call of Next reports the error.
 func (c *Conn) NextLen() (int, error) {
-	for c.end-c.start < protocol.HeaderSize {
+	for c.unreadEnd-c.unreadStart < protocol.HeaderSize {
 		if err := c.fillBuffer(); err != nil {
 			return 0, err
 		}
 	}
-	if total, ok, err := protocol.FrameLen(c.buf[c.start:c.end]); ok && err == nil {
+	if total, ok, err := protocol.FrameLen(c.buf[c.unreadStart:c.unreadEnd]); ok && err == nil {
 		return total, nil
 	}
 	return 0, nil
@@ -23,14 +23,14 @@ func (c *Conn) NextLen() (int, error) {
 // resizeBuffer moves the unread bytes to a new buffer.
 func (c *Conn) resizeBuffer(size int) {
 	buf := make([]byte, size)
-	c.end = copy(buf, c.buf[c.start:c.end])
-	c.buf, c.start = buf, 0
+	c.unreadEnd = copy(buf, c.buf[c.unreadStart:c.unreadEnd])
+	c.buf, c.unreadStart = buf, 0
 }
 
-func (o *Outbox) lean() bool { return o.leanBuffers.Load() }
+func (o *Outbox) usesLeanBuffers() bool { return o.leanBuffers.Load() }
 
 func (o *Outbox) chunkSize() int {
-	if o.lean() {
+	if o.usesLeanBuffers() {
 		return leanBufferSize
 	}
 	return ChunkSize
@@ -38,7 +38,7 @@ func (o *Outbox) chunkSize() int {
 
 // dropLargeChunk keeps an idle lean session from holding its last large frame.
 func (o *Outbox) dropLargeChunk() {
-	if o.lean() && o.cur != nil && cap(o.cur.Buf) > leanBufferSize {
-		o.cur = nil
+	if o.usesLeanBuffers() && o.current != nil && cap(o.current.Buf) > leanBufferSize {
+		o.current = nil
 	}
 }

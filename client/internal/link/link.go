@@ -20,12 +20,12 @@ type Link struct {
 	cancel  context.CancelFunc
 	scanner leaderScanner
 
-	mu     sync.Mutex // orders the start of goroutines with Stop
+	mu     sync.Mutex // serializes the start of goroutines with Stop
 	closed bool
 	wg     sync.WaitGroup
 
-	control connPool // has at most one connection
-	pooled  connPool // for CallPooled
+	controlPool connPool // for Call and its variants; has at most one connection
+	callPool    connPool // for CallPooled
 }
 
 // New returns a Link to the nodes at addrs that ends with ctx. It connects on first use.
@@ -35,8 +35,8 @@ func New(ctx context.Context, cfg Config, addrs []string) *Link {
 	ln.Nodes.addrs = addrs
 	ln.Nodes.Pin(cfg.ClusterID)
 	ln.ctx, ln.cancel = context.WithCancel(ctx)
-	ln.control = connPool{ctx: ln.ctx, permits: make(chan struct{}, 1)}
-	ln.pooled = connPool{ctx: ln.ctx, permits: make(chan struct{}, poolSize)}
+	ln.controlPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, 1)}
+	ln.callPool = connPool{ctx: ln.ctx, permits: make(chan struct{}, poolSize)}
 	return ln
 }
 
@@ -48,11 +48,11 @@ func (ln *Link) Context() context.Context { return ln.ctx }
 
 // Connect opens the control connection of a new Link, before any other use. It tries each node once.
 func (ln *Link) Connect(ctx context.Context) error {
-	if _, err := ln.control.acquire(ln.ctx); err != nil {
+	if _, err := ln.controlPool.acquire(ln.ctx); err != nil {
 		return err
 	}
 	conn, err := ln.dialAny(ctx)
-	ln.control.release(conn)
+	ln.controlPool.release(conn)
 	return err
 }
 
@@ -95,14 +95,14 @@ func (ln *Link) Disconnect(cause error) {
 	ln.closeIdleConns()
 }
 
-// Stop ends all sessions and calls, and closes the connections of the latter.
+// Stop ends all sessions and calls. It waits for the calls, and closes their connections.
 func (ln *Link) Stop() {
 	ln.mu.Lock()
 	ln.closed = true
 	ln.mu.Unlock()
 	ln.cancel()
-	ln.control.close()
-	ln.pooled.close()
+	ln.controlPool.close()
+	ln.callPool.close()
 }
 
 // Wait waits, after Stop, for the goroutines of the Link and its sessions.

@@ -11,7 +11,7 @@ type Nodes struct {
 	mu           sync.Mutex
 	addrs        []string // given to New or Readdress; replaced, never changed in place
 	firstIndex   int      // the index in addrs to try first
-	leader       string   // named by a node that does not lead; tried before all others
+	leader       string   // the leader's address, from a redirect or a scan; tried before all others
 	formerLeader string   // a leader that could not be used and is not in addrs; tried after all others
 
 	clusterID [16]byte // the id last reported at one of addrs; zero if none
@@ -32,8 +32,8 @@ func (n *Nodes) ClusterID() [16]byte {
 	return n.clusterID
 }
 
-// Readdress replaces the addresses if they belong to the pinned cluster. The old ones are forgotten, because CONNECT
-// sends the token before the cluster id can be checked.
+// Readdress replaces the configured addresses if cluster is the current cluster id. It forgets the old addresses, which
+// may now belong to someone else: CONNECT sends the token before the cluster id can be checked.
 func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,7 +51,7 @@ func (n *Nodes) Pin(id [16]byte) (changed bool) {
 	return changed
 }
 
-// Known returns the known nodes in the order in which they are tried. One may appear twice.
+// Known returns the addresses of the known nodes in the order in which they are tried. An address may appear twice.
 func (n *Nodes) Known() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -71,7 +71,7 @@ func (n *Nodes) knownLocked() []string {
 	return list
 }
 
-// demote makes the next attempt go elsewhere.
+// demote makes the next attempt begin with a node other than addr, if there is one.
 func (n *Nodes) demote(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -86,7 +86,7 @@ func (n *Nodes) demote(addr string) {
 	}
 }
 
-// Promote makes the next attempt go to addr, which is said to lead.
+// Promote records addr as the presumed leader, so that the next attempt goes there.
 func (n *Nodes) Promote(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

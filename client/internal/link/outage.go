@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// outageLog logs a period in which no node serves a session: its start, its end, and a reminder now and then. Single
-// attempts are logged at debug level. The logger gets the session's context, because a logger that publishes could
-// otherwise wait forever for a connection.
+// outageLog logs a period in which no node serves a session: its start, its end, and occasional reminders. Single
+// attempts are logged at debug level. Each line is logged with the session's context, because a log handler that
+// publishes to this broker could otherwise wait forever for a connection.
 type outageLog struct {
-	since        time.Time     // zero while there is none
-	logged       bool          // its start is in the log
-	nextLogAfter time.Duration // when to log it again, counted from since
+	startedAt    time.Time     // when the outage began; zero while there is none
+	logged       bool          // a warning about this outage has been logged
+	nextLogAfter time.Duration // the age of the outage at which the next reminder is due
 }
 
 const (
 	// LogAfter is how long something must keep failing before that is logged. A failover takes less.
 	LogAfter = 3 * time.Second
-	// logEvery is the longest time between two lines about the same outage.
-	logEvery = time.Minute
+	// maxReminderInterval is the longest time between two warnings about the same outage.
+	maxReminderInterval = time.Minute
 )
 
 // onDisconnect notes the loss of a connection that served the session.
 func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Session, addr string, err error) {
-	*o = outageLog{since: time.Now(), logged: true, nextLogAfter: LogAfter}
+	*o = outageLog{startedAt: time.Now(), logged: true, nextLogAfter: LogAfter}
 	text := "connection lost, reconnecting"
 	if IsRedirect(err) {
 		text = "the node is no longer the leader, searching for the new one"
@@ -34,15 +34,15 @@ func (o *outageLog) onDisconnect(ctx context.Context, log *slog.Logger, s Sessio
 
 // onFailedAttempt notes a failed attempt, which may be the session's first.
 func (o *outageLog) onFailedAttempt(ctx context.Context, log *slog.Logger, s Session, err error) {
-	if o.since.IsZero() {
-		*o = outageLog{since: time.Now(), nextLogAfter: LogAfter}
+	if o.startedAt.IsZero() {
+		*o = outageLog{startedAt: time.Now(), nextLogAfter: LogAfter}
 	}
-	lasts := time.Since(o.since)
+	lasts := time.Since(o.startedAt)
 	if lasts < o.nextLogAfter {
 		log.DebugContext(ctx, "no connection yet", append(s.LogAttrs(), "error", err)...)
 		return
 	}
-	o.logged, o.nextLogAfter = true, lasts+min(lasts, logEvery)
+	o.logged, o.nextLogAfter = true, lasts+min(lasts, maxReminderInterval)
 	log.WarnContext(ctx, "still no connection, retrying",
 		append(s.LogAttrs(), "for", lasts.Round(time.Second), "error", err)...)
 }
@@ -51,7 +51,7 @@ func (o *outageLog) onFailedAttempt(ctx context.Context, log *slog.Logger, s Ses
 func (o *outageLog) onConnect(ctx context.Context, log *slog.Logger, s Session, addr string) {
 	if o.logged {
 		log.InfoContext(ctx, "connected again",
-			append(s.LogAttrs(), "node", addr, "after", time.Since(o.since).Round(time.Millisecond))...)
+			append(s.LogAttrs(), "node", addr, "after", time.Since(o.startedAt).Round(time.Millisecond))...)
 	}
 	*o = outageLog{}
 }

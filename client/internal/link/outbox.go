@@ -19,9 +19,9 @@ const (
 // Chunk is a buffer of whole frames. Its array never moves, so the writer can send one part while senders append to it.
 // It is reused when it has no references.
 type Chunk struct {
-	Buf     []byte
-	written int // how much of Buf the writer has taken
-	refs    int // one for each frame kept for resending, and one while the writer writes it
+	Buf        []byte
+	takenBytes int // how much of Buf the writer has taken
+	refs       int // one for each frame kept for resending, and one while the writer writes it
 }
 
 // NewChunk returns a chunk that holds only a copy of frame, with one reference.
@@ -30,21 +30,21 @@ func NewChunk(frame []byte) *Chunk {
 }
 
 // Written reports whether the writer has taken the byte at off.
-func (c *Chunk) Written(off int) bool { return c.written > off }
+func (c *Chunk) Written(off int) bool { return c.takenBytes > off }
 
-// Outbox is a session's stream of outgoing frames. Senders append under the session's lock, which guards every method
-// but Init and Start. One writer goroutine per connection sends all that has accumulated in one system call.
+// Outbox is a session's stream of outgoing frames. Every method except Init and Start must be called with the session's
+// lock held. Each connection has one writer goroutine, which sends the accumulated frames together in one system call.
 type Outbox struct {
-	mu         *sync.Mutex // the session's lock
-	cond       sync.Cond   // the writer waits on it
-	conn       *Conn
-	writerIdle bool     // the writer waits
-	halted     bool     // the writer must end
-	queue      []*Chunk // with unwritten bytes, oldest first; the last may be the current one
-	cur        *Chunk   // the chunk that new frames are appended to
-	freeChunks []*Chunk
-	writeCount uint64 // writes begun
-	buffer     net.Buffers
+	mu           *sync.Mutex // the session's lock
+	cond         sync.Cond   // the writer waits on it
+	conn         *Conn
+	writerIdle   bool     // the writer is waiting for frames
+	halted       bool     // the writer must end
+	queue        []*Chunk // chunks with unwritten bytes, oldest first; the last may be the current chunk
+	current      *Chunk   // the chunk that new frames are appended to
+	freeChunks   []*Chunk
+	writeCount   uint64 // writes begun
+	writeBuffers net.Buffers
 
 	// fill appends frames that the session has been batching. The writer calls it under the lock after RequestFill.
 	fill    func()
@@ -59,18 +59,19 @@ func (o *Outbox) Init(mu *sync.Mutex, fill func()) {
 	o.cond.L = mu
 }
 
-// Reserve returns a chunk to whose Buf the caller must append a frame of up to n bytes, at off. The caller gets a
-// reference, which it drops with Commit or, if it keeps the frame for resending, with Release.
+// Reserve returns a chunk with space for a frame of up to n bytes. The caller must append the frame to Chunk.Buf, where
+// it will begin at offset off. The caller also gets a reference to the chunk. It drops that with Commit or, if it keeps
+// the frame for resending, later with Release.
 func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
-	if o.cur == nil || cap(o.cur.Buf)-len(o.cur.Buf) < n {
-		full := o.cur
-		o.cur = o.allocChunk(n)
+	if o.current == nil || cap(o.current.Buf)-len(o.current.Buf) < n {
+		full := o.current
+		o.current = o.allocChunk(n)
 		if full != nil {
 			o.recycle(full)
 		}
 	}
-	c = o.cur
-	if c.written == len(c.Buf) { // not in the queue
+	c = o.current
+	if c.takenBytes == len(c.Buf) { // the chunk is fully written, so it is not in the queue
 		o.queue = append(o.queue, c)
 	}
 	c.refs++
@@ -122,11 +123,12 @@ func (o *Outbox) Release(c *Chunk) {
 
 // recycle keeps c for reuse if nobody needs it any more.
 func (o *Outbox) recycle(c *Chunk) {
-	if c.refs != 0 || c == o.cur || c.written != len(c.Buf) {
+	if c.refs != 0 || c == o.current || c.takenBytes != len(c.Buf) {
 		return
 	}
-	if cap(c.Buf) == o.chunkSize() && len(o.freeChunks) < maxFreeChunks && (!o.lean() || len(o.freeChunks) == 0) {
-		c.Buf, c.written = c.Buf[:0], 0
+	if cap(c.Buf) == o.chunkSize() && len(o.freeChunks) < maxFreeChunks &&
+		(!o.usesLeanBuffers() || len(o.freeChunks) == 0) {
+		c.Buf, c.takenBytes = c.Buf[:0], 0
 		o.freeChunks = append(o.freeChunks, c)
 	}
 }
@@ -146,20 +148,20 @@ func (o *Outbox) RequestFill() {
 	o.Wake()
 }
 
-// Reset discards everything unwritten, for a new connection. Chunks with references stay valid. No writer may be
-// running.
+// Reset discards all unwritten bytes, to prepare for a new connection. Chunks that still have references stay valid.
+// The writer must not be running.
 func (o *Outbox) Reset() {
 	for _, c := range o.queue {
-		c.written = len(c.Buf)
+		c.takenBytes = len(c.Buf)
 	}
 	clear(o.queue)
 	o.queue = o.queue[:0]
-	o.cur = nil
+	o.current = nil
 	o.halted = false
 	o.writerIdle = false
 }
 
-// writeLoop sends what is appended to w until Halt or an error.
+// writeLoop writes the queued chunks to w until Halt is called or a write fails.
 func (o *Outbox) writeLoop(w io.Writer) error {
 	var taken [maxWritev]*Chunk
 	o.mu.Lock()
@@ -168,7 +170,7 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 		for len(o.queue) == 0 && !o.fillDue && !o.halted {
 			o.writerIdle = true
 			o.cond.Wait()
-			if !o.halted { // let other senders append, so that one write serves all
+			if !o.halted { // yield so that other senders can append, and one write carries all their frames
 				o.mu.Unlock()
 				runtime.Gosched()
 				o.mu.Lock()
@@ -186,18 +188,18 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 		if n == 0 {
 			continue
 		}
-		o.buffer = o.buffer[:0]
+		o.writeBuffers = o.writeBuffers[:0]
 		for i, c := range o.queue[:n] {
 			taken[i] = c
 			c.refs++
-			o.buffer = append(o.buffer, c.Buf[c.written:])
-			c.written = len(c.Buf)
+			o.writeBuffers = append(o.writeBuffers, c.Buf[c.takenBytes:])
+			c.takenBytes = len(c.Buf)
 		}
 		rest := copy(o.queue, o.queue[n:])
 		clear(o.queue[rest:])
 		o.queue = o.queue[:rest]
 		o.writeCount++
-		whole := o.buffer
+		whole := o.writeBuffers
 		o.mu.Unlock()
 		var err error
 		if n == 1 {
@@ -223,7 +225,7 @@ func (o *Outbox) writeLoop(w io.Writer) error {
 // written is closed when the goroutine has ended.
 func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	o.conn = conn
-	o.leanBuffers.Store(conn.lean)
+	o.leanBuffers.Store(conn.leanBuffers)
 	written = make(chan struct{})
 	conn.leaderCheck.send = func(frame []byte) {
 		o.mu.Lock()
@@ -236,7 +238,7 @@ func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	}
 	go func() {
 		defer close(written)
-		if err := o.writeLoop(conn.nc); err != nil {
+		if err := o.writeLoop(conn.netConn); err != nil {
 			conn.Close()
 		}
 	}()

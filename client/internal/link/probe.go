@@ -12,16 +12,16 @@ import (
 const probeTopic = "$none"
 
 var (
-	// LeaderProbe looks up probeTopic. Only a leader with a quorum responds that it does not exist; one that has lost
-	// its majority, and may have been replaced, cannot know.
+	// LeaderProbe is a request that looks up probeTopic. Only a leader with a quorum responds that the topic does not
+	// exist. A leader that has lost its majority may have been replaced, so it cannot be sure of that.
 	LeaderProbe = (&protocol.Declare{Topic: []byte(probeTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
-	// pong is the payload of the OK to a PING, which sessions ignore.
-	pong = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
+	// pingResponse is the payload of the OK to a PING, which sessions ignore.
+	pingResponse = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
 )
 
 // CheckLeader returns nil if the node leads and has a quorum. No other request may be in flight.
 func (c *Conn) CheckLeader() error {
-	_, err := c.nc.Write(LeaderProbe)
+	_, err := c.netConn.Write(LeaderProbe)
 	if err == nil {
 		_, err = c.Await(protocol.OpDeclare)
 	}
@@ -31,8 +31,9 @@ func (c *Conn) CheckLeader() error {
 	return err
 }
 
-// leaderCheck sends LeaderProbe on a connection that a session is using. Behind a load balancer that is the only way to
-// reach the session's node. Sessions send no DECLARE once their Outbox runs, so the response is unambiguous.
+// leaderCheck sends LeaderProbe on a connection that a session is using. Behind a load balancer, a new connection might
+// reach another node than the session's. Sessions send no DECLARE once their Outbox is running, so any response to a
+// DECLARE belongs to the probe.
 type leaderCheck struct {
 	send  func(frame []byte) // set by Outbox.Start
 	reply atomic.Pointer[chan protocol.ErrorCode]
@@ -61,7 +62,7 @@ func (q *leaderCheck) consumeResponse(payload []byte) bool {
 	}
 	select {
 	case *reply <- refusal.Code:
-	default: // a late response to an earlier probe took its place
+	default: // the channel already holds a late response to an earlier probe
 	}
 	return true
 }

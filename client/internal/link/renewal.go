@@ -10,28 +10,30 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// openRenewing is Open with a token source.
-func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Duration) (*Conn, error) {
+// openWithTokenSource is Open for a Link that gets its tokens from a source. It starts the renewal of a token that
+// expires.
+func (ln *Link) openWithTokenSource(ctx context.Context, addr string, timeout time.Duration) (*Conn, error) {
 	tokens := ln.cfg.Tokens
-	token, err := tokens.forConnect(ctx)
+	token, err := tokens.tokenForConnect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	conn, err := ln.open(ctx, addr, timeout, []byte(token))
-	if errors.Is(err, protocol.CodeAuthFailed) && tokens.onRefused(token) { // its key may have been withdrawn
+	// The issuer may have withdrawn the token's signing key, so a new token is worth a try.
+	if errors.Is(err, protocol.CodeAuthFailed) && tokens.onRefused(token) {
 		if token, err = tokens.refresh(ctx); err != nil {
 			return nil, err
 		}
 		conn, err = ln.open(ctx, addr, timeout, []byte(token))
 		expired := isExpiredToken(err)
 		if errors.Is(err, protocol.CodeAuthFailed) {
-			if previous := tokens.fallback(token, ln.cfg.Logger); previous != "" {
+			if previous := tokens.fallbackToken(token, ln.cfg.Logger); previous != "" {
 				token = previous
 				conn, err = ln.open(ctx, addr, timeout, []byte(token))
 			}
 		}
 		if err != nil && (expired || isExpiredToken(err)) {
-			// AUTH_FAILED would end the sessions, but they are to outlast an outage of the issuer.
+			// AUTH_FAILED would end the sessions, which must survive an outage of the token issuer.
 			return nil, fmt.Errorf("connect to %s: %w", addr, protocol.CodeTokenExpired)
 		}
 	}
@@ -75,8 +77,9 @@ func decodeReauth(result []byte, err error) reauthResponse {
 	return reauthResponse{time.Duration(m.LifetimeMs) * time.Millisecond, err}
 }
 
-// tokenRenewal keeps one connection's token current. It writes beside the connection's owner, which is safe because
-// every write consists of whole frames. The owner's reads pass the responses on.
+// tokenRenewal renews the token of one connection before it expires. It writes concurrently with the connection's
+// owner, which is safe because every write consists of whole frames. It does not read: Conn.Next passes the responses
+// to it.
 type tokenRenewal struct {
 	conn      *Conn
 	cfg       *Config
@@ -87,7 +90,7 @@ type tokenRenewal struct {
 	expires time.Time
 }
 
-// run tries to renew whenever half of the remaining time has passed.
+// run tries to renew the token whenever half of its remaining lifetime has passed.
 func (r *tokenRenewal) run(ctx context.Context) {
 	for failing := false; ctxtime.Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
 		err := r.renew(ctx)
@@ -154,7 +157,7 @@ func (r *tokenRenewal) consumeResponse(op protocol.Op, payload []byte) bool {
 	}
 	select {
 	case r.responses <- response:
-	default: // nothing was asked
+	default: // an earlier response has not been read, so no request is waiting for this one
 	}
 	return true
 }

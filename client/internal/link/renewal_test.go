@@ -16,7 +16,7 @@ import (
 
 // serveLogins is a node whose tokens are their own expiry times. It stores the latest one that it accepts in ends.
 func serveLogins(nc net.Conn, ends *atomic.Int64) {
-	conn := &Conn{nc: nc, buf: make([]byte, readBufferSize), Silence: 24 * time.Hour}
+	conn := &Conn{netConn: nc, buf: make([]byte, readBufferSize), Silence: 24 * time.Hour}
 	defer conn.Close()
 	var expires time.Time
 	for op, payload, err := conn.Next(); err == nil; op, payload, err = conn.Next() {

@@ -15,28 +15,28 @@ const (
 	minAttemptTimeout = time.Second
 )
 
-// nodeSearch finds a node for one session or call. Each round tries every node at most once, the presumed leader first,
-// and ends with a pause. It belongs to one goroutine.
+// nodeSearch finds a node for one session or call. It works in passes: each pass tries every node at most once,
+// beginning with the presumed leader, and ends with a pause. It belongs to one goroutine.
 type nodeSearch struct {
 	nodes *Nodes
 	cfg   *Config
 
-	// This round.
+	// The state of the current pass.
 	tried         []string
 	hintsFollowed int
 	anyAccepted   bool  // a node accepted the connection
-	electing      bool  // a node said that it does not lead, or not yet
+	electionSeen  bool  // a node said that it does not lead, or not yet
 	fatalRefusal  error // a node rejected the client permanently
 
-	unlisted unlistedHints
+	unlistedHints unlistedHints
 
-	backoffCount   int // since the last success
+	backoffCount   int // pauses since the last success, not counting those during an election
 	electionPauses int
 }
 
 func (ln *Link) newSearch() *nodeSearch { return &nodeSearch{nodes: &ln.Nodes, cfg: &ln.cfg} }
 
-// next returns the node to try, or "" at the end of the round.
+// next returns the address of the node to try, or "" at the end of the pass.
 func (s *nodeSearch) next() string {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
@@ -48,18 +48,18 @@ func (s *nodeSearch) next() string {
 	return ""
 }
 
-// nextOrRestart is like next, but starts a new round if no node is left. That can happen because other searches change
+// nextOrRestart is like next, but starts a new pass if no node is left. That can happen because other searches change
 // the shared list of nodes.
 func (s *nodeSearch) nextOrRestart() string {
 	if addr := s.next(); addr != "" {
 		return addr
 	}
-	s.endRound()
+	s.endPass()
 	return s.next()
 }
 
-// attemptTimeout returns the time for one attempt. At first the nodes share the dial timeout, so that an unresponsive
-// one causes little delay.
+// attemptTimeout returns the timeout for one attempt to connect. Until the search has backed off, the dial timeout is
+// divided among the nodes, so that an unresponsive node causes little delay.
 func (s *nodeSearch) attemptTimeout() time.Duration {
 	n := len(s.nodes.Known())
 	if n == 1 || s.backoffCount > 0 || s.electionPauses > quickElectionRetries {
@@ -68,7 +68,8 @@ func (s *nodeSearch) attemptTimeout() time.Duration {
 	return min(max(s.cfg.DialTimeout/time.Duration(n), minAttemptTimeout), s.cfg.DialTimeout)
 }
 
-// recordFailure records why addr does not serve. opened says that it had accepted the connection.
+// recordFailure records that the node at addr failed with err, and follows the leader hint in err, if any. opened says
+// that the node had accepted the connection.
 func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
 	s.tried = append(s.tried, addr)
 	s.nodes.demote(addr)
@@ -81,26 +82,27 @@ func (s *nodeSearch) recordFailure(addr string, opened bool, err error) {
 	s.noteElection(err)
 }
 
-// mayHaveNewToken reports whether err has revoked the token of an open connection, and a source can be asked for
-// another. If that is refused too, the error comes from connecting.
+// mayHaveNewToken reports whether err means that the token of an open connection was revoked, while a token source can
+// supply another. If the broker refuses the next token too, that is a connectError, for which the result is false.
 func (s *nodeSearch) mayHaveNewToken(err error) bool {
 	_, connecting := errors.AsType[*connectError](err)
 	return s.cfg.Tokens != nil && !connecting && errors.Is(err, protocol.CodeAuthFailed)
 }
 
-// followHint decides where to go after the node at from has failed and named leader, which may be "". A known address
-// is tried next. Any other waits until all known ones have failed; see unlistedHints.
+// followHint chooses the next node after the node at from has failed and named leader, which may be "". A leader at a
+// known address is tried next. A leader at an unknown address is considered only after all known addresses have failed;
+// see unlistedHints.
 func (s *nodeSearch) followHint(from, leader string) {
 	if s.hintsFollowed >= maxHints {
 		return
 	}
 	if leader != "" && !slices.Contains(s.nodes.Known(), leader) {
-		s.unlisted.thisRound = append(s.unlisted.thisRound, leaderHint{from, leader, time.Now()})
+		s.unlistedHints.thisPass = append(s.unlistedHints.thisPass, leaderHint{from, leader, time.Now()})
 		leader = ""
 	}
 	if s.next() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unlisted.chooseLeader(s.nodes.Given(), s.tried); leader != "" && !unanimous {
+		if leader, unanimous = s.unlistedHints.chooseLeader(s.nodes.Given(), s.tried); leader != "" && !unanimous {
 			s.cfg.Logger.Warn("no configured address reaches the leader; "+
 				"trying the address that the cluster advertises", "leader", leader)
 		}
@@ -114,10 +116,10 @@ func (s *nodeSearch) followHint(from, leader string) {
 // noteElection shortens the next pause if err indicates an election.
 func (s *nodeSearch) noteElection(err error) {
 	code, refused := protocol.CodeOf(err)
-	s.electing = s.electing || IsRedirect(err) || (refused && IsNoQuorum(code))
+	s.electionSeen = s.electionSeen || IsRedirect(err) || (refused && IsNoQuorum(code))
 }
 
-// fatalErr returns an error if another round cannot help, because every reachable node rejected the client.
+// fatalErr returns an error if another pass cannot succeed, because every reachable node rejected the client.
 func (s *nodeSearch) fatalErr() error {
 	if s.anyAccepted {
 		return nil
@@ -125,27 +127,27 @@ func (s *nodeSearch) fatalErr() error {
 	return s.fatalRefusal
 }
 
-// nextPause ends a round and returns how long to wait before the next one.
+// nextPause ends a pass and returns how long to wait before the next one.
 func (s *nodeSearch) nextPause() time.Duration {
 	var d time.Duration
-	if s.electing {
+	if s.electionSeen {
 		d = s.cfg.ElectionBackoff(s.electionPauses)
 		s.electionPauses++
 	} else {
 		d = s.cfg.backoff(s.backoffCount)
 		s.backoffCount++
 	}
-	s.endRound()
+	s.endPass()
 	return d
 }
 
-func (s *nodeSearch) endRound() {
-	s.unlisted.endRound()
-	s.tried, s.hintsFollowed, s.anyAccepted, s.electing, s.fatalRefusal = s.tried[:0], 0, false, false, nil
+func (s *nodeSearch) endPass() {
+	s.unlistedHints.endPass()
+	s.tried, s.hintsFollowed, s.anyAccepted, s.electionSeen, s.fatalRefusal = s.tried[:0], 0, false, false, nil
 }
 
 // recordSuccess resets the backoff.
 func (s *nodeSearch) recordSuccess() {
-	s.endRound()
-	s.backoffCount, s.electionPauses, s.unlisted = 0, 0, unlistedHints{}
+	s.endPass()
+	s.backoffCount, s.electionPauses, s.unlistedHints = 0, 0, unlistedHints{}
 }

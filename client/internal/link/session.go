@@ -15,8 +15,8 @@ type Session interface {
 	// Serve uses conn until it breaks. progress reports useful work, which resets the backoff. After ErrReconnect the
 	// next connection is opened at once.
 	Serve(ctx context.Context, conn *Conn) (progress bool, err error)
-	// Down is told why there is no connection, after each failed attempt and then every tick of a pause. Returning an
-	// error ends the session.
+	// Down reports to the session why it has no connection. It is called after each failed attempt or lost connection,
+	// and once per tick during a pause. Returning an error ends the session.
 	Down(err error) error
 	// Ended is called once, at the end of the session.
 	Ended(err error)
@@ -36,7 +36,8 @@ func outlastsDenial(s Session, err error) bool {
 
 // Relocating is a Session that may continue on another Link.
 type Relocating interface {
-	// Relocate gets the error of Serve. It returns the other Link, or else the error to go on with.
+	// Relocate is called with the error that Serve returned. It returns the Link on which the session continues. If the
+	// session stays on this Link, it returns nil and the error that Run is to handle.
 	Relocate(ctx context.Context, cause error) (*Link, error)
 }
 
@@ -45,18 +46,18 @@ const urgentPause = time.Second
 
 // Run keeps s connected until ctx ends or reconnecting cannot help.
 func (ln *Link) Run(ctx context.Context, s Session) {
-	walk := ln.newSearch()
-	var out outageLog
+	search := ln.newSearch()
+	var outage outageLog
 	for {
-		addr := walk.nextOrRestart()
-		conn, err := ln.Open(ctx, addr, walk.attemptTimeout())
+		addr := search.nextOrRestart()
+		conn, err := ln.Open(ctx, addr, search.attemptTimeout())
 		opened, worked := err == nil, false
 		if opened {
 			since := time.Now()
 			conn.Ready = func() {
 				if !worked {
 					worked = true
-					out.onConnect(ctx, ln.cfg.Logger, s, addr)
+					outage.onConnect(ctx, ln.cfg.Logger, s, addr)
 				}
 			}
 			ln.scanner.sessionConns.Store(conn, nil)
@@ -67,9 +68,11 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 			conn.Close()
 			ln.scanner.sessionConns.Delete(conn)
 			if progress || time.Since(since) > ln.cfg.BackoffMax {
-				walk.recordSuccess()
+				search.recordSuccess()
 			} else if time.Since(since) > minAttemptTimeout {
-				walk.unlisted.firstNamedAt = nil // the node may have led an idle session meanwhile
+				// Restart the grace period of the hints. The node may have been the leader meanwhile, serving a session
+				// that was idle.
+				search.unlistedHints.firstNamedAt = nil
 			}
 		}
 		if r, ok := s.(Relocating); ok && opened {
@@ -94,20 +97,20 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 			s.Ended(end)
 			return
 		}
-		walk.recordFailure(addr, opened, err)
+		search.recordFailure(addr, opened, err)
 		if worked {
-			out.onDisconnect(ctx, ln.cfg.Logger, s, addr, err)
+			outage.onDisconnect(ctx, ln.cfg.Logger, s, addr, err)
 		} else {
-			out.onFailedAttempt(ctx, ln.cfg.Logger, s, err)
+			outage.onFailedAttempt(ctx, ln.cfg.Logger, s, err)
 		}
-		if walk.next() != "" {
+		if search.next() != "" {
 			continue
 		}
-		if end := walk.fatalErr(); end != nil && !outlastsDenial(s, end) {
+		if end := search.fatalErr(); end != nil && !outlastsDenial(s, end) {
 			s.Ended(end)
 			return
 		}
-		pause := walk.nextPause()
+		pause := search.nextPause()
 		if pause > urgentPause && s.Urgent() {
 			pause = urgentPause*3/4 + rand.N(urgentPause/4)
 		}
@@ -118,8 +121,8 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 	}
 }
 
-// waitToReconnect waits for pause. That may outlast the session's deadlines, so it calls Down every tick. An error ends
-// the session.
+// waitToReconnect sleeps for pause. The session's own deadlines may pass meanwhile, so it calls Down every tick. An
+// error ends the session.
 func (ln *Link) waitToReconnect(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)

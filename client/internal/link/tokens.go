@@ -18,21 +18,21 @@ const (
 	sourceTimeout  = 30 * time.Second
 )
 
-// Tokens shares the tokens of an application's source among all connections of a client.
+// Tokens caches the tokens from an application's token source, and shares them among all connections of a client.
 type Tokens struct {
 	source     func(context.Context) (string, error)
-	sourceLock chan struct{} // full during a call of source
+	sourceLock chan struct{} // a lock of capacity 1, held during a call of source
 	file       string        // the file that source reads, or ""
 
-	mu           sync.Mutex
-	latest       string
-	expires      time.Time     // of latest, once a node has accepted it
-	cachedUntil  time.Time     // the result of the last call is reused until then
-	err          error         // of the last call
-	pause        time.Duration // grows with each failed call or refused token
-	rejected     bool          // the result of the last call was refused
-	lastAccepted string        // the newest token that was accepted, or ""
-	lastLogged   string        // the last token for which fallback has logged a refusal
+	mu                sync.Mutex
+	latestToken       string
+	expires           time.Time     // when latestToken expires; known only once a node has accepted it
+	cachedUntil       time.Time     // the result of the last call of source is reused until then
+	err               error         // the error of the last call of source
+	retryPause        time.Duration // grows with each failed call or refused token
+	rejected          bool          // a node refused the token from the last call of source
+	lastAccepted      string        // the newest token that was accepted, or ""
+	lastLoggedRefusal string        // the last token for which fallbackToken has logged a refusal
 }
 
 // NewTokens returns the Tokens of a source.
@@ -40,24 +40,26 @@ func NewTokens(source func(context.Context) (string, error)) *Tokens {
 	return &Tokens{source: source, sourceLock: make(chan struct{}, 1)}
 }
 
-// NewFileTokens returns the Tokens of a file. Any part of a token looks like a token, so only the broker can tell that
-// the file is half written. A new token that it refuses therefore leaves the previous one in use.
+// NewFileTokens returns Tokens that are read from a file. A truncated token still looks like a token, so only the
+// broker can detect that the file was half written. If the broker refuses a new token, the previous one therefore stays
+// in use.
 func NewFileTokens(path string, read func() string) *Tokens {
 	t := NewTokens(func(context.Context) (string, error) { return read(), nil })
 	t.file = path
 	return t
 }
 
-// forConnect returns the token for a new connection. While the last one is valid, it does not wait for the source.
-func (t *Tokens) forConnect(ctx context.Context) (string, error) {
+// tokenForConnect returns the token for a new connection. While the latest token is known to be valid, it does not call
+// the source.
+func (t *Tokens) tokenForConnect(ctx context.Context) (string, error) {
 	t.mu.Lock()
-	latest, expires := t.latest, t.expires
+	latest, expires := t.latestToken, t.expires
 	t.mu.Unlock()
 	if time.Until(expires) > time.Second {
 		return latest, nil
 	}
 	token, err := t.refresh(ctx)
-	if err != nil && latest != "" && expires.IsZero() { // it is not known to expire
+	if err != nil && latest != "" && expires.IsZero() { // the source failed, but the token may still be valid
 		return latest, nil
 	}
 	return token, err
@@ -72,7 +74,7 @@ func (t *Tokens) refresh(ctx context.Context) (string, error) {
 		return "", ctx.Err()
 	}
 	t.mu.Lock()
-	token, reuse, err := t.latest, t.cachedUntil, t.err
+	token, reuse, err := t.latestToken, t.cachedUntil, t.err
 	t.mu.Unlock()
 	if time.Now().Before(reuse) {
 		return token, err
@@ -85,8 +87,8 @@ func (t *Tokens) refresh(ctx context.Context) (string, error) {
 	t.err, t.rejected = err, false
 	if err != nil {
 		t.backOff()
-	} else if token != t.latest {
-		t.latest, t.expires, t.cachedUntil = token, time.Time{}, time.Now().Add(minRenewalPause)
+	} else if token != t.latestToken {
+		t.latestToken, t.expires, t.cachedUntil = token, time.Time{}, time.Now().Add(minRenewalPause)
 	}
 	return token, err
 }
@@ -96,7 +98,8 @@ func (t *Tokens) callSource(ctx context.Context) (string, error) {
 	defer cancel()
 	switch token, err := t.source(ctx); {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return "", errors.New("token source: " + err.Error()) // it must not look like the end of the caller's context
+		// Not wrapped, so that it cannot be mistaken for the end of the caller's context.
+		return "", errors.New("token source: " + err.Error())
 	case err != nil:
 		return "", fmt.Errorf("token source: %w", err)
 	case token == "" || len(token) > math.MaxUint16:
@@ -108,28 +111,28 @@ func (t *Tokens) callSource(ctx context.Context) (string, error) {
 
 // backOff delays the next call of the source, and doubles the pause. The caller holds mu.
 func (t *Tokens) backOff() {
-	t.cachedUntil = time.Now().Add(t.pause)
-	t.pause = min(max(2*t.pause, minRenewalPause), maxSourcePause)
+	t.cachedUntil = time.Now().Add(t.retryPause)
+	t.retryPause = min(max(2*t.retryPause, minRenewalPause), maxSourcePause)
 }
 
 // onAccepted notes that a node has accepted a token. expires is zero for a static token.
 func (t *Tokens) onAccepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.lastAccepted != t.latest {
+	if t.lastAccepted != t.latestToken {
 		t.lastAccepted = token
 	}
-	if token == t.latest && t.expires.IsZero() {
+	if token == t.latestToken && t.expires.IsZero() {
 		t.expires, t.cachedUntil = expires, time.Now().Add(max(time.Until(expires)/2, 0))
-		t.pause, t.rejected = 0, false
+		t.retryPause, t.rejected = 0, false
 	}
 }
 
-// onRefused notes that a node has refused a token, and reports whether any was accepted before.
+// onRefused records that a node has refused a token. It reports whether a node has ever accepted any token.
 func (t *Tokens) onRefused(token string) (loggedIn bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if token == t.latest && !t.rejected {
+	if token == t.latestToken && !t.rejected {
 		t.expires, t.rejected = time.Time{}, true
 		t.backOff()
 	}
@@ -139,15 +142,16 @@ func (t *Tokens) onRefused(token string) (loggedIn bool) {
 	return t.lastAccepted != ""
 }
 
-// fallback returns the token to try in place of a refused one, or "".
-func (t *Tokens) fallback(refused string, log *slog.Logger) string {
+// fallbackToken returns the last accepted token, to be tried instead of a refused token from a file. It returns "" if
+// there is no such token.
+func (t *Tokens) fallbackToken(refused string, log *slog.Logger) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.file == "" || refused == t.lastAccepted {
 		return ""
 	}
-	if refused != t.lastLogged {
-		t.lastLogged = refused
+	if refused != t.lastLoggedRefusal {
+		t.lastLoggedRefusal = refused
 		log.Warn("the broker refuses the new token; using the previous one until the file is corrected", "file", t.file)
 	}
 	return t.lastAccepted
