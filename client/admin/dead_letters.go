@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// deadLetterTimeout bounds each request about dead letters, and the wait for the next one.
+// deadLetterTimeout bounds each request about dead letters, and each wait for the next dead letter.
 const deadLetterTimeout = 30 * time.Second
 
 // DeadLetter is a message that a consumer group could not process.
@@ -39,7 +39,8 @@ type DeadLetter struct {
 	Attempts int
 	// Error is the text of the last error that a consumer reported, if any.
 	Error string
-	// ByOperator reports that DeadLetterNow has given the message up, from feature level 6 on.
+	// ByOperator reports that DeadLetterNow made the message a dead letter. The broker records that from feature level
+	// 6 on.
 	ByOperator bool
 	// Redriven reports that the message has been republished.
 	Redriven bool
@@ -86,8 +87,8 @@ type Filter struct {
 	Match func(DeadLetter) bool
 }
 
-// conditions returns the part of f that package dlq evaluates.
-func (f *Filter) conditions() (*dlq.Filter, error) {
+// toDLQFilter returns the part of f that package dlq evaluates.
+func (f *Filter) toDLQFilter() (*dlq.Filter, error) {
 	c := &dlq.Filter{Sequence: f.Sequence, Topic: f.Topic, Since: f.Since, Until: f.Until}
 	if f.Key != nil {
 		c.Key = new(string(f.Key))
@@ -118,7 +119,7 @@ func (a *Client) DeadLetters(ctx context.Context, group string, filter Filter) i
 
 // eachDeadLetter calls visit for each dead letter that f selects. It returns nil as soon as visit returns false.
 func (a *Client) eachDeadLetter(ctx context.Context, group string, f *Filter, visit func(DeadLetter) bool) error {
-	conditions, err := f.conditions()
+	conditions, err := f.toDLQFilter()
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ type GroupSettings struct {
 	// Tags skips every message without one of these tags, of which there may be 64. An empty slice that is not nil
 	// removes the filter.
 	Tags []string
-	// MaxAge skips messages that were stored, or became due, longer ago. The default, 0, skips none.
+	// MaxAge skips messages that were stored, or became due, more than this long ago. The default, 0, skips none.
 	MaxAge *time.Duration
 	// IdleExpiry deletes the group after this long without members. The default, 0, is never.
 	IdleExpiry *time.Duration

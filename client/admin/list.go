@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// replicaGroupTimeout is how long another replica group has to report. It covers an election.
+// replicaGroupTimeout is how long to wait for the statistics of another replica group. It is longer than an election.
 const replicaGroupTimeout = 5 * time.Second
 
 // Topic describes a topic in a list.
@@ -104,7 +104,7 @@ func (a *Client) list(ctx context.Context, q protocol.Stats) (stat.Listing, []st
 	return found, all.Unreachable(), ctx.Err()
 }
 
-// listLocal joins the pages of the client's own replica group.
+// listLocal requests all pages of a listing from the client's own replica group, and concatenates them.
 func (a *Client) listLocal(ctx context.Context, q protocol.Stats) (found stat.Listing, err error) {
 	for {
 		text, err := a.c.ShareStats(ctx, q)

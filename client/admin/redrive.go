@@ -21,8 +21,9 @@ type RedriveOptions struct {
 	OnlyThisGroup bool
 	// DryRun counts what would happen, and changes nothing.
 	DryRun bool
-	// OnWarning, if not nil, is called before a message is republished out of its key's order, with a tag that the
-	// group skips, or to other groups too. It is called once for each kind of warning, also in a dry run.
+	// OnWarning, if not nil, is called before a message is republished in a way that may be unexpected: out of its
+	// key's order, with a tag that the group skips, or to other groups too. It is called once for each kind of warning,
+	// also in a dry run.
 	OnWarning func(text string)
 }
 
@@ -62,7 +63,7 @@ func (a *Client) Redrive(ctx context.Context, group string, opts RedriveOptions)
 
 func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions) (r dlq.Result, err error) {
 	f := &opts.Filter
-	conditions, err := f.conditions()
+	conditions, err := f.toDLQFilter()
 	if err != nil {
 		return r, err
 	}

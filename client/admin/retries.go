@@ -36,7 +36,7 @@ type RetriesOptions struct {
 	Limit int
 }
 
-func (o RetriesOptions) request() (m protocol.Retries, err error) {
+func (o RetriesOptions) toRequest() (m protocol.Retries, err error) {
 	if o.Limit < 0 || o.Limit > protocol.MaxListedRetries {
 		return m, fmt.Errorf("the limit %d is outside 0..%d", o.Limit, protocol.MaxListedRetries)
 	}
@@ -47,12 +47,12 @@ func (o RetriesOptions) request() (m protocol.Retries, err error) {
 	return m, nil
 }
 
-// RetryPage is a part of the messages that wait for a retry.
+// RetryPage is one page of the list of messages that wait for a retry.
 type RetryPage struct {
 	// Retries is ordered by partition and sequence.
 	Retries []WaitingMessage
-	// Total counts all that wait, on any page. InFlight counts the messages that have failed before and are with a
-	// consumer now, which are not listed.
+	// Total counts all waiting messages, including those on other pages. InFlight counts the messages that have failed
+	// before and that a consumer is processing now. Those are not listed.
 	Total, InFlight uint64
 	// Next has the options for the next page, or is nil after the last.
 	Next *RetriesOptions
@@ -61,7 +61,7 @@ type RetryPage struct {
 // Retries lists the messages of a consumer group that wait for a retry. Broadcast groups are refused. With a spread
 // topic, the page is valid even with an error, which has a *client.ShareError for each replica group that is missing.
 func (a *Client) Retries(ctx context.Context, topic, group string, opts RetriesOptions) (page RetryPage, err error) {
-	m, err := opts.request()
+	m, err := opts.toRequest()
 	if err != nil {
 		return page, fmt.Errorf("list retries: %w", err)
 	}
@@ -145,8 +145,8 @@ type Intervention struct {
 // RetryNow ends the wait of failed messages, so that the consumer group gets them at once and in their key's order.
 // They keep their count of failed attempts. When it returns without an error, that is durable.
 //
-// For OneMessage the error is client.ErrMessageInFlight or client.ErrMessageNotRetrying unless the message waits for a
-// retry. After a lost connection, that may be the work of this call's own first attempt.
+// For OneMessage, the error is client.ErrMessageInFlight or client.ErrMessageNotRetrying if the message is not waiting
+// for a retry. After a lost connection, this call's own first attempt may have caused that state.
 //
 // It needs feature level 5 and the admin grant. Broadcast groups are refused. With a spread topic, the result is valid
 // even with an error, which has a *client.ShareError for each replica group that failed.
@@ -160,10 +160,10 @@ func (a *Client) RetryNow(
 	return r, err
 }
 
-// DeadLetterNow is like RetryNow, but gives the messages up, so that their keys move on. They become dead letters with
-// ReasonRejected and their last error. It waits until the first 1,000 of those are stored; the others follow, even
-// after a crash. With the error protocol.CodeDLQUnavailable the messages are given up too, and the broker stores their
-// dead letters once it can.
+// DeadLetterNow is like RetryNow, but dead-letters the messages, so that later messages of their keys can be delivered.
+// The dead letters have ReasonRejected and the messages' last errors. The call waits until the first 1,000 dead letters
+// are stored; the others are stored later, even after a crash. The error protocol.CodeDLQUnavailable also means that
+// the messages will not be retried, and the broker stores their dead letters as soon as it can.
 func (a *Client) DeadLetterNow(
 	ctx context.Context, topic, group string, which Selection, opts DeadLetterNowOptions,
 ) (Intervention, error) {

@@ -12,7 +12,8 @@ type RunningMessage struct {
 	Sequence  uint64
 	// Attempt counts from 1.
 	Attempt int
-	// Member has the message, and Client is the name of its program. Both are zero if the lease has outlasted the member.
+	// Member is the id of the member that has the message, and Client is the name of its program. Both are zero if the
+	// member has left while the lease continues.
 	Member uint64
 	Client string
 	// LeaseUntil is when the attempt fails, unless the consumer renews its lease.
@@ -22,11 +23,11 @@ type RunningMessage struct {
 // RunningOptions are the options of Running.
 type RunningOptions = RetriesOptions
 
-// RunningPage is a part of the messages that consumers have.
+// RunningPage is one page of the list of messages that consumers have.
 type RunningPage struct {
 	// Running is ordered by partition and sequence.
 	Running []RunningMessage
-	// Total counts all that are running, on any page.
+	// Total counts all running messages, including those on other pages.
 	Total uint64
 	// Next has the options for the next page, or is nil after the last.
 	Next *RunningOptions
@@ -35,7 +36,7 @@ type RunningPage struct {
 // Running lists the messages that the members of a consumer group have. It treats broadcast groups and spread topics
 // as Retries does.
 func (a *Client) Running(ctx context.Context, topic, group string, opts RunningOptions) (page RunningPage, err error) {
-	m, err := opts.request()
+	m, err := opts.toRequest()
 	if err != nil {
 		return page, fmt.Errorf("list running messages: %w", err)
 	}

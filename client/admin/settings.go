@@ -39,7 +39,7 @@ func encodePatch(settings json.Marshaler, reset []Setting) ([]byte, error) {
 	return json.Marshal(patch)
 }
 
-// millis is a duration that is whole milliseconds in JSON.
+// millis is a duration that is encoded in JSON as a whole number of milliseconds.
 type millis time.Duration
 
 // MarshalJSON rounds away from zero, because 0 means no limit for many settings.

@@ -12,8 +12,8 @@ import (
 type TopicSettings struct {
 	// Durability applies to publishes that request none. The default is client.DurabilityQuorum.
 	Durability client.Durability
-	// Retention removes messages that are older. It is at least a second, or 0, the default, to keep them forever. For
-	// a dead-letter topic, 0 means the broker's dlq_retention_ms.
+	// Retention is the age at which messages are removed. It is at least a second, or 0, the default, to keep them
+	// forever. For a dead-letter topic, 0 means the broker's dlq_retention_ms.
 	Retention *time.Duration
 	// RetentionBytes removes the oldest messages of a partition beyond this size. The default, 0, is no limit.
 	RetentionBytes *uint64
@@ -98,7 +98,7 @@ func (s *TopicSettings) UnmarshalJSON(text []byte) error {
 	if err != nil {
 		return err
 	}
-	j.takeCompactionTimes()
+	j.extractCompactionDurations()
 	*s = TopicSettings{
 		Durability: durability, Retention: (*time.Duration)(j.Retention), RetentionBytes: j.RetentionBytes,
 		RetentionUnread: j.RetentionUnread, Index: j.Index, Compact: j.Compact,
@@ -120,8 +120,8 @@ func parseDurability(name string) (client.Durability, error) {
 	return client.DurabilityTopic, nil
 }
 
-// takeCompactionTimes moves the durations of compaction out of the Kafka configs, where the broker reports them.
-func (j *topicJSON) takeCompactionTimes() {
+// extractCompactionDurations moves the durations of compaction out of the Kafka configs, where the broker reports them.
+func (j *topicJSON) extractCompactionDurations() {
 	for config, field := range map[string]**millis{
 		"min.compaction.lag.ms": &j.CompactMinLag,
 		"max.compaction.lag.ms": &j.CompactMaxLag,
