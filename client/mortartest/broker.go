@@ -31,7 +31,7 @@ type Broker struct {
 	addrs   addresses
 	dir     string
 	command []string
-	process *process // nil for MORTARTEST_SERVER
+	process *process // nil if the test uses the external broker in MORTARTEST_SERVER
 }
 
 // Start runs a standalone broker with an empty data directory on free loopback ports, and waits until it serves. The
@@ -111,7 +111,8 @@ func (b *Broker) Client(opts ...client.Option) *client.Client {
 	return c
 }
 
-// Topic creates a topic and returns its unique name. The topic ends with the test. opts are as for Client.
+// Topic creates a topic and returns its unique name. The topic is removed when the test ends. opts are the options of
+// the client that creates it; see [Broker.Client].
 func (b *Broker) Topic(partitions uint16, opts ...client.Option) string {
 	b.t.Helper()
 	c, name := b.Client(opts...), "test-"+rand.Text()

@@ -16,7 +16,7 @@ import (
 
 const logFile = "mortard.log"
 
-// addresses are those in mortard's ready file.
+// addresses are the listener addresses that mortard writes to its ready file.
 type addresses struct {
 	Client string `json:"client"`
 	Admin  string `json:"admin"`
@@ -35,7 +35,7 @@ type process struct {
 	exited chan struct{}
 }
 
-// startProcess runs command until it is ready. It appends the output to the log in dir.
+// startProcess starts command and waits until the broker is ready. It appends the broker's output to the log in dir.
 func startProcess(ctx context.Context, dir string, command []string) (p *process, addrs addresses, err error) {
 	log, err := os.OpenFile(filepath.Join(dir, logFile), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -43,7 +43,7 @@ func startProcess(ctx context.Context, dir string, command []string) (p *process
 	}
 	defer log.Close()
 	ready := filepath.Join(dir, "ready.json")
-	defer os.Remove(ready) // so that a restart waits for its own
+	defer os.Remove(ready) // so that a restart does not read this run's file
 
 	cmd := exec.Command(command[0], slices.Concat(command[1:], []string{"--ready-file=" + ready})...)
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, killedWithParent()
@@ -63,8 +63,8 @@ func startProcess(ctx context.Context, dir string, command []string) (p *process
 	return p, addrs, nil
 }
 
-// run starts the process and waits for it. It keeps its thread, because the kernel kills the child when the thread that
-// started it ends.
+// run starts the process and waits for it. It stays locked to its OS thread, because the kernel kills the child when
+// the thread that started it ends.
 func (p *process) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -90,7 +90,7 @@ func (p *process) awaitReady(ctx context.Context, file string, addrs *addresses)
 	}
 }
 
-// kill ends the process. It is an error if that had ended by itself.
+// kill kills the process and waits for it. It returns an error if the process had already ended by itself.
 func (p *process) kill() error {
 	select {
 	case <-p.exited:
